@@ -166,7 +166,7 @@ pub async fn create_with(fs: &Gfs, new: NewKey) -> Result<FullKey> {
             return Err(Cause::bad_argument("a key has either a policy or rights for paths").into());
         }
         Some(text) => {
-            document::parse(text, Subject::Key)
+            document::parse_new(text, Subject::Key)
                 .map_err(|refusal| Cause::bad_argument(refusal.to_string()))?;
         }
         None if grants.is_empty() || grants.len() > GRANTS_MAX => {

@@ -15,7 +15,7 @@ impl Gateway {
     pub(crate) async fn put_policy(&self, bucket: &str, text: &str, disks_encrypted: bool) -> S3Result<()> {
         let (fs, path) = (self.store.own_fs(), self.store.root.bucket_path(bucket));
         let directory = self.store.check_bucket(&path).await?;
-        let rules = document::parse(text, Subject::Bucket(bucket)).map_err(PolicyError::from)?;
+        let rules = document::parse_new(text, Subject::Bucket(bucket)).map_err(PolicyError::from)?;
         if rules.tests(ConditionKey::Encryption) && !disks_encrypted {
             return Err(s3_error!(
                 NotImplemented,

@@ -80,6 +80,24 @@ pub(crate) fn parse(text: &str, subject: Subject<'_>) -> Result<Policy> {
     Ok(Policy { statements, users: BTreeMap::new() })
 }
 
+/// Like [`parse`], for a policy that is about to be stored. It refuses more, because stored policies must stay readable.
+pub(crate) fn parse_new(text: &str, subject: Subject<'_>) -> Result<Policy> {
+    let policy = parse(text, subject)?;
+    let denials = policy.statements.iter().filter(|statement| statement.effect == Effect::Deny);
+    let denied = denials.fold(Actions::NONE, |all, statement| all.and(statement.actions));
+    let is_named = text.to_ascii_lowercase().contains("s3:forcedeletebucket");
+    if is_named
+        && denied.overlaps(Action::ForceDeleteBucket.into())
+        && !denied.overlaps(Action::DeleteObject.into())
+    {
+        return Err(Unsupported(format!(
+            "a Deny of s3:ForceDeleteBucket protects nothing, because clients then delete the objects one by one: also \
+             deny s3:DeleteObject for {RESOURCE_PREFIX}BUCKET/*"
+        )));
+    }
+    Ok(policy)
+}
+
 fn patterns_of(statement: &Statement) -> impl Iterator<Item = &Pattern> {
     let tested = statement.conditions.iter().flat_map(|condition| match &condition.test {
         Test::Text(patterns) => &patterns[..],

@@ -261,3 +261,17 @@ fn stored_policies_keep_their_format() {
         r#"{"block_acls":false,"ignore_acls":false,"block_policy":false,"restrict":true}"#
     );
 }
+
+#[test]
+fn lone_deny_of_force_delete_is_refused_but_stays_readable() {
+    let denying = |actions: &[&str]| {
+        serde_json::json!({"Statement": {"Effect": "Deny", "Action": actions, "Resource": "*"}}).to_string()
+    };
+    let lone = denying(&["s3:DeleteBucket", "s3:ForceDeleteBucket"]);
+    let refusal = document::parse_new(&lone, Subject::Key).unwrap_err().to_string();
+    assert!(refusal.contains("s3:ForceDeleteBucket") && refusal.contains("s3:DeleteObject"), "{refusal}");
+    document::parse(&lone, Subject::Key).unwrap();
+    for actions in [&["s3:ForceDeleteBucket", "s3:DeleteObject"][..], &["s3:*"], &["s3:*Bucket"]] {
+        document::parse_new(&denying(actions), Subject::Key).unwrap();
+    }
+}
