@@ -10,15 +10,18 @@ mod append;
 mod baselines;
 mod closed_cluster;
 mod core_shares;
+mod counts;
 mod empty_fuse;
 mod large_objects;
 mod locks;
+mod logs;
 mod machine;
 mod many_files;
 mod metadata;
 mod mount;
 mod network_delay;
 mod other_release;
+mod paper;
 mod replay;
 mod rivals;
 mod s3;
@@ -45,7 +48,7 @@ use gfs_tests::{Cluster, Role, Shape};
 use machine::Processors;
 use step::Step;
 use table::{Round, Table};
-use timing::Rate;
+use timing::{Calls, Rate, TURN, count_turns_for, in_turns};
 
 /// Default number of rounds.
 const ROUNDS: usize = 3;
@@ -79,11 +82,12 @@ struct Arguments {
     /// Prints JSON instead of a table.
     #[arg(long)]
     json: bool,
-    /// Compares the mount with MooseFS (needs root), and small objects with SeaweedFS and MinIO, if they are installed.
+    /// Compares the mount with MooseFS (needs root), objects with SeaweedFS, MinIO and Garage, and logs with NATS and etcd,
+    /// if they are installed.
     #[arg(long)]
     rivals: bool,
     /// Compares with another gfs program, such as an earlier release. The column "bare limit" then shows that program's
-    /// speed. The workloads sdk and closed are skipped.
+    /// speed. The workloads sdk, logs and closed are skipped.
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["masters", "rivals"])]
     beside: Option<PathBuf>,
     /// Makes each round trip on the network this many milliseconds longer. Needs root.
@@ -106,6 +110,8 @@ enum OtherCommand {
     Volumes(volumes::Arguments),
     /// Compares lists of versions in a large bucket and in a small one, on a cluster that it starts itself.
     Versions(versions::Arguments),
+    /// Repeats Figure 3 of the GFS paper, on links that are as slow as its were. Needs root. Takes about two minutes.
+    Paper,
 }
 
 impl Arguments {
@@ -144,12 +150,19 @@ enum Workload {
     Locks,
     /// Stores and reads objects of 64 MiB through the S3 gateway.
     Objects,
-    /// Stores and reads objects of 4 and 64 KiB through the S3 gateway. With --rivals, also with SeaweedFS and MinIO.
+    /// Stores and reads objects of 4 and 64 KiB through the S3 gateway. With --rivals, also with a closed cluster and
+    /// other systems.
     SmallObjects,
+    /// The same with objects of 1 and 16 MiB.
+    MediumObjects,
     /// Compares the calls of the SDK with those of older releases: streams, small files, records.
     Sdk,
     /// Compares an open cluster with closed ones, with TLS and with plain data.
     Closed,
+    /// Appends many records with one call, and wakes a waiting reader. With --rivals, also appends to NATS and etcd.
+    Logs,
+    /// Counts messages, system calls, context switches and syncs for each operation. Needs root and perf.
+    Counts,
 }
 
 /// The settings of all workloads.
@@ -201,6 +214,24 @@ impl Bench {
         let cost = used * 1e6 / rate.count.max(1) as f64;
         Ok(Round { ours: rate.per_second, limit, times_ms: Some((rate.p50_ms, rate.p99_ms)), cost })
     }
+    /// Adds a row for `ours`, whose limit is the speed of `other` in the same turn.
+    async fn compare_in_turns(
+        &self,
+        ours: &Calls,
+        other: &Calls,
+        limit: &'static str,
+        table: &mut Table,
+    ) -> Result<()> {
+        let first = usize::from(rand::random::<bool>());
+        for turn in first..first + count_turns_for(self.duration) {
+            let rounds = in_turns(&[ours, other], turn, async |calls| {
+                self.operations(0.0, calls.repeat_for(TURN)).await
+            })
+            .await?;
+            table.add(ours.name.clone(), "ops/s", limit, Round { limit: rounds[1].ours, ..rounds[0] });
+        }
+        Ok(())
+    }
     async fn client(&self) -> Result<Client> {
         Ok(Client::connect(&self.masters, Options::default()).await?)
     }
@@ -222,6 +253,7 @@ async fn main() -> Result<()> {
         Some(OtherCommand::Replay(arguments)) => return replay::run(arguments).await,
         Some(OtherCommand::Volumes(arguments)) => return volumes::run(arguments).await,
         Some(OtherCommand::Versions(arguments)) => return versions::run(arguments).await,
+        Some(OtherCommand::Paper) => return paper::run().await,
         None => {}
     }
     if let Some(delay_ms) = arguments.delay_ms {
@@ -231,6 +263,9 @@ async fn main() -> Result<()> {
     match &arguments.beside {
         Some(other) => other_release::run(&arguments, other, &mut table).await?,
         None => compare_with_machine_limits(&arguments, &mut table).await?,
+    }
+    if arguments.wants(Workload::Counts) && arguments.masters.is_empty() {
+        counts::run(&arguments, &mut table).await?;
     }
     let directory = if arguments.masters.is_empty() { std::env::temp_dir() } else { arguments.directory };
     let machine = machine::describe(&directory);
@@ -251,9 +286,12 @@ async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -
             step.run(arguments, &bench, cluster.as_ref(), round, table).await?;
         }
     }
+    if arguments.wants(Workload::Logs) {
+        logs::run(&bench, rounds, table).await?;
+    }
     let Some(cluster) = cluster else { return Ok(()) };
-    if arguments.wants(Workload::SmallObjects) {
-        small_objects::run(&bench, &cluster, rounds, table).await?;
+    if arguments.wants(Workload::SmallObjects) || arguments.wants(Workload::MediumObjects) {
+        small_objects::run(arguments, &bench, &cluster, table).await?;
     }
     // These workloads start clusters of their own, after the first cluster has ended.
     drop(cluster);

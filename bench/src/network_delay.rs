@@ -17,13 +17,19 @@ const PACKET_BYTES: usize = 65_000;
 /// Maximum number of packets under way. Further ones wait in the kernel.
 const PACKETS_MAX: usize = 4096;
 
-/// Starts this program again in a new namespace, and there makes each round trip take this much longer.
-pub(crate) fn delay_loopback(round_trip: Duration) -> Result<()> {
+/// Starts this program again in a new network namespace. Returns only in that one.
+pub(crate) fn restart_in_own_network() -> Result<()> {
     if std::env::var_os(INSIDE).is_none() {
         let mut again = Command::new("unshare");
         again.arg("-n").arg(std::env::current_exe()?).args(std::env::args_os().skip(1)).env(INSIDE, "1");
         return Err(again.exec()).context("can't start `unshare`");
     }
+    Ok(())
+}
+
+/// Starts this program again in a new namespace, and there makes each round trip take this much longer.
+pub(crate) fn delay_loopback(round_trip: Duration) -> Result<()> {
+    restart_in_own_network()?;
     let device = DeviceBuilder::new().name("slow").layer(Layer::L3).enable(false).build_sync();
     let device = Arc::new(device.context("can't create a tun device with /dev/net/tun")?);
     for (setting, value) in [("route_localnet", "1"), ("accept_local", "1"), ("rp_filter", "0")] {

@@ -9,8 +9,8 @@ use gfs_tests::{Cluster, gfs_binary};
 use crate::machine::Processors;
 use crate::small_objects::{self, GatewayLoad};
 use crate::step::Step;
-use crate::table::{Round, Table};
-use crate::timing::{Calls, TURN, count_turns_for, in_turns};
+use crate::table::Table;
+use crate::timing::{Calls, count_turns_for, in_turns};
 use crate::{Arguments, Bench, Workload, announce_round, many_files, processes, small_files};
 
 const OTHER: &str = "the other program";
@@ -39,7 +39,7 @@ pub(crate) async fn run(arguments: &Arguments, other: &Path, table: &mut Table) 
                 compare(arguments, &both, *step, round, table).await?;
             }
             if let [Some(ours), Some(theirs)] = [&both[0].s3, &both[1].s3] {
-                compare_calls(arguments, &both, [&ours.calls, &theirs.calls], round, table).await?;
+                compare_calls(&both[0].bench, [&ours.calls, &theirs.calls], table).await?;
             }
         }
     }
@@ -68,25 +68,12 @@ async fn compare(
         let mut tables = in_turns(both, round, async |one| one.measure(arguments, step, round).await).await?;
         table.add_beside(tables.remove(0), &tables[0], OTHER);
     }
-    compare_calls(arguments, both, [&calls[0], &calls[1]], round, table).await
+    compare_calls(&both[0].bench, [&calls[0], &calls[1]], table).await
 }
 
-async fn compare_calls(
-    arguments: &Arguments,
-    both: &[Contender],
-    calls: [&[Calls]; 2],
-    round: usize,
-    table: &mut Table,
-) -> Result<()> {
+async fn compare_calls(bench: &Bench, calls: [&[Calls]; 2], table: &mut Table) -> Result<()> {
     for (ours, theirs) in calls[0].iter().zip(calls[1]) {
-        let pair = [(&both[0].bench, ours), (&both[1].bench, theirs)];
-        for turn in round..round + count_turns_for(arguments.duration()) {
-            let rounds = in_turns(&pair, turn, async |(bench, calls)| {
-                bench.operations(0.0, calls.repeat_for(TURN)).await
-            })
-            .await?;
-            table.add(ours.name.clone(), "ops/s", OTHER, Round { limit: rounds[1].ours, ..rounds[0] });
-        }
+        bench.compare_in_turns(ours, theirs, OTHER, table).await?;
     }
     Ok(())
 }

@@ -196,13 +196,20 @@ pub(crate) async fn start_gateway_of(
     masters: &[String],
     program: Option<&Path>,
 ) -> Result<(Process, Endpoint)> {
-    let address = Loopback.address("gateway")?;
     let gfs = || {
         let mut command = Command::new(program.map(Path::to_owned).map_or_else(gfs_binary, Ok)?);
-        command.env("GFS_MASTERS", masters.join(",")).env("RUST_LOG", "warn");
-        anyhow::Ok(command)
+        command.env("GFS_MASTERS", masters.join(","));
+        Ok(command)
     };
-    let process = Process(gfs()?.args(["gateway", "--s3", &address]).stdout(Stdio::null()).spawn()?);
+    start_gateway_with(gfs).await
+}
+
+/// `gfs` makes a command that reaches the cluster.
+pub(crate) async fn start_gateway_with(gfs: impl Fn() -> Result<Command>) -> Result<(Process, Endpoint)> {
+    let address = Loopback.address("gateway")?;
+    let process = Process(
+        gfs()?.args(["gateway", "--s3", &address]).env("RUST_LOG", "warn").stdout(Stdio::null()).spawn()?,
+    );
     let key = run_command(gfs()?.args(["--json", "key", "create"]))?;
     let key: serde_json::Value = serde_json::from_slice(&key)?;
     let text = |field: &str| {

@@ -9,7 +9,7 @@ use gfs_client::{Client, PutOptions};
 use tokio::io::AsyncWriteExt;
 
 use crate::table::Table;
-use crate::timing::closed_loop;
+use crate::timing::{Calls, closed_loop};
 use crate::{Bench, baselines, stream};
 
 const PIECE_BYTES: usize = 1 << 20;
@@ -24,6 +24,8 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> Result<()> {
     client.mkdir_all("/bench/sdk").await?;
     small_files(bench, &client, table).await?;
     records(bench, &client, table).await?;
+    let [new, replaced] = prepare_new_and_replaced_files(bench).await?;
+    bench.compare_in_turns(&replaced, &new, "a new file", table).await?;
     Ok(client.delete_tree("/bench/sdk").await?)
 }
 
@@ -90,6 +92,24 @@ async fn small_files(bench: &Bench, client: &Client, table: &mut Table) -> Resul
         table.add(format!("{name}, {TASKS} at once"), "ops/s", "Client::put", round);
     }
     Ok(())
+}
+
+/// The calls of one client that stores new files, and of one that replaces its file.
+pub(crate) async fn prepare_new_and_replaced_files(bench: &Bench) -> Result<[Calls; 2]> {
+    let prepare = async |what, name_of: fn(u64) -> u64| {
+        let client = bench.client().await?;
+        let directory = format!("/bench/sdk/{}", rand::random::<u64>());
+        client.mkdir_all(&directory).await?;
+        let content = Bytes::from(baselines::noise(SMALL_FILE_BYTES));
+        anyhow::Ok(Calls::new(what, 1, move |_, number| {
+            let write = client.fs().write(format!("{directory}/{}", name_of(number)), &content);
+            async move { Ok(write.await.map(drop)?) }
+        }))
+    };
+    Ok([
+        prepare("Gfs: write a new file of 12 KiB", |number| number).await?,
+        prepare("Gfs: replace a file of 12 KiB", |_| 0).await?,
+    ])
 }
 
 async fn records(bench: &Bench, client: &Client, table: &mut Table) -> Result<()> {

@@ -1,22 +1,24 @@
-//! Measures PUT and GET of small objects through S3, with the processor time of each role. With `--rivals`, SeaweedFS and
-//! MinIO take turns with gfs. With `--beside`, another program does.
+//! Measures PUT and GET of small objects through S3, with the processor time of each role. With `--rivals`, a closed
+//! cluster and other systems take turns with gfs. With `--beside`, another program does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
-use gfs_tests::{Cluster, Role};
+use gfs_tests::{Cluster, Role, Shape};
 use tokio::sync::Mutex;
 
 use crate::machine::Processors;
-use crate::s3::{ConnectionPool, Endpoint, Process, start_gateway};
+use crate::s3::{ConnectionPool, Endpoint, Process, start_gateway, start_gateway_with};
 use crate::table::{Round, Table};
 use crate::timing::{Calls, Rate, closed_loop, in_turns, median};
-use crate::{Bench, baselines, rivals};
+use crate::{Arguments, Bench, Workload, baselines, rivals};
 
 const SIZES_KIB: [usize; 2] = [4, 64];
 const CLIENTS: [usize; 2] = [1, 32];
+const MEDIUM_SIZES_KIB: [usize; 2] = [1 << 10, 16 << 10];
+const MEDIUM_CLIENTS: [usize; 2] = [1, 4];
 /// Work that servers do after their answers, such as reports, still counts if it ends within this time.
 const AFTERMATH: Duration = Duration::from_millis(600);
 /// Number of objects of each size that are read in a comparison with another program.
@@ -27,6 +29,7 @@ struct Contender {
     name: &'static str,
     endpoint: Endpoint,
     roles: Vec<(&'static str, Processors)>,
+    _gateway: Option<Process>,
 }
 
 /// What one contender has done in one measurement.
@@ -36,26 +39,34 @@ struct Measured {
     costs: Vec<f64>,
 }
 
-pub(crate) async fn run(bench: &Bench, cluster: &Cluster, rounds: usize, table: &mut Table) -> Result<()> {
-    let (gateway, endpoint) = start_gateway(bench).await?;
-    endpoint.connect().await?.create_bucket().await?;
-    let role =
-        |role| Processors::only(cluster.names(role).iter().filter_map(|name| cluster.process_id(name)));
-    let roles = vec![
-        ("gateway", Processors::only([gateway.0.id()])),
-        ("masters", role(Role::Master)),
-        ("chunkservers", role(Role::Chunkserver)),
-    ];
-    let mut all = vec![Contender { name: "gfs", endpoint, roles }];
+pub(crate) async fn run(
+    arguments: &Arguments,
+    bench: &Bench,
+    cluster: &Cluster,
+    table: &mut Table,
+) -> Result<()> {
+    let rounds = arguments.rounds.max(1);
+    let mut all = vec![Contender::start_gateway("gfs", cluster).await?];
+    let closed;
+    if bench.rivals {
+        closed = Cluster::start(Shape { closed: true, ..arguments.shape() }).await?;
+        all.push(Contender::start_gateway("a closed gfs", &closed).await?);
+    }
     table.note("A PUT to gfs: three copies and the name on two of three masters, all synced.".to_owned());
-    let rivals = if bench.rivals { rivals::start_all().await? } else { Vec::new() };
+    let rivals = if bench.rivals { rivals::start_object_stores().await? } else { Vec::new() };
     for rival in &rivals {
         let roles =
             vec![(rival.name, Processors::only(rival.processes.iter().map(|process| process.0.id())))];
-        all.push(Contender { name: rival.name, endpoint: rival.endpoint.clone(), roles });
+        all.push(Contender { name: rival.name, endpoint: rival.endpoint.clone(), roles, _gateway: None });
         table.note(format!("A PUT to {}: {}.", rival.name, rival.promise));
     }
-    for (kib, clients) in SIZES_KIB.into_iter().flat_map(|kib| CLIENTS.map(|clients| (kib, clients))) {
+    let workloads = [
+        (Workload::SmallObjects, SIZES_KIB, CLIENTS),
+        (Workload::MediumObjects, MEDIUM_SIZES_KIB, MEDIUM_CLIENTS),
+    ];
+    let wanted = workloads.into_iter().filter(|(workload, ..)| arguments.wants(*workload));
+    let rows = wanted.flat_map(|(_, sizes, counts)| sizes.map(|kib| counts.map(|clients| (kib, clients))));
+    for (kib, clients) in rows.flatten() {
         // For each contender, its rounds of PUT and GET.
         let mut results: Vec<Vec<[Measured; 2]>> = all.iter().map(|_| Vec::new()).collect();
         for round in 0..rounds {
@@ -141,6 +152,19 @@ fn add_rows(table: &mut Table, name: &str, all: &[Contender], results: &[Vec<&Me
 }
 
 impl Contender {
+    async fn start_gateway(name: &'static str, cluster: &Cluster) -> Result<Self> {
+        let (gateway, endpoint) = start_gateway_with(|| cluster.gfs(&[])).await?;
+        endpoint.connect().await?.create_bucket().await?;
+        let role =
+            |role| Processors::only(cluster.names(role).iter().filter_map(|name| cluster.process_id(name)));
+        let roles = vec![
+            ("gateway", Processors::only([gateway.0.id()])),
+            ("masters", role(Role::Master)),
+            ("chunkservers", role(Role::Chunkserver)),
+        ];
+        Ok(Self { name, endpoint, roles, _gateway: Some(gateway) })
+    }
+
     /// Stores new objects for `duration`, then reads random ones of them for as long.
     async fn put_and_get(
         &self,

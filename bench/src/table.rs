@@ -112,13 +112,15 @@ impl Table {
         for row in self.shown() {
             let times = row.p50_ms.zip(row.p99_ms).map(|(p50, p99)| format!("{p50:.2} / {p99:.1}"));
             let range = row.ratio_range.map(|[low, high]| format!(" ({low:.2} to {high:.2})"));
+            let cost_unit = if row.unit == "GB/s" { "s/GB" } else { "us/op" };
+            let cost = (row.cost > 0.0).then(|| format!("{} {cost_unit}", number(row.cost)));
             cells.push([
                 row.workload.into(),
                 format!("{} {}", number(row.gfs), row.unit),
                 format!("{} {}", number(row.limit), row.unit),
                 format!("{:.2}{}", row.ratio, range.unwrap_or_default()),
                 times.unwrap_or_default(),
-                format!("{} {}", number(row.cost), if row.unit == "GB/s" { "s/GB" } else { "us/op" }),
+                cost.unwrap_or_default(),
                 row.limit_name.into(),
             ]);
         }

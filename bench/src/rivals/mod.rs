@@ -1,18 +1,27 @@
-//! Starts SeaweedFS and MinIO, if `weed` and `minio` are installed. conda-forge has them as `seaweedfs` and
-//! `minio-server`.
+//! Starts the systems that gfs is compared with, if they are installed. conda-forge has `seaweedfs`, `minio-server`, `garage`
+//! and `etcd`; Debian has `nats-server`.
+//!
+//! May use: `s3`.
+
+mod etcd;
+mod garage;
+mod nats;
 
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use gfs_tests::{Hosts, Loopback, eventually};
 use rusty_s3::Credentials;
 use tempfile::TempDir;
 
 use crate::s3::{Endpoint, Process, START_PATIENCE};
 
-const KEY: &str = "bench";
-const SECRET: &str = "only-for-the-bench";
+/// Garage takes only keys and secrets of this form.
+const KEY: &str = "GK0123456789abcdef01234567";
+const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 /// The running servers of another system. They end when this value is dropped.
 pub(crate) struct Rival {
@@ -24,7 +33,7 @@ pub(crate) struct Rival {
     _directory: TempDir,
 }
 
-pub(crate) async fn start_all() -> Result<Vec<Rival>> {
+pub(crate) async fn start_object_stores() -> Result<Vec<Rival>> {
     let mut rivals = Vec::new();
     if is_installed("weed", "version") {
         rivals.push(start_seaweedfs().await?);
@@ -32,7 +41,35 @@ pub(crate) async fn start_all() -> Result<Vec<Rival>> {
     if is_installed("minio", "--version") {
         rivals.push(start_minio().await?);
     }
+    if is_installed("garage", "--version") {
+        rivals.push(garage::start().await?);
+    }
     Ok(rivals)
+}
+
+/// The three servers of another replicated log, and one connection to their leader.
+pub(crate) struct LogRival {
+    pub(crate) name: &'static str,
+    /// What the system has done when it answers an append.
+    pub(crate) promise: &'static str,
+    pub(crate) append: Box<dyn Fn(Bytes) -> BoxFuture<'static, Result<()>> + Send + Sync>,
+    _processes: Vec<Process>,
+    _directory: TempDir,
+}
+
+pub(crate) async fn start_logs() -> Result<Vec<LogRival>> {
+    let mut rivals = Vec::new();
+    if is_installed("nats-server", "--version") {
+        rivals.push(nats::start().await?);
+    }
+    if is_installed("etcd", "--version") {
+        rivals.push(etcd::start().await?);
+    }
+    Ok(rivals)
+}
+
+fn three_free_addresses() -> Result<Vec<String>> {
+    (0..3).map(|_| Loopback.address("rival")).collect()
 }
 
 fn is_installed(program: &str, argument: &str) -> bool {
