@@ -51,6 +51,18 @@ def test_replacing_keeps_attributes_unless_fresh(fs, home):
     assert fs.xattrs(path) == {}
 
 
+@pytest.mark.parametrize("content", ["", "2"])
+def test_replacing_keeps_what_the_call_does_not_set(fs, home, content):
+    path = f"{home}/a"
+    fs.write(path, "1", permissions=0o600, owner=7, group=8, xattrs={"user.a": "old", "user.b": "old"})
+    kept = fs.write(path, content, group=9, xattrs={"user.b": "new"})
+    assert (kept.permissions, kept.owner, kept.group) == (0o600, 7, 9)
+    assert fs.xattrs(path) == {"user.a": b"old", "user.b": b"new"}
+    fs.symlink(path, f"{home}/link")
+    assert fs.write(f"{home}/link", "3").permissions == 0o600
+    assert fs.read(path) == b"3"
+
+
 def test_times_keep_their_precision(fs, home):
     early = datetime(1960, 1, 2, 3, 4, 5, 6, tzinfo=UTC)
     changed = fs.change(home, modified=early, accessed_ns=1_700_000_000_123_456_789, trash_seconds=1.5)

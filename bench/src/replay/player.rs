@@ -278,6 +278,7 @@ impl Player {
             target,
             changes,
             replace: logged.replace,
+            inherits: logged.inherits,
             length: logged.length,
             ..Default::default()
         };

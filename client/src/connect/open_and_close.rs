@@ -137,6 +137,7 @@ fn start(
         cluster,
         producer: environment.random.bits64(),
         records: AtomicU64::new(1),
+        leader_can_inherit: false.into(),
         new_files_in_a_row: AtomicU32::new(0),
         holds: HeldFiles::default(),
         claims: Default::default(),

@@ -31,7 +31,7 @@ impl Drafts for FakeMaster {
                 let servers = cluster.chunks[&handle].members.iter().map(|server| replica(*server)).collect();
                 pb::Draft { handle, servers, ..Default::default() }
             };
-            Ok(pb::BeginReply { drafts: (0..count.max(1)).map(|_| draft()).collect() })
+            Ok(pb::BeginReply { drafts: (0..count.max(1)).map(|_| draft()).collect(), can_inherit: false })
         })
         .await
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -61,6 +61,8 @@ pub(crate) struct Core {
     pub(crate) records: AtomicU64,
     /// How many uploads in a row replaced no file. After several, small uploads skip the lookup of their target.
     pub(crate) new_files_in_a_row: AtomicU32,
+    /// Whether the leader keeps the attributes of replaced small files. False from a refusal until the next new drafts.
+    pub(crate) leader_can_inherit: AtomicBool,
     pub(crate) holds: HeldFiles,
     pub(crate) claims: Mutex<ClaimedDirectories>,
     pub(crate) lock_watch: Arc<LockWatch>,

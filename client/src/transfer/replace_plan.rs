@@ -97,10 +97,18 @@ impl<'a> StorePlan<'a> {
         Self { core, at, options, target, moves, rounds: 0, has_made_parents: false, needs_lookup }
     }
 
-    /// Whether the name is probably free, so that a small file can be stored without [`StorePlan::look_up_replaced_file`].
-    pub(crate) fn is_target_probably_free(&self) -> bool {
-        self.moves.condition.is_none()
-            && self.core.new_files_in_a_row.load(Ordering::Relaxed) >= NEW_FILES_BEFORE_GUESS
+    /// Like [`StorePlan::look_up_replaced_file`], for a file that is stored in one step. Asks nobody if the leader can keep
+    /// the attributes, or if the name is probably free.
+    pub(crate) async fn prepare_small_file(&mut self) -> Result<()> {
+        if self.needs_lookup && self.moves.condition.is_none() {
+            self.moves.inherits = self.core.leader_can_inherit.load(Ordering::Relaxed);
+            if self.moves.inherits
+                || self.core.new_files_in_a_row.load(Ordering::Relaxed) >= NEW_FILES_BEFORE_GUESS
+            {
+                return Ok(());
+            }
+        }
+        self.look_up_replaced_file().await
     }
     /// Looks up the file that is there now, if the new one will keep its attributes.
     pub(crate) async fn look_up_replaced_file(&mut self) -> Result<()> {
@@ -128,6 +136,10 @@ impl<'a> StorePlan<'a> {
         let has_condition = self.options.moves.condition.is_some();
         if !self.options.keeps_attributes || has_condition || !is_race || self.rounds == ROUNDS_MAX {
             return Err(error);
+        }
+        if self.moves.inherits && matches!(error, Error::AlreadyExists { .. }) {
+            // The next targets are probably of the same kind, and each refusal wastes a draft.
+            self.core.leader_can_inherit.store(false, Ordering::Relaxed);
         }
         self.rounds += 1;
         let before = (self.target.clone(), self.moves.clone());

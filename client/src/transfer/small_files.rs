@@ -200,7 +200,9 @@ impl Core {
             let request = request.clone();
             async move { unimplemented_to_not_upgraded(drafts.begin(request).await) }
         };
-        let mut drafts = self.ask_leader(patience, ask).await?.drafts.into_iter();
+        let reply = self.ask_leader(patience, ask).await?;
+        self.leader_can_inherit.store(reply.can_inherit, Ordering::Relaxed);
+        let mut drafts = reply.drafts.into_iter();
         let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the draft"))?;
         self.spare_drafts.keep(place, drafts.collect(), count, self.now());
         Ok(draft)
@@ -224,6 +226,7 @@ impl Core {
             servers: draft.servers,
             entry: options.reserved.map_or(0, EntryId::raw),
             receipt: draft.receipt,
+            inherits: options.inherits,
         };
         let call = |master: Master, id| {
             let mut drafts = master.drafts();

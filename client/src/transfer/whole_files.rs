@@ -197,9 +197,7 @@ impl Core {
         let patience = self.patience();
         let mut plan = StorePlan::new(self, target, options);
         if *is_all && options.holes.is_empty() {
-            if !plan.is_target_probably_free() {
-                plan.look_up_replaced_file().await?;
-            }
+            plan.prepare_small_file().await?;
             progress(bytes.len() as u64);
             loop {
                 match self.try_store_in_one_step(&plan.target, &plan.moves, bytes).await {

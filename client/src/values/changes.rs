@@ -291,6 +291,8 @@ pub struct MoveOptions {
     pub(crate) length: Option<u64>,
     /// The reserved id of a new file in a claimed directory.
     pub(crate) reserved: Option<EntryId>,
+    /// Of a small file: the leader may replace a file, if it keeps its attributes.
+    pub(crate) inherits: bool,
 }
 
 impl MoveOptions {

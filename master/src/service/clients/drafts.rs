@@ -9,7 +9,7 @@ use crate::service::messages::convert::{self, check_group_size, trail_of_part};
 use crate::service::{Answer, CommittedCommand, Service};
 use crate::state::namespace::small_files;
 use crate::state::schema::command::ATTRIBUTES_LEVEL;
-use crate::state::{Applied, Command, Entry, Framed, SmallFile};
+use crate::state::{Applied, Command, Condition, Entry, Framed, SmallFile};
 
 /// Maximum number of drafts in one answer.
 const DRAFTS_MAX: u32 = gfs_proto::limits::DRAFTS_MAX;
@@ -40,7 +40,7 @@ impl pb::drafts_server::Drafts for Service {
             };
             drafts.extend(together.iter().map(draft));
         }
-        Ok(Response::new(pb::BeginReply { drafts: self.with_draft_passes(drafts)? }))
+        Ok(Response::new(pb::BeginReply { drafts: self.with_draft_passes(drafts)?, can_inherit: true }))
     }
 
     async fn publish_all(&self, request: Request<pb::PublishAllRequest>) -> Answer<pb::PublishAllReply> {
@@ -85,7 +85,7 @@ impl pb::drafts_server::Drafts for Service {
         let handle = self.verified_handle_or_dummy(request.handle, &request.servers, &request.receipt)?;
         let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
         let length = request.length;
-        let changes = attributes::parse_changes(request.changes);
+        let mut changes = attributes::parse_changes(request.changes);
         if request.entry != 0 {
             let entry = EntryId::from_raw(request.entry);
             let command = Command::Add { at, entry, length, handle, members: members.clone(), changes };
@@ -93,16 +93,24 @@ impl pb::drafts_server::Drafts for Service {
             self.parts.drafts.record_published([(handle, &*members)]);
             return self.file_reply(added);
         }
+        let (mut replace, mut condition) = (request.replace, attributes::parse_condition(request.condition));
+        if request.inherits
+            && request.condition.is_none()
+            && let Some(id) = self.inherit_attributes(&at, members.len(), &mut changes).await?
+        {
+            (replace, condition) = (true, Condition { id, change: 0 });
+        }
         let command = Command::Publish {
             at: at.clone(),
-            replace: request.replace,
-            condition: attributes::parse_condition(request.condition),
+            replace,
+            condition,
             length,
             handle,
             members: members.clone(),
             changes,
         };
-        let published = if request.replace {
+        // An earlier attempt may have replaced a file, even if this one finds none.
+        let published = if replace || request.inherits {
             self.end_leases_and_propose_unlink(request.request, &at, command).await?
         } else {
             self.propose_mutation(request.request, command).await?

@@ -7,6 +7,7 @@ pub(crate) mod claims;
 pub(crate) mod delete_and_replace;
 pub(crate) mod drafts;
 pub(crate) mod files;
+mod inherit;
 pub(crate) mod lookup;
 pub(crate) mod master;
 pub(crate) mod passes;

@@ -22,7 +22,8 @@ pub(crate) const EXTENDED_NAME_MAX: usize = 255;
 pub(crate) const EXTENDED_COUNT_MAX: u32 = 256;
 const _: () = assert!(EXTENDED_COUNT_MAX as usize * (EXTENDED_NAME_MAX + 1) <= 64 * 1024);
 /// The attributes in which S3 gateways describe the content of a file (`gateway/src/mapping/stored_metadata.rs`).
-const S3_CONTENT_ATTRIBUTES: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.headers", "trusted.gfs.s3.parts"];
+pub(crate) const S3_CONTENT_ATTRIBUTES: [&str; 3] =
+    ["trusted.gfs.s3", "trusted.gfs.s3.headers", "trusted.gfs.s3.parts"];
 
 pub(crate) struct AttributeUpdate<'a> {
     pub(crate) name: &'a str,
