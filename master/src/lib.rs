@@ -269,7 +269,7 @@ async fn serve_until(
     let refreshed = service.clone();
     let refresh = move || {
         let service = refreshed.clone();
-        async move { service.catch_up_with_leader().await }
+        async move { service.refresh_state().await }
     };
     let ticked = service.clone();
     let tick_access = move || {

@@ -59,6 +59,10 @@ impl Moment {
     pub fn plus(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(duration))
     }
+    /// An earlier moment, but none before the clock's start.
+    pub fn minus(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(duration))
+    }
     /// The time since `earlier`; zero if `earlier` is the later of the two.
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)

@@ -9,11 +9,11 @@ use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::{Clock, UnixMs};
 use gfs_proto::trail::{self, Place, Waiting};
 use gfs_proto::{Environment, Error, Result, fault, pb};
-use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
 };
+use openraft::{LinearizerOption, ReadPolicy};
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -30,6 +30,7 @@ use super::storage::state_machine::Notifiers;
 use super::storage::store::{ReadView, StateStore};
 use super::storage::types;
 use super::storage::types::{EncodedProposal, Metrics, Raft, TypeConfig};
+use super::transport::confirmation::{ROUTINE_AGE_MAX, Recency};
 use super::transport::network::{self, Network};
 use super::transport::shared_rounds::{RequestCoalescer, make_round_asking_leader};
 use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode};
@@ -293,11 +294,20 @@ impl Node {
     /// # Errors
     /// [`Error::NotLeader`] or [`Error::Unavailable`] if no leader with a quorum answers.
     pub async fn read_index(&self) -> Result<LogIndex> {
+        self.catch_up(Recency::Now).await
+    }
+
+    /// Like [`Node::read_index`], but usually without a round. Returns how old the state may have been at the call.
+    pub(crate) async fn catch_up_routinely(&self) -> Result<Duration> {
+        self.catch_up(Recency::Routine).await.map(|_| ROUTINE_AGE_MAX)
+    }
+
+    async fn catch_up(&self, recency: Recency) -> Result<LogIndex> {
         let leadership = self.inner.leadership.borrow().clone();
         let waiting = trail::waiting(Place::Commit);
         let confirmed = match leadership.leader {
-            _ if leadership.leading => self.leader_read_index().await?,
-            Some(_) => self.ask_leader_for_read_index().await?,
+            _ if leadership.leading => self.own_read_index(recency).await?,
+            Some(_) => self.ask_leader_for_read_index(recency).await?,
             None => return Err(Error::NotLeader { leader: None }),
         };
         let applied = self.until_applied(confirmed.index).await;
@@ -348,6 +358,10 @@ impl Node {
     /// Confirms with a quorum that this node leads, and returns its commit index. Fails with [`Error::NotLeader`] if it
     /// doesn't lead, and with [`Error::Unavailable`] without a quorum.
     pub async fn leader_read_index(&self) -> Result<ReadIndex> {
+        self.own_read_index(Recency::Now).await
+    }
+
+    async fn own_read_index(&self, recency: Recency) -> Result<ReadIndex> {
         let raft = self.inner.raft.clone();
         let network = self.inner.network.clone();
         let leader = self.inner.id;
@@ -358,7 +372,10 @@ impl Node {
                 fault::try_reach("raft::read_index::before").await?;
                 let began = network.environment.clock.moment();
                 // Don't use `LeaseRead`: openraft's lease reads are unsafe if a follower restarts quickly.
-                let confirmed = raft.get_read_linearizer(ReadPolicy::ReadIndex);
+                let confirmed = raft.get_read_linearizer(match recency {
+                    Recency::Now => ReadPolicy::ReadIndex.into(),
+                    Recency::Routine => LinearizerOption::new(Some(ROUTINE_AGE_MAX), true),
+                });
                 let confirmed =
                     tokio::time::timeout(READ_TIMEOUT, confirmed).await.map_err(|_| no_quorum_error())?;
                 let confirmed = confirmed.map_err(|error| match error {
@@ -372,14 +389,19 @@ impl Node {
                 let id = confirmed.read_log_id();
                 let term = network.restart.term_for_chunkservers(id.committed_leader_id().term);
                 let index = LogIndex::from_raw(id.index());
-                network.confirmation.lock().renew(began, index);
+                if recency == Recency::Now {
+                    network.confirmation.lock().renew(began, index);
+                }
                 Ok(ReadIndex { term, leader, index })
             }
         };
-        self.inner.read_here.join_next_round(round).await
+        match recency {
+            Recency::Now => self.inner.read_here.join_next_round(round).await,
+            Recency::Routine => Box::pin(round()).await,
+        }
     }
 
-    async fn ask_leader_for_read_index(&self) -> Result<ReadIndex> {
+    async fn ask_leader_for_read_index(&self, recency: Recency) -> Result<ReadIndex> {
         let network = self.inner.network.clone();
         let clock = self.inner.clock.clone();
         let room = self.inner.room.clone();
@@ -390,14 +412,18 @@ impl Node {
             let free_bytes = room.free_bytes(own);
             async move {
                 let (confirmed, group) =
-                    network.read_index(&address, clock.common_time(), free_bytes).await?;
+                    network.read_index(&address, clock.common_time(), free_bytes, recency).await?;
                 if let Some(time) = group {
                     clock.set_common_time(time);
                 }
                 Ok(confirmed)
             }
         };
-        self.inner.read_there.join_next_round(make_round_asking_leader(self.leadership(), ask)).await
+        let round = make_round_asking_leader(self.leadership(), ask);
+        match recency {
+            Recency::Now => self.inner.read_there.join_next_round(round).await,
+            Recency::Routine => round().await,
+        }
     }
 
     /// Makes one call to the leader, which must be another master.
@@ -433,7 +459,8 @@ impl Node {
         let report =
             VersionReport { release: request.release.clone(), level: request.level, holds: request.holds };
         self.inner.levels.record(MasterId::from_raw(request.master), report);
-        let ReadIndex { term, leader, index } = self.leader_read_index().await?;
+        let recency = if request.is_routine { Recency::Routine } else { Recency::Now };
+        let ReadIndex { term, leader, index } = self.own_read_index(recency).await?;
         let group_ms = self.inner.clock.common_time().map(UnixMs::raw);
         let stranger = !self.wait_and_check_member(MasterId::from_raw(request.master), index).await?;
         Ok(pb::ReadIndexReply {

@@ -239,6 +239,18 @@ impl Service {
         Ok(())
     }
 
+    /// Like [`Self::catch_up_with_leader`], for the regular refresh: it relies on the leader's heartbeats.
+    pub(crate) async fn refresh_state(&self) -> Result<()> {
+        if self.fresh_at.lock().is_none() {
+            return self.catch_up_with_leader().await;
+        }
+        let asked = self.environment.clock.moment();
+        let age = self.node.catch_up_routinely().await?;
+        let mut fresh_at = self.fresh_at.lock();
+        *fresh_at = fresh_at.max(Some(asked.minus(age)));
+        Ok(())
+    }
+
     fn acquire_call_permit(&self) -> Result<SemaphorePermit<'_>> {
         self.calls.try_acquire().map_err(|_| busy_error("the master", "too many calls are under way"))
     }

@@ -11,6 +11,19 @@ const VALID_FOR: Duration = Duration::from_millis(40);
 pub(crate) const SUCCESSOR_WAIT: Duration = Duration::from_millis(50);
 const _: () = assert!(SUCCESSOR_WAIT.as_millis() * 4 / 5 >= VALID_FOR.as_millis());
 
+/// The age up to which a heartbeat counts for [`Recency::Routine`]: more than the time between two. Followers rely on it, so it
+/// must never grow.
+pub(crate) const ROUTINE_AGE_MAX: Duration = Duration::from_millis(150);
+
+/// When a majority must have confirmed a read index.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Recency {
+    /// After it was requested.
+    Now,
+    /// With the last heartbeat. The index may lack what a new leader has committed since.
+    Routine,
+}
+
 /// The last confirmation that this master leads.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmation {

@@ -35,7 +35,7 @@ use tonic::transport::Channel;
 
 use super::address_book::Addresses;
 use super::checkpoint_transfer;
-use super::confirmation::Confirmation;
+use super::confirmation::{Confirmation, Recency};
 use super::empty_appends::drop_redundant_empty_messages;
 use super::message;
 use super::message::{
@@ -234,8 +234,9 @@ impl Network {
         address: &str,
         group: Option<UnixMs>,
         free_bytes: Option<u64>,
+        recency: Recency,
     ) -> gfs_proto::Result<(ReadIndex, Option<UnixMs>)> {
-        let reply = self.ask_leader(address, group, free_bytes).await?;
+        let reply = self.ask_leader(address, group, free_bytes, recency).await?;
         let confirmed = ReadIndex {
             term: Term::from_raw(reply.term),
             leader: MasterId::from_raw(reply.leader),
@@ -249,6 +250,7 @@ impl Network {
         address: &str,
         group: Option<UnixMs>,
         free_bytes: Option<u64>,
+        recency: Recency,
     ) -> gfs_proto::Result<pb::ReadIndexReply> {
         let mut peer = self.peer_client(address)?;
         let VersionReport { release, level, holds } = self.own.report();
@@ -261,6 +263,7 @@ impl Network {
             level,
             release,
             holds,
+            is_routine: recency == Recency::Routine,
         };
         self.call_with_timeout(address, PEER_TIMEOUT, peer.read_index(question)).await
     }
@@ -283,7 +286,7 @@ impl Network {
 
     /// Asks the leader whether this master is a member.
     pub(crate) async fn is_member(&self, address: &str) -> gfs_proto::Result<bool> {
-        Ok(!self.ask_leader(address, None, None).await?.stranger)
+        Ok(!self.ask_leader(address, None, None, Recency::Now).await?.stranger)
     }
 
     /// Whether this master belongs to an old group that an operator has replaced with a new one (docs/develop/decisions/0030).
