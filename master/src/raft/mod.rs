@@ -19,6 +19,7 @@ mod membership;
 mod moved_masters;
 mod new_volume;
 mod node;
+mod reads;
 pub(crate) mod reports;
 mod service;
 mod start;
