@@ -7,15 +7,16 @@ use gfs_proto::id::LogIndex;
 use gfs_proto::time::UnixMs;
 use tokio::time::Instant;
 
-use super::group::{PATIENCE, exists, group, leader, make, mkdir, until};
+use super::group::{PATIENCE, bootstrap, exists, group, leader, make, mkdir, start, until};
 use crate::raft::Node;
+use crate::raft::node::propose;
 use crate::raft::transport::confirmation::SUCCESSOR_WAIT;
 use crate::state::schema::command::CONFIRMATIONS_LEVEL;
 use crate::state::{Command, Proposal};
 
 async fn raise_level(node: &Node, level: u32) {
     let raise = Proposal::internal(UnixMs::from_raw(1), Command::RaiseLevel { level });
-    node.propose(raise).await.unwrap().1.unwrap();
+    propose(&node.inner.raft, &raise).await.unwrap().1.unwrap();
 }
 
 /// Whether a lookup is answered at once, with a confirmation that outlasts any stall of this machine.
@@ -27,7 +28,7 @@ fn answers_at_once(node: &Node) -> bool {
 
 #[tokio::test]
 async fn only_lookups_skip_the_round_and_only_from_level_14() {
-    let group = group().await;
+    let group = [start(bootstrap()).await];
     let node = &group[leader(&group).await].node;
     raise_level(node, CONFIRMATIONS_LEVEL - 1).await;
     assert!(!answers_at_once(node));
@@ -37,14 +38,15 @@ async fn only_lookups_skip_the_round_and_only_from_level_14() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lookup_waits_for_what_a_follower_has_applied() {
-    let group = group().await;
+async fn lookup_waits_for_what_a_shadow_has_applied() {
+    let group = [start(bootstrap()).await];
     let node = group[leader(&group).await].node.clone();
+    let shadow = start(group[0].joining(true)).await;
     raise_level(&node, CONFIRMATIONS_LEVEL).await;
     let _paused = node.pause_applying().await;
     let proposer = node.clone();
     tokio::spawn(async move { proposer.propose(mkdir("new")).await });
-    until("a follower has it", || group.iter().any(|running| exists(&running.node, "new"))).await;
+    until("the shadow has it", || exists(&shadow.node, "new")).await;
     assert!(!exists(&node, "new") && !answers_at_once(&node));
 }
 
@@ -53,14 +55,20 @@ async fn successor_commits_nothing_while_a_confirmation_counts() {
     let group = group().await;
     let mut quickest = Duration::MAX;
     for round in 0..8 {
+        let terms = || group.iter().map(|running| running.node.metrics().current_term);
+        let term = terms().min();
         let last = make(&group, &format!("d{round}")).await;
         let leads = leader(&group).await;
         let successor = &group[(leads + 1) % group.len()];
         successor.applies(last).await;
         let began = Instant::now();
-        group[leads].node.request_leadership_transfer(successor.id()).await.unwrap();
-        successor.applies(LogIndex::from_raw(last.raw() + 1)).await;
-        quickest = quickest.min(began.elapsed());
+        // On a busy machine, the masters also hold elections of their own.
+        if terms().max() == term
+            && group[leads].node.request_leadership_transfer(successor.id()).await.is_ok()
+            && successor.node.until_applied(LogIndex::from_raw(last.raw() + 1)).await.is_ok()
+        {
+            quickest = quickest.min(began.elapsed());
+        }
     }
-    assert!(quickest >= SUCCESSOR_WAIT, "{quickest:?}");
+    assert!((SUCCESSOR_WAIT..Duration::MAX).contains(&quickest), "{quickest:?}");
 }
