@@ -6,6 +6,18 @@
 {{- fail "the servers would wait for disks of their own class: name another class in master.disk.storageClass and chunkserver.disk.storageClass" }}
 {{- end }}
 {{- end }}
+{{- $parameters := dict }}
+{{- range $key, $value := .Values.storageClass.parameters }}
+{{- /* Helm reads numbers as floats, and would write a million as 1e+06. */}}
+{{- $_ := set $parameters $key (kindIs "string" $value | ternary $value (int64 $value) | toString) }}
+{{- end }}
+{{- /* Kubernetes would refuse the change, but only after Helm has changed other objects. */}}
+{{- $old := lookup "storage.k8s.io/v1" "StorageClass" "" $name }}
+{{- if and $old (eq $old.provisioner (include "gfs.driverName" .)) }}
+{{- if or (ne $old.reclaimPolicy .Values.storageClass.reclaimPolicy) (ne (toJson ($old.parameters | default dict)) (toJson $parameters)) }}
+{{- fail (printf "a storage class can't change its policy or its parameters: run `kubectl delete storageclass %s` first, which harms no volume" $name) }}
+{{- end }}
+{{- end }}
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
@@ -20,12 +32,8 @@ allowVolumeExpansion: true
 {{- with .Values.storageClass.mountOptions }}
 mountOptions: {{ toJson . }}
 {{- end }}
-{{- with .Values.storageClass.parameters }}
-parameters:
-  {{- range $key, $value := . }}
-  {{- /* Helm reads numbers as floats, and would write a million as 1e+06. */}}
-  {{ $key }}: {{ kindIs "string" $value | ternary $value (int64 $value) | quote }}
-  {{- end }}
+{{- with $parameters }}
+parameters: {{ toJson . }}
 {{- end }}
 {{- if .Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1/VolumeSnapshotClass" }}
 ---

@@ -259,6 +259,16 @@ def test_missing_directory_is_not_replaced_by_an_empty_one(shared: Release, name
     wait_for_traces(shared, {claim.volume: WHOLE})
 
 
+def test_class_changes_only_after_it_is_deleted(shared: Release) -> None:
+    values = {"storageClass": {"parameters": {"max-entries": 1_000_000}}}
+    with pytest.raises(AssertionError, match="kubectl delete storageclass gfs"):
+        shared.upgrade(values)
+    kubectl("delete", "storageclass", "gfs")
+    shared.upgrade(values)
+    shared.upgrade()
+    assert (get("storageclass", "gfs") or {})["parameters"] == {"max-entries": "1000000"}
+
+
 def test_two_releases_serve_only_their_own_claims(
     shared: Release, namespace: Namespace, other_namespace: Namespace
 ) -> None:

@@ -45,20 +45,20 @@ def test_first_section_has_at_most_ten_commands() -> None:
     assert 0 < len(text.splitlines()) <= COMMANDS_MAX
 
 
+def test_notes_work_right_after_the_installation(namespace: Namespace) -> None:
+    namespace.install({"volumes": {"enabled": False}}, wait=False)
+    notes = helm("get", "notes", "gfs", f"--namespace={namespace.name}").splitlines()
+    commands = [line for line in notes if line.startswith("  ")]
+    assert len(commands) == 3
+    assert "made a new cluster" in follow(*commands)
+
+
 def test_page_leads_to_a_volume_and_a_bucket(namespace_of_page: Namespace) -> None:
     build, *rest = blocks(FIRST_SECTION)
     assert build.startswith("export IMAGE=")
     assert follow(*rest).endswith("\nhello\n")
     assert " fuse.gfs " in namespace_of_page.pod("trial").sh("grep ' /shared ' /proc/mounts")
     assert "Created" in follow(*blocks("See what it does"))
-
-    notes = [
-        line
-        for line in helm("get", "notes", "gfs", "--namespace=gfs").splitlines()
-        if line.startswith("  kubectl")
-    ]
-    assert len(notes) == 3
-    follow(*notes)
 
     follow(*blocks("A master has lost its disk"))
     until("master 0 has an empty disk", lambda: namespace_of_page.events("Joining"))
