@@ -5,7 +5,8 @@ HUB=198.18.0.1
 # The Go programs trade memory for processor time.
 export GOGC=300
 
-start() { { "${@:2}" || echo "$1" >>"$RUN/failed"; } >"$RUN/log/$1" 2>&1 & }
+# Linux shares the processors among sessions, and each container has one. In one session, all these servers would starve.
+start() { { setsid --wait "${@:2}" || echo "$1" >>"$RUN/failed"; } >"$RUN/log/$1" 2>&1 & }
 
 # Gives up early if a server has ended.
 retry() {

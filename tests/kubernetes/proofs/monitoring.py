@@ -1,7 +1,8 @@
 """A real Prometheus scrapes every pod, and judges each release by itself.
 
 The Prometheus Operator is in no package. So its kinds are declared here without a schema, and this file
-turns the monitors into a configuration, as the operator's manual describes it.
+turns the monitors into a configuration, as the operator's manual describes it. Debian's Prometheus can't
+ask Kubernetes for pods, so this file lists them, too.
 """
 
 import contextlib
@@ -17,6 +18,7 @@ from frame.commands import RUN
 
 ADDRESS = "127.0.0.1:9090"
 VALUES = {
+    "storageClass": {"name": "monitored"},
     "monitoring": {"enabled": True, "interval": "5s", "gatewayName": "s3.test"},
     "gateway": {"extraArgs": ["--tls-names=s3.test"]},
 }
@@ -34,6 +36,17 @@ def declare(kind: str) -> None:
     head = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
     apply(head | {"metadata": {"name": f"{plural}.{group}"}, "spec": spec})
     kubectl("wait", "--for=condition=Established", f"crd/{plural}.{group}")
+
+
+def discover(namespace: Namespace) -> Iterator[Json]:
+    """A target for each port of each pod, with the labels that Prometheus' own discovery gives it."""
+    for pod in namespace.items("pods"):
+        facts = {"namespace": namespace.name, "pod_name": pod["metadata"]["name"]}
+        facts |= {f"pod_label_{key}": value for key, value in pod["metadata"]["labels"].items()}
+        for port in (port for container in pod["spec"]["containers"] for port in container.get("ports", [])):
+            facts["pod_container_port_name"] = port["name"]
+            labels = {re.sub(r"\W", "_", f"__meta_kubernetes_{key}"): value for key, value in facts.items()}
+            yield {"targets": [f"{pod['status']['podIP']}:{port['containerPort']}"], "labels": labels}
 
 
 def scrape_config(namespace: Namespace, monitor: Json, folder: Path) -> Json:
@@ -61,13 +74,7 @@ def scrape_config(namespace: Namespace, monitor: Json, folder: Path) -> Json:
         "job_name": monitor["metadata"]["name"],
         "scrape_interval": endpoint["interval"],
         "scheme": endpoint.get("scheme", "http"),
-        "kubernetes_sd_configs": [
-            {
-                "role": "pod",
-                "kubeconfig_file": str(RUN / "admin.conf"),
-                "namespaces": {"names": [namespace.name]},
-            }
-        ],
+        "static_configs": list(discover(namespace)),
         "relabel_configs": steps,
     }
     if tls := endpoint.get("tlsConfig"):

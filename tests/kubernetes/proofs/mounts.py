@@ -152,7 +152,7 @@ def test_wrong_volume_says_why_and_leaves_nothing(shared: Release) -> None:
     pods = [volume.start_pod("waits", "node1", wait=False) for volume in reasons]
     until(
         "all reasons are Events",
-        lambda: all(why in str(shared.namespace.events("FailedMount")) for why in reasons.values()),
+        lambda: all(why in "".join(shared.namespace.events("FailedMount")) for why in reasons.values()),
     )
     assert not any(pod.is_ready() for pod in pods)
     for pod in pods:
