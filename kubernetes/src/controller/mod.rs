@@ -94,7 +94,8 @@ async fn lead(context: &Context, disk: &Disk) {
     let mut topics = None;
     loop {
         let next = Instant::now() + PERIOD;
-        if topics.is_some() && context.gfs.run(&["whoami"]).await.is_ok() {
+        // The leader must answer. A master that has missed a renewal of the authority still takes the old token.
+        if topics.is_some() && context.gfs.run(&["key", "list"]).await.is_ok() {
             sleep(LOGIN_PERIOD).await;
             continue;
         }
