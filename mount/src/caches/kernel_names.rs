@@ -86,11 +86,19 @@ struct Refusal {
     is_ignored: bool,
     /// Whether the thread has looked up a whole path since.
     is_repeated: bool,
+    /// The name of the file whose `open` was refused, until the thread opens a file again.
+    opening: Option<NameHash>,
     /// The last name in the target of the last symbolic link that the thread has looked up since.
     link_target: Option<String>,
 }
 
 impl Refusal {
+    /// Whether a lookup belongs to the second attempt of an `open`. While other threads use the name, the kernel may look
+    /// it up any number of times in one attempt.
+    fn is_opening_again(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
+        let is_step = |name| name == NameHash::of(lookup.at) || entry.is_symlink();
+        self.opening.is_some_and(is_step) && self.until > lookup.began
+    }
     /// Whether a lookup is most likely a step through a symbolic link in the second attempt of the refused call.
     fn is_following_link(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
         let is_step = match &self.link_target {
@@ -215,6 +223,14 @@ impl KernelNames {
     pub(crate) fn end_call(&self, caller: Caller) {
         self.0.lock().refusals.remove(&caller);
     }
+    /// Notes how a thread's `open` has ended: `refused` is the file that was gone.
+    pub(crate) fn end_open(&self, caller: Caller, refused: Option<EntryId>) {
+        let mut names = self.0.lock();
+        let name = refused.and_then(|id| names.by_id.find(&id)).map(GivenName::hash);
+        if let Some(last) = names.refusals.find_mut(&caller).filter(|_| caller != Caller::UNKNOWN) {
+            last.opening = name;
+        }
+    }
     /// How long the kernel may use a name of a listing: at most `valid`.
     pub(crate) fn validity_of_listed(
         &self,
@@ -281,9 +297,10 @@ impl KernelNames {
             .find(&hash)
             .is_some_and(|name| is_recent(name.replaced) && is_recent(name.shared));
         let is_only_read = is_unclear && !is_recent(names.renamed_to.find(&hash).copied());
-        let is_following =
-            names.refusals.find(&lookup.caller).is_some_and(|last| last.is_following_link(lookup, entry));
-        !is_only_read && !is_following && names.other_name(hash, entry, lookup.began).is_some()
+        let is_second_attempt = names.refusals.find(&lookup.caller).is_some_and(|last| {
+            last.is_following_link(lookup, entry) || last.is_opening_again(lookup, entry)
+        });
+        !is_only_read && !is_second_attempt && names.other_name(hash, entry, lookup.began).is_some()
     }
     /// The part of an entry's path that the kernel may have followed without asking at this time, and the directory where
     /// that part begins.
@@ -332,7 +349,7 @@ impl KernelNames {
         let path = std::iter::once(hash).chain(names.upwards(at.0).map(GivenName::hash)).collect();
         names.refusals.insert(
             caller,
-            Refusal { names: path, until, is_ignored, is_repeated: false, link_target: None },
+            Refusal { names: path, until, is_ignored, is_repeated: false, opening: None, link_target: None },
         );
         true
     }

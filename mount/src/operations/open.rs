@@ -41,9 +41,13 @@ impl Tree {
             // the kernel looks the name up again and opens the file that has it now.
             Err(Errno::ENOENT) => {
                 self.try_refuse_entry(caller, id, false);
+                self.kernel_names.end_open(caller, Some(id));
                 Err(Errno::ESTALE)
             }
-            opened => opened,
+            opened => {
+                self.kernel_names.end_open(caller, None);
+                opened
+            }
         }
     }
     async fn open_unless_gone(

@@ -48,6 +48,19 @@ async fn repeated_call_is_not_refused_for_another_reason() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn repeated_open_may_look_its_name_up_many_times() {
+    let names = KernelNames::default();
+    let (replaced, replacing) = (entry(8, EntryKind::File), entry(9, EntryKind::File));
+    look_up(&names, NEW, &replaced);
+    look_up(&names, OLD, &replacing);
+    assert!(names.try_refuse(THREAD, NEW, false));
+    names.end_open(THREAD, Some(replaced.id));
+    assert_eq!([(); 4].map(|()| look_up(&names, NEW, &replacing)), [Some(Duration::ZERO); 4]);
+    names.end_open(THREAD, None);
+    assert_eq!(look_up(&names, NEW, &replacing), None, "the next call may be a rename");
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_rename_to_one_target_is_refused() {
     let names = KernelNames::default();
     for file in [8, 9].map(|id| entry(id, EntryKind::File)) {
