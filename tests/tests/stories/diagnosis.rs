@@ -30,6 +30,7 @@ async fn explain_tells_a_plain_user_why_repair_waits() {
     let fs = cluster.connect().await.unwrap();
     fs.write("/d/film", vec![7; 5 << 19]).parents().await.unwrap();
     fs.write("/d/private", "x").await.unwrap();
+    fs.write("/note", "x").await.unwrap();
     printed(&run(&cluster, "chmod 600 /d/private"));
     printed(&run(&cluster, "cluster set --lost-after 1h"));
     let (_, as_ann) = add_user(&cluster, "ann");
@@ -54,7 +55,9 @@ async fn explain_tells_a_plain_user_why_repair_waits() {
     // In 59 min, or a little sooner on a slow machine.
     until_printed(&cluster, &explain, &["Repair begins in 5"]).await;
     printed(&run(&cluster, &format!("server maintenance {third} 1h")));
-    until_printed(&cluster, &explain, &["waits for a chunkserver in maintenance"]).await;
+    // The silent server has lost the chunks whose primary it was, perhaps all of the film. A small file has no primary.
+    until_printed(&cluster, &format!("explain /note {as_ann}"), &["waits for a chunkserver in maintenance"])
+        .await;
     printed(&run(&cluster, &format!("server maintenance {third} --end")));
     printed(&run(&cluster, "cluster set --lost-after 5s"));
     until_printed(&cluster, &explain, &["All is well"]).await;

@@ -162,7 +162,11 @@ async fn each_rpc_goes_to_the_group_of_its_row() {
     let [at_root, at_volume] = [&cluster.masters()[0], &volume.masters[0]]
         .map(|address| net::channel(Arc::new(TcpNet), address, PATIENCE).unwrap());
     let mut rows = std::collections::BTreeMap::<String, String>::new();
-    for method in Method::ALL.iter().filter(|method| !method.name().starts_with("Chunkserver/")) {
+    let mut methods: Vec<_> =
+        Method::ALL.iter().filter(|method| !method.name().starts_with("Chunkserver/")).collect();
+    // This request has no field that could be wrong, so it does remove the volume.
+    methods.sort_by_key(|method| matches!(method, Method::VolumesRetire));
+    for method in methods {
         let heading = format!(
             "older program at the root group: {}; at a volume: {}; newer one at a volume: {}",
             outcome_of(&at_root, *method, None).await,
