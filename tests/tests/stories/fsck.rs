@@ -27,6 +27,29 @@ fn fsck(cluster: &Cluster) -> anyhow::Result<(i32, Vec<Value>, Value)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn fsck_misses_no_replica_of_a_file_that_is_just_stored() {
+    let cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let writer = tokio::spawn(async move {
+        for _ in 0..20_000 {
+            fs.write("/small", "x").await.unwrap();
+        }
+    });
+    // The writer has drafts of the former leader in stock, and the next one waits for the reports of these.
+    for round in 0..6 {
+        cluster.run_gfs(&["master", "transfer-leader"]).unwrap();
+        for _ in 0..4 {
+            let (_, chunks, _) = fsck(&cluster).unwrap();
+            let mut replicas = chunks.iter().flat_map(|chunk| chunk["replicas"].as_array().unwrap());
+            assert!(replicas.all(|replica| replica["state"] != "missing"), "round {round}: {chunks:?}");
+            assert!(chunks.iter().all(|chunk| chunk["health"] != "lost"), "round {round}: {chunks:?}");
+        }
+    }
+    assert!(!writer.is_finished());
+    writer.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn fsck_lists_missing_replicas() {
     let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
     let local = cluster.directory().join("local");

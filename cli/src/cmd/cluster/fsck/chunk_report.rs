@@ -18,6 +18,21 @@ pub(super) fn is_damaged(chunk: &CheckedChunk) -> bool {
     chunk.replicas.iter().any(|replica| replica.member && replica_state_name(replica) == "corrupt")
 }
 
+fn missing_members(chunk: &CheckedChunk) -> impl Iterator<Item = &CheckedReplica> {
+    chunk.replicas.iter().filter(|replica| replica.member && replica.state() == ReplicaState::Missing)
+}
+
+/// Whether the chunk may only seem to lack replicas. The first version of a small file is stored without the leader,
+/// which can know the file before its servers have reported it.
+pub(super) fn may_be_unreported(chunk: &CheckedChunk) -> bool {
+    chunk.confirmed == 1 && missing_members(chunk).next().is_some()
+}
+
+/// Whether a member has shown a replica of which the leader doesn't know.
+pub(super) fn has_unreported_replica(chunk: &CheckedChunk) -> bool {
+    missing_members(chunk).any(|replica| replica.inspected.is_some_and(|inspected| inspected.present))
+}
+
 /// The state of a replica, as its server reports it. If the server has not answered: as the master knows it.
 fn replica_state_name(replica: &CheckedReplica) -> &'static str {
     match (&replica.inspected, replica.state()) {
@@ -276,6 +291,20 @@ mod tests {
             health: health.into(),
             replicas,
         }
+    }
+
+    #[test]
+    fn replica_is_unreported_only_if_its_server_shows_it() {
+        let new = |state, shown| CheckedChunk {
+            confirmed: 1,
+            ..chunk(ChunkHealth::Lost, vec![replica(1, state, shown)])
+        };
+        let answer = |present| Some(InspectReplicaReply { present, ..Default::default() });
+        assert!(may_be_unreported(&new(ReplicaState::Missing, None)));
+        assert!(!may_be_unreported(&new(ReplicaState::Away, None)));
+        let found = [answer(true), answer(false), None]
+            .map(|shown| has_unreported_replica(&new(ReplicaState::Missing, shown)));
+        assert_eq!(found, [true, false, false]);
     }
 
     #[test]

@@ -37,6 +37,10 @@ const FILES_AT_A_TIME: usize = 16;
 /// How long to wait until a new leader has the reports of the chunkservers, and how often to ask.
 const COUNT_PATIENCE: Duration = Duration::from_secs(30);
 const COUNT_PAUSE: Duration = Duration::from_millis(500);
+/// How often a chunk is looked at again whose replicas are not reported yet. Reports come twice a second.
+const REPORT_ATTEMPTS: u32 = 6;
+/// After this many replicas were missing indeed, the leader is believed. A lost disk may have held millions.
+const TRUE_ALARMS_MAX: u32 = 4;
 
 pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
     if let (Some((handle, version)), Some(server)) = (args.accept, args.from) {
@@ -55,6 +59,7 @@ pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
     let mut checker = Checker {
         session,
         silences: Vec::new(),
+        true_alarms: 0,
         details: &details,
         any_misplaced: details.chunks_misplaced > 0,
         space: ServersByRoom::from_cluster(&details),
@@ -222,6 +227,8 @@ struct Checker<'a> {
     silences: Vec<(String, Error)>,
     /// Whether the cluster has chunks in too few racks.
     any_misplaced: bool,
+    /// Number of chunks that still lacked a replica after [`Checker::wait_for_reports`].
+    true_alarms: u32,
     space: ServersByRoom,
     tally: ProblemCounts,
     bar: ProgressBar,
@@ -401,7 +408,13 @@ impl Checker<'_> {
         let is_plain = chunk.health() == ChunkHealth::BelowGoal && !chunk_report::is_damaged(&chunk);
         // If a chunk only lacks replicas, the leader's answer is enough. Otherwise ask the chunk's servers:
         // they can know more.
-        let chunk = if is_plain { chunk } else { self.inspect_on_servers(chunk).await? };
+        let chunk = if self.true_alarms < TRUE_ALARMS_MAX && chunk_report::may_be_unreported(&chunk) {
+            self.wait_for_reports(chunk).await?
+        } else if is_plain {
+            chunk
+        } else {
+            self.inspect_on_servers(chunk).await?
+        };
         if chunk.health() == ChunkHealth::Healthy && !chunk_report::is_damaged(&chunk) {
             return Ok(());
         }
@@ -409,6 +422,20 @@ impl Checker<'_> {
         self.tally.count_chunk(&chunk, shortage);
         let json = chunk_report::as_json(&position, &chunk, shortage);
         self.bar.suspend(|| self.session.print(&json, || chunk_report::as_text(&position, &chunk, shortage)))
+    }
+
+    /// Inspects a chunk until the leader knows all replicas that its members have.
+    async fn wait_for_reports(&mut self, known: CheckedChunk) -> Result<CheckedChunk, Error> {
+        let mut chunk = self.inspect_on_servers(known).await?;
+        for _ in 0..REPORT_ATTEMPTS {
+            if !chunk_report::has_unreported_replica(&chunk) {
+                break;
+            }
+            tokio::time::sleep(COUNT_PAUSE).await;
+            chunk = self.inspect_on_servers(chunk).await?;
+        }
+        self.true_alarms += u32::from(chunk_report::may_be_unreported(&chunk));
+        Ok(chunk)
     }
 
     async fn inspect_on_servers(&self, known: CheckedChunk) -> Result<CheckedChunk, Error> {
