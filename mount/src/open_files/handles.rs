@@ -134,7 +134,13 @@ impl Handle {
     /// Buffers a write; appends if there is no offset. Refuses the data if earlier writes were lost.
     pub(crate) async fn write(&self, offset: Option<u64>, data: Bytes) -> KernelResult<()> {
         self.report_lost_writes(ReportingCall::Write)?;
-        self.file.write(offset, data).await
+        let written = self.file.write(offset, data).await;
+        // Shells and many other programs ignore an error of `close`. So while one is likely, `write` reports it.
+        if written.is_ok() && self.file.expects_lack_of_space() {
+            self.save(ReportingCall::Write, SaveScope::Data).await?;
+            self.file.note_space(Ok(()));
+        }
+        written.inspect_err(|error| self.file.note_space(Err(*error)))
     }
     /// Saves the file for `fsync`, `close`, or a synchronous write. Fails if changes of any handle were lost.
     pub(crate) async fn save(&self, call: ReportingCall, what: SaveScope) -> KernelResult<()> {
@@ -224,6 +230,7 @@ impl OpenFiles {
             closes_fast: options.closes_fast,
             removed: Mutex::default(),
             distrusted: Mutex::default(),
+            is_full: false.into(),
         };
         Self {
             shared: Arc::new(shared),

@@ -11,7 +11,7 @@ mod save;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -78,6 +78,8 @@ pub(crate) struct MountContext {
     pub(crate) removed: Mutex<Option<Instant>>,
     /// When the mount last emptied its caches for a lock.
     pub(crate) distrusted: Mutex<Option<Instant>>,
+    /// Set from a refusal for lack of space or quota until a write is saved again.
+    pub(crate) is_full: AtomicBool,
 }
 
 impl MountContext {

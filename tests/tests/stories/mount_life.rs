@@ -101,3 +101,25 @@ async fn mount_in_the_background_waits_for_masters_and_comes_back() {
     let has_ended = || mount.processes("--keeper").is_empty() && mount.processes("--detached").is_empty();
     wait_until("a process stays after the end of its mount", has_ended);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_mount_refuses_writes_at_once_and_recovers() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let Some(mount) = Mounted::start(&cluster, "mount", &[]).unwrap() else { return };
+    let fs = cluster.connect().await.unwrap();
+    for (name, content) in [("first", ""), ("second", ""), ("ballast", "x")] {
+        fs.write(format!("/full/{name}"), content).parents().await.unwrap();
+    }
+    crate::access::operate(&cluster, &["set", "/full", "max-bytes=1"]);
+    // Like a shell, this ignores the result of `close`.
+    let write = |name: &str| fs::write(mount.point().join("full").join(name), "new");
+    write("first").ok();
+    for name in ["second", "third"] {
+        assert_eq!(write(name).unwrap_err().kind(), std::io::ErrorKind::QuotaExceeded, "{name}");
+    }
+    crate::access::operate(&cluster, &["set", "/full", "max-bytes=1GiB"]);
+    write("second").unwrap();
+    assert_eq!(fs.read("/full/second").await.unwrap(), "new");
+    let log = mount.stop_and_read_log().unwrap();
+    assert!(log.lines().any(|line| line.contains("are lost") && line.contains("full/first")), "{log}");
+}

@@ -26,7 +26,7 @@ pub(super) fn judge(facts: &Facts, found: &mut Found) {
                 "The mount {name} could not save what was written to {}.",
                 count_of(door.lost_files, "file")
             );
-            let advice = "Its log names the files, and where their changes were kept. On its machine:";
+            let advice = "Its log names the files, and where their changes were kept. For a pod, use `kubectl logs`; else, on its machine:";
             let finding = Finding::new(Light::MountLostWrites, Color::Yellow, text).about(subject);
             found.add(finding.advise(advice, "journalctl --since -1h --grep 'gfs_mount'"));
         }

@@ -1,5 +1,6 @@
 //! Saves the changes of a file in the cluster, and decides what happens to them after a failure.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -254,6 +255,18 @@ impl Inode {
     fn count_loss(&self, error: &Error) {
         if !is_not_found(error) && self.usage.lock().failure.is_none() {
             self.shared.door.count_lost_file();
+            let file = self.shared.names.path(self.id, self.shared.view.root);
+            tracing::warn!(file, %error, "can't save a file: its last writes are lost, and its program gets an error");
+        }
+    }
+    /// With `--fast-close` refused changes are kept until there is space.
+    pub(crate) fn expects_lack_of_space(&self) -> bool {
+        !self.shared.closes_fast && self.shared.is_full.load(Ordering::Relaxed)
+    }
+    /// Notes what the result of storing data says about free space.
+    pub(crate) fn note_space(&self, stored: KernelResult<()>) {
+        if matches!(stored, Ok(()) | Err(Errno::EDQUOT | Errno::ENOSPC)) {
+            self.shared.is_full.store(stored.is_err(), Ordering::Relaxed);
         }
     }
     /// Drops unsaved changes. The next write, sync and close of each handle report the loss.
@@ -266,6 +279,7 @@ impl Inode {
             self.finish_announcement(content);
         }
         let error = to_errno(error);
+        self.note_space(Err(error));
         let mut usage = self.usage.lock();
         let number = usage.failure.map_or(0, |(number, _)| number) + 1;
         (usage.failure, usage.queued, usage.fenced) = (Some((number, error)), None, None);
