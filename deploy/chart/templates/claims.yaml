@@ -6,6 +6,9 @@
 {{- fail "the servers would wait for disks of their own class: name another class in master.disk.storageClass and chunkserver.disk.storageClass" }}
 {{- end }}
 {{- end }}
+{{- if lt (int .Values.chunkserver.count) (int .Values.storageClass.parameters.replication) }}
+{{- fail "storageClass.parameters.replication is above chunkserver.count: raise the count, or lower the replication" }}
+{{- end }}
 {{- $parameters := dict }}
 {{- range $key, $value := .Values.storageClass.parameters }}
 {{- /* Helm reads numbers as floats, and would write a million as 1e+06. */}}

@@ -1,6 +1,12 @@
 {{- if or (gt (len .Release.Name) 30) (not (regexMatch "^[a-z]([a-z0-9-]*[a-z0-9])?$" .Release.Name)) }}
 {{- fail "the name of the release begins those of Services and pods: choose at most 30 small letters, digits and hyphens, with a letter first" }}
 {{- end }}
+{{- if regexMatch "^[^@]*:[^/]*$" .Values.image.repository }}
+{{- fail "image.repository ends with a tag: give that in image.tag" }}
+{{- end }}
+{{- if and .Values.care.keepReplicas (ge (int .Values.care.keepReplicas) (int .Values.chunkserver.count)) }}
+{{- fail "no chunkserver could ever stop: set care.keepReplicas below chunkserver.count" }}
+{{- end }}
 {{- if lt (int .Values.chunkserver.count) (int .Values.cluster.replication) }}
 {{- fail (printf "cluster.replication is %v, but chunkserver.count only %v: raise the count, or lower the replication" .Values.cluster.replication .Values.chunkserver.count) }}
 {{- end }}

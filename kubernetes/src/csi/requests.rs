@@ -38,7 +38,7 @@ impl Stage {
         let token = request.secrets.remove("token").filter(|token| !token.trim().is_empty());
         let token = token.ok_or_else(|| {
             Status::invalid_argument(
-                "the volume has no token: set csi.nodeStageSecretRef to a Secret with the key `token`",
+                "the volume has no token: set csi.nodeStageSecretRef to a Secret whose key `token` is not empty",
             )
         })?;
         // Of two equal options the last one counts.

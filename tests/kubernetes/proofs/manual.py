@@ -60,6 +60,13 @@ def test_page_leads_to_a_volume_and_a_bucket(namespace_of_page: Namespace) -> No
     assert " fuse.gfs " in namespace_of_page.pod("trial").sh("grep ' /shared ' /proc/mounts")
     assert "Created" in follow(*blocks("See what it does"))
 
+    follow(blocks("A key for one bucket")[0].replace("kubectl create", "kubectl --namespace gfs create"))
+    follow(
+        "kubectl --namespace gfs delete pod trial --grace-period=1",
+        rest[1].replace("gfs-s3", "photos-key"),
+        rest[2],
+    )
+
     follow(*blocks("A master has lost its disk"))
     until("master 0 has an empty disk", lambda: namespace_of_page.events("Joining"))
     namespace_of_page.pod("gfs-master-0").wait()

@@ -76,7 +76,7 @@ pub(in crate::care) fn judge_chunkservers(facts: &Facts) -> Verdict {
         Some(chunks) if chunks > 0 && !ignores_files => {
             let cause = cause.unwrap_or_default();
             return Verdict::Closed(format!(
-                "{chunks} chunks lack replicas{cause}; `gfs fsck` names their files"
+                "{chunks} chunks lack replicas{cause}; `gfs fsck` names their files, except those in `gfs trash list`"
             ));
         }
         Some(_) => {}
