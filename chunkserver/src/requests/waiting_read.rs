@@ -31,7 +31,8 @@ impl Chunkserver {
                 }
                 Awaited::Primary(primary, version) => {
                     let meta = pb::CommittedMeta { waits_beyond: Some(length) };
-                    let answer = self.links.ask_committed_with(&primary, handle, version, meta, ASK_TIMEOUT);
+                    let answer =
+                        self.links.ask_committed_or_wait(&primary, handle, version, meta, ASK_TIMEOUT);
                     if let Ok(answer) = answer.await {
                         self.mark_committed(handle, version, Serial::from_raw(answer.serial));
                     }

@@ -319,19 +319,20 @@ impl PendingMutation {
                 return Ok(pb::WriteReplyMeta { offset, committed_length: 0 });
             }
         }
-        let is_small = self.payload.length() <= INLINE_BYTES_MAX || self.path == DataPath::Primary;
-        let source =
-            if is_small || (self.pushed.is_none() && !file.has_no_recent_push_failure(lease, core.now())) {
-                Source::Inline(self.payload.clone())
-            } else {
-                let pushed = match self.pushed {
-                    Some(pushed) => pushed,
-                    None => *self
-                        .pushed
-                        .insert(push_along_chain(core, file, lease, &self.payload, patience).await?),
-                };
-                Source::Pushed(pushed, self.payload.length())
+        let prefers_inline = self.payload.length() <= INLINE_BYTES_MAX || self.path == DataPath::Primary;
+        let source = if prefers_inline
+            || (self.pushed.is_none() && !file.has_no_recent_push_failure(lease, core.now()))
+        {
+            Source::Inline(self.payload.clone())
+        } else {
+            let pushed = match self.pushed {
+                Some(pushed) => pushed,
+                None => {
+                    *self.pushed.insert(push_along_chain(core, file, lease, &self.payload, patience).await?)
+                }
             };
+            Source::Pushed(pushed, self.payload.length())
+        };
         let Lease { handle, version, .. } = *lease;
         let first_unacked = self.request.first_unacked();
         let durability = self.durability;
@@ -339,7 +340,7 @@ impl PendingMutation {
         let mutation = Mutation { handle, version, request, first_unacked, durability, lock_mark };
         let primary = &lease.primary;
         // A request with much data takes longer, even if the server is healthy.
-        let is_much = !is_small && matches!(source, Source::Inline(_));
+        let is_much = !prefers_inline && matches!(source, Source::Inline(_));
         let patience = if is_much { patience } else { PRIMARY_TIMEOUT.min(patience) };
         fault::try_reach("client::before_mutation").await?;
         // Guard T17: send nothing after the lease has ended. By then the file may have been deleted, although its

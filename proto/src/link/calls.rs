@@ -249,11 +249,11 @@ impl Links {
         version: ChunkVersion,
         patience: Duration,
     ) -> Result<pb::CommittedReplyMeta> {
-        self.ask_committed_with(primary, handle, version, pb::CommittedMeta::default(), patience).await
+        self.ask_committed_or_wait(primary, handle, version, pb::CommittedMeta::default(), patience).await
     }
 
     /// Like [`Self::ask_committed`], for a question that may wait for a commit.
-    pub async fn ask_committed_with(
+    pub async fn ask_committed_or_wait(
         &self,
         primary: &Peer,
         handle: ChunkHandle,
