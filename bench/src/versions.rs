@@ -24,7 +24,7 @@ const CLIENTS: [usize; 2] = [1, 8];
 
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
-    /// Number of versions in the large bucket. The small one has 1,000.
+    /// Number of versions in the large bucket. The two small ones have 1,000.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(FEW_VERSIONS..))]
     versions: u64,
     /// How long each bucket is listed for each row of the table, in seconds.
@@ -84,10 +84,13 @@ impl FilledBucket {
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
-    let cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await?;
+    // Followers take no part in a list, and would only slow down the storing.
+    let cluster = Cluster::start(Shape { masters: 1, ..Shape::default() }).await?;
     let fs = cluster.connect().await?;
     let mut table = Table::default();
     writeln!(std::io::stderr(), "storing {} versions", arguments.versions)?;
+    // The masters have their latest changes in memory, and all others in files, which are slower at any size.
+    let older = FilledBucket::fill(&fs, "older", FEW_VERSIONS).await?;
     let began = Instant::now();
     let large = FilledBucket::fill(&fs, "large", arguments.versions).await?;
     table.note(format!(
@@ -96,10 +99,10 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
         large.keys,
         began.elapsed()
     ));
-    let small = FilledBucket::fill(&fs, "small", FEW_VERSIONS).await?;
+    let newer = FilledBucket::fill(&fs, "newer", FEW_VERSIONS).await?;
     let (gateway, endpoint) = start_gateway_of(&cluster.masters(), None).await?;
     let processors = Processors::of([crate::processes(&cluster), vec![gateway.0.id()]].concat());
-    for clients in CLIENTS {
+    for (clients, small) in CLIENTS.into_iter().flat_map(|clients| [(clients, &older), (clients, &newer)]) {
         let both = [large.pages(&endpoint, clients)?, small.pages(&endpoint, clients)?];
         for turn in 0..count_turns_for(Duration::from_secs(arguments.seconds)) {
             let measure = async |calls: &Calls| {
@@ -116,7 +119,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
             };
             let rounds = in_turns(&both, turn, measure).await?;
             let round = Round { limit: rounds[1].ours, ..rounds[0] };
-            table.add(both[0].name.clone(), "ops/s", "a bucket with 1,000 versions", round);
+            let name = format!("{}, beside the {} bucket", both[0].name, small.name);
+            table.add(name, "ops/s", "a bucket with 1,000 versions", round);
         }
     }
     let machine = machine::describe(&std::env::temp_dir());
