@@ -228,7 +228,9 @@ pub async fn measure(
                 user.keep_appending(&mut others, site);
             }
         }
-        Subject::Leader | Subject::Primary { .. } => {}
+        // P10 leaves out a new chunk, whose first read waits for the leader.
+        Subject::Leader => user.append(site).await?,
+        Subject::Primary { .. } => {}
     }
     tokio::time::sleep(YOUNG_LEADER).await;
     let mut measured = Measured { subject, loss, waits: Vec::new(), data_waits: Vec::new() };
