@@ -3,6 +3,8 @@
 //! gRPC and data frames share one port: a server reads the first bytes of a connection
 //! ([`Connection::sniff`]) to tell them apart.
 
+mod channel_task;
+
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -21,6 +23,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use crate::credential::{Credential, Role};
 use crate::page_cache::is_probably_cached;
 use crate::trail::{self, Place};
+use channel_task::ChannelTask;
 
 /// How long connecting may take.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -484,10 +487,13 @@ pub fn channel_to(
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(2 * WINDOW_BYTES);
     let address = address.to_owned();
-    Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-        let net = net.clone();
-        let address = address.clone();
-        async move { net.connect(&address).await?.expect_role(role).map(TokioIo::new) }
+    let task = ChannelTask::start();
+    Ok(endpoint.executor(task.clone()).connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
+        let (net, address, task) = (net.clone(), address.clone(), task.clone());
+        async move {
+            let connection = net.connect(&address).await?.expect_role(role)?;
+            io::Result::Ok(TokioIo::new(task.join_writes(connection)))
+        }
     })))
 }
 
