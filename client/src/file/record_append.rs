@@ -36,8 +36,13 @@ impl OpenFile {
     /// Appends one record whole and exactly once, at an offset that the system chooses (GFS §3.3). Returns
     /// this offset. The record may be at most a quarter of a chunk long. Several clients may append at the
     /// same time. Don't mix appends with writes at offsets in one file.
-    #[gfs_proto::boxed]
     pub(crate) async fn append(&self, record: Bytes) -> Result<u64> {
+        self.append_by(record, DataPath::Chain).await
+    }
+
+    /// A record that is too long for a group takes this path.
+    #[gfs_proto::boxed]
+    pub(crate) async fn append_by(&self, record: Bytes, path: DataPath) -> Result<u64> {
         let limit = self.core.chunk_bytes.record_bytes_max();
         if record.len() > limit as usize {
             let size = record.len() as u64;
@@ -48,7 +53,7 @@ impl OpenFile {
         }
         match self.append_in_group(&record).await {
             Grouped::Answered(offset) => offset,
-            Grouped::Alone(_turn) => self.send_append(record, DataPath::Chain).await,
+            Grouped::Alone(_turn) => self.send_append(record, path).await,
         }
     }
 

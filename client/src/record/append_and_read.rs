@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use gfs_proto::{Error, Result};
 use tokio::io::AsyncReadExt;
 
-use super::{HEAD_BYTES, PAYLOAD_BYTES_MAX, Record, RecordId, Scanner, encode};
+use super::{HEAD_BYTES, PAYLOAD_BYTES_MAX, Record, RecordId, Scanner, encode_all};
+use crate::chunk::mutations::DataPath;
 use crate::file::open_file::OpenFile;
 use crate::file::read::Reader;
 
@@ -107,9 +108,8 @@ impl OpenFile {
     /// Appends records in one piece, and returns the position of the first.
     pub(crate) async fn append_records(&self, records: &[(RecordId, &[u8])]) -> Result<u64> {
         records.iter().try_for_each(|(_, payload)| self.check_payload_fits(payload))?;
-        let encoded: Vec<Bytes> = records.iter().filter_map(|(id, payload)| encode(*id, payload)).collect();
-        assert_eq!(encoded.len(), records.len(), "each payload within the limit can be encoded");
-        self.append(if let [one] = &encoded[..] { one.clone() } else { encoded.concat().into() }).await
+        let encoded = encode_all(records).ok_or_else(|| Error::internal("a checked record is too long"))?;
+        self.append_by(encoded, if records.len() > 1 { DataPath::Primary } else { DataPath::Chain }).await
     }
 
     /// How many of the first records go into one append: at least one.

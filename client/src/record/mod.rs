@@ -72,15 +72,23 @@ pub struct Record {
 
 /// The bytes to append for a record; `None` if the payload is over [`PAYLOAD_BYTES_MAX`].
 pub fn encode(id: RecordId, payload: &[u8]) -> Option<Bytes> {
-    let length = u32::try_from(payload.len()).ok().filter(|_| payload.len() <= PAYLOAD_BYTES_MAX)?;
-    let mut bytes = BytesMut::with_capacity(HEAD_BYTES + payload.len());
-    bytes.put_slice(&MAGIC);
-    bytes.put_u32_le(length);
-    bytes.put_u64_le(id.producer);
-    bytes.put_u64_le(id.sequence);
-    bytes.put_u32_le(crc32fast::hash(payload));
-    bytes.put_u32_le(crc32fast::hash(&bytes));
-    bytes.put_slice(payload);
+    encode_all(&[(id, payload)])
+}
+
+fn encode_all(records: &[(RecordId, &[u8])]) -> Option<Bytes> {
+    let mut bytes =
+        BytesMut::with_capacity(records.iter().map(|(_, payload)| HEAD_BYTES + payload.len()).sum());
+    for (id, payload) in records {
+        let length = u32::try_from(payload.len()).ok().filter(|_| payload.len() <= PAYLOAD_BYTES_MAX)?;
+        let head = bytes.len();
+        bytes.put_slice(&MAGIC);
+        bytes.put_u32_le(length);
+        bytes.put_u64_le(id.producer);
+        bytes.put_u64_le(id.sequence);
+        bytes.put_u32_le(crc32fast::hash(payload));
+        bytes.put_u32_le(crc32fast::hash(&bytes[head..]));
+        bytes.put_slice(payload);
+    }
     Some(bytes.freeze())
 }
 
