@@ -383,6 +383,6 @@ async fn run_disk_balancer(groups: Arc<Groups>, stop: CancellationToken) {
 async fn sleep_unless_stopped(period: Duration, stop: &CancellationToken) -> bool {
     tokio::select! {
         () = stop.cancelled() => false,
-        () = tokio::time::sleep(period) => true,
+        () = tokio::time::sleep_until(gfs_proto::task::end_of_period(period)) => true,
     }
 }

@@ -2,21 +2,29 @@
 //! otherwise look like a slow link.
 //!
 //! Two tickers note when they are late. A thread is late only if the whole process gets no processor. A task is also late
-//! if the runtime has too much to do, or if its threads wait for a disk.
+//! if the runtime has too much to do, or if its threads wait for a disk. While the task is on time, it ticks for both.
 
 use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, Read};
 use std::ops::Range;
-use std::sync::OnceLock;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
+};
 use tokio::time::Instant;
 
 use super::to_micros;
+use crate::task::{BEAT, FIRST_BEAT, end_of_period};
 
 /// The tickers' period. A stall is measured up to this much too short.
-const PERIOD: Duration = Duration::from_millis(50);
+const PERIOD: Duration = BEAT;
+/// The thread wakes when the task is this late.
+const HEAD_START: Duration = Duration::from_millis(4);
 /// A tick that is later than this was stalled.
 const LATE_US: u64 = 25_000;
 /// Stalls that are less than this apart may hold up the same request.
@@ -26,36 +34,53 @@ const HOPS: usize = 4;
 /// Stalls that are remembered: those of ten seconds, at least.
 const STALLS_MAX: usize = 128;
 
-/// Set only in a process that watches. So tests and the simulation see no stalls.
-static START: OnceLock<Instant> = OnceLock::new();
 static OF_THREAD: Stalls = Stalls::new();
 static OF_TASK: Stalls = Stalls::new();
 
-/// Starts the tickers, which run until the process ends.
+/// Starts the tickers, which run until the process ends. Without them, as in tests and the simulation, there are no stalls.
 pub fn watch_for_stalls(runtime: &tokio::runtime::Handle) {
-    if START.set(Instant::now()).is_err() {
+    if FIRST_BEAT.set(Instant::now()).is_err() {
         return;
     }
     let tick = |stalls: &Stalls| stalls.tick(since_start(Instant::now()).unwrap_or_default());
+    let alarm = Alarm::with_thread(move || tick(&OF_THREAD))
+        .inspect_err(|error| tracing::debug!(%error, "can't start the thread that looks for stalls"));
     runtime.spawn(async move {
         loop {
             tick(&OF_TASK);
-            tokio::time::sleep(PERIOD).await;
+            if alarm.as_ref().is_ok_and(|alarm| alarm.put_off().is_ok()) {
+                tick(&OF_THREAD);
+            }
+            tokio::time::sleep_until(end_of_period(PERIOD)).await;
         }
     });
-    let ticker = std::thread::Builder::new().name("stalls".to_owned()).spawn(move || {
-        loop {
-            tick(&OF_THREAD);
-            std::thread::sleep(PERIOD);
-        }
-    });
-    if let Err(error) = ticker {
-        tracing::debug!(%error, "can't start the thread that looks for stalls");
+}
+
+/// Wakes the thread once in each period in which the task has not ticked.
+struct Alarm(OwnedFd);
+
+impl Alarm {
+    fn with_thread(tick: impl Fn() + Send + 'static) -> io::Result<Self> {
+        let alarm = Self(timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?);
+        let mut rings = File::from(alarm.0.try_clone()?);
+        std::thread::Builder::new().name("stalls".to_owned()).spawn(move || {
+            while rings.read_exact(&mut [0; 8]).is_ok() {
+                tick();
+            }
+        })?;
+        Ok(alarm)
+    }
+
+    fn put_off(&self) -> io::Result<()> {
+        let convert = |time: Duration| time.try_into().map_err(io::Error::other);
+        let times = Itimerspec { it_value: convert(PERIOD + HEAD_START)?, it_interval: convert(PERIOD)? };
+        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &times)?;
+        Ok(())
     }
 }
 
 fn since_start(moment: Instant) -> Option<u64> {
-    START.get().map(|start| to_micros(moment.duration_since(*start)))
+    FIRST_BEAT.get().map(|start| to_micros(moment.duration_since(*start)))
 }
 
 fn measure(time: Range<Instant>, stalled: impl FnOnce(Range<u64>) -> u64) -> Duration {
