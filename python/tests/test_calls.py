@@ -63,6 +63,15 @@ def test_replacing_keeps_what_the_call_does_not_set(fs, home, content):
     assert fs.read(path) == b"3"
 
 
+def test_writers_of_one_file_all_succeed(fs, home):
+    path = f"{home}/a"
+    fs.write(path, "0", permissions=0o600, xattrs={"user.a": "b"})
+    with ThreadPoolExecutor(24) as pool:
+        written = list(pool.map(lambda number: fs.write(path, str(number)), range(120)))
+    assert {file.permissions for file in written} == {0o600}
+    assert fs.xattrs(path) == {"user.a": b"b"}
+
+
 def test_times_keep_their_precision(fs, home):
     early = datetime(1960, 1, 2, 3, 4, 5, 6, tzinfo=UTC)
     changed = fs.change(home, modified=early, accessed_ns=1_700_000_000_123_456_789, trash_seconds=1.5)

@@ -70,7 +70,8 @@ def test_file_that_is_replaced_is_always_there(closed, admin, user, files, token
         options = [f"--masters={closed.masters}", f"--token-file={tmp_path}/token"]
         return subprocess.check_output([os.environ["GFS_BIN"], *arguments, *options])
 
-    admin.write(path, "text")
+    admin.change(home, permissions=0o777)
+    user.write(path, "text")
     writer = threading.Thread(target=replace)
     writer.start()
     try:
@@ -78,7 +79,8 @@ def test_file_that_is_replaced_is_always_there(closed, admin, user, files, token
             assert (user.read(path), files.cat_file(path, 1, -1)) == (b"text", b"ex")
             assert user.download(path, io.BytesIO()) == files.size(path) == 4
             assert [entry["size"] for entry in files.ls(home)] == [4]
-        for _ in range(10):
+        for number in range(10):
+            shell("chmod", f"64{number % 8}", path)
             shell("get", "--force", path, tmp_path / "a")
             assert shell("cat", path) == shell("get", path, "-") == (tmp_path / "a").read_bytes() == b"text"
     finally:

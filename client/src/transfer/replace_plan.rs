@@ -15,6 +15,8 @@ use crate::values::changes::{Changes, Condition, MoveOptions, New};
 
 /// How many times a file is stored again because other clients replace or remove the old one meanwhile.
 const ROUNDS_MAX: u32 = 16;
+/// After this many lost races, a file replaces whichever one is there: a quicker client could win them all.
+const ROUNDS_WITH_CONDITION: u32 = 4;
 /// After this many uploads in a row that replaced nothing, a client stores small files without first looking up
 /// the target. If the name is taken after all, the file has to be sent again.
 const NEW_FILES_BEFORE_GUESS: u32 = 4;
@@ -174,8 +176,10 @@ impl<'a> StorePlan<'a> {
         self.check_replaceable(&old)?;
         // Older masters store no attributes, and take no condition.
         let has_attributes = old.change != 0;
+        let insists = asked.condition.is_none() && self.rounds >= ROUNDS_WITH_CONDITION;
+        let source = if insists { self.target.clone() } else { At::from(&old) };
         let extended =
-            if has_attributes { self.core.extended_attributes(&old).await } else { Ok(BTreeMap::new()) };
+            if has_attributes { self.core.extended_attributes(source).await } else { Ok(BTreeMap::new()) };
         let extended = match extended {
             // A user may replace a file without being allowed to read it: inherit no extended attributes then.
             Err(Error::Denied { .. }) => BTreeMap::new(),
@@ -183,7 +187,8 @@ impl<'a> StorePlan<'a> {
             Err(Error::NotFound { .. }) => BTreeMap::new(),
             extended => extended?,
         };
-        let condition = asked.condition.or_else(|| has_attributes.then(|| Condition::is(old.id)));
+        let condition =
+            asked.condition.or_else(|| (has_attributes && !insists).then(|| Condition::is(old.id)));
         let changes = attributes_to_keep(&old, extended).and(asked.changes.clone());
         self.moves = MoveOptions { replace: true, condition, changes, ..asked.clone() };
         Ok(())

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use futures::TryStreamExt;
 use futures::future::ready;
-use gfs_client::fs::{At, Attributes, Changes, Error, Found};
+use gfs_client::fs::{At, Attributes, Changes, Error, ErrorKind, Found};
 
 use crate::connection::session::Session;
 use crate::exit::{failed_with, usage_error, with_advice};
@@ -36,14 +36,18 @@ pub(crate) async fn change(
 ) -> Result<()> {
     let fs = &session.fs;
     let path = at.to_string();
-    let top = fs.attributes(at).await?;
+    let top = fs.attributes(at.clone()).await?;
     if recursive && top.is_directory() {
         let tree =
             TreeChange { session, outcome: PathTally::default(), unsearched: Vec::new(), last: Vec::new() };
         return tree.run(path, &top, &changes).await;
     }
     let changed = match changes(&top) {
-        Some(change) => fs.change(&top, change.changes).await.map_err(|error| error.named(&path))?,
+        Some(change) => match fs.change(&top, change.changes.clone()).await {
+            // Another client may have replaced the file since the lookup.
+            Err(error) if error.kind() == ErrorKind::NotFound => fs.change(at, change.changes).await?,
+            changed => changed.map_err(|error| error.named(&path))?,
+        },
         None => top,
     };
     print_if_json(session, &path, &changed)

@@ -280,7 +280,7 @@ impl File {
         if error.kind() != ErrorKind::NotFound || error.is_timeout() {
             return error;
         }
-        let what = format!("{}, which was deleted or replaced after it was opened,", self.path);
+        let what = format!("{}, which was deleted or replaced after it was opened", self.path);
         Error::from(Cause::NotFound { what }).with_path(&self.path)
     }
     /// The error of a file that was opened without a message, in a volume that is newer than the connection's list.
