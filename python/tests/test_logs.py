@@ -35,6 +35,17 @@ def test_many_records_are_appended_in_order_and_once(log):
     assert list(log.read()) == list(zip(ids, lines, strict=True))
 
 
+def test_generator_may_use_its_buffer_again(log):
+    def records():
+        buffer = bytearray()
+        for text in b"one", b"two":
+            buffer[:] = text
+            yield buffer
+
+    log.append_all(records())
+    assert [record.payload for record in log.read()] == [b"one", b"two"]
+
+
 def test_bookmark_continues_after_a_rotation(fs, log):
     log.append("one")
     log.append("two")

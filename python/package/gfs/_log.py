@@ -46,6 +46,7 @@ class Records:
         """Waits until there is a further record.
 
         Returns false if none is found within `timeout` seconds, or if `Gfs.close` is called meanwhile.
+        The search counts, too: to get the present records without waiting, loop over the reader.
         """
         return self._records.wait(math.inf if timeout is None else timeout)
 
@@ -116,7 +117,8 @@ class Log:
         """
         if isinstance(records, str | bytes | bytearray | memoryview):
             raise TypeError("append_all takes a list of records: use append for one")
-        listed = list(records)
+        # A generator may fill the same buffer for each record.
+        listed = [one if isinstance(one, str | bytes) else memoryview(one).tobytes() for one in records]
         first = self.reserve_ids(len(listed)) if first_id is None else first_id
         return self._log.get().append_all_as(first, listed)
 
