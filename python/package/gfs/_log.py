@@ -118,7 +118,9 @@ class Log:
         if isinstance(records, str | bytes | bytearray | memoryview):
             raise TypeError("append_all takes a list of records: use append for one")
         # A generator may fill the same buffer for each record.
-        listed = [one if isinstance(one, str | bytes) else memoryview(one).tobytes() for one in records]
+        listed: list[Content] = [
+            one if isinstance(one, str | bytes) else memoryview(one).tobytes() for one in records
+        ]
         first = self.reserve_ids(len(listed)) if first_id is None else first_id
         return self._log.get().append_all_as(first, listed)
 
