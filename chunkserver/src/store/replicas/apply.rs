@@ -36,9 +36,6 @@ use crate::store::types::ticket::{Completion, Ticket};
 /// Largest synced mutation whose data is written to the log and to the file. Larger data is written only to
 /// the file, which is cheaper (decision 0011).
 const LOGGED_BYTES_MAX: usize = 64 * 1024;
-/// The same for record appends. Clients join records up to this size, and all their callers wait: the log takes one
-/// sync, the file two.
-const LOGGED_APPEND_BYTES_MAX: usize = 512 * 1024;
 /// Ranges of this size are written to the disk as soon as they are full, so that the final sync has little to do.
 const WRITEBACK_BYTES: u32 = 8 << 20;
 
@@ -89,13 +86,11 @@ pub(crate) fn apply(disk: &Arc<Disk>, chunk: &Arc<Chunk>, mutation: &Mutation) -
 }
 
 fn choose_write_path(state: &State, mutation: &Mutation) -> WritePath {
-    let is_append = mutation.kind == MutationKind::Append;
-    let logged_bytes_max = if is_append { LOGGED_APPEND_BYTES_MAX } else { LOGGED_BYTES_MAX };
     if offset_of(state, mutation) < state.length() {
         WritePath::Overwrite
     } else if durability_of(mutation) == Durability::Synced
         && !state.unsynced
-        && mutation.data.len() <= logged_bytes_max
+        && mutation.data.len() <= LOGGED_BYTES_MAX
     {
         WritePath::Logged
     } else {
