@@ -25,7 +25,7 @@ use crate::{chunkserver_at, json_lines, until_printed};
 
 /// What a slow link adds in each direction.
 const DELAY: Duration = Duration::from_millis(200);
-/// How often a write is tried. On a busy machine it may be slow for another reason than the prepared one.
+/// How often an operation is tried. On a busy machine it may miss the prepared fault, or be slow for another reason.
 const TRIES_MAX: usize = 3;
 
 /// A cluster's doors. Those that this machine can't have are missing.
@@ -71,10 +71,13 @@ impl Doors {
 
     async fn check_listing(&self, cluster: &Cluster, parts: [&str; 2]) {
         let Some(mount) = &self.mount else { return };
-        self.wait_for_fault();
-        assert!(std::fs::read_dir(mount.point().join("work/listed")).unwrap().count() > 0);
-        let is_wanted = |row: &Value| row["by"].as_str().unwrap().starts_with("mount ");
-        check_verdict(cluster, is_wanted, parts, PATIENCE).await.unwrap();
+        try_a_few_times(async |_| {
+            self.wait_for_fault();
+            assert!(std::fs::read_dir(mount.point().join("work/listed")).unwrap().count() > 0);
+            let is_wanted = |row: &Value| row["by"].as_str().unwrap().starts_with("mount ");
+            check_verdict(cluster, is_wanted, parts, PATIENCE / 3).await
+        })
+        .await;
     }
 }
 
