@@ -10,7 +10,7 @@
 //! (zeros), damage, and records whose id it has already returned. Each append is stored once, so a duplicate
 //! only appears if a producer appends the same record again.
 //!
-//! <!-- May use: `file`. -->
+//! <!-- May use: `chunk`, `file`. -->
 
 mod append_and_read;
 

@@ -4,7 +4,7 @@
 //! An operation, and each call that a server answers for it, has a [`Timing`] in a task-local value. Code that waits adds to
 //! it, and its end leaves a note in a [`Notebook`]. Callers choose the id, so it proves nothing.
 //!
-//! May use: `error`, `id`, `method`, `random`, `size`, `time`.
+//! May use: `error`, `id`, `method`, `random`, `size`, `task`, `time`.
 
 mod failure;
 mod grpc;
