@@ -7,7 +7,7 @@ RUN = $(CARGO) run --locked --release --quiet --bin
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
 
-.PHONY: help setup build build-kube kubernetes python demo install package check-package test releases doors page posix verify fix jepsen jepsen-volumes proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
+.PHONY: help setup build build-kube kubernetes python demo install optimised package check-package test releases doors page posix verify fix jepsen jepsen-volumes proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
 
 help:
 	@echo "make demo     a cluster stores and returns a real tree of files, and loses two servers meanwhile"
@@ -17,7 +17,8 @@ help:
 	@echo "make build-kube  the controller and the driver for Kubernetes, target/release/gfs-kube"
 	@echo "make python   the wheel of the Python SDK, in target/wheels"
 	@echo "make install  the program, its man pages and completions, to PREFIX (/usr/local)"
-	@echo "make package  a .deb and a .tar.gz in target/package"
+	@echo "make optimised  a faster program, target/optimised/gfs; needs llvm-profdata (an hour on 2 cores)"
+	@echo "make package  a .deb and a .tar.gz of it in target/package; with OPTIMISE=no, of the program of make build"
 	@echo "make check-package  installs and uses the .deb on a temporary copy of this system (root)"
 	@echo "make posix    tests the mount with pjdfstest, fsx, fio and a build while servers are killed; needs root, /dev/fuse"
 	@echo "              with XFSTESTS=DIRECTORY, a clone of xfstests, also its tests of locks"
@@ -62,8 +63,16 @@ demo: setup
 install: build
 	deploy/install "$(TARGET)/release/gfs" "$(DESTDIR)$(PREFIX)"
 
-package: build
-	deploy/package "$(TARGET)/release/gfs"
+optimised: setup
+	$(BUILD) --bin gfs-bench
+	deploy/optimise "$(TARGET)/release/gfs-bench"
+
+# Packs the optimised program if this machine can build it. OPTIMISE=no packs that of `make build`.
+OPTIMISE ?= yes
+package:
+	@if [ "$(OPTIMISE)" != no ] && deploy/optimise --check; \
+	then $(MAKE) optimised && deploy/package "$(TARGET)/optimised/gfs"; \
+	else echo "packing the program of make build, which is slower"; $(MAKE) build && deploy/package "$(TARGET)/release/gfs"; fi
 
 # Installs, upgrades and removes the package on a temporary copy of this system (root only).
 check-package: package

@@ -15,6 +15,11 @@ fn main() {
     let commit = git(&["ls-files", "build.rs"]).and_then(|_| git(&["rev-parse", "--short", "HEAD"]));
     let commit = commit.map(|commit| format!(" ({commit})"));
     println!("cargo::rustc-env=GFS_COMMIT={}", commit.unwrap_or_default());
+
+    // A program that counts for `deploy/optimise` would keep unused functions, which need what `.ci/rocksdb` leaves out.
+    if std::env::var("CARGO_ENCODED_RUSTFLAGS").is_ok_and(|flags| flags.contains("profile-generate")) {
+        println!("cargo::rustc-link-arg=-Wl,--gc-sections");
+    }
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
