@@ -16,7 +16,8 @@ fn main() {
     let commit = commit.map(|commit| format!(" ({commit})"));
     println!("cargo::rustc-env=GFS_COMMIT={}", commit.unwrap_or_default());
 
-    // A program that counts for `deploy/optimise` would keep unused functions, which need what `.ci/rocksdb` leaves out.
+    // With -Cprofile-generate (`deploy/optimise`), rustc lets the linker keep unused functions. The link would fail, because
+    // some of them call parts of RocksDB that `.ci/rocksdb` doesn't compile.
     if std::env::var("CARGO_ENCODED_RUSTFLAGS").is_ok_and(|flags| flags.contains("profile-generate")) {
         println!("cargo::rustc-link-arg=-Wl,--gc-sections");
     }

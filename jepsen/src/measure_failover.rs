@@ -228,7 +228,7 @@ pub async fn measure(
                 user.keep_appending(&mut others, site);
             }
         }
-        // P10 leaves out a new chunk, whose first read waits for the leader.
+        // Make the chunk well before the first loss: a new chunk is readable only after a leader has validated it.
         Subject::Leader => user.append(site).await?,
         Subject::Primary { .. } => {}
     }

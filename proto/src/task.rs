@@ -13,7 +13,7 @@ pub(crate) const BEAT: Duration = Duration::from_millis(50);
 /// Set only in real processes: tests and the simulation have clocks of their own.
 pub(crate) static FIRST_BEAT: OnceLock<Instant> = OnceLock::new();
 
-/// When a period that begins now ends. One of whole beats ends on a beat, so it can be up to a beat too short.
+/// Now plus `period`. If `period` is a multiple of 50 ms, the result is rounded down to a beat of this process.
 pub fn end_of_period(period: Duration) -> Instant {
     let now = Instant::now();
     now + FIRST_BEAT.get().map_or(period, |first| shorten_to_beat(period, now - *first))

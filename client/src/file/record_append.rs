@@ -37,12 +37,12 @@ impl OpenFile {
     /// this offset. The record may be at most a quarter of a chunk long. Several clients may append at the
     /// same time. Don't mix appends with writes at offsets in one file.
     pub(crate) async fn append(&self, record: Bytes) -> Result<u64> {
-        self.append_by(record, DataPath::Chain).await
+        self.append_via(record, DataPath::Chain).await
     }
 
-    /// A record that is too long for a group takes this path.
+    /// Like [`Self::append`]. If the record is sent alone, `path` says how its bytes reach the replicas.
     #[gfs_proto::boxed]
-    pub(crate) async fn append_by(&self, record: Bytes, path: DataPath) -> Result<u64> {
+    pub(crate) async fn append_via(&self, record: Bytes, path: DataPath) -> Result<u64> {
         let limit = self.core.chunk_bytes.record_bytes_max();
         if record.len() > limit as usize {
             let size = record.len() as u64;

@@ -109,7 +109,7 @@ impl OpenFile {
     pub(crate) async fn append_records(&self, records: &[(RecordId, &[u8])]) -> Result<u64> {
         records.iter().try_for_each(|(_, payload)| self.check_payload_fits(payload))?;
         let encoded = encode_all(records).ok_or_else(|| Error::internal("a checked record is too long"))?;
-        self.append_by(encoded, if records.len() > 1 { DataPath::Primary } else { DataPath::Chain }).await
+        self.append_via(encoded, if records.len() > 1 { DataPath::Primary } else { DataPath::Chain }).await
     }
 
     /// How many of the first records go into one append: at least one.

@@ -1,4 +1,4 @@
-//! Runs all parts of a gRPC channel in one task, and writes what they have to send in one piece.
+//! Runs the futures that tonic and hyper spawn for a gRPC channel, called its parts, in one task, and joins their writes.
 //!
 //! By default a call passes four tasks, each of which may wake a thread, and its headers and its message are written
 //! separately, which wakes the server twice.
@@ -23,7 +23,7 @@ type Part = BoxFuture<'static, ()>;
 /// The task ends when all these handles are dropped, and all parts have ended.
 #[derive(Clone)]
 pub(super) struct ChannelTask {
-    /// A call under way has at most two parts, so the limits on calls bound this queue.
+    /// Each call spawns at most two futures, so the limits on concurrent calls bound this queue.
     new_parts: mpsc::UnboundedSender<Part>,
     signals: Arc<Signals>,
 }
@@ -49,7 +49,7 @@ impl hyper::rt::Executor<Part> for ChannelTask {
     }
 }
 
-/// The waker of the parts. While the task runs, it only takes a note: the runtime would wake another thread.
+/// The waker of the parts. While the task is running, a wake only sets `is_woken`: tokio's waker would wake another thread.
 #[derive(Default)]
 struct Signals(Mutex<SignalState>);
 
@@ -59,7 +59,7 @@ struct SignalState {
     is_woken: bool,
     /// The parts that wait to flush.
     held: Vec<Waker>,
-    /// How often such parts were let go.
+    /// Counts the calls of [`Signals::release_flushes`].
     releases: u64,
 }
 
@@ -119,7 +119,7 @@ async fn run_parts(mut new_parts: mpsc::UnboundedReceiver<Part>, signals: Arc<Si
 pub(super) struct JoinedWrites<S> {
     stream: BufWriter<S>,
     signals: Arc<Signals>,
-    /// The number of releases when the present flush began.
+    /// The value of `SignalState::releases` when this flush began. The flush waits until that value changes.
     held_at: Option<u64>,
 }
 

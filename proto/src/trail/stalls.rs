@@ -23,7 +23,7 @@ use crate::task::{BEAT, FIRST_BEAT, end_of_period};
 
 /// The tickers' period. A stall is measured up to this much too short.
 const PERIOD: Duration = BEAT;
-/// The thread wakes when the task is this late.
+/// How late the ticker task may be before the ticker thread is woken.
 const HEAD_START: Duration = Duration::from_millis(4);
 /// A tick that is later than this was stalled.
 const LATE_US: u64 = 25_000;
@@ -43,12 +43,12 @@ pub fn watch_for_stalls(runtime: &tokio::runtime::Handle) {
         return;
     }
     let tick = |stalls: &Stalls| stalls.tick(since_start(Instant::now()).unwrap_or_default());
-    let alarm = Alarm::with_thread(move || tick(&OF_THREAD))
+    let alarm = Alarm::spawn_waiting_thread(move || tick(&OF_THREAD))
         .inspect_err(|error| tracing::debug!(%error, "can't start the thread that looks for stalls"));
     runtime.spawn(async move {
         loop {
             tick(&OF_TASK);
-            if alarm.as_ref().is_ok_and(|alarm| alarm.put_off().is_ok()) {
+            if alarm.as_ref().is_ok_and(|alarm| alarm.restart().is_ok()) {
                 tick(&OF_THREAD);
             }
             tokio::time::sleep_until(end_of_period(PERIOD)).await;
@@ -56,22 +56,22 @@ pub fn watch_for_stalls(runtime: &tokio::runtime::Handle) {
     });
 }
 
-/// Wakes the thread once in each period in which the task has not ticked.
+/// A kernel timer that wakes the ticker thread. The ticker task restarts it at each tick, so it fires only if the task is late.
 struct Alarm(OwnedFd);
 
 impl Alarm {
-    fn with_thread(tick: impl Fn() + Send + 'static) -> io::Result<Self> {
+    fn spawn_waiting_thread(on_ring: impl Fn() + Send + 'static) -> io::Result<Self> {
         let alarm = Self(timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?);
         let mut rings = File::from(alarm.0.try_clone()?);
         std::thread::Builder::new().name("stalls".to_owned()).spawn(move || {
             while rings.read_exact(&mut [0; 8]).is_ok() {
-                tick();
+                on_ring();
             }
         })?;
         Ok(alarm)
     }
 
-    fn put_off(&self) -> io::Result<()> {
+    fn restart(&self) -> io::Result<()> {
         let convert = |time: Duration| time.try_into().map_err(io::Error::other);
         let times = Itimerspec { it_value: convert(PERIOD + HEAD_START)?, it_interval: convert(PERIOD)? };
         timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &times)?;

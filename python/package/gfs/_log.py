@@ -46,7 +46,7 @@ class Records:
         """Waits until there is a further record.
 
         Returns false if none is found within `timeout` seconds, or if `Gfs.close` is called meanwhile.
-        The search counts, too: to get the present records without waiting, loop over the reader.
+        The timeout includes the requests to servers, so 0 may miss records. To poll, loop over the reader.
         """
         return self._records.wait(math.inf if timeout is None else timeout)
 

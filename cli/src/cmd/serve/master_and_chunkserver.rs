@@ -33,7 +33,7 @@ pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> 
     gfs_proto::front_page::set_renderer(gfs_page::answer_for_master);
     answer_operators(config::describe_master(&config, &listen));
     start_call_log(config.call_log_bytes, &config.data, config.advertise.as_ref().unwrap_or(&listen))?;
-    // As a task: on this thread, each of its timers would wake two threads.
+    // Spawn the master: if it ran on the main thread, each of its timers would wake both a worker and the main thread.
     let master = gfs_master::run(config, environment, listener, stop_on_signal()?);
     let ended = tokio::spawn(flush_call_log_after(master)).await;
     ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
