@@ -13,6 +13,7 @@ mod comparisons;
 mod flush;
 mod install;
 mod row_cache;
+mod shared_snapshot;
 mod view;
 
 use std::fs::{self, File};
@@ -39,6 +40,7 @@ pub(crate) use checkpoint::{clean_up_and_open_checkpoint, open_checkpoint};
 pub(crate) use comparisons::Comparisons;
 use flush::BackgroundFlush;
 use row_cache::RowCache;
+use shared_snapshot::SharedSnapshot;
 pub(crate) use view::DirectView;
 pub use view::ReadView;
 
@@ -84,6 +86,8 @@ pub(crate) struct StateStore {
     /// The current database. It is replaced when a checkpoint is installed, and the old one is closed when
     /// its last reader ends.
     live: RwLock<Arc<LiveDatabase>>,
+    /// Take this lock before `live`.
+    snapshot: Mutex<Option<Arc<SharedSnapshot>>>,
     /// The last applied entry and the membership. Their changes may not be on the disk yet.
     applied: RwLock<(Option<LogId>, StoredMembership)>,
     checkpoint: Mutex<Option<CheckpointHandle>>,
@@ -292,6 +296,7 @@ impl StateStore {
             cache,
             workers: workers.clone(),
             live: RwLock::new(Arc::new(LiveDatabase::new(db, DeletableDir::kept(path, "an old state")))),
+            snapshot: Mutex::default(),
             applied: RwLock::new(applied),
             checkpoint: Mutex::new(checkpoint),
             building: Mutex::new(()),
@@ -311,7 +316,16 @@ impl StateStore {
     }
 
     pub(crate) fn view(&self) -> ReadView {
-        ReadView::new(self.live_database(), self.poison.clone())
+        let mut shared = self.snapshot.lock();
+        let live = self.live_database();
+        shared.take_if(|snapshot| !snapshot.is_newest_of(&live));
+        let snapshot = shared.get_or_insert_with(|| Arc::new(SharedSnapshot::new(live)));
+        ReadView::new(snapshot.clone(), self.poison.clone())
+    }
+
+    /// An outdated snapshot would keep old rows or a replaced database until the next reader comes.
+    fn release_snapshot(&self) {
+        *self.snapshot.lock() = None;
     }
 
     pub(crate) fn last_applied(&self) -> (Option<LogId>, StoredMembership) {
@@ -353,6 +367,7 @@ impl StateStore {
         self.poison.record_if_error(fault::try_at("raft::state::before_write"))?;
         self.poison.record_if_error(live.db.write_without_wal(batch))?;
         live.rows.lock().update(writes);
+        self.release_snapshot();
         fault::at("raft::state::written");
         let before = self.applied.read().0.map_or(0, |before| before.index);
         if before / FLUSH_ENTRIES != last.index / FLUSH_ENTRIES

@@ -17,7 +17,7 @@ use crate::state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
 use crate::state::schema::attributes::to_nanoseconds;
 use crate::state::schema::command::VERSIONS_LEVEL;
 use crate::state::schema::editions::{Edition, EditionKey, ProtectionChange, VersionRemoval, refusal};
-use crate::state::{Applied, Command, Proposal, Rejected};
+use crate::state::{Applied, Command, Entry, Proposal, Rejected};
 
 #[tonic::async_trait]
 impl pb::versions_server::Versions for Service {
@@ -51,7 +51,8 @@ impl pb::versions_server::Versions for Service {
             let path = VersionPath::find(view, &at)?;
             match path.version(view, request.version.map(Into::into), &at)? {
                 Version::Old(place, edition) => {
-                    describe_edition(view, &place, &edition, names, EXTENDED_BYTES_MAX)
+                    let file = edition.file.map(|id| read::entry(view, id)).transpose()?;
+                    describe_edition(view, &place, &edition, file.as_ref(), names, EXTENDED_BYTES_MAX)
                 }
                 Version::Current(file) => {
                     let id = Some(path.id_of_current(view, &file).into());
@@ -76,10 +77,14 @@ impl pb::versions_server::Versions for Service {
         let selection = parse_selection(&request)?;
         let list = |view: &ReadView| {
             let page = edition_list::list(view, &at, &selection)?;
+            let files =
+                read::referenced_entries(view, page.editions.iter().filter_map(|(_, edition)| edition.file))?;
+            let mut files = files.iter();
             let describe = |(place, edition): &(EditionKey, Edition)| {
                 let key = place.key.get(page.base.len()..).unwrap_or_default().to_owned();
+                let file = edition.file.and_then(|_| files.next());
                 let version =
-                    describe_edition(view, place, edition, names, attributes::PAGED_VALUE_BYTES_MAX)?;
+                    describe_edition(view, place, edition, file, names, attributes::PAGED_VALUE_BYTES_MAX)?;
                 Ok(pb::FileVersion { key, ..version })
             };
             Ok(pb::ListVersionsReply {
@@ -203,11 +208,12 @@ fn describe_edition(
     view: &ReadView,
     place: &EditionKey,
     edition: &Edition,
+    file: Option<&Entry>,
     names: &[String],
     bytes_max: usize,
 ) -> Result<pb::FileVersion, Rejected> {
-    let describe = |id| attributes::describe_with_extended(view, &read::entry(view, id)?, names, bytes_max);
-    let file = edition.file.map(describe).transpose()?;
+    let describe = |file| attributes::describe_with_extended(view, file, names, bytes_max);
+    let file = file.map(describe).transpose()?;
     Ok(pb::FileVersion {
         key: String::new(),
         id: Some(edition.id(place).into()),

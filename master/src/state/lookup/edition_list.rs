@@ -12,7 +12,8 @@ use crate::state::schema::table::{Table, View};
 
 /// Maximum number of editions that one page looks at. It reaches that only if the caller may not see most of them.
 const LOOKED_MAX: usize = 4 * VERSIONS_PAGE_MAX as usize;
-/// Maximum number of rows that are read at a time. The number doubles from 1 on, because a common prefix skips the rest.
+/// Maximum number of rows that are read at a time. With a delimiter the number doubles from 1 on, because a common prefix
+/// skips the rest.
 const BATCH_MAX: usize = 256;
 
 /// What to list. The fields are those of `ListVersionsRequest`.
@@ -85,7 +86,8 @@ pub(crate) fn list(
     let mut from = selection.start(view, top.id, &base)?;
     let vouched = (&ancestors[..], base.matches('/').count());
     let mut page = EditionPage { base, ..EditionPage::default() };
-    let (mut batch, mut looked) = (1, 0);
+    let mut batch = if selection.delimiter.is_empty() { BATCH_MAX.min(limit as usize + 1) } else { 1 };
+    let mut looked = 0;
     // Neighbours mostly come from the same directory.
     let mut last_verdict = None;
     loop {

@@ -134,6 +134,16 @@ pub fn entry(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
     row(view, Table::Entry, &format::entry_key(id))?.ok_or_else(|| volumes::refuse_missing_id(view, id))
 }
 
+/// The entries that other rows of this view refer to, in the order of `ids`.
+pub(crate) fn referenced_entries(
+    view: &dyn View,
+    ids: impl Iterator<Item = EntryId>,
+) -> Result<Vec<Entry>, Rejected> {
+    let keys: Vec<_> = ids.map(format::entry_key).collect();
+    let values = view.values(Table::Entry, &keys);
+    values.into_iter().map(|value| decode_value(&value.ok_or(Rejected::Damaged {})?)).collect()
+}
+
 pub(crate) fn child_id(view: &dyn View, directory: EntryId, name: &str) -> Result<Option<EntryId>, Rejected> {
     row(view, Table::Name, &format::name_key(directory, name))
 }
@@ -278,7 +288,18 @@ pub fn list_entries(
         rows.retain(|row| hidden == 0 || !is_hidden_name(view, directory.id, row));
         rows
     };
-    read_page(rows, limit, |row| entry_of_name_row(view, directory.id, row))
+    let Page { items: names, more } = read_page(rows, limit, |(key, id)| {
+        Ok((
+            format::parse_name_key(key).ok_or(Rejected::Damaged {})?.to_owned(),
+            decode_value::<EntryId>(id)?,
+        ))
+    })?;
+    let entries = referenced_entries(view, names.iter().map(|(_, id)| *id))?;
+    let items = entries
+        .into_iter()
+        .zip(&names)
+        .map(|(entry, (name, _))| entry.with_name_if_hard_linked(directory.id, name));
+    Ok(Page { items: items.collect(), more })
 }
 
 /// Whether this row is the name `/.gfs` and the view has an actor. Listings and searches then leave it out.

@@ -54,6 +54,11 @@ impl Table {
 pub trait View {
     fn get(&self, table: Table, key: &[u8]) -> Option<Vec<u8>>;
 
+    /// The value of each of these keys. In a large database this is faster than a [`get`](Self::get) for each.
+    fn values(&self, table: Table, keys: &[Vec<u8>]) -> Vec<Option<Vec<u8>>> {
+        keys.iter().map(|key| self.get(table, key)).collect()
+    }
+
     /// At most `limit` rows with `from <= key < until`, in order of their keys.
     fn scan(&self, table: Table, from: &[u8], until: &[u8], limit: usize) -> Vec<Row>;
 

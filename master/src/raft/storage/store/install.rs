@@ -74,6 +74,7 @@ impl StateStore {
         fault::try_at("raft::install::after_pointer")?;
         let old = std::mem::replace(&mut *self.live.write(), Arc::new(live));
         *self.applied.write() = applied;
+        self.release_snapshot();
         self.comparisons.forget_replaced_state();
         old.dir.delete_on_drop.store(true, Ordering::Release);
         self.publish_checkpoint(&checkpoint_dir.path, meta)?;

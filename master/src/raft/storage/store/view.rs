@@ -1,11 +1,13 @@
 //! Views of the state: readers get a snapshot, and the state machine reads the current state.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use gfs_proto::id::LogIndex;
 use gfs_proto::{Error, Result};
-use rocksdb::{DB, DBIteratorWithThreadMode, Direction, IteratorMode, ReadOptions, Snapshot};
+use rocksdb::{DB, Direction, IteratorMode, ReadOptions};
 
+use super::shared_snapshot::SharedSnapshot;
 use super::{KEY_APPLIED, LiveDatabase, RAFT};
 use crate::raft::storage::codec::{self, LogIdRow};
 use crate::raft::storage::poison::Poison;
@@ -14,20 +16,9 @@ use crate::state::schema::actor::Actor;
 use crate::state::schema::table::SearchCache;
 use crate::state::{Row, Table, View};
 
-struct DbSnapshot<'a>(Snapshot<'a>);
-
-self_cell::self_cell!(
-    /// A database, and a snapshot that borrows from the database.
-    struct OwnedSnapshot {
-        owner: Arc<LiveDatabase>,
-        #[not_covariant]
-        dependent: DbSnapshot,
-    }
-);
-
 /// The state at one log index; later entries are not visible.
 pub struct ReadView {
-    pinned: OwnedSnapshot,
+    snapshot: Arc<SharedSnapshot>,
     poison: Arc<Poison>,
     actor: Option<(Actor, Arc<dyn SearchCache + Send + Sync>)>,
 }
@@ -39,8 +30,8 @@ impl std::fmt::Debug for ReadView {
 }
 
 impl ReadView {
-    pub(super) fn new(live: Arc<LiveDatabase>, poison: Arc<Poison>) -> Self {
-        Self { pinned: OwnedSnapshot::new(live, |live| DbSnapshot(live.db.snapshot())), poison, actor: None }
+    pub(super) fn new(snapshot: Arc<SharedSnapshot>, poison: Arc<Poison>) -> Self {
+        Self { snapshot, poison, actor: None }
     }
 
     /// Makes lookups in this view check the rights of a user.
@@ -50,10 +41,7 @@ impl ReadView {
 
     /// Index of the last entry that this view contains; 0 for an empty state.
     pub fn applied(&self) -> LogIndex {
-        let row = self.pinned.with_dependent(|live, pinned| {
-            let raft = live.db.cf_handle(RAFT)?;
-            value_or_poison(pinned.0.get_cf(raft, KEY_APPLIED), &self.poison).flatten()
-        });
+        let row = value_or_poison(self.snapshot.row(RAFT, KEY_APPLIED), &self.poison).flatten();
         let id = row.and_then(|row| value_or_poison(codec::from_disk::<LogIdRow>(row), &self.poison));
         LogIndex::from_raw(id.map_or(0, |id| LogId::from(id).index))
     }
@@ -69,35 +57,33 @@ fn value_or_poison<T, E: std::fmt::Display>(result: Result<T, E>, poison: &Poiso
     poison.record_if_error(result).ok()
 }
 
-fn options_with_upper_bound(until: &[u8]) -> ReadOptions {
-    let mut options = ReadOptions::default();
-    options.set_iterate_upper_bound(until);
-    options
-}
-
-fn collect_rows(iterator: DBIteratorWithThreadMode<'_, DB>, limit: usize, poison: &Poison) -> Vec<Row> {
-    let rows = iterator.take(limit).map_while(|row| value_or_poison(row, poison));
+fn scan_rows(
+    db: &DB,
+    mut options: ReadOptions,
+    table: Table,
+    keys: Range<&[u8]>,
+    limit: usize,
+    poison: &Poison,
+) -> Vec<Row> {
+    let Some(family) = db.cf_handle(table.name()).filter(|_| !keys.is_empty()) else { return Vec::new() };
+    options.set_iterate_upper_bound(keys.end);
+    let rows = db.iterator_cf_opt(family, options, IteratorMode::From(keys.start, Direction::Forward));
+    let rows = rows.take(limit).map_while(|row| value_or_poison(row, poison));
     rows.map(|(key, value)| (key.into_vec(), value.into_vec())).collect()
 }
 
 impl View for ReadView {
     fn get(&self, table: Table, key: &[u8]) -> Option<Vec<u8>> {
-        self.pinned.with_dependent(|live, pinned| {
-            let family = live.db.cf_handle(table.name())?;
-            value_or_poison(pinned.0.get_cf(family, key), &self.poison).flatten()
-        })
+        value_or_poison(self.snapshot.row(table.name(), key), &self.poison).flatten()
+    }
+
+    fn values(&self, table: Table, keys: &[Vec<u8>]) -> Vec<Option<Vec<u8>>> {
+        let rows = self.snapshot.rows(table.name(), keys);
+        rows.into_iter().map(|row| value_or_poison(row, &self.poison).flatten()).collect()
     }
 
     fn scan(&self, table: Table, from: &[u8], until: &[u8], limit: usize) -> Vec<Row> {
-        if from >= until {
-            return Vec::new();
-        }
-        self.pinned.with_dependent(|live, pinned| {
-            let Some(family) = live.db.cf_handle(table.name()) else { return Vec::new() };
-            let mode = IteratorMode::From(from, Direction::Forward);
-            let rows = pinned.0.iterator_cf_opt(family, options_with_upper_bound(until), mode);
-            collect_rows(rows, limit, &self.poison)
-        })
+        scan_rows(self.snapshot.db(), self.snapshot.read_options(), table, from..until, limit, &self.poison)
     }
 
     fn actor(&self) -> Option<&Actor> {
@@ -124,12 +110,6 @@ impl View for DirectView<'_> {
     }
 
     fn scan(&self, table: Table, from: &[u8], until: &[u8], limit: usize) -> Vec<Row> {
-        if from >= until {
-            return Vec::new();
-        }
-        let Some(family) = self.live.db.cf_handle(table.name()) else { return Vec::new() };
-        let mode = IteratorMode::From(from, Direction::Forward);
-        let rows = self.live.db.iterator_cf_opt(family, options_with_upper_bound(until), mode);
-        collect_rows(rows, limit, self.poison)
+        scan_rows(&self.live.db, ReadOptions::default(), table, from..until, limit, self.poison)
     }
 }
