@@ -68,6 +68,7 @@ fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
     }
     let runtime = runtime.enable_all().build()?;
     if !matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchLockedJob | Command::Dev(_)) {
+        gfs_proto::task::start_common_beat();
         trail::watch_for_stalls(runtime.handle());
     }
     let outcome = runtime.block_on(trail::scope(timing, cmd::run(cli)));

@@ -10,8 +10,12 @@ use tracing::Instrument;
 /// The periodic work of a process comes due at multiples of this time, so that one wake-up serves all of it.
 pub(crate) const BEAT: Duration = Duration::from_millis(50);
 
-/// Set only in real processes: tests and the simulation have clocks of their own.
-pub(crate) static FIRST_BEAT: OnceLock<Instant> = OnceLock::new();
+static FIRST_BEAT: OnceLock<Instant> = OnceLock::new();
+
+/// Lets the periods of this process end on common beats. Not for tests and the simulation, which have clocks of their own.
+pub fn start_common_beat() {
+    FIRST_BEAT.get_or_init(Instant::now);
+}
 
 /// Now plus `period`. If `period` is a multiple of 50 ms, the result is rounded down to a beat of this process.
 pub fn end_of_period(period: Duration) -> Instant {

@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use rustix::time::{
 use tokio::time::Instant;
 
 use super::to_micros;
-use crate::task::{BEAT, FIRST_BEAT, end_of_period};
+use crate::task::{BEAT, end_of_period};
 
 /// The tickers' period. A stall is measured up to this much too short.
 const PERIOD: Duration = BEAT;
@@ -34,12 +35,13 @@ const HOPS: usize = 4;
 /// Stalls that are remembered: those of ten seconds, at least.
 const STALLS_MAX: usize = 128;
 
+static STARTED: OnceLock<Instant> = OnceLock::new();
 static OF_THREAD: Stalls = Stalls::new();
 static OF_TASK: Stalls = Stalls::new();
 
 /// Starts the tickers, which run until the process ends. Without them, as in tests and the simulation, there are no stalls.
 pub fn watch_for_stalls(runtime: &tokio::runtime::Handle) {
-    if FIRST_BEAT.set(Instant::now()).is_err() {
+    if STARTED.set(Instant::now()).is_err() {
         return;
     }
     let tick = |stalls: &Stalls| stalls.tick(since_start(Instant::now()).unwrap_or_default());
@@ -80,7 +82,7 @@ impl Alarm {
 }
 
 fn since_start(moment: Instant) -> Option<u64> {
-    FIRST_BEAT.get().map(|start| to_micros(moment.duration_since(*start)))
+    STARTED.get().map(|start| to_micros(moment.duration_since(*start)))
 }
 
 fn measure(time: Range<Instant>, stalled: impl FnOnce(Range<u64>) -> u64) -> Duration {
