@@ -65,6 +65,15 @@ impl FilledBucket {
         Ok(Self { name, keys })
     }
 
+    /// Lists all pages once, which loads their rows into the master's cache.
+    async fn warm_up(&self, gateway: &Endpoint) -> Result<()> {
+        let mut connection = ConnectionPool::new(&gateway.with_bucket(self.name)?).take().await?;
+        for key in (0..self.keys).step_by(usize::try_from(PAGE_ENTRIES / VERSIONS_PER_KEY)?) {
+            connection.list_versions(&key_name(key), PAGE_ENTRIES).await?;
+        }
+        Ok(())
+    }
+
     /// Each call lists a full page after a random key.
     fn pages(&self, gateway: &Endpoint, clients: usize) -> Result<Calls> {
         let pool = Arc::new(ConnectionPool::new(&gateway.with_bucket(self.name)?));
@@ -102,7 +111,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     let newer = FilledBucket::fill(&fs, "newer", FEW_VERSIONS).await?;
     let (gateway, endpoint) = start_gateway_of(&cluster.masters(), None).await?;
     let processors = Processors::of([crate::processes(&cluster), vec![gateway.0.id()]].concat());
-    for (clients, small) in CLIENTS.into_iter().flat_map(|clients| [(clients, &older), (clients, &newer)]) {
+    let mut compare = async |clients, small: &FilledBucket, cache: &str| {
         let both = [large.pages(&endpoint, clients)?, small.pages(&endpoint, clients)?];
         for turn in 0..count_turns_for(Duration::from_secs(arguments.seconds)) {
             let measure = async |calls: &Calls| {
@@ -119,9 +128,17 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
             };
             let rounds = in_turns(&both, turn, measure).await?;
             let round = Round { limit: rounds[1].ours, ..rounds[0] };
-            let name = format!("{}, beside the {} bucket", both[0].name, small.name);
+            let name = format!("{}, {cache}, beside the {} bucket", both[0].name, small.name);
             table.add(name, "ops/s", "a bucket with 1,000 versions", round);
         }
+        anyhow::Ok(())
+    };
+    // A small bucket is in the cache after a few pages. Here most pages of the large one are read for the first time.
+    compare(1, &older, "cold").await?;
+    large.warm_up(&endpoint).await?;
+    for clients in CLIENTS {
+        compare(clients, &older, "warm").await?;
+        compare(clients, &newer, "warm").await?;
     }
     let machine = machine::describe(&std::env::temp_dir());
     let text = if arguments.json { table.json(&machine)? } else { table.text(&machine) };
