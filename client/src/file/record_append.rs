@@ -70,9 +70,10 @@ impl OpenFile {
         }
         let file = self.clone();
         let send = async move |Group { requests: records, callers, turn, .. }: Group<Bytes, _>| {
-            let _turn = turn;
+            let groups = &file.state.append_groups;
             let appended = async {
                 let mut next = file.send_append(records.concat().into(), DataPath::Primary).await?;
+                groups.expect_calls(records.len());
                 let offsets = records.iter().map(|record| {
                     let offset = next;
                     next += record.len() as u64;
@@ -81,6 +82,7 @@ impl OpenFile {
                 Ok(offsets.collect())
             };
             answer_callers(callers, appended).await;
+            groups.end_turn_after_expected_calls(turn).await;
         };
         trail::with_timing(|timing| timing.begin_trail(&self.core.notebook));
         let joined = self.state.append_groups.join_up_to(self.joined_bytes_max(), record, record.len(), send);

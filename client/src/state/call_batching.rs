@@ -11,12 +11,16 @@ use gfs_proto::size::GROUP_MAX;
 use gfs_proto::trail::{self, Timing, TrailId};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 /// Number of single calls that may be under way before others wait. A group takes all these turns.
 const TURNS: u8 = 2;
 /// A group waits at most this long for its turn, so that one slow call or server doesn't hold up the others.
 const WAIT_MAX: Duration = Duration::from_millis(10);
+/// How long a group keeps its turn for the next calls of its members. The timer can add a millisecond.
+const EXPECTED_WAIT_MAX: Duration = Duration::from_micros(500);
+/// Smaller groups also form by chance, of callers that don't come back.
+const EXPECTED_CALLS_MIN: usize = 4;
 /// Maximum size of the requests of a group, well below the limit of the masters for one message.
 const BYTES_MAX: usize = 48 * 1024;
 const _: () = assert!(BYTES_MAX < gfs_proto::size::MESSAGE_BYTES_MAX / 2);
@@ -57,6 +61,8 @@ struct Forming<Request, Answer> {
     members: Vec<Member<Request, Answer>>,
     bytes: usize,
     has_left: bool,
+    /// Whether it was begun because the group before it was full.
+    is_overflow: bool,
 }
 
 /// A group that waits for its turn, owned by the task that will send it.
@@ -80,11 +86,17 @@ impl<Request, Answer> Drop for Unsent<Request, Answer> {
 pub(crate) struct Groups<Request, Answer> {
     turns: Arc<Semaphore>,
     newest: Mutex<Option<Waiting<Request, Answer>>>,
+    /// See [`Groups::expect_calls`]. Receivers are woken only at 0.
+    expected_calls: watch::Sender<usize>,
 }
 
 impl<Request, Answer> Default for Groups<Request, Answer> {
     fn default() -> Self {
-        Self { turns: Arc::new(Semaphore::new(TURNS.into())), newest: Mutex::default() }
+        Self {
+            turns: Arc::new(Semaphore::new(TURNS.into())),
+            newest: Mutex::default(),
+            expected_calls: watch::Sender::new(0),
+        }
     }
 }
 
@@ -136,9 +148,13 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
         {
             group.members.push(member);
             group.bytes += bytes;
+            self.expect_fewer_calls(1);
             return Joined::InGroup(answer);
         }
-        let waiting = Arc::new(Mutex::new(Forming { members: vec![member], bytes, has_left: false }));
+        let is_overflow = newest.as_ref().is_some_and(|group| !group.lock().has_left);
+        self.expect_fewer_calls(if is_overflow { GROUP_MAX } else { 1 });
+        let waiting =
+            Arc::new(Mutex::new(Forming { members: vec![member], bytes, has_left: false, is_overflow }));
         *newest = Some(waiting.clone());
         drop(newest);
         let (unsent, turn) = (Unsent(waiting), self.turns.clone().acquire_many_owned(TURNS.into()));
@@ -158,6 +174,33 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
             }
         });
         Joined::InGroup(answer)
+    }
+
+    /// Notes that the `members` of a group will probably call again at once. Call it before they get their answers.
+    pub(crate) fn expect_calls(&self, members: usize) {
+        let newest = self.newest.lock();
+        let room = match newest.as_ref().map(|group| group.lock()).filter(|group| !group.has_left) {
+            Some(group) if group.is_overflow => 0,
+            Some(group) => GROUP_MAX - group.members.len(),
+            None => GROUP_MAX,
+        };
+        self.expected_calls.send_replace(if members < EXPECTED_CALLS_MIN { 0 } else { members.min(room) });
+    }
+
+    /// Ends a turn when the expected calls have joined the next group. That would otherwise leave just before them, nearly
+    /// empty, and each call would wait for two rounds.
+    pub(crate) async fn end_turn_after_expected_calls(&self, turn: Turn) {
+        let mut expected = self.expected_calls.subscribe();
+        drop(tokio::time::timeout(EXPECTED_WAIT_MAX, expected.wait_for(|calls| *calls == 0)).await);
+        drop(turn);
+    }
+
+    fn expect_fewer_calls(&self, fewer: usize) {
+        self.expected_calls.send_if_modified(|calls| {
+            let were_the_last = (1..=fewer).contains(calls);
+            *calls = calls.saturating_sub(fewer);
+            were_the_last
+        });
     }
 }
 
@@ -279,6 +322,48 @@ mod tests {
         stage.turns.clear();
         assert_eq!(groups.recv().await, Some(vec![1, 3]), "a call that was dropped is not sent");
         assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+
+    const ROUND: Duration = Duration::from_millis(2);
+
+    /// How long it takes until each caller has made its number of calls, one after the other.
+    async fn time_of_calls(calls_by_caller: &[usize], expects_calls: bool) -> Duration {
+        let (groups, began) = (Arc::new(Groups::<(), GroupAnswer<()>>::default()), Instant::now());
+        let call = async || {
+            let own = groups.clone();
+            let send = async move |Group { callers, turn, .. }: Group<(), _>| {
+                let members = callers.len();
+                tokio::time::sleep(ROUND).await;
+                own.expect_calls(if expects_calls { members } else { 0 });
+                answer_callers(callers, async move { Ok(vec![Some(Ok(())); members]) }).await;
+                own.end_turn_after_expected_calls(turn).await;
+            };
+            if let Grouped::Alone(_turn) = groups.join(&(), 1, send).outcome_of_change().await {
+                tokio::time::sleep(ROUND).await;
+            }
+        };
+        let callers = calls_by_caller.iter().map(async |calls| {
+            for _ in 0..*calls {
+                call().await;
+                // Callers on other threads come back a little later, too.
+                tokio::task::yield_now().await;
+            }
+        });
+        futures::future::join_all(callers).await;
+        began.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn callers_that_come_back_wait_for_one_round_each_time() {
+        assert!(time_of_calls(&[20; 16], false).await >= 38 * ROUND);
+        assert!(time_of_calls(&[20; 16], true).await <= 23 * ROUND);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn callers_that_stay_away_delay_the_others_once() {
+        let calls = [20, 1, 1, 1, 1, 1, 1, 1];
+        let delay = time_of_calls(&calls, true).await.saturating_sub(time_of_calls(&calls, false).await);
+        assert_eq!(delay, Duration::from_millis(1));
     }
 
     #[test]
