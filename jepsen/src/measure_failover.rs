@@ -12,6 +12,7 @@ use gfs_client::Chunk;
 use gfs_client::fs::{File, Gfs};
 use gfs_proto::pb::ClusterStatusReply;
 use gfs_proto::size::CHUNK_BYTES_DEFAULT;
+use gfs_proto::time::HEARTBEAT_PERIOD;
 use gfs_tests::{Cluster, Shape};
 use tokio::task::JoinSet;
 
@@ -36,6 +37,11 @@ const PAUSE: Duration = Duration::from_millis(50);
 const VANISHED_FOR: Duration = Duration::from_secs(2);
 /// In the first seconds of its term, a leader waits for the fence of a lost chunkserver in any case.
 const YOUNG_LEADER: Duration = Duration::from_millis(3500);
+/// By then a new leader has answered a heartbeat of each chunkserver. If it falls silent sooner, two elections add up to
+/// more than their permission to serve reads, which P10 excepts.
+const LEADER_HEARD: Duration = HEARTBEAT_PERIOD.saturating_mul(2);
+/// A lease and a cached location last a minute. Then a client needs the leader, so the measurement takes a new file before.
+const FILE_AGE_MAX: Duration = Duration::from_secs(45);
 /// Pause of the client that reads and writes while the leader is lost.
 const DATA_PAUSE: Duration = Duration::from_millis(5);
 /// How long the masters may take to notice a missing server.
@@ -234,10 +240,21 @@ pub async fn measure(
     }
     tokio::time::sleep(YOUNG_LEADER).await;
     let mut measured = Measured { subject, loss, waits: Vec::new(), data_waits: Vec::new() };
+    let mut file_began = Instant::now();
     for round in 0..rounds {
+        if subject == Subject::Leader && file_began.elapsed() > FILE_AGE_MAX {
+            file_began = Instant::now();
+            user.begin_file(round, site).await?;
+            user.append(site).await?;
+            tokio::time::sleep(LEADER_HEARD).await;
+        }
         match one_round(&mut cluster, subject, loss, round, &mut user, site).await {
             Ok(noticed) => {
-                progress(&format!("round {round}: {} ms", noticed.wait.as_millis()))?;
+                let data = noticed
+                    .data_wait
+                    .map(|wait| format!("; longest read or write: {} ms", wait.as_millis()))
+                    .unwrap_or_default();
+                progress(&format!("round {round}: {} ms{data}", noticed.wait.as_millis()))?;
                 measured.add(&noticed);
             }
             Err(error) => {
@@ -307,6 +324,8 @@ async fn one_round(
     }
     if loss == Loss::Vanish {
         tokio::time::sleep(VANISHED_FOR).await;
+    } else if subject == Subject::Leader && loss != Loss::Kill {
+        tokio::time::sleep(LEADER_HEARD).await;
     }
     Ok(Round { wait, data_wait })
 }
