@@ -26,6 +26,8 @@ const COMPARED: &str = "info,openraft=warn,gfs_master=debug,gfs_chunkserver=debu
 /// of this limit.
 const REAL_TIME_MAX: Duration = Duration::from_secs(600);
 const REAL_TIMES_MAX: u32 = 30;
+/// Faults can keep a cluster down for all of a short run. Its seed then gets one run that is this many times as long.
+const PROLONGATION: u32 = 3;
 /// Maximum number of findings printed per seed.
 const FINDINGS_MAX: usize = 5;
 
@@ -171,24 +173,32 @@ pub(crate) fn sweep(seeds: Range<u64>, how: &Sweep) -> Result<bool> {
     let mut sum = Sum::default();
     // Seeds that run for the second time, with the hash of their first trace.
     let mut hashes: BTreeMap<u64, String> = BTreeMap::new();
+    let mut prolonged: BTreeMap<u64, Duration> = BTreeMap::new();
     loop {
         while running.len() < how.jobs
             && uptime_ms() - started < limit_ms
             && let Some(seed) = waiting.next()
         {
-            running.push(Running::start(seed, how)?);
+            running.push(Running::start(seed, how.time, how)?);
         }
         let Some((ended, status)) = first_ended(&mut running, limit_of(how.time))? else { break };
         let run = running.swap_remove(ended);
         let seed = run.seed;
         let mut report = run.report(status)?;
         report.commit.clone_from(&commit);
+        if report.lacks_only_load() && !hashes.contains_key(&seed) && !prolonged.contains_key(&seed) {
+            let time = *prolonged.entry(seed).or_insert(how.time.saturating_mul(PROLONGATION));
+            print_line(&format!("seed {seed} runs again for {time:?}: {}", report.doubts.join("; ")))?;
+            running.push(Running::start(seed, time, how)?);
+            continue;
+        }
+        let time = prolonged.get(&seed).copied().unwrap_or(how.time);
         // A run with a closed cluster does not repeat exactly.
         if how.twice && report.good && !(how.has_volumes && plan::has_closed_cluster(seed)) {
             match hashes.remove(&seed) {
                 None => {
                     hashes.insert(seed, report.hash);
-                    running.push(Running::start(seed, how)?);
+                    running.push(Running::start(seed, time, how)?);
                     continue;
                 }
                 Some(hash) if hash != report.hash => {
@@ -205,7 +215,7 @@ pub(crate) fn sweep(seeds: Range<u64>, how: &Sweep) -> Result<bool> {
             writeln!(record, "{}", serde_json::to_string(&report)?)?;
         }
         if !report.good {
-            print_failure(&report, how)?;
+            print_failure(&report, time, how)?;
         }
         if sum.seeds % LINE_SEEDS == 0 {
             print_line(&sum.line())?;
@@ -235,8 +245,8 @@ struct Running {
 }
 
 impl Running {
-    fn start(seed: u64, how: &Sweep) -> Result<Self> {
-        let time = format!("{}ms", how.time.as_millis());
+    fn start(seed: u64, time: Duration, how: &Sweep) -> Result<Self> {
+        let time = format!("{}ms", time.as_millis());
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["run", "--json", "--seed", &seed.to_string(), "--time", &time]);
         if how.has_volumes {
@@ -331,9 +341,9 @@ fn first_ended(running: &mut [Running], limit: Duration) -> Result<Option<(usize
     }
 }
 
-fn print_failure(report: &Report, how: &Sweep) -> Result<()> {
+fn print_failure(report: &Report, time: Duration, how: &Sweep) -> Result<()> {
     let seed = report.seed;
-    print_line(&format!("seed {seed} FAILED: {}", plan::command(seed, how.time, how.has_volumes)))?;
+    print_line(&format!("seed {seed} FAILED: {}", plan::command(seed, time, how.has_volumes)))?;
     let groups = [("finding", &report.findings), ("doubt", &report.doubts), ("note", &report.notes)];
     for (kind, lines) in groups {
         for line in lines.iter().take(FINDINGS_MAX) {

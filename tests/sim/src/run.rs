@@ -72,6 +72,13 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Whether the only complaint is that a workload had no success while the faults lasted.
+    pub(crate) fn lacks_only_load(&self) -> bool {
+        self.findings.is_empty()
+            && !self.doubts.is_empty()
+            && self.doubts.iter().all(|doubt| doubt.ends_with(" was acknowledged"))
+    }
+
     /// Truncates long lists, and says by how much.
     fn shorten(&mut self) {
         for lines in [&mut self.findings, &mut self.doubts, &mut self.notes] {
@@ -323,6 +330,16 @@ pub(crate) fn uptime_ms() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lack_of_load_excuses_nothing_else() {
+        let idle = || vec!["cells: no write was acknowledged".to_owned()];
+        let other = || vec!["the run was aborted".to_owned()];
+        assert!(Report { doubts: idle(), ..Report::default() }.lacks_only_load());
+        assert!(!Report { doubts: idle(), findings: other(), ..Report::default() }.lacks_only_load());
+        assert!(!Report { doubts: [idle(), other()].concat(), ..Report::default() }.lacks_only_load());
+        assert!(!Report::default().lacks_only_load());
+    }
 
     #[test]
     fn a_long_report_is_truncated_with_a_count() {
