@@ -9,8 +9,9 @@ use super::{KEY_APPLIED, LiveDatabase, RAFT};
 use crate::state::Table;
 use crate::state::schema::format::system;
 
+const HOT_ROW_COUNT: usize = 4;
 /// The column families and keys of the rows that nearly every call reads.
-const HOT_ROWS: [(&str, &[u8]); 4] = [
+const HOT_ROWS: [(&str, &[u8]); HOT_ROW_COUNT] = [
     (RAFT, KEY_APPLIED),
     (Table::System.name(), &system::LEVEL),
     (Table::System.name(), &system::SETTINGS),
@@ -44,7 +45,7 @@ pub(super) struct SharedSnapshot {
     pinned: OwnedSnapshot,
     /// RocksDB's count of writes. It is read before the snapshot is taken, so the snapshot has them all.
     sequence: u64,
-    hot_rows: [OnceLock<ReadResult>; HOT_ROWS.len()],
+    hot_rows: [OnceLock<ReadResult>; HOT_ROW_COUNT],
 }
 
 impl SharedSnapshot {
