@@ -37,8 +37,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const VANISHED_FOR: Duration = Duration::from_secs(2);
 /// In the first seconds of its term, a leader waits for the fence of a lost chunkserver in any case.
 const YOUNG_LEADER: Duration = Duration::from_millis(3500);
-/// By then a new leader has answered a heartbeat of each chunkserver. If it falls silent sooner, two elections add up to
-/// more than their permission to serve reads, which P10 excepts.
+/// Time for a new leader to answer a heartbeat of each chunkserver. If it is lost sooner, a chunkserver may hear no leader
+/// for two elections, and stops serving reads. P10 does not cover that case.
 const LEADER_HEARD: Duration = HEARTBEAT_PERIOD.saturating_mul(2);
 /// A lease and a cached location last a minute. Then a client needs the leader, so the measurement takes a new file before.
 const FILE_AGE_MAX: Duration = Duration::from_secs(45);

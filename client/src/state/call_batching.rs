@@ -17,9 +17,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 const TURNS: u8 = 2;
 /// A group waits at most this long for its turn, so that one slow call or server doesn't hold up the others.
 const WAIT_MAX: Duration = Duration::from_millis(10);
-/// How long a group keeps its turn for the next calls of its members. The timer can add a millisecond.
+/// How long the next group is held back, so that the callers of the last one can join it. tokio rounds the deadline up to
+/// a whole millisecond.
 const EXPECTED_WAIT_MAX: Duration = Duration::from_micros(500);
-/// Smaller groups also form by chance, of callers that don't come back.
+/// Nobody waits for the callers of a smaller group: they may have met by chance, and not call again.
 const EXPECTED_CALLS_MIN: usize = 4;
 /// Maximum size of the requests of a group, well below the limit of the masters for one message.
 const BYTES_MAX: usize = 48 * 1024;
@@ -86,7 +87,7 @@ impl<Request, Answer> Drop for Unsent<Request, Answer> {
 pub(crate) struct Groups<Request, Answer> {
     turns: Arc<Semaphore>,
     newest: Mutex<Option<Waiting<Request, Answer>>>,
-    /// See [`Groups::expect_calls`]. Receivers are woken only at 0.
+    /// How many more calls the next group waits for. The waiting task is woken only when this reaches 0.
     expected_calls: watch::Sender<usize>,
 }
 

@@ -86,7 +86,7 @@ pub(crate) struct StateStore {
     /// The current database. It is replaced when a checkpoint is installed, and the old one is closed when
     /// its last reader ends.
     live: RwLock<Arc<LiveDatabase>>,
-    /// Take this lock before `live`.
+    /// The snapshot that readers share. Code that needs both locks takes this one before `live`.
     snapshot: Mutex<Option<Arc<SharedSnapshot>>>,
     /// The last applied entry and the membership. Their changes may not be on the disk yet.
     applied: RwLock<(Option<LogId>, StoredMembership)>,
@@ -323,7 +323,7 @@ impl StateStore {
         ReadView::new(snapshot.clone(), self.poison.clone())
     }
 
-    /// An outdated snapshot would keep old rows or a replaced database until the next reader comes.
+    /// Called after each change, because a snapshot keeps overwritten rows and a replaced database from being deleted.
     fn release_snapshot(&self) {
         *self.snapshot.lock() = None;
     }

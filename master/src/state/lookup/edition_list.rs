@@ -12,8 +12,8 @@ use crate::state::schema::table::{Table, View};
 
 /// Maximum number of editions that one page looks at. It reaches that only if the caller may not see most of them.
 const LOOKED_MAX: usize = 4 * VERSIONS_PAGE_MAX as usize;
-/// Maximum number of rows that are read at a time. With a delimiter the number doubles from 1 on, because a common prefix
-/// skips the rest.
+/// Maximum number of rows that are read at a time. With a delimiter, batches start at one row and double: when a row
+/// has a common prefix, the rest of its batch is discarded.
 const BATCH_MAX: usize = 256;
 
 /// What to list. The fields are those of `ListVersionsRequest`.

@@ -9,6 +9,7 @@ use super::{KEY_APPLIED, LiveDatabase, RAFT};
 use crate::state::Table;
 use crate::state::schema::format::system;
 
+/// Don't replace this with `HOT_ROWS.len()`: rustc reports a cycle for that in optimised tests.
 const HOT_ROW_COUNT: usize = 4;
 /// The column families and keys of the rows that nearly every call reads.
 const HOT_ROWS: [(&str, &[u8]); HOT_ROW_COUNT] = [
@@ -79,7 +80,7 @@ impl SharedSnapshot {
         }
     }
 
-    /// Searches each file of the database once for many keys, and reads a block once for all keys in it.
+    /// The value of each key, in the order of `keys`. One batched read is faster than a read for each key.
     pub(super) fn rows(&self, family: &str, keys: &[Vec<u8>]) -> Vec<ReadResult> {
         let Some(family) = self.db().cf_handle(family) else { return vec![Ok(None); keys.len()] };
         let rows = self.db().batched_multi_get_cf_opt(family, keys, false, &self.options);
