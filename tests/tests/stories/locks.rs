@@ -280,14 +280,15 @@ async fn locks_are_refused_until_the_masters_are_upgraded() {
         assert_eq!(fs.locks(None).await.unwrap_err().kind(), ErrorKind::Unsupported);
         for arguments in [&["lock", "/f", "--", "echo", "ran"][..], &["locks"]] {
             let mut gfs = Command::new(gfs_binary().unwrap());
-            let output = gfs
-                .env_clear()
-                .env("GFS_MASTERS", cluster.masters().join(","))
-                .args(arguments)
-                .output()
-                .unwrap();
-            assert!(output.status.code() == Some(1) && output.stdout.is_empty(), "{output:?}");
-            assert!(complaint(&output).contains("upgrade"), "{output:?}");
+            gfs.env_clear().env("GFS_MASTERS", cluster.masters().join(",")).args(arguments);
+            // A new leader knows the reason only when the old master has told it its version.
+            let named = eventually("the refusal names the upgrade", PATIENCE, async || {
+                let output = gfs.output()?;
+                assert!(output.status.code() == Some(1) && output.stdout.is_empty(), "{output:?}");
+                anyhow::ensure!(complaint(&output).contains("upgrade"), "{output:?}");
+                Ok(())
+            });
+            named.await.unwrap();
         }
     };
     assert_unsupported(&cluster).await;

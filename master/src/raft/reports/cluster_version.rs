@@ -136,7 +136,7 @@ pub(crate) fn version_too_low_error(version: u32, masters: &[(Member, Option<Ver
                 let release = if report.release.is_empty() { "5ff9131 or older" } else { &report.release };
                 reasons.push(format!("{master} runs release {release}: upgrade it"));
             }
-            None => reasons.push(format!("{master} is silent: start it")),
+            None => reasons.push(format!("{master} has not told its version: start it if it is down")),
         }
     }
     let text = format!("this needs cluster version {version}; {}", reasons.join("; "));
