@@ -65,7 +65,10 @@ impl LongestGap {
     }
 
     fn silence_max(&self, timers: Timers) -> Duration {
-        (GAP_FACTOR * self.length).max(timers.election_min)
+        // Raft's own timers would start the election soon after, and theirs can end in a tie. Another voter may have
+        // got its last message one heartbeat earlier.
+        let before_raft = (timers.election_max + timers.election_min).saturating_sub(timers.heartbeat);
+        (GAP_FACTOR * self.length).min(before_raft).max(timers.election_min)
     }
 }
 
@@ -305,8 +308,9 @@ mod tests {
             gap.silence_max(Timers::default()).as_millis()
         };
         assert_eq!(limit_after(10, 0), 400);
-        assert_eq!(limit_after(900, 1000), 3600);
-        assert_eq!(limit_after(100, 600_999), 3600);
+        assert_eq!(limit_after(200, 500), 800);
+        assert_eq!(limit_after(900, 1000), 1000, "Raft's timers begin to elect after 1.1 s");
+        assert_eq!(limit_after(100, 600_999), 1000);
         assert_eq!(limit_after(120, 601_000), 480);
         assert_eq!(limit_after(5000, 602_000), 480, "an outage says nothing about the leader's speed");
     }
@@ -323,7 +327,7 @@ mod tests {
             assert!(heard.record(message, Timers::default()));
             heard.gap.silence_max(Timers::default()).as_millis()
         };
-        assert_eq!([5000, 5900, 7000, 7100, 7400].map(&mut limit_after), [400, 400, 400, 400, 1200]);
+        assert_eq!([5000, 5900, 7000, 7100, 7300].map(&mut limit_after), [400, 400, 400, 400, 800]);
     }
 
     #[tokio::test(start_paused = true)]
