@@ -133,6 +133,12 @@ pub(super) fn not_leading_error(forward: &ForwardToLeader<TypeConfig>) -> Error 
     }
 }
 
+/// Whether this node leads, and has applied an entry of its term.
+fn is_established_leader(metrics: &Metrics) -> bool {
+    types::is_leader(metrics)
+        && metrics.last_applied.is_some_and(|last| last.leader_id.term == metrics.current_term)
+}
+
 /// Appends a proposal to the log and waits until it is applied.
 pub(super) async fn propose(
     raft: &Raft,
@@ -144,6 +150,7 @@ pub(super) async fn propose(
         return Err(Error::TooLarge { what: "a command".into(), size: bytes.len() as u64, limit });
     }
     fault::try_reach("raft::propose::before").await?;
+    let is_established = is_established_leader(&raft.metrics().borrow_watched());
     let write = raft.client_write(EncodedProposal(bytes.into()));
     let written = tokio::time::timeout(PROPOSE_TIMEOUT, write)
         .await
@@ -151,6 +158,13 @@ pub(super) async fn propose(
     let answer = written.map_err(|error| {
         if matches!(error, RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) {
             return Error::unavailable("the leader changed: the outcome is unknown");
+        }
+        // A new leader has no quorum before its first entry. After `Unavailable`, clients would avoid it for a second.
+        if let RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) = &error
+            && matches!(forward.reason, ForwardReason::LeaseExpired)
+            && !is_established
+        {
+            return Error::NotLeader { leader: None };
         }
         convert_write_error(error)
     })?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use gfs_proto::Error;
 use gfs_proto::id::LogIndex;
 use gfs_proto::time::UnixMs;
 use tokio::time::Instant;
@@ -71,4 +72,29 @@ async fn successor_commits_nothing_while_a_confirmation_counts() {
         }
     }
     assert!((SUCCESSOR_WAIT..Duration::MAX).contains(&quickest), "{quickest:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_successor_does_not_call_itself_unavailable() {
+    let group = group().await;
+    let mut refusals = Vec::new();
+    for round in 0..8 {
+        let last = make(&group, &format!("d{round}")).await;
+        let leads = leader(&group).await;
+        let successor = &group[(leads + 1) % group.len()];
+        successor.applies(last).await;
+        let first_answer = async {
+            for _ in 0..2000 {
+                match successor.node.propose(mkdir(&format!("e{round}"))).await {
+                    Err(Error::NotLeader { .. }) => tokio::time::sleep(Duration::from_millis(1)).await,
+                    answer => return answer.err(),
+                }
+            }
+            Some(Error::NotLeader { leader: None })
+        };
+        let transfer = group[leads].node.request_leadership_transfer(successor.id());
+        refusals.extend(tokio::join!(first_answer, transfer).0);
+    }
+    // On a busy machine, a leader can really lose its quorum.
+    assert!(refusals.len() < 4, "{refusals:?}");
 }
