@@ -20,7 +20,7 @@ use crate::state::lookup::read::{self, Page};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::schema::codec::decode;
-use crate::state::schema::command::WriteReport;
+use crate::state::schema::command::{LATE_REPORTS_LEVEL, WriteReport};
 use crate::state::schema::format::{self, Chunk, Entry, Point, WatchedChunk, system};
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::{Table, View};
@@ -203,7 +203,12 @@ pub(crate) fn apply_reports(
             let (_, file) = system::parse_watched_chunk_key(&key).ok_or(Rejected::Damaged {})?;
             let watched: WatchedChunk = decode(&watched).map_err(|_| Rejected::Damaged {})?;
             let is_older = is_later(watched.point, report.point);
-            if is_older || report.point.version > chunk.version {
+            // A snapshot has no point to compare with. But leases were revoked for it, which confirmed a new version.
+            let may_precede_snapshot = change.level() >= LATE_REPORTS_LEVEL
+                && watched.point == UNKNOWN
+                && chunk.file != file
+                && report.point.version < chunk.confirmed;
+            if is_older || may_precede_snapshot || report.point.version > chunk.version {
                 continue;
             }
             // A client reports when it closes or syncs the file.
@@ -257,6 +262,9 @@ fn apply_report(
         if old.more.length.is_some() {
             note::being_written(change, &mut new)?;
         }
+    } else if watched.point == UNKNOWN && length > 0 && change.level() >= LATE_REPORTS_LEVEL {
+        // The chunk may have been written: `watch_for_length` replaces the point that would tell.
+        new.more.change = change.change_counter();
     }
     if is_complete && new.more.owes_event {
         note::written(change, &mut new)?;

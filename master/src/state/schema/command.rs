@@ -45,7 +45,11 @@ use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow
 /// - 12: tags 96 to 100. Paths and ids that lead to another group are refused
 /// - 13: tags 101 to 119. Directories can have versions, object locks and events. Tokens can be confined, or only for backups
 /// - 14: no new tags. Each new leader waits before its first commit
-pub const LEVEL: u32 = 14;
+/// - 15: no new tags. `NoteWrites` has new results for files of unknown length
+pub const LEVEL: u32 = 15;
+/// From this level on, a snapshot ignores reports from before it was made, and the first report about a chunk of
+/// unknown content always raises the file's change counter.
+pub const LATE_REPORTS_LEVEL: u32 = 15;
 /// From this level on, the leader answers lookups without a round if a majority has just confirmed it.
 pub const CONFIRMATIONS_LEVEL: u32 = 14;
 /// From this level on, a directory can keep old versions, and have an object lock.

@@ -2,7 +2,8 @@
 
 use expect_test::expect;
 
-use crate::state::tests::check_at_level_2;
+use crate::state::schema::command::LATE_REPORTS_LEVEL;
+use crate::state::tests::{World, check_at_level_2};
 
 #[test]
 fn each_change_updates_times_and_change_counter() {
@@ -170,6 +171,66 @@ fn copy_gets_its_length_when_a_replica_reports_it() {
     );
 }
 
+fn run_lines(world: &mut World, lines: &str) {
+    for line in lines.lines().map(str::trim) {
+        let answer = world.line(line);
+        assert!(!answer.contains("rejected"), "{line}: {answer}");
+    }
+}
+
+/// A world with `/s`, the snapshot of a file whose two chunks were written at version 1. Its length is unknown.
+fn world_with_fresh_snapshot(level: u32) -> World {
+    let mut world = World::with_attributes();
+    world.line(&format!("level {level}"));
+    run_lines(
+        &mut world,
+        "make file /f
+         add e2 0 1 1
+         add e2 1 1 1
+         confirm c1 v1 100
+         confirm c2 v1 100
+         revoke c1 v1 1 1 1
+         confirm c1 v2 0
+         revoke c2 v1 1 1 1
+         confirm c2 v2 0
+         snapshot /f /s",
+    );
+    world
+}
+
+#[test]
+fn snapshot_ignores_a_heartbeat_from_before_it_was_made() {
+    for (level, is_ignored) in [(LATE_REPORTS_LEVEL - 1, false), (LATE_REPORTS_LEVEL, true)] {
+        let mut world = world_with_fresh_snapshot(level);
+        let before = world.line("look /s");
+        run_lines(&mut world, "now 50\nnote c2 v1/1 1");
+        assert_eq!(world.line("look /s") == before, is_ignored);
+
+        run_lines(&mut world, "finish c2 v2/0 2");
+        let after = world.line("look /s");
+        assert!(after.contains("67108866 bytes"), "{after}");
+        assert_eq!(after.contains("times (0, 0)"), is_ignored, "{after}");
+    }
+}
+
+#[test]
+fn write_raises_the_change_counter_while_the_end_of_a_snapshot_is_searched() {
+    for (level, is_noticed) in [(LATE_REPORTS_LEVEL - 1, false), (LATE_REPORTS_LEVEL, true)] {
+        let mut world = world_with_fresh_snapshot(level);
+        // The last chunk is empty at first, so the chunk before it is watched for the length.
+        run_lines(
+            &mut world,
+            "expect e3 0 c1
+             finish c2 v2/0 0
+             expect e3 1 c2
+             note c2 v2/1 5",
+        );
+        let before = world.line("look /s");
+        run_lines(&mut world, "note c1 v2/1 70");
+        assert_eq!(world.line("look /s") != before, is_noticed, "{before}");
+    }
+}
+
 #[test]
 fn truncation_replaces_the_last_chunk_by_a_copy() {
     check_at_level_2(
@@ -244,7 +305,7 @@ fn write_ends_what_gateways_know_about_the_content() {
         (9, "change /f mode=600", false),
         (8, "note c1 v1/2 100", false),
     ] {
-        let mut world = crate::state::tests::World::with_attributes();
+        let mut world = World::with_attributes();
         world.line(&format!("level {level}"));
         for line in ["make file /f", "add e2 0 1 1", "confirm c1 v1 0", "note c1 v1/1 100"] {
             world.line(line);
