@@ -28,6 +28,7 @@ use crate::state::{MemoryState, Overlay, Table, View};
 
 const DIR: &str = "GFS_RAFT_CRASH_DIR";
 /// Number of the signal that `abort` raises.
+const STARTED: &str = "the master has started";
 const ABORTED: i32 = 6;
 const WRITER: &str = "raft::tests::crash::child_process_writes_until_killed";
 const INSTALLER: &str = "raft::tests::crash::child_process_installs_checkpoint_until_killed";
@@ -328,17 +329,21 @@ async fn child_process_bootstraps_on_a_failing_disk() {
     let (start_mode, environment) = (bootstrap(), Environment::real());
     let starting = Node::start(NodeConfig::new(dir, "127.0.0.1:1"), &start_mode, &environment);
     let ended = tokio::time::timeout(BOOTSTRAP_PATIENCE / 2, starting).await;
-    let error = ended.expect("the start fails before its timeout").unwrap_err();
-    assert!(error.to_string().contains("injected failure"), "{error}");
+    match ended.expect("the start ends before its timeout") {
+        Ok(_) => panic!("{STARTED}"),
+        Err(error) => assert!(error.to_string().contains("injected failure"), "{error}"),
+    }
 }
 
 #[test]
 fn bootstrap_ends_at_once_when_the_disk_fails() {
     // The first three writes are the membership, a vote and the leader's first entry. The fourth is the
-    // `Bootstrap` command.
+    // `Bootstrap` command, unless the disk is so slow that two of them share a write.
     for count in 1..=4 {
         let dir = tempfile::tempdir().unwrap();
         let output = run_child_with(FOUNDER, dir.path(), format!("raft::log::before_sync {count} fails"));
-        assert!(output.status.success(), "write {count}: {}", String::from_utf8_lossy(&output.stdout));
+        let error = String::from_utf8_lossy(&output.stderr);
+        let has_no_such_write = count == 4 && error.contains(STARTED);
+        assert!(output.status.success() || has_no_such_write, "write {count}: {error}");
     }
 }
