@@ -27,8 +27,9 @@ use crate::raft::{Node, NodeConfig};
 use crate::state::{MemoryState, Overlay, Table, View};
 
 const DIR: &str = "GFS_RAFT_CRASH_DIR";
-/// Number of the signal that `abort` raises.
+/// The panic message of a child whose start should have failed.
 const STARTED: &str = "the master has started";
+/// Number of the signal that `abort` raises.
 const ABORTED: i32 = 6;
 const WRITER: &str = "raft::tests::crash::child_process_writes_until_killed";
 const INSTALLER: &str = "raft::tests::crash::child_process_installs_checkpoint_until_killed";
@@ -338,7 +339,7 @@ async fn child_process_bootstraps_on_a_failing_disk() {
 #[test]
 fn bootstrap_ends_at_once_when_the_disk_fails() {
     // The first three writes are the membership, a vote and the leader's first entry. The fourth is the
-    // `Bootstrap` command, unless the disk is so slow that two of them share a write.
+    // `Bootstrap` command. Under load the log may write two of these together, and then there is no fourth write.
     for count in 1..=4 {
         let dir = tempfile::tempdir().unwrap();
         let output = run_child_with(FOUNDER, dir.path(), format!("raft::log::before_sync {count} fails"));

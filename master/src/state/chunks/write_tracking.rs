@@ -203,7 +203,8 @@ pub(crate) fn apply_reports(
             let (_, file) = system::parse_watched_chunk_key(&key).ok_or(Rejected::Damaged {})?;
             let watched: WatchedChunk = decode(&watched).map_err(|_| Rejected::Damaged {})?;
             let is_older = is_later(watched.point, report.point);
-            // A snapshot has no point to compare with. But leases were revoked for it, which confirmed a new version.
+            // Making a snapshot revokes the chunk's lease, which raises its version. So a report of an older version
+            // may describe the content before the snapshot. `is_older` misses that, because the point is unknown.
             let may_precede_snapshot = change.level() >= LATE_REPORTS_LEVEL
                 && watched.point == UNKNOWN
                 && chunk.file != file
@@ -263,7 +264,7 @@ fn apply_report(
             note::being_written(change, &mut new)?;
         }
     } else if watched.point == UNKNOWN && length > 0 && change.level() >= LATE_REPORTS_LEVEL {
-        // The chunk may have been written: `watch_for_length` replaces the point that would tell.
+        // Without a known point, we can't tell whether the chunk was written. Raise the counter in case it was.
         new.more.change = change.change_counter();
     }
     if is_complete && new.more.owes_event {

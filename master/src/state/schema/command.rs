@@ -47,8 +47,8 @@ use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow
 /// - 14: no new tags. Each new leader waits before its first commit
 /// - 15: no new tags. `NoteWrites` has new results for files of unknown length
 pub const LEVEL: u32 = 15;
-/// From this level on, a snapshot ignores reports from before it was made, and the first report about a chunk of
-/// unknown content always raises the file's change counter.
+/// From this level on, a snapshot ignores reports from before it was made. Also, a report of data in a chunk
+/// whose point is unknown raises the file's change counter, even if the length stays the same.
 pub const LATE_REPORTS_LEVEL: u32 = 15;
 /// From this level on, the leader answers lookups without a round if a majority has just confirmed it.
 pub const CONFIRMATIONS_LEVEL: u32 = 14;

@@ -217,7 +217,7 @@ fn snapshot_ignores_a_heartbeat_from_before_it_was_made() {
 fn write_raises_the_change_counter_while_the_end_of_a_snapshot_is_searched() {
     for (level, is_noticed) in [(LATE_REPORTS_LEVEL - 1, false), (LATE_REPORTS_LEVEL, true)] {
         let mut world = world_with_fresh_snapshot(level);
-        // The last chunk is empty at first, so the chunk before it is watched for the length.
+        // c2 is reported as empty, so the masters look for the end of the file in c1, and forget the point of c1.
         run_lines(
             &mut world,
             "expect e3 0 c1
