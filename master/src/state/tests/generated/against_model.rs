@@ -129,6 +129,7 @@ fn check_one(world: &mut World, model: &mut Model, proposal: &Proposal) {
     model.forced = None;
     snapshots_against_model::refresh(world, model);
     assert_eq!(outcome.decided_at.raw(), index, "{proposal}");
+    assert_eq!(read::clock(&world.memory), Ok(UnixMs::from_raw(model.now)), "{proposal}");
     assert_eq!(plain_answer(outcome.reply), plain_answer(answer), "{proposal}");
     compare(&world.memory, model);
     snapshots_against_model::check_still(model);

@@ -41,11 +41,13 @@ pub(in crate::state::tests) fn begin(
         )
     });
     let reply = world.apply(&proposal).reply;
-    tick(world, model);
     if !model.sessions.contains_key(&request.client.raw()) {
+        // Like every command of an ended session, this one leaves the clock as it is.
+        model.index += 1;
         assert_eq!(reply, Err(Rejected::SessionExpired { client: request.client }));
         return;
     }
+    tick(world, model);
     if !model.is_open(request) {
         assert_eq!(reply, Err(Rejected::AlreadyAcknowledged { request }));
         return;
