@@ -116,6 +116,14 @@ impl World {
         outcome
     }
 
+    /// Runs lines that must not be refused. A semicolon ends a line, too.
+    pub(in crate::state) fn run_lines(&mut self, lines: &str) {
+        for line in lines.split(['\n', ';']).map(str::trim).filter(|line| !line.is_empty()) {
+            let answer = self.line(line);
+            assert!(!answer.contains("rejected"), "{line}: {answer}");
+        }
+    }
+
     /// Runs one line, and returns its outcome as text.
     pub(in crate::state) fn line(&mut self, line: &str) -> String {
         let (line, request) = match line.split_once('#') {

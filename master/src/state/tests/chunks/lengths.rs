@@ -171,19 +171,11 @@ fn copy_gets_its_length_when_a_replica_reports_it() {
     );
 }
 
-fn run_lines(world: &mut World, lines: &str) {
-    for line in lines.lines().map(str::trim) {
-        let answer = world.line(line);
-        assert!(!answer.contains("rejected"), "{line}: {answer}");
-    }
-}
-
 /// A world with `/s`, the snapshot of a file whose two chunks were written at version 1. Its length is unknown.
 fn world_with_fresh_snapshot(level: u32) -> World {
     let mut world = World::with_attributes();
     world.line(&format!("level {level}"));
-    run_lines(
-        &mut world,
+    world.run_lines(
         "make file /f
          add e2 0 1 1
          add e2 1 1 1
@@ -203,10 +195,10 @@ fn snapshot_ignores_a_heartbeat_from_before_it_was_made() {
     for (level, is_ignored) in [(LATE_REPORTS_LEVEL - 1, false), (LATE_REPORTS_LEVEL, true)] {
         let mut world = world_with_fresh_snapshot(level);
         let before = world.line("look /s");
-        run_lines(&mut world, "now 50\nnote c2 v1/1 1");
+        world.run_lines("now 50\nnote c2 v1/1 1");
         assert_eq!(world.line("look /s") == before, is_ignored);
 
-        run_lines(&mut world, "finish c2 v2/0 2");
+        world.run_lines("finish c2 v2/0 2");
         let after = world.line("look /s");
         assert!(after.contains("67108866 bytes"), "{after}");
         assert_eq!(after.contains("times (0, 0)"), is_ignored, "{after}");
@@ -218,15 +210,14 @@ fn write_raises_the_change_counter_while_the_end_of_a_snapshot_is_searched() {
     for (level, is_noticed) in [(LATE_REPORTS_LEVEL - 1, false), (LATE_REPORTS_LEVEL, true)] {
         let mut world = world_with_fresh_snapshot(level);
         // c2 is reported as empty, so the masters look for the end of the file in c1, and forget the point of c1.
-        run_lines(
-            &mut world,
+        world.run_lines(
             "expect e3 0 c1
              finish c2 v2/0 0
              expect e3 1 c2
              note c2 v2/1 5",
         );
         let before = world.line("look /s");
-        run_lines(&mut world, "note c1 v2/1 70");
+        world.run_lines("note c1 v2/1 70");
         assert_eq!(world.line("look /s") != before, is_noticed, "{before}");
     }
 }

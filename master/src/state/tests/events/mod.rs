@@ -7,7 +7,6 @@ mod what_is_told;
 
 use gfs_proto::id::EntryId;
 
-use super::World;
 use super::user_sessions::Users;
 use crate::state::lookup::events;
 use crate::state::schema::events::{Event, EventQueue};
@@ -25,13 +24,6 @@ fn with_queues(bytes_max: u64) -> (Users, EntryId) {
         users.admin(open(directory, webhook, bytes_max)).unwrap();
     }
     (users, directory)
-}
-
-fn run_lines(world: &mut World, lines: &str) {
-    for line in lines.split(';') {
-        let answer = world.line(line.trim());
-        assert!(!answer.contains("rejected"), "{line}: {answer}");
-    }
 }
 
 fn queue(view: &dyn View, directory: EntryId, webhook: &str) -> EventQueue {

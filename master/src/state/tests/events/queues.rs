@@ -68,9 +68,9 @@ fn position_from_another_history_is_a_gap() {
     let mut restored = users.world.clone();
     make_files(&mut users, "/w", 2);
     let position = queue(&users.world.memory, w, "").end;
-    run_lines(&mut restored, "mkdir /elsewhere");
+    restored.run_lines("mkdir /elsewhere");
     for name in ["a", "b", "c"] {
-        run_lines(&mut restored, &format!("make file /w/{name}"));
+        restored.run_lines(&format!("make file /w/{name}"));
         assert!(events::page(&restored.memory, &queue(&restored.memory, w, ""), position).unwrap().has_gap);
     }
 }
@@ -110,7 +110,7 @@ fn queues_that_nobody_reads_leave_no_rows() {
     assert_eq!(["", "h"].map(|webhook| queue(&users.world.memory, w, webhook).count()), [0, 3]);
     trim_at(&mut users, 2 * day);
     assert_eq!(users.entry("/w").more.event_queues, ["h"]);
-    run_lines(&mut users.world, "remove -r --forever /w; collect 99");
+    users.world.run_lines("remove -r --forever /w; collect 99");
     trim_at(&mut users, 2 * day);
     assert_eq!(users.world.memory.scan(Table::System, &[0x40], &[0x43], 9), []);
 }

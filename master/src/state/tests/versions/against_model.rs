@@ -53,7 +53,7 @@ fn step(world: &mut World, bucket: &mut Bucket, (verb, key, choice): (u8, usize,
     let chosen = choice.checked_rem(stack.len());
     match (verb, chosen) {
         (0..=2, _) => {
-            world.lines(&["mkdir -p /v/d/e"]);
+            world.run_lines("mkdir -p /v/d/e");
             let file = world.put(&path);
             bucket.push(key, VersionId::File(file), Some(file));
         }
@@ -81,7 +81,7 @@ fn step(world: &mut World, bucket: &mut Bucket, (verb, key, choice): (u8, usize,
         }
         _ => {
             world.now += 600;
-            world.lines(&["collect 100"]);
+            world.run_lines("collect 100");
         }
     }
 }

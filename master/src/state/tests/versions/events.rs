@@ -30,7 +30,7 @@ fn told(view: &dyn View, webhook: &str) -> Vec<String> {
 fn events_name_versions_and_markers() {
     let mut world = world_with_queues();
     let file = world.put("/v/f");
-    world.lines(&["rm /v/f"]);
+    world.run_lines("rm /v/f");
     let marker = VersionId::Marker(world.index);
     world.propose_own(remove_version("/v/f", marker)).unwrap();
     world.propose_own(remove_version("/v/f", VersionId::File(file))).unwrap();
@@ -50,9 +50,9 @@ fn events_name_versions_and_markers() {
 #[test]
 fn watcher_does_not_hear_of_a_private_old_version() {
     let mut world = world_with_queues();
-    world.lines(&["make directory /v/p mode=700 owner=1000"]);
+    world.run_lines("make directory /v/p mode=700 owner=1000");
     let file = world.put("/v/p/secret");
-    world.lines(&["rm /v/p/secret", "rm /v/p", "now 5000", "collect 100"]);
+    world.run_lines("rm /v/p/secret; rm /v/p; now 5000; collect 100");
     world.propose_own(remove_version("/v/p/secret", VersionId::File(file))).unwrap();
     let heard = |uid| {
         let events = told(&Overlay::new(&world.memory).acting_for(Some(&user(uid, &[]))), "");

@@ -18,7 +18,7 @@ fn user(uid: u32) -> Actor {
 #[test]
 fn versions_and_lock_fields_wait_for_their_level() {
     let mut world = world_at_level(12);
-    world.lines(&["mkdir /v"]);
+    world.run_lines("mkdir /v");
     let held = Changes { legal_hold: Some(true), ..Changes::default() };
     for command in golden::commands().into_iter().chain([publish("/v/f", held)]) {
         assert_eq!(world.propose_own(command), Err(Rejected::TooEarly {}));
@@ -29,14 +29,14 @@ fn versions_and_lock_fields_wait_for_their_level() {
 fn rename_over_a_file_makes_one_version_and_uploads_none() {
     let mut world = World::with_versions();
     let first = world.put("/v/f");
-    world.lines(&[
-        "create /v/f.tmp",
-        "mv -f /v/f.tmp /v/f",
-        "create /v/.gfs-put-0123456789abcdef",
-        "remove --forever /v/.gfs-put-0123456789abcdef",
-        "make -p file /v/.gfs-uploads/u/part",
-        "remove -r --forever /v/.gfs-uploads",
-    ]);
+    world.run_lines(
+        "create /v/f.tmp
+         mv -f /v/f.tmp /v/f
+         create /v/.gfs-put-0123456789abcdef
+         remove --forever /v/.gfs-put-0123456789abcdef
+         make -p file /v/.gfs-uploads/u/part
+         remove -r --forever /v/.gfs-uploads",
+    );
     assert_eq!(world.all_editions("/v"), [format!("f {first}")]);
     world.put("/v/.gfs-x");
     world.assert_refuses("remove --forever /v/.gfs-x", VersionRule::Forever);
@@ -46,16 +46,16 @@ fn rename_over_a_file_makes_one_version_and_uploads_none() {
 fn old_versions_outlast_the_trash_and_go_with_their_top() {
     let mut world = World::with_versions();
     let rows = |world: &World| world.memory.scan(Table::Entry, &[], &[0xff; 9], usize::MAX).len();
-    world.lines(&["mkdir /v/d", "create /v/d/f", "add e4 0 1 1", "confirm c1 v1 9"]);
+    world.run_lines("mkdir /v/d; create /v/d/f; add e4 0 1 1; confirm c1 v1 9");
     world.assert_refuses("rm -r /v/d", VersionRule::WholeTree);
-    world.lines(&["rm /v/d/f", "finish c1 v1/1 700", "rm /v/d", "now 5000", "collect 100"]);
+    world.run_lines("rm /v/d/f; finish c1 v1/1 700; rm /v/d; now 5000; collect 100");
     assert_eq!((world.all_editions("/v/d").len(), world.trash_paths().len()), (2, 0));
     assert_eq!(read::directory_sums(&world.memory, EntryId::ROOT).unwrap().version_bytes, 700);
     assert!(world.line("rm /v").contains("not empty"));
     assert_eq!(rule(world.propose_own(set_versions("/v", Versioning::Off))), Some(VersionRule::HasVersions));
-    world.lines(&["rm -r /v", "undelete e2 /w"]);
+    world.run_lines("rm -r /v; undelete e2 /w");
     assert_eq!(world.all_editions("/w").len(), 2);
-    world.lines(&["rm -r /w", "now 9000", "collect 1", "collect 1", "collect 100"]);
+    world.run_lines("rm -r /w; now 9000; collect 1; collect 1; collect 100");
     assert_eq!(
         (rows(&world), world.line("counters").as_str()),
         (1, "0 files, 1 directories, 0 chunks, 0 sessions")
@@ -65,7 +65,7 @@ fn old_versions_outlast_the_trash_and_go_with_their_top() {
 #[test]
 fn directories_with_versions_are_never_nested() {
     let mut world = World::with_versions();
-    world.lines(&["mkdir -p /a/w", "mkdir /v/d"]);
+    world.run_lines("mkdir -p /a/w; mkdir /v/d");
     world.propose_own(set_versions("/a/w", Versioning::On)).unwrap();
     for (path, refused) in
         [("/a", VersionRule::Nested), ("/v/d", VersionRule::Nested), ("/", VersionRule::Border)]
@@ -73,14 +73,14 @@ fn directories_with_versions_are_never_nested() {
         assert_eq!(rule(world.propose_own(set_versions(path, Versioning::On))), Some(refused), "{path}");
     }
     world.assert_refuses("mv /a /v/a", VersionRule::Nested);
-    world.lines(&["snapshot /a /v/copy", "rm -r /a"]);
+    world.run_lines("snapshot /a /v/copy; rm -r /a");
     world.assert_refuses("undelete e3 /v/a", VersionRule::Nested);
 }
 
 #[test]
 fn old_versions_count_for_the_quota() {
     let mut world = World::with_versions();
-    world.lines(&["change /v entries=2"]);
+    world.run_lines("change /v entries=2");
     let first = world.put("/v/f");
     world.put("/v/f");
     assert!(matches!(
@@ -99,8 +99,8 @@ fn old_versions_count_for_the_quota() {
 fn hold_does_not_make_an_old_version_writable() {
     let mut world = World::with_versions();
     let file = world.put("/v/f");
-    world.lines(&["rm /v/f", "open 1"]);
-    world.lines(&[&format!("hold {file} k{}", world.index)]);
+    world.run_lines("rm /v/f; open 1");
+    world.run_lines(&format!("hold {file} k{}", world.index));
     assert!(world.line(&format!("add {file} 0 1 1")).contains("not found"));
 }
 
@@ -108,7 +108,7 @@ fn hold_does_not_make_an_old_version_writable() {
 fn versions_of_a_private_directory_stay_private() {
     let mut world = World::with_versions();
     let (alice, bob) = (user(1000), user(1001));
-    world.lines(&["make directory /v/p mode=700 owner=1000", "mkdir /v/q"]);
+    world.run_lines("make directory /v/p mode=700 owner=1000; mkdir /v/q");
     let (private, public) = (world.put("/v/p/f"), world.put("/v/q/f"));
     world.put("/v/p/f");
     world.put("/v/q/f");
@@ -121,30 +121,30 @@ fn versions_of_a_private_directory_stay_private() {
     };
     let (all, only_public) = (("p/ q/".to_owned(), [true, true]), ("q/".to_owned(), [false, true]));
     assert_eq!((seen(&world, &alice), seen(&world, &bob)), (all.clone(), only_public.clone()));
-    world.lines(&["rm /v/p/f", "rm /v/p", "now 5000", "collect 100", "make directory /v/p mode=777"]);
+    world.run_lines("rm /v/p/f; rm /v/p; now 5000; collect 100; make directory /v/p mode=777");
     assert_eq!((seen(&world, &alice), seen(&world, &bob)), (all, only_public));
     let restore = Command::RestoreVersion { at: at("/v/p/f"), version: Some(VersionId::File(private)) };
     assert_eq!(rule(world.propose_as(&bob, restore.clone())), Some(VersionRule::NoSuchVersion));
     world.propose_own(restore).unwrap();
     assert_eq!(world.entry_at("/v/p/f").unwrap().mode(), 0o600);
-    world.lines(&["make directory /v/z mode=700", "mv /v/q /v/z/q"]);
+    world.run_lines("make directory /v/z mode=700; mv /v/q /v/z/q");
     assert_eq!(seen(&world, &bob).1, [true, false]);
 }
 
 #[test]
 fn public_list_hides_removed_private_files() {
     let mut world = World::with_versions();
-    world.lines(&[
-        "make directory /v/closed mode=750",
-        "make directory /v/unlisted mode=711",
-        "mkdir /v/open",
-    ]);
+    world.run_lines(
+        "make directory /v/closed mode=750
+         make directory /v/unlisted mode=711
+         mkdir /v/open",
+    );
     for key in ["closed/f", "unlisted/f", "open/private", "private", "public"] {
         let (path, mode) = (format!("/v/{key}"), Some(if key.ends_with("private") { 0o640 } else { 0o644 }));
         world.propose_own(publish(&path, Changes { mode, ..Changes::default() })).unwrap();
-        world.lines(&[&format!("rm {path}")]);
+        world.run_lines(&format!("rm {path}"));
     }
-    world.lines(&["rm /v/closed", "now 5000", "collect 100"]);
+    world.run_lines("rm /v/closed; now 5000; collect 100");
     // Only markers are left of one key, and clients repeat deletions.
     world.propose_own(remove_version("/v/private", VersionId::File(EntryId::from_raw(9)))).unwrap();
     for path in ["/v/closed/f", "/v/private"] {
@@ -165,7 +165,7 @@ fn public_list_hides_removed_private_files() {
 fn commands_beside_versions_read_and_write_as_without_them() {
     let costs = |has_versions: bool| {
         let mut world = world_at_level(if has_versions { VERSIONS_LEVEL.into() } else { 12 });
-        world.lines(&["now 1", "mkdir -p /a/b", "mkdir /v", "create /a/b/f", "create /a/b/g"]);
+        world.run_lines("now 1; mkdir -p /a/b; mkdir /v; create /a/b/f; create /a/b/g");
         assert_eq!(world.propose_own(set_versions("/v", Versioning::On)).is_ok(), has_versions);
         let (file, server) = (world.entry_at("/a/b/f").unwrap().id, ServerId::from_raw(1));
         let commands = [
@@ -195,9 +195,9 @@ fn commands_beside_versions_read_and_write_as_without_them() {
 #[test]
 fn restore_makes_missing_directories_as_they_were() {
     let mut world = World::with_versions();
-    world.lines(&["make directory /v/p mode=750 owner=7 group=8"]);
+    world.run_lines("make directory /v/p mode=750 owner=7 group=8");
     let file = world.put("/v/p/f");
-    world.lines(&["rm /v/p/f", "rm /v/p", "now 5000", "collect 100"]);
+    world.run_lines("rm /v/p/f; rm /v/p; now 5000; collect 100");
     world.propose_own(Command::RestoreVersion { at: at("/v/p/f"), version: None }).unwrap();
     let directory = world.entry_at("/v/p").unwrap();
     assert_eq!((directory.mode(), directory.more.owner, directory.more.group), (0o750, Some(7), Some(8)));
@@ -207,7 +207,7 @@ fn restore_makes_missing_directories_as_they_were() {
 #[test]
 fn only_the_owner_of_the_top_gives_up_versions() {
     let mut world = World::with_versions();
-    world.lines(&["change /v owner=1000"]);
+    world.run_lines("change /v owner=1000");
     let file = VersionId::File(world.put("/v/f"));
     for command in [remove_version("/v/f", file), set_versions("/v", Versioning::Suspended)] {
         assert!(matches!(world.propose_as(&user(1001), command.clone()), Err(Rejected::Denied { .. })));
@@ -258,7 +258,7 @@ fn page_reads_as_many_rows_whatever_the_number_of_versions() {
 #[test]
 fn list_passes_many_private_versions_without_naming_them() {
     let mut world = World::with_versions();
-    world.lines(&["make directory /v/p mode=700"]);
+    world.run_lines("make directory /v/p mode=700");
     add_markers(&mut world, (0..5000).map(|number| format!("/v/p/{number}")).chain(["/v/q".to_owned()]));
     let bob = user(1001);
     let view = Overlay::new(&world.memory).acting_for(Some(&bob));

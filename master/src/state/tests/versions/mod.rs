@@ -48,15 +48,9 @@ impl World {
     /// A cluster whose directory `/v` has versions.
     fn with_versions() -> Self {
         let mut world = world_at_level(VERSIONS_LEVEL.into());
-        world.lines(&["now 1", "make directory /v mode=777"]);
+        world.run_lines("now 1; make directory /v mode=777");
         world.propose_own(set_versions("/v", Versioning::On)).unwrap();
         world
-    }
-    fn lines(&mut self, lines: &[&str]) {
-        for line in lines {
-            let answer = self.line(line);
-            assert!(!answer.contains("rejected"), "{line}: {answer}");
-        }
     }
     fn assert_refuses(&mut self, line: &str, rule: VersionRule) {
         let answer = self.line(line);

@@ -47,7 +47,7 @@ fn locked_world(changes: Changes) -> (World, VersionId) {
 #[test]
 fn only_an_administrator_locks_and_only_an_empty_directory() {
     let mut world = World::with_versions();
-    world.lines(&["change /v owner=1000"]);
+    world.run_lines("change /v owner=1000");
     assert!(matches!(world.propose_as(&user(1000, &[]), lock("/v")), Err(Rejected::Denied { .. })));
     world.put("/v/f");
     assert_eq!(rule(world.propose_own(lock("/v"))), Some(VersionRule::LockNeedsEmpty));
@@ -59,13 +59,13 @@ fn only_an_administrator_locks_and_only_an_empty_directory() {
 #[test]
 fn locked_directory_takes_only_finished_uploads() {
     let (mut world, _) = locked_world(Changes::default());
-    world.lines(&[
-        "mkdir /v/d",
-        "create /g",
-        "mkdir /a",
-        "make -p file /v/.gfs-uploads/u",
-        "xattr /v/f trusted.gfs.s3.tags 1",
-    ]);
+    world.run_lines(
+        "mkdir /v/d
+         create /g
+         mkdir /a
+         make -p file /v/.gfs-uploads/u
+         xattr /v/f trusted.gfs.s3.tags 1",
+    );
     for line in
         ["create /v/g", "make link:/g /v/g", "mv /g /v/g", "link /g /v/g", "snapshot /g /v/g", "mv /a /v/a"]
     {
@@ -90,19 +90,19 @@ fn locked_directory_takes_only_finished_uploads() {
         rule(world.propose_own(set_versions("/v", Versioning::Suspended))),
         Some(VersionRule::LockNeedsVersions)
     );
-    world.lines(&["change /v/f replication=4", "mv -f /v/.gfs-uploads/u /v/f"]);
+    world.run_lines("change /v/f replication=4; mv -f /v/.gfs-uploads/u /v/f");
     assert!(world.entry_at("/v/f").unwrap().more.is_immutable);
 }
 
 #[test]
 fn upload_is_locked_only_when_nobody_can_write_it() {
     let (mut world, _) = locked_world(Changes::default());
-    world.lines(&["make -p file /v/.gfs-uploads/u", "add e5 0 1 1", "confirm c1 v1 9"]);
+    world.run_lines("make -p file /v/.gfs-uploads/u; add e5 0 1 1; confirm c1 v1 9");
     let is_early = |world: &mut World, line| world.line(line).ends_with("c1 may still be written");
     assert!(is_early(&mut world, "move /v/.gfs-uploads/u /v/g length=7"));
-    world.lines(&["revoke c1 v1 1 1 1", "confirm c1 v2 9"]);
+    world.run_lines("revoke c1 v1 1 1 1; confirm c1 v2 9");
     assert!(is_early(&mut world, "move /v/.gfs-uploads/u /v/g"));
-    world.lines(&["move /v/.gfs-uploads/u /v/g length=7", "finish c1 v2/5 3"]);
+    world.run_lines("move /v/.gfs-uploads/u /v/g length=7; finish c1 v2/5 3");
     world.assert_refuses("expect e5 0 c1", VersionRule::Immutable);
     world.assert_refuses("grant c1 v2 1 1 1", VersionRule::Immutable);
     assert_eq!(world.entry_at("/v/g").unwrap().length(), Some(7));
@@ -111,13 +111,13 @@ fn upload_is_locked_only_when_nobody_can_write_it() {
 #[test]
 fn writer_of_a_snapshot_does_not_take_over_a_locked_chunk() {
     let (mut world, _) = locked_world(Changes::default());
-    world.lines(&["make -p file /v/.gfs-uploads/u", "add e5 0 1 1", "confirm c1 v1 9"]);
-    world.lines(&[
-        "revoke c1 v1 1 1 1",
-        "confirm c1 v2 9",
-        "move /v/.gfs-uploads/u /v/g length=7",
-        "snapshot /v/g /x",
-    ]);
+    world.run_lines("make -p file /v/.gfs-uploads/u; add e5 0 1 1; confirm c1 v1 9");
+    world.run_lines(
+        "revoke c1 v1 1 1 1
+         confirm c1 v2 9
+         move /v/.gfs-uploads/u /v/g length=7
+         snapshot /v/g /x",
+    );
     assert!(world.line("expect e6 0 c1").contains("belongs to several files"));
 }
 
@@ -143,7 +143,7 @@ fn compliance_only_grows_and_ends_by_a_known_date() {
     assert_eq!(rule(world.propose_own(retain(until(Compliance, 1002), false))), Some(VersionRule::TooLong));
     world.propose_own(retain(until(Compliance, 600), false)).unwrap();
     // The clocks were wrong for a while. At the date 0 the leader does not know the time.
-    world.lines(&["now 99999", "rm /v/f"]);
+    world.run_lines("now 99999; rm /v/f");
     for now in [0, 600] {
         world.now = now;
         assert_eq!(rule(world.propose_own(remove_with_bypass(file))), Some(VersionRule::Compliance));
@@ -157,7 +157,7 @@ fn compliance_only_grows_and_ends_by_a_known_date() {
 fn governance_yields_only_to_an_administrator_who_asks() {
     let (mut world, file) =
         locked_world(Changes { retention: until(Governance, 5000), ..Changes::default() });
-    world.lines(&["change /v owner=1000"]);
+    world.run_lines("change /v owner=1000");
     assert_eq!(rule(world.propose_own(remove_version("/v/f", file))), Some(VersionRule::Governance));
     assert_eq!(
         rule(world.propose_as(&user(1000, &[]), remove_with_bypass(file))),
@@ -179,7 +179,7 @@ fn legal_hold_does_not_yield_to_a_bypass() {
     assert!(matches!(world.propose_as(&user(1000, &[]), end.clone()), Err(Rejected::Denied { .. })));
     world.propose_own(end).unwrap();
     world.propose_own(remove_version("/v/f", file)).unwrap();
-    world.lines(&["rm /v"]);
+    world.run_lines("rm /v");
 }
 
 /// A version under a compliance retention, as far as it may never change, and what may only grow.
