@@ -27,8 +27,6 @@ use crate::raft::{Node, NodeConfig};
 use crate::state::{MemoryState, Overlay, Table, View};
 
 const DIR: &str = "GFS_RAFT_CRASH_DIR";
-/// The panic message of a child whose start should have failed.
-const STARTED: &str = "the master has started";
 /// Number of the signal that `abort` raises.
 const ABORTED: i32 = 6;
 const WRITER: &str = "raft::tests::crash::child_process_writes_until_killed";
@@ -331,7 +329,8 @@ async fn child_process_bootstraps_on_a_failing_disk() {
     let starting = Node::start(NodeConfig::new(dir, "127.0.0.1:1"), &start_mode, &environment);
     let ended = tokio::time::timeout(BOOTSTRAP_PATIENCE / 2, starting).await;
     match ended.expect("the start ends before its timeout") {
-        Ok(_) => panic!("{STARTED}"),
+        // Under load the log may write two of its records together, and then there is one write less.
+        Ok(_) => assert_eq!(super::fault::passes_left(), 1, "the master has started"),
         Err(error) => assert!(error.to_string().contains("injected failure"), "{error}"),
     }
 }
@@ -339,12 +338,10 @@ async fn child_process_bootstraps_on_a_failing_disk() {
 #[test]
 fn bootstrap_ends_at_once_when_the_disk_fails() {
     // The first three writes are the membership, a vote and the leader's first entry. The fourth is the
-    // `Bootstrap` command. Under load the log may write two of these together, and then there is no fourth write.
+    // `Bootstrap` command.
     for count in 1..=4 {
         let dir = tempfile::tempdir().unwrap();
         let output = run_child_with(FOUNDER, dir.path(), format!("raft::log::before_sync {count} fails"));
-        let error = String::from_utf8_lossy(&output.stderr);
-        let has_no_such_write = count == 4 && error.contains(STARTED);
-        assert!(output.status.success() || has_no_such_write, "write {count}: {error}");
+        assert!(output.status.success(), "write {count}: {}", String::from_utf8_lossy(&output.stderr));
     }
 }

@@ -10,13 +10,19 @@ pub(in crate::raft) use gfs_proto::fault::{at, tunable_value};
 /// `NAME N fails`, the fail point returns an error instead.
 pub(super) const VARIABLE: &str = "GFS_RAFT_FAIL_POINT";
 
+static ASKED: LazyLock<Option<(String, u64, bool)>> = LazyLock::new(|| {
+    let asked = std::env::var(VARIABLE).ok()?;
+    let mut words = asked.split(' ');
+    Some((words.next()?.to_owned(), words.next()?.parse().ok()?, words.next().is_some()))
+});
+static PASSED: AtomicU64 = AtomicU64::new(0);
+
+/// How many more passes it takes until the fail point strikes; 0 if it has struck.
+pub(super) fn passes_left() -> u64 {
+    ASKED.as_ref().map_or(0, |(_, count, _)| count.saturating_sub(PASSED.load(Ordering::Relaxed)))
+}
+
 pub(in crate::raft) fn try_at(point: &'static str) -> std::io::Result<()> {
-    static ASKED: LazyLock<Option<(String, u64, bool)>> = LazyLock::new(|| {
-        let asked = std::env::var(VARIABLE).ok()?;
-        let mut words = asked.split(' ');
-        Some((words.next()?.to_owned(), words.next()?.parse().ok()?, words.next().is_some()))
-    });
-    static PASSED: AtomicU64 = AtomicU64::new(0);
     if let Some((name, count, fails)) = &*ASKED
         && name == point
         && PASSED.fetch_add(1, Ordering::Relaxed) + 1 == *count
