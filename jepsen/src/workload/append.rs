@@ -11,7 +11,10 @@ use gfs_proto::Environment;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{LAST_PATIENCE, LAYOUTS_MAX, Minimum, PATIENCE, Scene, Workload, demand, layout, read_replica};
+use super::{
+    LAST_PATIENCE, LAYOUTS_MAX, Minimum, PATIENCE, Scene, Workload, demand, despite_faults, layout,
+    read_replica,
+};
 pub(crate) use crate::check::append::Scan;
 use crate::check::append::{Call, Record, Reply, check};
 use crate::outcome::Outcome;
@@ -52,7 +55,8 @@ pub(super) async fn client(
 ) -> Result<()> {
     let path = &scene.path(path);
     let mut dice = scene.dice(number);
-    let file = scene.connect_over(&environment, PATIENCE).await?.open(path).await?;
+    let connected = scene.connect_over(&environment, PATIENCE).await?;
+    let file = despite_faults(|| connected.open(path)).await?;
     let mut process = scene.recorder.process();
     let mut sequence = 0;
     while scene.goes_on_after(process.performed()) {

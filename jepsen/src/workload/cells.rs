@@ -11,8 +11,8 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{
-    LAST_PATIENCE, LAYOUTS_MAX, Minimum, PATIENCE, Scene, TAGS_PER_CLIENT, Workload, demand, layout,
-    read_replica,
+    LAST_PATIENCE, LAYOUTS_MAX, Minimum, PATIENCE, Scene, TAGS_PER_CLIENT, Workload, demand, despite_faults,
+    layout, read_replica,
 };
 use crate::check::cells::{Call, HOLE, Reply, TORN, check};
 use crate::outcome::Outcome;
@@ -68,7 +68,7 @@ pub(super) async fn client(
     let mut dice = scene.dice(number);
     let connected = scene.connect_over(&environment, PATIENCE).await?;
     let per_chunk = u64::from(connected.chunk_bytes().raw()) / CELL_BYTES as u64;
-    let file = connected.open(path).await?;
+    let file = despite_faults(|| connected.open(path)).await?;
     let mut process = scene.recorder.process();
     let mut tag = (number + 1) * TAGS_PER_CLIENT;
     let only_reads = number % ONE_READER_IN == 1;

@@ -14,7 +14,9 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{AGAIN, LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, patiently, unavailable};
+use super::{
+    AGAIN, LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, despite_faults, patiently, unavailable,
+};
 use crate::check::lengths::{Call, Reply, Reported, check};
 use crate::outcome::Outcome;
 
@@ -96,8 +98,8 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let writer = scene.connect(PATIENCE).await?;
     let reader = scene.connect(PATIENCE).await?;
     let home = format!("{}/{number}", scene.path(ROOT));
-    writer.create_dir(&home).parents().await?;
-    let shared = writer.open(scene.path(SHARED)).await?;
+    despite_faults(|| writer.create_dir(&home).parents()).await?;
+    let shared = despite_faults(|| writer.open(scene.path(SHARED))).await?;
     let mut process = scene.recorder.process();
     let mut files = Files { shared: scene.path(SHARED), ..Files::default() };
     while scene.goes_on_after(process.performed()) {

@@ -341,12 +341,21 @@ impl Scene {
 
     /// Connects over a given network. A fault that outlasts the patience only delays the client.
     async fn connect_over(&self, environment: &Environment, patience: Duration) -> Result<Gfs> {
-        let until = Instant::now() + LAST_PATIENCE;
-        loop {
-            match Gfs::connect(&self.masters).environment(environment).patience(patience).await {
-                Err(error) if error.is_timeout() && Instant::now() < until => {}
-                connected => return connected.context("a client can't connect"),
-            }
+        let connect = || Gfs::connect(&self.masters).environment(environment).patience(patience);
+        despite_faults(connect).await.context("a client can't connect")
+    }
+}
+
+/// Repeats a call with which a client gets ready, and which the history doesn't record, while it times out.
+async fn despite_faults<T, F>(mut call: impl FnMut() -> F) -> fs::Result<T>
+where
+    F: IntoFuture<Output = fs::Result<T>>,
+{
+    let until = Instant::now() + LAST_PATIENCE;
+    loop {
+        match call().await {
+            Err(error) if error.is_timeout() && Instant::now() < until => {}
+            outcome => return outcome,
         }
     }
 }

@@ -11,7 +11,7 @@ use rand::Rng;
 use tokio::time::Instant;
 
 use super::append::{LAST, LAST_PRODUCER, record, scan_chunks};
-use super::{LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, demand, patiently};
+use super::{LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, demand, despite_faults, patiently};
 use crate::check::snapshot::{Call, Reply, check};
 use crate::outcome::Outcome;
 
@@ -50,7 +50,7 @@ async fn prepare(scene: Arc<Scene>) -> Result<()> {
 async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut dice = scene.dice(number);
     let client = scene.connect(PATIENCE).await?;
-    let file = client.open(scene.path(PATH)).await?;
+    let file = despite_faults(|| client.open(scene.path(PATH))).await?;
     let mut process = scene.recorder.process();
     let copies = if number.is_multiple_of(COPIERS) { COPIES_MAX } else { 0 };
     let first = number * COPIES_PER_CLIENT;
