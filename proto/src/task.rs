@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 /// The periodic work of a process comes due at multiples of this time, so that one wake-up serves all of it.
-pub(crate) const BEAT: Duration = Duration::from_millis(50);
+pub(crate) const BEAT: Duration = Duration::from_millis(100);
 
 static FIRST_BEAT: OnceLock<Instant> = OnceLock::new();
 
@@ -17,15 +17,32 @@ pub fn start_common_beat() {
     FIRST_BEAT.get_or_init(Instant::now);
 }
 
-/// Now plus `period`. If `period` is a multiple of 50 ms, the result is rounded down to a beat of this process.
+/// Now plus `period`. If `period` is 100 ms or longer, the result is rounded down to a beat of this process.
 pub fn end_of_period(period: Duration) -> Instant {
     let now = Instant::now();
     now + FIRST_BEAT.get().map_or(period, |first| shorten_to_beat(period, now - *first))
 }
 
 fn shorten_to_beat(period: Duration, since_first_beat: Duration) -> Duration {
-    let past_beat = |time: Duration| Duration::from_nanos_u128(time.as_nanos() % BEAT.as_nanos());
-    if past_beat(period).is_zero() { period.saturating_sub(past_beat(since_first_beat)) } else { period }
+    let past_beat = Duration::from_nanos_u128((since_first_beat + period).as_nanos() % BEAT.as_nanos());
+    if period >= BEAT { period - past_beat } else { period }
+}
+
+/// Comes due at once, and then after each period, on a beat of this process. Missed periods are not made up for.
+#[derive(Debug)]
+pub struct Ticker(tokio::time::Interval);
+
+impl Ticker {
+    pub fn new(period: Duration) -> Self {
+        Self(tokio::time::interval(period))
+    }
+
+    /// # Cancel safety
+    /// Cancel safe: no tick is lost.
+    pub async fn tick(&mut self) {
+        self.0.tick().await;
+        self.0.reset_at(end_of_period(self.0.period()));
+    }
 }
 
 /// Calls `tick` every `period` until `stop` is cancelled. Calls don't overlap. Errors are only logged, so `tick`
@@ -36,13 +53,13 @@ where
     T: Future<Output = Result<(), E>>,
     E: std::fmt::Display,
 {
-    let mut interval = tokio::time::interval(period);
+    let mut ticker = Ticker::new(period);
     loop {
         tokio::select! {
             // After a slow call the next one is due at once, and must not go before the stop.
             biased;
             () = stop.cancelled() => return,
-            _ = interval.tick() => interval.reset_at(end_of_period(period)),
+            () = ticker.tick() => {}
         }
         if let Err(error) = tick().instrument(tracing::debug_span!("tick", name)).await {
             tracing::debug!(name, %error, "background work failed, trying again later");
@@ -55,10 +72,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_periods_of_whole_beats_end_on_a_beat() {
+    fn periods_of_a_beat_or_more_end_on_a_beat() {
         let ms = Duration::from_millis;
         for (period, now, shortened) in
-            [(50, 1001, 49), (500, 1049, 451), (500, 1000, 500), (20, 1049, 20), (0, 7, 0)]
+            [(100, 1099, 1), (500, 1049, 451), (500, 1000, 500), (250, 1001, 199), (99, 1049, 99), (0, 7, 0)]
         {
             assert_eq!(shorten_to_beat(ms(period), ms(now)), ms(shortened));
         }

@@ -14,6 +14,7 @@ use gfs_proto::leader::MasterChannel;
 use gfs_proto::net;
 use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::task::Ticker;
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, VALIDITY};
 use gfs_proto::volume::VolumeState;
 use gfs_proto::{Error, Result, fault, pb};
@@ -240,13 +241,12 @@ impl MasterConnection {
     /// after it has answered a report: a newly reported chunk is readable only once a later heartbeat is answered.
     async fn run_heartbeats(self: Arc<Self>, stop: CancellationToken) {
         let mut urgent = self.server.urgent.subscribe();
-        let mut interval = tokio::time::interval(HEARTBEAT_PERIOD);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticker = Ticker::new(HEARTBEAT_PERIOD);
         let mut sequence = 0;
         loop {
             let is_urgent = tokio::select! {
                 () = stop.cancelled() => return,
-                _ = interval.tick() => false,
+                () = ticker.tick() => false,
                 Ok(()) = urgent.changed() => true,
                 () = self.report_answered.notified() => true,
             };
@@ -502,12 +502,11 @@ impl MasterConnection {
     /// Sends a full report after each registration, then the changes.
     async fn run_reports(self: Arc<Self>, stop: CancellationToken) {
         let mut urgent = self.server.urgent.subscribe();
-        let mut interval = tokio::time::interval(HEARTBEAT_PERIOD);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticker = Ticker::new(HEARTBEAT_PERIOD);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                _ = interval.tick() => {}
+                () = ticker.tick() => {}
                 () = self.report_wanted.notified() => {}
                 Ok(()) = urgent.changed(), if self.is_leader.load(Ordering::Relaxed) => {
                     tokio::time::sleep(HURRY_PAUSE).await;

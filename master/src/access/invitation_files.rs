@@ -15,7 +15,7 @@ use crate::state::admin::access::{self, INVITATION_LIFETIME};
 /// Age at which the invitations are rewritten, so that one in a file is always valid for at least 18 more hours.
 const RENEW_AFTER: Duration = Duration::from_secs(6 * 3600);
 const _: () = assert!(RENEW_AFTER.as_millis() < INVITATION_LIFETIME.as_millis());
-const CHECK_PERIOD: Duration = Duration::from_millis(250);
+const CHECK_PERIOD: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Pause after a failure to write the invitations, so that the warning does not flood the log.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ impl Access {
                     }
                 }
             }
-            tokio::time::sleep(CHECK_PERIOD).await;
+            tokio::time::sleep_until(gfs_proto::task::end_of_period(CHECK_PERIOD)).await;
         }
     }
 

@@ -56,7 +56,7 @@ const REPAIR_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum number of chunks that a search for silent primaries examines.
 pub(super) const SEARCH_BATCH: usize = 2000;
 /// How often the leader looks for an unfinished snapshot.
-const BUILD_PERIOD: Duration = Duration::from_millis(50);
+const BUILD_PERIOD: Duration = Duration::from_millis(100);
 /// How often the leader records what clients have written, and asks for the lengths of chunks whose leases have ended.
 const WRITES_PERIOD: Duration = Duration::from_secs(1);
 /// Period of two tasks: counting entries from before cluster version 2 in their directories' totals of files and

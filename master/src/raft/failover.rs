@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use gfs_proto::id::MasterId;
+use gfs_proto::task::end_of_period;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use openraft::RaftNetworkV2;
@@ -19,7 +20,7 @@ use openraft::network::RPCOption;
 use openraft::raft::TransferLeaderRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Timers;
@@ -157,7 +158,7 @@ impl Succession {
                 (heard.last.clone(), heard.gap.silence_max(self.timers))
             };
             let Some(last) = last.filter(|last| examined != Some(last.at)) else {
-                sleep(self.timers.heartbeat).await;
+                sleep_until(end_of_period(self.timers.heartbeat)).await;
                 continue;
             };
             // Ask the leader one heartbeat before the timeout ends.
@@ -166,7 +167,8 @@ impl Succession {
                 examined = Some(last.at);
                 self.examine_leader(&last, silence_max).await;
             } else {
-                last.closed.run_until_cancelled(sleep(left.min(self.timers.election_min))).await;
+                let next_look = end_of_period(left.min(self.timers.election_min));
+                last.closed.run_until_cancelled(sleep_until(next_look)).await;
             }
         }
     }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gfs_proto::id::MasterId;
-use gfs_proto::task::every;
+use gfs_proto::task::{Ticker, every};
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
@@ -148,12 +148,11 @@ pub(super) async fn drop_compared_states(state: Weak<StateStore>, stop: Cancella
 /// Runs [`Members::check_and_repair_membership`] regularly until `stop`.
 pub(super) async fn check_membership_regularly(members: Arc<Members>, stop: CancellationToken) {
     let mut observations = MembershipObservations::default();
-    let mut interval = tokio::time::interval(CHECK_PERIOD);
-    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticker = Ticker::new(CHECK_PERIOD);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            _ = interval.tick() => {}
+            () = ticker.tick() => {}
         }
         if let Err(error) = members.check_and_repair_membership(&mut observations).await {
             tracing::debug!(%error, "could not check or correct the membership of the masters: trying again soon");

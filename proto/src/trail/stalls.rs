@@ -23,7 +23,11 @@ use super::to_micros;
 use crate::task::{BEAT, end_of_period};
 
 /// The tickers' period. A stall is measured up to this much too short.
-const PERIOD: Duration = BEAT;
+const PERIOD: Duration = Duration::from_millis(50);
+/// Their period in an idle process, whose other timers wake it as often.
+const IDLE_PERIOD: Duration = BEAT;
+/// A process is idle when it has timed no operation for this many seconds.
+const IDLE_AFTER_S: u64 = 3;
 /// How late the ticker task may be before the ticker thread is woken.
 const HEAD_START: Duration = Duration::from_millis(4);
 /// A tick that is later than this was stalled.
@@ -36,6 +40,8 @@ const HOPS: usize = 4;
 const STALLS_MAX: usize = 128;
 
 static STARTED: OnceLock<Instant> = OnceLock::new();
+/// The last second since the start in which an operation was timed.
+static LAST_USE_S: AtomicU64 = AtomicU64::new(0);
 static OF_THREAD: Stalls = Stalls::new();
 static OF_TASK: Stalls = Stalls::new();
 
@@ -44,18 +50,33 @@ pub fn watch_for_stalls(runtime: &tokio::runtime::Handle) {
     if STARTED.set(Instant::now()).is_err() {
         return;
     }
-    let tick = |stalls: &Stalls| stalls.tick(since_start(Instant::now()).unwrap_or_default());
-    let alarm = Alarm::spawn_waiting_thread(move || tick(&OF_THREAD))
+    let now = || since_start(Instant::now()).unwrap_or_default();
+    let alarm = Alarm::spawn_waiting_thread(move || OF_THREAD.tick(now(), PERIOD))
         .inspect_err(|error| tracing::debug!(%error, "can't start the thread that looks for stalls"));
     runtime.spawn(async move {
         loop {
-            tick(&OF_TASK);
-            if alarm.as_ref().is_ok_and(|alarm| alarm.restart().is_ok()) {
-                tick(&OF_THREAD);
+            let next = end_of_period(period_at(now(), LAST_USE_S.load(Ordering::Relaxed)));
+            let left = next.duration_since(Instant::now());
+            OF_TASK.tick(now(), left);
+            if alarm.as_ref().is_ok_and(|alarm| alarm.restart(left).is_ok()) {
+                OF_THREAD.tick(now(), left);
             }
-            tokio::time::sleep_until(end_of_period(PERIOD)).await;
+            tokio::time::sleep_until(next).await;
         }
     });
+}
+
+fn period_at(now_us: u64, last_use_s: u64) -> Duration {
+    if now_us / 1_000_000 > last_use_s + IDLE_AFTER_S { IDLE_PERIOD } else { PERIOD }
+}
+
+/// Notes that an operation was timed at this moment, so that the tickers keep their short period.
+pub(super) fn note_use(moment: Instant) {
+    let second = since_start(moment).unwrap_or_default() / 1_000_000;
+    // Read first: a write by each call would make the processors contend for this memory.
+    if second > LAST_USE_S.load(Ordering::Relaxed) {
+        LAST_USE_S.store(second, Ordering::Relaxed);
+    }
 }
 
 /// A kernel timer that wakes the ticker thread. The ticker task restarts it at each tick, so it fires only if the task is late.
@@ -73,9 +94,10 @@ impl Alarm {
         Ok(alarm)
     }
 
-    fn restart(&self) -> io::Result<()> {
+    fn restart(&self, next_tick_in: Duration) -> io::Result<()> {
         let convert = |time: Duration| time.try_into().map_err(io::Error::other);
-        let times = Itimerspec { it_value: convert(PERIOD + HEAD_START)?, it_interval: convert(PERIOD)? };
+        let times =
+            Itimerspec { it_value: convert(next_tick_in + HEAD_START)?, it_interval: convert(PERIOD)? };
         timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &times)?;
         Ok(())
     }
@@ -86,6 +108,7 @@ fn since_start(moment: Instant) -> Option<u64> {
 }
 
 fn measure(time: Range<Instant>, stalled: impl FnOnce(Range<u64>) -> u64) -> Duration {
+    note_use(time.end);
     let time = since_start(time.start).zip(since_start(time.end));
     Duration::from_micros(time.map_or(0, |(start, end)| stalled(start..end)))
 }
@@ -122,7 +145,7 @@ impl Stalls {
         }
     }
 
-    fn tick(&self, now: u64) {
+    fn tick(&self, now: u64, next_in: Duration) {
         let mut recent = self.recent.lock();
         if let Some(stall) = self.overdue(now) {
             if recent.len() == STALLS_MAX {
@@ -131,7 +154,7 @@ impl Stalls {
             recent.push_back(stall);
             self.last_end.store(now, Ordering::Release);
         }
-        self.due.store(now + to_micros(PERIOD), Ordering::Release);
+        self.due.store(now + to_micros(next_in), Ordering::Release);
     }
 
     /// The stall that the ticker has not noted yet: after a stall, calls may run before it does.
@@ -176,13 +199,25 @@ mod tests {
     fn late_ticks_are_stalls_even_before_they_happen() {
         let stalls = Stalls::new();
         for ms in [0, 50, 110, 560, 1010] {
-            stalls.tick(ms * 1000);
+            stalls.tick(ms * 1000, PERIOD);
         }
         assert_eq!(stalls.within(0..160_000), 0, "ten milliseconds are not late");
         assert_eq!(stalls.within(500_000..700_000), 60_000 + 90_000);
         assert_eq!(stalls.before(1_020_000), 800_000, "stalls in a row add up");
         assert_eq!(stalls.before(1_360_000), 800_000 + 300_000, "the ticker has not run yet");
-        (1060..1300).step_by(50).for_each(|ms| stalls.tick(ms * 1000));
+        (1060..1300).step_by(50).for_each(|ms| stalls.tick(ms * 1000, PERIOD));
         assert_eq!(stalls.before(1_300_000), 0, "a request that comes later has not waited");
+    }
+
+    #[test]
+    fn rarer_ticks_of_an_idle_process_are_no_stalls() {
+        assert_eq!([5_100_000, 8_900_000].map(|now| period_at(now, 5)), [PERIOD; 2]);
+        assert_eq!(period_at(9_000_000, 5), IDLE_PERIOD);
+        let stalls = Stalls::new();
+        for ms in [0, 100, 200, 700] {
+            stalls.tick(ms * 1000, IDLE_PERIOD);
+        }
+        assert_eq!(stalls.within(0..300_000), 0);
+        assert_eq!(stalls.before(710_000), 400_000);
     }
 }

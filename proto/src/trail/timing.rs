@@ -193,6 +193,7 @@ impl Shared {
         let served = (self.kind == Kind::Served).then(|| self.report(state, took)).flatten();
         let trail = TrailId::from_raw(self.trail.load(Ordering::Relaxed)).or(state.group.first().copied());
         if let Some(trail) = trail {
+            stalls::note_use(now);
             let details = state.details.clone();
             let note = Note { trail, kind: self.kind, began: self.began, took, facts: state.facts, details };
             notebook.write(note, &state.group);

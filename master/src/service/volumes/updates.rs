@@ -90,15 +90,14 @@ fn reason_of(error: &Error) -> String {
 impl Service {
     /// Updates the volumes while this master leads the root group, until `stop`. A silent volume delays no other.
     pub(crate) async fn keep_volumes_updated(&self, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(PERIOD);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticker = gfs_proto::task::Ticker::new(PERIOD);
         let (mut running, mut groups) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 Some(group) = running.next() => drop(groups.remove(&group)),
-                _ = ticks.tick() => {
+                () = ticker.tick() => {
                     let due = self.volumes_as_leader().unwrap_or_default().into_iter().map(|row| row.group);
                     for group in due.filter(|group| groups.insert(*group)) {
                         running.push(async move {
