@@ -27,6 +27,7 @@ mod storage;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod transport;
 
 use std::path::PathBuf;

@@ -27,6 +27,7 @@ use super::storage::state_machine::Notifiers;
 use super::storage::store::{ReadView, StateStore};
 use super::storage::types;
 use super::storage::types::{EncodedProposal, Metrics, Raft, TypeConfig};
+use super::timers::LeaderContact;
 use super::transport::network::Network;
 use super::transport::shared_rounds::RequestCoalescer;
 use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode};
@@ -65,6 +66,7 @@ pub(super) struct NodeInner {
     pub(super) levels: Arc<VersionReports>,
     pub(super) members: Arc<Members>,
     pub(super) succession: Arc<Succession>,
+    pub(super) leader_contact: Arc<LeaderContact>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) stop: CancellationToken,
     pub(super) read_here: RequestCoalescer<ReadIndex>,

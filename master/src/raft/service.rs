@@ -18,6 +18,7 @@ use super::storage::codec::FORMAT;
 use super::storage::log;
 use super::storage::store::{CheckpointHandle, StateStore};
 use super::storage::types::{Raft, TypeConfig};
+use super::timers::LeaderContact;
 use super::transport::checkpoint_transfer::{self, CheckpointReceiver};
 use super::transport::message::{
     self, AppendBody, AppendReply, GoneBody, SnapshotReply, SnapshotStart, TransferBody, TransferReply,
@@ -38,6 +39,7 @@ pub struct RaftService {
     log: Weak<log::SharedLog>,
     members: Arc<Members>,
     succession: Arc<Succession>,
+    leader_contact: Arc<LeaderContact>,
     cluster: ClusterId,
     id: u64,
     receiving: Semaphore,
@@ -65,6 +67,7 @@ impl RaftService {
             log: node.log.clone(),
             members: node.members.clone(),
             succession: node.succession.clone(),
+            leader_contact: node.leader_contact.clone(),
             cluster: node.cluster,
             id: node.id.raw(),
             receiving: Semaphore::new(RECEIVE_MAX),
@@ -156,6 +159,9 @@ impl pb::raft_server::Raft for RaftService {
         self.members.record_leader_message();
         self.succession.record_message(append.vote, closed.unwrap_or_default());
         let response = self.append_entries(append).await?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.leader_contact.record();
+        }
         if let (AppendEntriesResponse::Success, Some(next)) = (&response, ids_safe_from) {
             self.members.mark_ids_safe_if_caught_up(next);
         }

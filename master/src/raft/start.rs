@@ -32,6 +32,7 @@ use super::storage::log::{FirstEntryDelay, LogStore};
 use super::storage::state_machine::{Notifiers, StateMachine};
 use super::storage::store::{self, StateStore};
 use super::storage::types::{LogId, MasterNode, Raft};
+use super::timers::{LeaderContact, drive_timers};
 use super::transport::confirmation::SUCCESSOR_WAIT;
 use super::transport::network::{ClientFactory, Network};
 use super::transport::shared_rounds::RequestCoalescer;
@@ -317,6 +318,8 @@ async fn start_raft(
     let clients = ClientFactory(network.clone());
     let succession = Succession::new(raft.clone(), clients, log_shared.clone(), config.timers);
     tokio::spawn(stop.clone().run_until_cancelled_owned(succession.clone().watch_leader()));
+    let leader_contact = Arc::new(LeaderContact::default());
+    tokio::spawn(drive_timers(raft.clone(), leader_contact.clone(), config.timers, stop.clone()));
     Ok(NodeInner {
         raft,
         cluster,
@@ -331,6 +334,7 @@ async fn start_raft(
         levels,
         members,
         succession,
+        leader_contact,
         leadership,
         stop,
         read_here: RequestCoalescer::new(),

@@ -23,7 +23,7 @@ use crate::identity::{DataDir, MemberIdentity};
 use crate::raft::membership::CHECK_PERIOD;
 use crate::raft::start::log_owner;
 use crate::raft::storage::log::LogStore;
-use crate::raft::storage::types::{Entry, LogId, Vote};
+use crate::raft::storage::types::{Entry, LogId, Vote, is_leader};
 use crate::raft::{BootstrapConfig, Node, NodeConfig, StartMode};
 use crate::state::lookup::read;
 use crate::state::{Applied, Command, Proposal, Rejected};
@@ -310,6 +310,17 @@ async fn committed_commands_survive_restarts_of_all_masters() {
         assert_eq!(running.directories(), group[0].directories());
         assert!(exists(&running.node, "before-0") && exists(&running.node, "after"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_whose_timer_rested_is_elected_by_it() {
+    let mut group = group().await;
+    let behind = group.remove((leader(&group).await + 1) % 3).kill().await;
+    make(&group, "missed").await;
+    group.remove(leader(&group).await).kill().await;
+    // The restarted master has heard no leader, so it joins no early election. With its short log it can't win one.
+    group.push(behind.restart().await);
+    until("the follower leads", || is_leader(&group[0].node.metrics())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
