@@ -71,7 +71,8 @@ const TRASH_PERIOD: Duration = Duration::from_secs(1);
 /// How often expired trash and sessions are looked for, and how many one command removes.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 const EXPIRY_BATCH: u32 = 1000;
-/// How often the leader looks for chunks made by copy on write or truncation that still lack their first grant.
+/// How often the leader looks for chunks made by copy on write or truncation that still lack their first grant, or
+/// whose command got no answer.
 const COPIES_PERIOD: Duration = Duration::from_secs(15);
 /// Maximum number of expiry commands of one kind per tick. Each command is small, so that it doesn't hold up the
 /// log. With one command per tick, many clients could add trash and sessions faster than they are removed.
@@ -209,7 +210,10 @@ impl Duties {
             ticking!("files", FILES_PERIOD, duties.advance_file_updates().await),
             ticking!("drafts", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
             ticking!("abandoned", ABANDONED_PERIOD, duties.abandoned.remove_next(parts, reign).await),
-            ticking!("copies", COPIES_PERIOD, parts.copies.detach_remaining_copies(reign)),
+            ticking!("copies", COPIES_PERIOD, {
+                parts.copies.detach_remaining_copies(reign)?;
+                parts.copies.release_undecided_handles().await
+            }),
             ticking!("locks", ENDED_HOLDERS_PERIOD, duties.ended_holders.free_fenced(&parts.context).await),
             ticking!("events", OLD_EVENTS_PERIOD, duties.old_events.trim(&parts.context).await),
             ticking!("level", EXPIRY_PERIOD, node.raise_to_common_level().await.map(drop)),

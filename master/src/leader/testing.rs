@@ -37,6 +37,8 @@ pub(super) struct PlainLog {
     touched: broadcast::Sender<ChangedChunks>,
     /// Masters whose disks are nearly full. If there are any, the state may not grow.
     pub(super) full: Mutex<Vec<MasterId>>,
+    /// Whether the commands that add the copy of a chunk are lost, and their outcome is reported as unknown.
+    pub(super) loses_copies: Mutex<bool>,
 }
 
 impl PlainLog {
@@ -45,6 +47,14 @@ impl PlainLog {
     }
     pub(super) fn set_now(&self, now: UnixMs) {
         *self.now.lock() = now;
+    }
+    fn check_not_lost(&self, command: &Command) -> Result<()> {
+        let adds_copy = matches!(command, Command::CopyChunk { .. } | Command::Truncate { .. });
+        if adds_copy && *self.loses_copies.lock() {
+            Err(gfs_proto::Error::unavailable("no quorum"))
+        } else {
+            Ok(())
+        }
     }
     fn apply(&self, command: Command) -> Result<Applied, Rejected> {
         let now = *self.now.lock();
@@ -72,6 +82,7 @@ impl Log for PlainLog {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
+            self.check_not_lost(&command)?;
             Ok(self.apply(command))
         })
     }
@@ -81,6 +92,7 @@ impl Log for PlainLog {
         command: Command,
     ) -> BoxFuture<'_, Result<CommandOutcome>> {
         Box::pin(async move {
+            self.check_not_lost(&command)?;
             let now = *self.now.lock();
             Ok(self.decide(&Proposal { request: Some(id), first_unacked, now, command }))
         })
@@ -141,6 +153,7 @@ impl Stage {
     pub(super) fn new(count: u64) -> Self {
         let log = Arc::new(PlainLog {
             full: Mutex::default(),
+            loses_copies: Mutex::default(),
             state: Mutex::default(),
             delay: Mutex::default(),
             now: Mutex::new(UnixMs::from_raw(1)),

@@ -35,6 +35,18 @@ fn garbage_on(duties: &Duties, raw: u64) -> Vec<ChunkHandle> {
     let page = duties.sweeper.find_garbage(server(raw), ChunkHandle::default()).unwrap();
     page.unwrap_or_default().garbage.iter().map(|replica| replica.handle).collect()
 }
+/// Checks that the copy of this chunk stays while its command may still be committed, and is garbage afterwards.
+async fn check_undecided_copy_becomes_garbage(stage: &Stage, old: ChunkHandle) {
+    let (copy, duties) = (ChunkHandle::from_raw(old.raw() + 1), stage.duties());
+    let held = ReportedReplica { version: ChunkVersion::from_raw(1), ..ReportedReplica::default() };
+    stage.reports(1, copy, held, 2);
+    stage.log.set_delay(Duration::from_millis(100));
+    let mut releasing = std::pin::pin!(stage.parts.copies.release_undecided_handles());
+    assert!(futures::poll!(&mut releasing).is_pending());
+    assert_eq!(garbage_on(&duties, 1), []);
+    stage.during(releasing).await.0.unwrap();
+    assert_eq!(garbage_on(&duties, 1), [copy]);
+}
 fn check(stage: &Stage, expected: &Expect) {
     expected.assert_eq(&stage.servers.trace());
 }

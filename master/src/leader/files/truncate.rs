@@ -120,12 +120,14 @@ impl Truncations {
             } else {
                 self.context.log.propose(command).await.map(|applied| (Default::default(), applied))
             };
-            // After `Unavailable` the command may still be committed and add the shortened chunk to the file. So keep
-            // that chunk's handle reserved, which protects its replicas from garbage collection.
-            if let Some(cut) = cut.filter(|_| !matches!(decided, Err(Error::Unavailable { .. }))) {
-                self.copies.release_handle(cut.copy);
-                self.copies.start_detaching_copy(reign, cut.copy);
-                self.copies.record_copy_holders(cut.copy, &cut.members, since);
+            match (cut, &decided) {
+                (Some(cut), Err(Error::Unavailable { .. })) => self.copies.release_handle_later(cut.copy),
+                (Some(cut), _) => {
+                    self.copies.release_handle(cut.copy);
+                    self.copies.start_detaching_copy(reign, cut.copy);
+                    self.copies.record_copy_holders(cut.copy, &cut.members, since);
+                }
+                (None, _) => {}
             }
             drop(frozen);
             match decided? {

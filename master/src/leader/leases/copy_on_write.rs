@@ -61,6 +61,8 @@ pub(crate) struct Copies {
     running: SharedTasks<ChunkPosition, ()>,
     /// Handles of unfinished copies. Their replicas are not garbage, although the state has no such chunk (trap T16).
     reserved: Mutex<BTreeSet<ChunkHandle>>,
+    /// The reserved handles whose command has an unknown outcome.
+    undecided: Mutex<BTreeSet<ChunkHandle>>,
     /// Chunks made by copy on write or truncation that still referred to their original at the last tick.
     attached: Mutex<BTreeSet<ChunkHandle>>,
 }
@@ -68,13 +70,15 @@ pub(crate) struct Copies {
 impl Copies {
     pub(crate) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Self {
         let running = SharedTasks::new(context.tasks.clone());
-        Self { context, grants, running, reserved: Mutex::default(), attached: Mutex::default() }
+        let (reserved, undecided, attached) = Default::default();
+        Self { context, grants, running, reserved, undecided, attached }
     }
 
     /// Releases the handles that were reserved for copies in earlier reigns. That is safe: a new leader applies the
     /// log before its first sweep, so the sweep sees which of those copies were committed.
     pub(crate) fn begin_reign(&self) {
         self.reserved.lock().clear();
+        self.undecided.lock().clear();
     }
 
     /// Whether a copy under this handle may be under way.
@@ -85,6 +89,23 @@ impl Copies {
     /// Releases a handle, because the copy under this handle is in the state or never will be.
     pub(crate) fn release_handle(&self, handle: ChunkHandle) {
         self.reserved.lock().remove(&handle);
+        self.undecided.lock().remove(&handle);
+    }
+
+    /// Keeps a handle reserved for now: the command that adds its copy has no answer, but may still be committed.
+    pub(crate) fn release_handle_later(&self, handle: ChunkHandle) {
+        self.undecided.lock().insert(handle);
+    }
+
+    /// Releases the handles whose commands had no answer, so that the copies of failed ones become garbage.
+    pub(crate) async fn release_undecided_handles(&self) -> Result<()> {
+        let handles = self.undecided.lock().clone();
+        if !handles.is_empty() {
+            // Any command will do: once it is applied, those proposed before it are applied too, or never will be.
+            self.context.log.propose(Command::ReserveChunk {}).await??;
+            handles.into_iter().for_each(|handle| self.release_handle(handle));
+        }
+        Ok(())
     }
 
     /// The chunk at an index of a file. If other files share the chunk, it is copied first, and the copy is returned.
@@ -140,8 +161,9 @@ impl Copies {
         shared = self.context.chunk(shared.handle)?;
         let copy = self.reserve_handle().await?;
         let proposed = self.copy_and_commit(reign, position, &shared, copy).await;
-        // If the outcome of the command is unknown, the copy may still enter the state. So its handle stays reserved.
-        if !matches!(proposed, Err(Error::Unavailable { .. })) {
+        if matches!(proposed, Err(Error::Unavailable { .. })) {
+            self.release_handle_later(copy);
+        } else {
             self.release_handle(copy);
         }
         proposed?;

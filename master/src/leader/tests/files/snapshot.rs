@@ -114,6 +114,17 @@ async fn server_that_fails_to_copy_is_no_member_of_the_copy() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn copy_whose_command_was_lost_becomes_garbage() {
+    let stage = Stage::new(4);
+    let old = shared(&stage).await;
+    *stage.log.loses_copies.lock() = true;
+    let position = ChunkPosition { file: stage.file, index: FIRST };
+    let leased = stage.parts.leases.unshare_and_lease_chunk(&stage.reign, position, old, None).await;
+    assert!(matches!(leased, Err(Error::Unavailable { .. })), "{leased:?}");
+    check_undecided_copy_becomes_garbage(&stage, old).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_leader_raises_the_version_of_a_copied_chunk() {
     // Guard copy_without_bump: the file has its copy, but the old chunk still has its old version, and no
     // grant is under way.

@@ -50,6 +50,16 @@ async fn lease_is_revoked_before_the_file_is_truncated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn copy_of_a_lost_truncation_becomes_garbage() {
+    let (stage, handle, client) = written().await;
+    *stage.log.loses_copies.lock() = true;
+    let truncating = stage.parts.truncations.truncate_file(&stage.reign, wish(&stage, client, (1, 4)));
+    let (truncated, _) = stage.during(truncating).await;
+    assert!(matches!(truncated, Err(Error::Unavailable { .. })), "{truncated:?}");
+    check_undecided_copy_becomes_garbage(&stage, handle).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn last_chunk_is_replaced_by_a_copy_of_its_first_bytes() {
     let (stage, handle, client) = written().await;
     let truncating = stage.parts.truncations.truncate_file(&stage.reign, wish(&stage, client, (1, 4)));
