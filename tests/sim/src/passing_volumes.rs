@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use gfs_client::fs::{ErrorKind, Gfs, Volume, VolumeState};
+use gfs_client::fs::{Gfs, Volume, VolumeState};
 use gfs_proto::Environment;
 use tokio::time::sleep;
 
@@ -60,7 +60,8 @@ async fn find_volume(client: &Gfs, path: &str) -> Result<Option<Volume>> {
 
 /// Can be repeated after an attempt whose outcome is unknown.
 async fn empty_and_remove(client: &Gfs, path: &str) -> Result<()> {
-    if find_volume(client, path).await?.is_none() {
+    // A master that can't reach the leader sends the list that it has, so the list alone proves no removal.
+    if find_volume(client, path).await?.is_none() && !client.exists(path).await? {
         return Ok(());
     }
     for entry in client.list(path).await? {
@@ -69,8 +70,5 @@ async fn empty_and_remove(client: &Gfs, path: &str) -> Result<()> {
     for trashed in client.trash(path).await? {
         client.remove_from_trash(trashed.entry.id).await?;
     }
-    match client.admin().remove_volume(path, false).await {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    Ok(client.admin().remove_volume(path, false).await?)
 }
