@@ -71,8 +71,8 @@ const TRASH_PERIOD: Duration = Duration::from_secs(1);
 /// How often expired trash and sessions are looked for, and how many one command removes.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 const EXPIRY_BATCH: u32 = 1000;
-/// How often the leader looks for chunks made by copy on write or truncation that still lack their first grant, or
-/// whose command got no answer.
+/// How often the leader looks for chunks made by copy on write or truncation that still lack their first grant. At
+/// the same time, it releases the handles of copies whose command got no answer.
 const COPIES_PERIOD: Duration = Duration::from_secs(15);
 /// Maximum number of expiry commands of one kind per tick. Each command is small, so that it doesn't hold up the
 /// log. With one command per tick, many clients could add trash and sessions faster than they are removed.

@@ -37,7 +37,7 @@ pub(super) struct PlainLog {
     touched: broadcast::Sender<ChangedChunks>,
     /// Masters whose disks are nearly full. If there are any, the state may not grow.
     pub(super) full: Mutex<Vec<MasterId>>,
-    /// Whether the commands that add the copy of a chunk are lost, and their outcome is reported as unknown.
+    /// If set, `CopyChunk` and `Truncate` fail with `Unavailable`, and are not applied.
     pub(super) loses_copies: Mutex<bool>,
 }
 

@@ -34,8 +34,8 @@ fn may_have_to_elect(silence: Duration, timers: Timers) -> bool {
     silence.saturating_add(timers.heartbeat) >= timers.election_min
 }
 
-/// Sends a leader's heartbeats, and runs openraft's timer whenever there may be no leader. Each check decides anew, so no
-/// change of the role can be missed.
+/// Once per heartbeat period: a leader sends its heartbeats, and any other master turns openraft's timer on if the leader
+/// is silent, or else off. The role is polled, so there is no notification that could be missed.
 pub(super) async fn drive_timers(
     raft: Raft,
     contact: Arc<LeaderContact>,

@@ -61,7 +61,7 @@ pub(crate) struct Copies {
     running: SharedTasks<ChunkPosition, ()>,
     /// Handles of unfinished copies. Their replicas are not garbage, although the state has no such chunk (trap T16).
     reserved: Mutex<BTreeSet<ChunkHandle>>,
-    /// The reserved handles whose command has an unknown outcome.
+    /// The part of `reserved` for which we don't know whether the command that adds the copy was committed.
     undecided: Mutex<BTreeSet<ChunkHandle>>,
     /// Chunks made by copy on write or truncation that still referred to their original at the last tick.
     attached: Mutex<BTreeSet<ChunkHandle>>,
@@ -92,7 +92,8 @@ impl Copies {
         self.undecided.lock().remove(&handle);
     }
 
-    /// Keeps a handle reserved for now: the command that adds its copy has no answer, but may still be committed.
+    /// Keeps a handle reserved until [`Self::release_undecided_handles`] runs. Call this if the command that adds the
+    /// copy got no answer: it may still be committed, so the copy's replicas must not be deleted yet.
     pub(crate) fn release_handle_later(&self, handle: ChunkHandle) {
         self.undecided.lock().insert(handle);
     }
@@ -101,7 +102,8 @@ impl Copies {
     pub(crate) async fn release_undecided_handles(&self) -> Result<()> {
         let handles = self.undecided.lock().clone();
         if !handles.is_empty() {
-            // Any command will do: once it is applied, those proposed before it are applied too, or never will be.
+            // This command is only a barrier, and its handle stays unused. Once it is applied, every command that
+            // was proposed earlier is either applied or lost for good.
             self.context.log.propose(Command::ReserveChunk {}).await??;
             handles.into_iter().for_each(|handle| self.release_handle(handle));
         }
