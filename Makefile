@@ -94,7 +94,7 @@ test: setup
 	RUST_TEST_THREADS=$(UNITS) $(TEST) --lib --bins --examples --test slice || others=$$?; \
 	$(CARGO) test --locked --release --config .ci/tests.toml --package gfs-kube || others=$$?; \
 	tests/kubernetes/check-chart || others=$$?; \
-	RUST_TEST_THREADS=$(STORIES) $(TEST) --test stories && exit $$others
+	RUST_TEST_THREADS=$(STORIES) $(TEST) --test integration && exit $$others
 
 # RELEASES=COMMIT builds another one.
 releases: setup
@@ -183,8 +183,8 @@ proof: build
 	$(PROOF) run --workload locks --nemesis holder-cut-60s --time 270s
 	$(PROOF) run --workload locks --nemesis holder-freeze-60s --time 135s
 	PROPTEST_CASES=5000 $(CARGO) test --locked --release --package gfs-master --lib state::tests
-	$(TEST) --test stories -- --ignored large_clusters_of_earlier_releases_open_whole
-	$(TEST) --test stories -- --ignored receiver_that_is_dead_for_ten_minutes_misses_no_event
+	$(TEST) --test integration -- --ignored large_clusters_of_earlier_releases_open_whole
+	$(TEST) --test integration -- --ignored receiver_that_is_dead_for_ten_minutes_misses_no_event
 
 # Builds programs with fail points (docs/develop/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen

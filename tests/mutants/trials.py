@@ -9,7 +9,7 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-STORIES = "stories"
+STORIES = "integration"
 
 
 @dataclass(frozen=True)

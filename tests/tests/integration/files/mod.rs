@@ -1,0 +1,13 @@
+//! Files, records, snapshots, versions, locks and events, mostly through the Rust SDK.
+
+pub(crate) mod batches;
+pub(crate) mod conditions;
+pub(crate) mod events;
+pub(crate) mod locks;
+pub(crate) mod object_locks;
+pub(crate) mod records;
+pub(crate) mod sdk;
+pub(crate) mod snapshots;
+pub(crate) mod transfers;
+pub(crate) mod trash;
+pub(crate) mod versions;

@@ -1,0 +1,67 @@
+//! The stories: whole-system tests on clusters of real processes.
+
+#![allow(deprecated, reason = "these tests show that the older calls of the SDK still work")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by a panic")]
+
+mod availability;
+mod chunkservers;
+mod cli;
+mod files;
+mod layers;
+mod monitoring;
+mod mount;
+mod s3;
+mod security;
+mod tidy;
+mod upgrades;
+mod volumes;
+mod web_ui;
+
+use std::process::Output;
+
+use anyhow::{Context, ensure};
+use gfs_tests::{Cluster, eventually};
+
+use crate::security::authentication::PATIENCE;
+
+/// The stdout of a command, which must have succeeded.
+fn printed(output: &Output) -> String {
+    let text = String::from_utf8(output.stdout.clone()).unwrap();
+    assert!(output.status.success(), "{:?}: {text}{}", output.status, complaint(output));
+    text
+}
+
+/// The stderr of a command.
+fn complaint(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// The lines of JSON that a command printed.
+fn json_lines(output: &Output) -> Vec<serde_json::Value> {
+    printed(output).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// Repeats a command until it succeeds and prints all these parts. Returns its stdout.
+async fn until_printed(cluster: &Cluster, line: &str, parts: &[&str]) -> String {
+    let has_parts = async || {
+        let output = cluster.run_gfs(&line.split(' ').collect::<Vec<_>>())?;
+        let text = String::from_utf8(output.stdout.clone())?;
+        ensure!(output.status.success(), "{:?}: {text}{}", output.status, complaint(&output));
+        ensure!(parts.iter().all(|part| text.contains(part)), "{text}");
+        Ok(text)
+    };
+    eventually(&format!("`gfs {line}` prints {parts:?}"), PATIENCE, has_parts).await.unwrap()
+}
+
+/// The name by which commands know the chunkserver that advertises this address, such as `s2`. Chunkservers get their
+/// numbers in any order.
+async fn chunkserver_at(cluster: &Cluster, address: &str) -> String {
+    let find = async || {
+        let servers = cluster.status().await?.servers;
+        Ok(format!(
+            "s{}",
+            servers.iter().find(|server| server.address == address).context("no such server")?.id
+        ))
+    };
+    eventually("the leader lists the chunkserver", PATIENCE, find).await.unwrap()
+}

@@ -1,0 +1,32 @@
+//! No kind of finding and no alert lacks a story.
+
+use gfs_proto::overview::Light;
+
+use crate::monitoring::metrics::names_of_alerts;
+use crate::tidy::sources;
+
+/// The arguments of the calls by which stories see a fault, without spaces. A call counts only if the same function later
+/// sees the fault gone.
+fn sightings() -> Vec<String> {
+    let mut found = Vec::new();
+    for (_, text) in sources("tests/tests/stories") {
+        for function in text.split("\n}\n") {
+            let code: String = function.split_whitespace().collect();
+            let mended = ["see_green(&cluster", "see_no_more(&cluster"].map(|call| code.rfind(call));
+            let before = &code[..mended.into_iter().flatten().max().unwrap_or(0)];
+            let calls = ["see(&cluster,", "see_at_gateway(&cluster,"].map(|call| before.split(call).skip(1));
+            found.extend(
+                calls.into_iter().flatten().filter_map(|rest| Some(rest.split_once(')')?.0.to_owned())),
+            );
+        }
+    }
+    found
+}
+
+#[test]
+fn each_finding_and_each_alert_has_a_story() {
+    let seen = sightings().concat();
+    let all = Light::ALL.iter().map(|light| light.name().to_owned()).chain(names_of_alerts());
+    let missing: Vec<String> = all.filter(|name| !seen.contains(&format!("\"{name}\""))).collect();
+    assert_eq!(missing, [""; 0], "cause each fault in a story, `see` it, mend it, and `see_green`");
+}

@@ -1,0 +1,153 @@
+//! Findings about the machines of servers: their disks, clocks and releases.
+
+use std::process::Command;
+use std::time::Duration;
+
+use gfs_tests::{Cluster, Disks, OldProgram, Role, Shape, eventually};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::seen::{PATIENCE, see, see_green, see_no_more, until_finding};
+use super::{open, operate, store};
+use crate::monitoring::slow_requests::{slow_disk_flag, start_with_slow_disks};
+use crate::printed;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_and_failed_disks_are_found() {
+    if let Some(obstacle) = Disks::obstacle() {
+        return eprintln!("skipped: {obstacle}");
+    }
+    let mut cluster =
+        Cluster::start(open(Shape { disk_bytes: Some(2 << 30), ..Shape::default() })).await.unwrap();
+    cluster.judge_elsewhere();
+    store(&cluster, "/file", 100, 3).await;
+    see_green(&cluster).await;
+    cluster.fill_disk("master-1", 600 << 20).unwrap();
+    see(&cluster, "master_full", &["GfsMasterDiskNearlyFull"]).await;
+    for name in cluster.names(Role::Chunkserver) {
+        cluster.fill_disk(&name, 100 << 20).unwrap();
+    }
+    see(&cluster, "chunkservers_full", &["GfsChunkserversNearlyFull"]).await;
+    cluster.mend_disks().unwrap();
+    see_green(&cluster).await;
+
+    // A server goes on after the loss of one of its two disks.
+    let second = cluster.directory().join("second-disk");
+    let both = format!("{},{}", cluster.data_of("chunkserver-1").display(), second.display());
+    cluster.stop_cleanly("chunkserver-1").await.unwrap();
+    cluster.set_flag("chunkserver-1", "--data", Some(&both)).unwrap();
+    cluster.set_flag("chunkserver-1", "--add-disks", None).unwrap();
+    cluster.restart("chunkserver-1").unwrap();
+    cluster.wait_until_up().await.unwrap();
+    cluster.kill_disk("chunkserver-1").unwrap();
+    for number in 0..8 {
+        store(&cluster, &format!("/{number}"), 100, 3).await;
+    }
+    see(&cluster, "disk_failed", &["GfsDiskFailed"]).await;
+    cluster.mend_disks().unwrap();
+    cluster.restart_all().unwrap();
+    see_no_more(&cluster, "disk_failed").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_clock_and_old_certificate_are_found() {
+    let Ok(library) = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output()
+    else {
+        return eprintln!("skipped: faketime is missing");
+    };
+    let library = printed(&library);
+    let shifted = |by| [("LD_PRELOAD", library.trim()), ("FAKETIME", by), ("DONT_FAKE_MONOTONIC", "1")];
+    let mut cluster = Cluster::prepare(Shape { masters: 3, closed: true, ..Shape::default() }).unwrap();
+    cluster.set_variables(&shifted("-25d"));
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
+
+    // 25 days pass for all but the chunkservers and one master.
+    for name in ["master-1", "master-2"] {
+        cluster.kill(name).unwrap();
+        cluster.set_variables_of(name, &shifted("+0d")).unwrap();
+    }
+    cluster.restart_all().unwrap();
+    until_finding(&cluster, "wrong_clock", |found| found["text"].as_str().unwrap().contains(" days behind"))
+        .await;
+    see(&cluster, "wrong_clock", &["GfsFinding"]).await;
+    see(&cluster, "certificate", &["GfsFinding"]).await;
+    cluster.kill_all().unwrap();
+    cluster.set_variables(&shifted("+0d"));
+    cluster.restart_all().unwrap();
+    see_green(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_lines_of_the_audit_log_are_found() {
+    let mut cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
+    cluster.expect_error("audit log");
+    let audit = cluster.data_of("master-1").join("audit");
+    see_green(&cluster).await;
+    let block = async || {
+        std::fs::remove_dir_all(&audit)?;
+        Ok(std::fs::write(&audit, "in the way")?)
+    };
+    eventually("a file is where the directory was", PATIENCE, block).await.unwrap();
+    // A loss is reported only for half a minute, so the losses go on until they are seen.
+    let fs = cluster.connect().await.unwrap();
+    let changes = AbortOnDropHandle::new(tokio::spawn(async move {
+        for number in 0..PATIENCE.as_secs() {
+            fs.create_dir(format!("/unrecorded-{number}")).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }));
+    see(&cluster, "audit_lines_lost", &["GfsFinding"]).await;
+    drop(changes);
+    std::fs::remove_file(&audit).unwrap();
+    see_green(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_release_is_found() {
+    let Some(old) = OldProgram::find_version_8().unwrap() else { return };
+    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    cluster.downgrade("chunkserver-1", old.path()).await.unwrap();
+    see(&cluster, "older_release", &[]).await;
+    cluster.upgrade("chunkserver-1").await.unwrap();
+    see_green(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_chunkserver_is_found() {
+    let Some(cluster) = start_with_slow_disks(open(Shape::default())).await else { return };
+    let fs = cluster.connect().await.unwrap();
+    // Several chunks, so that each server is the primary of some.
+    let writer = tokio::spawn(async move {
+        let mut logs = Vec::new();
+        for number in 0..6 {
+            logs.push(fs.log(format!("/log-{number}")).await.unwrap());
+        }
+        for _ in 0..4000 {
+            futures::future::join_all(logs.iter().map(|log| log.append("record"))).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+    let flag = slow_disk_flag(&cluster, "chunkserver-1");
+    std::fs::write(&flag, "").unwrap();
+    see(&cluster, "chunkserver_slow", &["GfsChunkserverSlow"]).await;
+    std::fs::remove_file(flag).unwrap();
+    see_green(&cluster).await;
+    writer.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn master_with_a_stalled_disk_is_found() {
+    // A shadow, because it can't become the leader meanwhile.
+    let Some(cluster) = start_with_slow_disks(open(Shape { shadows: 1, ..Shape::default() })).await else {
+        return;
+    };
+    see_green(&cluster).await;
+    let flag = slow_disk_flag(&cluster, "shadow-1").with_extension("stalled");
+    std::fs::write(&flag, "").unwrap();
+    for number in 0..3 {
+        operate(&cluster, &format!("mkdir /{number}"));
+    }
+    see(&cluster, "master_behind", &["GfsMasterBehind"]).await;
+    std::fs::remove_file(flag).unwrap();
+    see_green(&cluster).await;
+}

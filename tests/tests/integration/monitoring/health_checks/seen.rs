@@ -1,0 +1,189 @@
+//! Looks for a finding in all places where operators do.
+
+use std::process::Command;
+use std::sync::Once;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use gfs_tests::{Cluster, Role, eventually};
+use serde_json::{Value, json};
+
+use crate::monitoring::metrics::{alerts, page_at};
+use crate::web_ui::visitor::Visitor;
+
+/// Longer than the 150 s for which the leader remembers a gateway whose last report was lost.
+pub(super) const PATIENCE: Duration = Duration::from_secs(180);
+
+/// A series of a metric with its labels, as Prometheus would store it, and its value.
+type Series = (String, f64);
+
+/// The series in a server's answer to `/metrics` whose names begin with one of `starts`.
+fn parse_series(metrics: &str, instance: &str, starts: &[&str]) -> Result<Vec<Series>> {
+    let parse = |line: &str| {
+        let (name_and_labels, value) = line.rsplit_once(' ').context("no value")?;
+        let (metric, labels) = name_and_labels.split_once('{').unwrap_or((name_and_labels, "}"));
+        Ok((format!("{metric}{{instance=\"{instance}\",{labels}"), value.parse()?))
+    };
+    metrics.lines().filter(|line| starts.iter().any(|start| line.starts_with(start))).map(parse).collect()
+}
+
+fn current_findings(cluster: &Cluster) -> Result<Vec<Value>> {
+    let top: Value = serde_json::from_slice(&cluster.run_gfs(&["top", "--json", "--count", "1"])?.stdout)?;
+    top["findings"].as_array().cloned().context("no findings")
+}
+
+/// What the shell, the running masters' pages and their metrics show now.
+struct Views {
+    findings: Vec<Value>,
+    status: String,
+    /// Of each running master; in a closed cluster, of `gfs page`.
+    pages: Vec<String>,
+    series: Vec<Series>,
+}
+
+impl Views {
+    async fn of(cluster: &Cluster) -> Result<Self> {
+        let findings = current_findings(cluster)?;
+        let status = cluster.run_gfs(&["cluster", "status", "--timeout", "3s"])?;
+        let status = String::from_utf8([status.stdout, status.stderr].concat())?;
+        let (mut pages, mut series) = (Vec::new(), Vec::new());
+        for name in cluster.names(Role::Master) {
+            let is_up = cluster.process_id(&name).is_some();
+            series.push((format!("up{{job=\"gfs\",instance=\"{name}\"}}"), f64::from(u8::from(is_up))));
+            let Some(address) = cluster.address_of(&name).filter(|_| is_up) else { continue };
+            if cluster.token_file().is_none() {
+                pages.push(page_at(&address, "/").await?.1);
+            }
+            let (_, metrics) = page_at(&address, "/metrics").await?;
+            // What a former leader has measured stays for a minute, and not for the hours that the alerts get here.
+            let leads = metrics.contains("\ngfs_master_leads 1");
+            let lasting = if leads { &["gfs_"][..] } else { &["gfs_finding", "gfs_master_"] };
+            series.extend(parse_series(&metrics, &name, lasting)?);
+        }
+        series.retain(|(series, _)| !series.starts_with("gfs_request"));
+        if cluster.token_file().is_some() {
+            pages.push(Visitor::enter(cluster.gfs(&["page"])?).get("").body);
+        }
+        ensure!(!pages.is_empty(), "no master runs");
+        Ok(Self { findings, status, pages, series })
+    }
+
+    /// The lights that are not green in the metrics.
+    fn lights(&self) -> Vec<&str> {
+        let lit =
+            self.series.iter().filter(|(series, value)| series.starts_with("gfs_finding{") && *value > 0.0);
+        lit.filter_map(|(series, _)| series.split("light=\"").nth(1)?.split('"').next()).collect()
+    }
+
+    fn count_pages_with(&self, light: &str) -> usize {
+        self.pages.iter().filter(|page| page.contains(&format!("data-light=\"{light}\""))).count()
+    }
+}
+
+/// Waits until the finding is everywhere, and these alerts would fire if it stayed.
+pub(crate) async fn see(cluster: &Cluster, light: &str, alerts: &[&str]) {
+    eventually(light, PATIENCE, async || try_to_see(cluster, light, alerts).await).await.unwrap();
+}
+
+/// One look of [`see`].
+pub(super) async fn try_to_see(cluster: &Cluster, light: &str, alerts: &[&str]) -> Result<()> {
+    let views = Views::of(cluster).await?;
+    let finding = views.findings.iter().find(|finding| finding["light"] == light);
+    let advice = finding.with_context(|| views.status.clone())?["advice"].as_str().unwrap();
+    // Without a leader, the status is an error that names the silent masters.
+    let shown = if light == "no_leader" { "masters answer" } else { advice };
+    ensure!(views.status.contains(shown), "{}", views.status);
+    ensure!(views.count_pages_with(light) == views.pages.len(), "a page lacks the finding");
+    let words: String =
+        advice.chars().take_while(|letter| letter.is_alphanumeric() || *letter == ' ').collect();
+    ensure!(views.pages.iter().all(|page| page.contains(&words)), "a page lacks {words:?}");
+    ensure!(views.lights().contains(&light), "the metrics have {:?}", views.lights());
+    check_alerts_fire(cluster, &views.series, alerts)
+}
+
+/// Waits until these alerts would fire if the gateway with this address for metrics went on as it has.
+pub(super) async fn see_at_gateway(cluster: &Cluster, address: &str, alerts: &[&str]) {
+    let fire = async || {
+        let (_, metrics) = page_at(address, "/metrics").await?;
+        check_alerts_fire(cluster, &parse_series(&metrics, "gateway", &["gfs_"])?, alerts)
+    };
+    eventually("the alerts of the gateway fire", PATIENCE, fire).await.unwrap();
+}
+
+/// Waits for a finding of this kind that meets a condition, and returns it. A busy machine may cause others of the kind.
+pub(crate) async fn until_finding(cluster: &Cluster, light: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    let find = async || {
+        let findings = current_findings(cluster)?;
+        let found = findings.iter().find(|finding| finding["light"] == light && holds(finding));
+        found.cloned().with_context(|| format!("{findings:?}"))
+    };
+    eventually(light, PATIENCE, find).await.unwrap()
+}
+
+/// Waits until the finding is nowhere.
+pub(crate) async fn see_no_more(cluster: &Cluster, light: &str) {
+    let is_gone = async || {
+        let views = Views::of(cluster).await?;
+        // These hide other findings.
+        for light in [light, "unmeasured", "no_leader"] {
+            ensure!(views.findings.iter().all(|finding| finding["light"] != light), "{}", views.status);
+            ensure!(views.count_pages_with(light) == 0, "a page has {light}");
+            ensure!(!views.lights().contains(&light), "the metrics have {light}");
+        }
+        Ok(())
+    };
+    eventually("the finding ends", PATIENCE, is_gone).await.unwrap();
+}
+
+/// Waits until all is well everywhere. If this machine's own disk is nearly full, that finding stays.
+pub(crate) async fn see_green(cluster: &Cluster) {
+    let disk = rustix::fs::statvfs(cluster.directory()).unwrap();
+    let stays = |light: &str| {
+        light == "chunkservers_full" && disk.f_bavail < disk.f_blocks / 8 && !cluster.has_disks()
+    };
+    let is_green = async || {
+        let views = Views::of(cluster).await?;
+        ensure!(
+            views.findings.iter().all(|finding| stays(finding["light"].as_str().unwrap())),
+            "{}",
+            views.status
+        );
+        ensure!(views.lights().into_iter().all(stays), "the metrics have {:?}", views.lights());
+        let headline = if views.findings.is_empty() { "Nothing to do." } else { "1 thing to do." };
+        ensure!(
+            views.pages.iter().chain([&views.status]).all(|view| view.contains(headline)),
+            "{}",
+            views.status
+        );
+        Ok(())
+    };
+    eventually("all is green", PATIENCE, is_green).await.unwrap();
+}
+
+/// Lets Prometheus judge seven hours of these metrics. Gauges keep their values, and counters rise by theirs.
+fn check_alerts_fire(cluster: &Cluster, series: &[Series], wanted: &[&str]) -> Result<()> {
+    let input = |(series, value): &Series| {
+        let is_counter = series.contains("_count{");
+        json!({"series": series, "values": format!("{}{value}x110", if is_counter { "0+" } else { "" })})
+    };
+    let fires = |alert: &&str| {
+        json!({"expr": format!("max(ALERTS{{alertname=\"{alert}\",alertstate=\"firing\"}})"), "eval_time": "7h",
+               "exp_samples": [{"labels": "{}", "value": 1}]})
+    };
+    let test = json!({
+        "rule_files": [alerts()],
+        "evaluation_interval": "4m",
+        "tests": [{"interval": "4m", "input_series": series.iter().map(input).collect::<Vec<_>>(),
+                   "promql_expr_test": wanted.iter().map(fires).collect::<Vec<_>>()}],
+    });
+    let path = cluster.directory().join("alerts.test.yml");
+    std::fs::write(&path, test.to_string())?;
+    static SKIPPED: Once = Once::new();
+    match Command::new("promtool").args(["test", "rules"]).arg(&path).output() {
+        Ok(output) => ensure!(output.status.success(), "{output:?}"),
+        Err(_) => SKIPPED.call_once(|| {
+            eprintln!("skipped the alerts: promtool is not installed (Debian's package prometheus)")
+        }),
+    }
+    Ok(())
+}

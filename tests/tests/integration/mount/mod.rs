@@ -1,0 +1,8 @@
+//! The FUSE mount.
+
+pub(crate) mod kills;
+pub(crate) mod lifecycle;
+pub(crate) mod locks;
+pub(crate) mod names;
+pub(crate) mod programs;
+pub(crate) mod two_mounts;

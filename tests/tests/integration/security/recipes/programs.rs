@@ -1,0 +1,192 @@
+//! A mount, a gateway and a Python program that write and read files all the time.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use gfs_tests::{Cluster, Hosts, Loopback, Mounted, eventually};
+
+use super::Running;
+use crate::security::authentication::{PATIENCE, json_of, operate};
+
+/// Leaves the processors to the servers.
+const PAUSE: Duration = Duration::from_millis(50);
+/// For each line of its input, stores that line, and prints what it reads back.
+const PYTHON: &str = "
+import sys, gfs
+with gfs.Gfs() as fs:
+    for line in sys.stdin:
+        try:
+            fs.write('/work/python', line)
+            print(fs.read_text('/work/python'), end='', flush=True)
+        except OSError as error:
+            print(repr(error), flush=True)
+";
+/// The users of the programs, with their flags of `gfs user add`.
+const USERS: [(&str, &str); 3] = [("pc", "--host --root"), ("s3", "--gateway"), ("job", "--uid 1500")];
+
+/// Stores a text, and reads it back.
+type Round = Box<dyn FnMut(&str) -> Result<String> + Send>;
+
+#[derive(Default)]
+struct Tally {
+    rounds: usize,
+    failures: Vec<String>,
+    is_stopped: bool,
+}
+
+struct Program {
+    name: &'static str,
+    tally: Arc<Mutex<Tally>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Program {
+    fn start(name: &'static str, mut round: Round) -> Self {
+        let tally = Arc::<Mutex<Tally>>::default();
+        let counted = tally.clone();
+        let thread = std::thread::spawn(move || {
+            for number in (0..u64::MAX).take_while(|_| !counted.lock().unwrap().is_stopped) {
+                let text = format!("round {number}\n");
+                match round(&text) {
+                    Ok(read) if read == text => counted.lock().unwrap().rounds += 1,
+                    other => counted.lock().unwrap().failures.push(format!("{name}: {other:?}")),
+                }
+                std::thread::sleep(PAUSE);
+            }
+        });
+        Self { name, tally, thread: Some(thread) }
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        self.tally.lock().unwrap().is_stopped = true;
+        self.thread.take().map(JoinHandle::join);
+    }
+}
+
+pub(super) struct Programs(Vec<Program>);
+
+impl Programs {
+    pub(super) fn token_file(cluster: &Cluster, user: &str) -> PathBuf {
+        cluster.directory().join(format!("{user}.token"))
+    }
+
+    /// Makes the users `pc`, `s3` and `job`, and starts the programs with their tokens.
+    pub(super) async fn start(cluster: &Cluster) -> Self {
+        operate(cluster, &["mkdir", "/work"]);
+        operate(cluster, &["chmod", "777", "/work"]);
+        let [pc, s3, job] = USERS.map(|(user, flags)| {
+            let arguments: Vec<_> = ["user", "add", user].into_iter().chain(flags.split(' ')).collect();
+            let file = Self::token_file(cluster, user);
+            std::fs::write(&file, operate(cluster, &arguments)).unwrap();
+            file
+        });
+        let rounds = [
+            ("mount", mount(cluster, &pc)),
+            ("gateway", gateway(cluster, &s3).await),
+            ("Python", python(cluster, &job)),
+        ];
+        let started = rounds.into_iter().filter_map(|(name, round)| Some(Program::start(name, round?)));
+        let programs = Self(started.collect());
+        programs.have_not_failed().await;
+        programs
+    }
+
+    /// Waits until each program has worked again. Returns the failures since the last call.
+    pub(super) async fn go_on(&self) -> Vec<String> {
+        let mut failures = Vec::new();
+        for Program { name, tally, .. } in &self.0 {
+            // The first of these rounds may have begun earlier.
+            let wanted = tally.lock().unwrap().rounds + 2;
+            let has_worked = async || {
+                let tally = tally.lock().unwrap();
+                ensure!(tally.rounds >= wanted, "{:?}", tally.failures.last());
+                Ok(())
+            };
+            eventually(&format!("the {name} works"), PATIENCE, has_worked).await.unwrap();
+            failures.append(&mut tally.lock().unwrap().failures);
+        }
+        failures
+    }
+
+    pub(super) async fn have_not_failed(&self) {
+        assert_eq!(self.go_on().await, Vec::<String>::new());
+    }
+}
+
+fn mount(cluster: &Cluster, token: &Path) -> Option<Round> {
+    let mounted = Mounted::start(cluster, "mount", &["--token-file", token.to_str().unwrap()]).unwrap()?;
+    Some(Box::new(move |text| {
+        let path = mounted.point().join("work/mount");
+        let mut file = std::fs::File::create(&path)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        Ok(std::fs::read_to_string(path)?)
+    }))
+}
+
+async fn gateway(cluster: &Cluster, token: &Path) -> Option<Round> {
+    if !Command::new("curl")
+        .args(["--aws-sigv4", "a", "--version"])
+        .output()
+        .is_ok_and(|said| said.status.success())
+    {
+        eprintln!("skipped the gateway: there is no curl that signs requests");
+        return None;
+    }
+    // The gateway has connections of its own for the user of a key.
+    let key = json_of(cluster, &["key", "create", "--user", "job"]);
+    let key = format!("{}:{}", key["key"].as_str().unwrap(), key["secret"].as_str().unwrap());
+    let address = Loopback.address("gateway").unwrap();
+    let mut command = cluster.gfs(&["gateway", "--s3", &address]).unwrap();
+    let gateway = Running(command.env("GFS_TOKEN_FILE", token).stdout(Stdio::null()).spawn().unwrap());
+    let listens = async || Ok(std::net::TcpStream::connect(&address)?);
+    eventually("the gateway listens", PATIENCE, listens).await.unwrap();
+    let request = move |arguments: &[&str]| {
+        let _runs = &gateway;
+        let mut curl = Command::new("curl");
+        curl.args([
+            "--silent",
+            "--show-error",
+            "--fail-with-body",
+            "--noproxy",
+            "*",
+            "--aws-sigv4",
+            "aws:amz:gfs:s3",
+        ]);
+        curl.args(["--user", &key, "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]).args(arguments);
+        let output = curl.arg(format!("http://{address}/work/s3")).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    };
+    Some(Box::new(move |text| {
+        request(&["--request", "PUT", "--data-binary", text])?;
+        request(&[])
+    }))
+}
+
+/// Uses the Python of `GFS_PYTHON`, or the environment in which `python/run test` has installed the wheel.
+fn python(cluster: &Cluster, token: &Path) -> Option<Round> {
+    let beside = std::env::current_exe().unwrap().with_file_name("../../python/venv/bin/python");
+    let python = std::env::var_os("GFS_PYTHON").map_or(beside, PathBuf::from);
+    if !Command::new(&python).args(["-c", "import gfs"]).output().is_ok_and(|said| said.status.success()) {
+        eprintln!("skipped the Python program: `python/run test` installs the wheel");
+        return None;
+    }
+    let mut command = Command::new(python);
+    command.args(["-c", PYTHON]).env("GFS_MASTERS", cluster.masters().join(",")).env("GFS_TOKEN_FILE", token);
+    let mut program = Running(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut answers = BufReader::new(program.0.stdout.take().unwrap());
+    Some(Box::new(move |text| {
+        program.tell(text)?;
+        let mut read = String::new();
+        answers.read_line(&mut read)?;
+        Ok(read)
+    }))
+}
