@@ -103,12 +103,12 @@ releases: setup
 # The programs come from PyPI, crates.io and conda-forge, and are kept in target/doors. Building those in Rust takes minutes, once.
 DOORS ?=
 doors: build
-	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/doors/run $(DOORS)
+	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/s3_clients/run $(DOORS)
 
-# tests/page/run describes the parts. The screenshots go to target/page.
+# tests/web_ui/run describes the parts. The screenshots go to target/page.
 page: setup
 	$(BUILD) --bin gfs --example page_fixtures
-	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/page/run $(PARTS)
+	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/web_ui/run $(PARTS)
 
 # Kubernetes comes from conda-forge and Debian, and is kept in target/kubernetes. tests/kubernetes/run can also leave a cluster running.
 # The proofs of upgrades begin with the last release, which is built once; with GFS_OLD_BIN, with that program.

@@ -1,4 +1,4 @@
-//! The groups of masters behind a mount, and which of them are silent (docs/develop/volumes.md).
+//! The groups of masters behind a mount, and which of them are silent (docs/develop/metadata-volumes.md).
 //!
 //! Calls wait for their own group. They wait for another one only while it answers.
 

@@ -1,4 +1,4 @@
-//! Groups of masters, and the ranges of their ids (docs/develop/volumes.md).
+//! Groups of masters, and the ranges of their ids (docs/develop/metadata-volumes.md).
 //!
 //! The root group owns `/`. A volume is a subtree with a group of its own. Each group gives out the ids of entries,
 //! chunks, sessions and masters from its own range, so an id names its group.

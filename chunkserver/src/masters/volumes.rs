@@ -1,5 +1,5 @@
 //! Follows the root group's list of volumes: stores each volume, then talks to its masters until it is given up
-//! (docs/develop/volumes.md). A volume that is missing from the list is served as before, and keeps its replicas.
+//! (docs/develop/metadata-volumes.md). A volume that is missing from the list is served as before, and keeps its replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

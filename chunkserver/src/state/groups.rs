@@ -1,4 +1,4 @@
-//! The `Chunkserver` of each group of masters, and which of them a handle or an order is for (docs/develop/volumes.md).
+//! The `Chunkserver` of each group of masters, and which of them a handle or an order is for (docs/develop/metadata-volumes.md).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! A small model of a volume's life (docs/develop/volumes.md): a root group that removes a user and the volume, updates that
+//! A small model of a volume's life (docs/develop/metadata-volumes.md): a root group that removes a user and the volume, updates that
 //! arrive late, a deposed leader, a restore, and a clock of a few ticks. The two groups must never both take a name, and the
 //! volume must not serve the user for long.
 

@@ -37,7 +37,7 @@ const LAYERS: [(&str, &[&str]); 7] = [
     ("chunkserver", &["gfs_master::", "gfs_client::"]),
     ("gateway", &["gfs_master::", "gfs_chunkserver::", "gfs_mount::"]),
     ("mount", &["gfs_master::", "gfs_chunkserver::", "gfs_gateway::"]),
-    ("page", &["gfs_master::", "gfs_chunkserver::", "gfs_gateway::", "gfs_mount::"]),
+    ("web_ui", &["gfs_master::", "gfs_chunkserver::", "gfs_gateway::", "gfs_mount::"]),
 ];
 
 pub(crate) fn workspace() -> PathBuf {
@@ -69,7 +69,7 @@ pub(crate) fn sources(folder: &str) -> Vec<(String, String)> {
 }
 
 fn all_sources() -> Vec<(String, String)> {
-    let servers = ["proto", "client", "chunkserver", "master", "gateway", "mount", "page"];
+    let servers = ["proto", "client", "chunkserver", "master", "gateway", "mount", "web_ui"];
     let crates = servers.into_iter().chain(["cli", "tests", "bench", "jepsen", "fuzz"]);
     crates.flat_map(sources).collect()
 }
@@ -151,7 +151,7 @@ fn page_escapes_every_value_and_changes_nothing_itself() {
         "fs.restore",
     ];
     let of_admins = ["drain_server(", "maintain_server(", ".add_user(", ".replace_user(", ".remove_user("];
-    let page = [sources("page"), files("page/assets", "js")].concat();
+    let page = [sources("web_ui"), files("web_ui/assets", "js")].concat();
     assert!(page.len() > 20, "only {} files found", page.len());
     let wrong = complaints(&page, |_, text| {
         let code: String = code(text).split_whitespace().collect();

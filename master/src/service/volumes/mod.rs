@@ -1,4 +1,4 @@
-//! The service `Volumes` (docs/develop/volumes.md). In the root group, `list` adds and removes volumes, and `updates` keeps
+//! The service `Volumes` (docs/develop/metadata-volumes.md). In the root group, `list` adds and removes volumes, and `updates` keeps
 //! them up to date. In a volume, `follow` takes these updates. In both, `admission` refuses calls for the other.
 //!
 //! May use: `audit`, `messages`.

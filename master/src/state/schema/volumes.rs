@@ -1,4 +1,4 @@
-//! The rows, news and refusals of volumes (docs/develop/volumes.md). `admin/volume_list.rs` changes the root group's rows,
+//! The rows, news and refusals of volumes (docs/develop/metadata-volumes.md). `admin/volume_list.rs` changes the root group's rows,
 //! `admin/own_volume.rs` those of a volume.
 
 use std::fmt;

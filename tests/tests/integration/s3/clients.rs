@@ -48,7 +48,7 @@ async fn records_of_objects_end_although_the_time_is_kept() {
 }
 
 fn run_door(name: &str, open: &str) {
-    let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("doors/run");
+    let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("s3_clients/run");
     let output =
         Command::new(run).arg(name).env("OPEN", open).env("GFS_BIN", gfs_binary().unwrap()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);

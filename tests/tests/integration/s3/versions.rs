@@ -1,4 +1,4 @@
-//! Versions and object lock through S3, on clusters that `tests/doors/versions.py` can't have.
+//! Versions and object lock through S3, on clusters that `tests/s3_clients/versions.py` can't have.
 
 use gfs_tests::{Cluster, OldProgram};
 

@@ -1,4 +1,4 @@
-// Screenshots of the made-up clusters in page/examples/page_fixtures.rs.
+// Screenshots of the made-up clusters in web_ui/examples/page_fixtures.rs.
 
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
