@@ -27,6 +27,6 @@ pub use local_trees::{Digest, Tree, digest_of, digest_of_file, write_noise};
 pub use master_states::{ALARM_LINE, check_no_alarm, compare_states};
 pub use mounted::Mounted;
 pub use process::End;
-pub use release::{OldProgram, unpack_old_clusters, unpack_old_data};
+pub use release::{OldProgram, unpack_old_clusters, unpack_old_data, workspace};
 pub use two_mounts::TwoMounts;
 pub use wait::eventually;

@@ -96,7 +96,8 @@ fn release_directory(release: &str) -> PathBuf {
     workspace().join(releases).join(release)
 }
 
-fn workspace() -> &'static Path {
+/// The root of the checkout.
+pub fn workspace() -> &'static Path {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.parent().unwrap_or(package)
 }

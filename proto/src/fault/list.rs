@@ -1,4 +1,4 @@
-//! The list of all fail points. `tests/tests/integration/tidy.rs` compares it with the code.
+//! The list of all fail points. `tests/style/src/tidy.rs` compares it with the code.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {

@@ -3,13 +3,20 @@
 use gfs_proto::overview::Light;
 
 use crate::monitoring::metrics::names_of_alerts;
-use crate::tidy::sources;
+
+/// The text of each file at or below a path.
+fn sources(path: &std::path::Path) -> Vec<String> {
+    if path.is_file() {
+        return vec![std::fs::read_to_string(path).unwrap()];
+    }
+    std::fs::read_dir(path).unwrap().flat_map(|entry| sources(&entry.unwrap().path())).collect()
+}
 
 /// The arguments of the calls by which stories see a fault, without spaces. A call counts only if the same function later
 /// sees the fault gone.
 fn sightings() -> Vec<String> {
     let mut found = Vec::new();
-    for (_, text) in sources("tests/tests/stories") {
+    for text in sources(&gfs_tests::workspace().join("tests/tests/integration")) {
         for function in text.split("\n}\n") {
             let code: String = function.split_whitespace().collect();
             let mended = ["see_green(&cluster", "see_no_more(&cluster"].map(|call| code.rfind(call));

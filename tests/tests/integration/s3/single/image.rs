@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use super::instance::{Instance, PATIENCE, ROOT, children_of, signal};
 use crate::printed;
-use crate::tidy::workspace;
+use gfs_tests::workspace;
 
 /// No account has this id, so it has no home either.
 const USER: &str = "54321";

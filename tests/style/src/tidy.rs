@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use gfs_proto::fault::POINTS;
+use crate::fail_points::POINTS;
 
 /// Maximum number of lines of a source file. STYLE.md asks for 500. The higher limit here allows small
 /// additions to a file that is full.
@@ -41,7 +41,7 @@ const LAYERS: [(&str, &[&str]); 7] = [
 ];
 
 pub(crate) fn workspace() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned()
 }
 
 /// The files with this extension below a folder, each with its path in the workspace and its text.
@@ -265,7 +265,11 @@ fn crates_with_features(packages: &[&str]) -> BTreeSet<String> {
         .args(["tree", "--locked", "--edges=normal,build", "--prefix=none", "--format={p} {f}"])
         .args(packages);
     let output = cargo.current_dir(workspace()).output().unwrap();
-    crate::printed(&output).lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .map(|line| line.trim_end_matches(" (*)").to_owned())
+        .collect()
 }
 
 #[test]

@@ -1,0 +1,10 @@
+//! Checks the rules of STYLE.md that no lint checks. It reads the sources as text, so `make verify` can run it before
+//! anything else is compiled.
+
+#![cfg(test)]
+
+#[allow(unreachable_pub, reason = "the file is public in its own crate")]
+#[path = "../../../proto/src/fault/list.rs"]
+mod fail_points;
+mod layers;
+mod tidy;
