@@ -1,10 +1,10 @@
 //! A cluster of real processes in a temporary directory. All run on this host, or each on a host of its own.
 
-mod closed;
 mod disk;
 mod exits;
 mod lone_master;
 mod membership;
+mod secured;
 mod upgrade;
 mod volumes;
 
