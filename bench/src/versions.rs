@@ -67,7 +67,7 @@ impl FilledBucket {
 
     /// Lists all pages once, which loads their rows into the master's cache.
     async fn warm_up(&self, gateway: &Endpoint) -> Result<()> {
-        let mut connection = ConnectionPool::new(&gateway.with_bucket(self.name)?).take().await?;
+        let mut connection = ConnectionPool::new(&gateway.with_bucket(self.name)).take().await?;
         for key in (0..self.keys).step_by(usize::try_from(PAGE_ENTRIES / VERSIONS_PER_KEY)?) {
             connection.list_versions(&key_name(key), PAGE_ENTRIES).await?;
         }
@@ -75,10 +75,10 @@ impl FilledBucket {
     }
 
     /// Each call lists a full page after a random key.
-    fn pages(&self, gateway: &Endpoint, clients: usize) -> Result<Calls> {
-        let pool = Arc::new(ConnectionPool::new(&gateway.with_bucket(self.name)?));
+    fn pages(&self, gateway: &Endpoint, clients: usize) -> Calls {
+        let pool = Arc::new(ConnectionPool::new(&gateway.with_bucket(self.name)));
         let markers = 0..self.keys - PAGE_ENTRIES / VERSIONS_PER_KEY;
-        Ok(Calls::new(&format!("S3: list {PAGE_ENTRIES} versions"), clients, move |_, _| {
+        Calls::new(&format!("S3: list {PAGE_ENTRIES} versions"), clients, move |_, _| {
             let (pool, marker) = (pool.clone(), key_name(rand::random_range(markers.clone())));
             async move {
                 let mut connection = pool.take().await?;
@@ -88,7 +88,7 @@ impl FilledBucket {
                 pool.give_back(connection).await;
                 Ok(())
             }
-        }))
+        })
     }
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     let (gateway, endpoint) = start_gateway_of(&cluster.masters(), None).await?;
     let processors = Processors::of([crate::processes(&cluster), vec![gateway.0.id()]].concat());
     let mut compare = async |clients, small: &FilledBucket, cache: &str| {
-        let both = [large.pages(&endpoint, clients)?, small.pages(&endpoint, clients)?];
+        let both = [large.pages(&endpoint, clients), small.pages(&endpoint, clients)];
         for turn in 0..count_turns_for(Duration::from_secs(arguments.seconds)) {
             let measure = async |calls: &Calls| {
                 let before = processors.used();

@@ -13,8 +13,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use gfs_tests::s3::Key;
 use gfs_tests::{Hosts, Loopback, eventually};
-use rusty_s3::Credentials;
 use tempfile::TempDir;
 
 use crate::s3::{Endpoint, Process, START_PATIENCE};
@@ -141,7 +141,7 @@ async fn start_minio() -> Result<Rival> {
 }
 
 async fn make_bucket(address: &str) -> Result<Endpoint> {
-    let endpoint = Endpoint::new(address, Credentials::new(KEY, SECRET))?;
+    let endpoint = Endpoint::new(address, Key { id: KEY.into(), secret: SECRET.into() });
     eventually("a bucket is made", START_PATIENCE, async || endpoint.connect().await?.create_bucket().await)
         .await?;
     let put = async || endpoint.connect().await?.put("first", b"first", 1).await;

@@ -79,7 +79,7 @@ impl Doors {
         processes.start(cluster, site, beside_clients("gateway"), &["gateway", "--s3", &address], None)?;
         let key = cluster.run_gfs(&["--json", "key", "create"])?;
         ensure!(key.status.success(), "{}", String::from_utf8_lossy(&key.stderr));
-        let gateway = Gateway::new(address, &key.stdout)?;
+        let gateway = Gateway::new(&address, &key.stdout)?;
         eventually("the gateway answers", PATIENCE, async || gateway.check().await).await?;
         Ok(Self { first, second, threads: Threads::start(clients)?, gateway })
     }

@@ -1,26 +1,19 @@
-//! A minimal S3 client. It repeats no request, so that each answer of the gateway is judged.
+//! Operations through the S3 gateway. No request is repeated, so that each answer of the gateway is judged.
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
-use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use anyhow::{Result, bail};
+use gfs_tests::s3::{Authentication, Client, Request};
 
 use super::{ROOT, content, tag_of};
 use crate::check::doors::Action;
 use crate::check::tagged_files::Reply;
 use crate::outcome::{Outcome, Refusal};
 
-/// Validity of a signed URL.
-const VALIDITY: Duration = Duration::from_secs(3600);
 /// Timeout of an operation.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Number of keys in a page: a list takes several.
 const PAGE_KEYS: &str = "50";
-/// Maximum size of an answer.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
 /// The gateway's answer to a request for something that does not exist.
 #[derive(Debug)]
@@ -34,23 +27,14 @@ impl std::fmt::Display for NotFound {
 
 /// A gateway, and a key for it.
 pub(super) struct Gateway {
-    address: String,
-    bucket: Bucket,
-    credentials: Credentials,
+    client: Client,
 }
 
 impl Gateway {
     /// `key` is the output of `gfs --json key create`.
-    pub(super) fn new(address: String, key: &[u8]) -> Result<Self> {
-        #[derive(Deserialize)]
-        struct Key {
-            key: String,
-            secret: String,
-        }
-        let Key { key, secret } = serde_json::from_slice(key)?;
-        let name = ROOT.trim_start_matches('/');
-        let bucket = Bucket::new(format!("http://{address}").parse()?, UrlStyle::Path, name, "gfs")?;
-        Ok(Self { address, bucket, credentials: Credentials::new(key, secret) })
+    pub(super) fn new(address: &str, key: &[u8]) -> Result<Self> {
+        let authentication = Authentication::Presigned(serde_json::from_slice(key)?);
+        Ok(Self { client: Client::new(address, authentication).in_region("gfs") })
     }
 
     /// Fails unless the gateway accepts the key.
@@ -70,21 +54,13 @@ impl Gateway {
     }
 
     async fn try_perform(&self, action: &Action) -> Result<Reply> {
-        let (bucket, key) = (&self.bucket, Some(&self.credentials));
         match action {
             Action::Put { path, tag, is_empty } => {
-                let url = bucket.put_object(key, path).sign(VALIDITY);
                 let body = if *is_empty { Vec::new() } else { content(*tag) };
-                self.send("PUT", url.as_str(), &body).await.map(|_| Reply::Done)
+                self.send(request("PUT", path).body(&body)).await.map(|_| Reply::Done)
             }
-            Action::Delete { path } => {
-                let url = bucket.delete_object(key, path).sign(VALIDITY);
-                self.send("DELETE", url.as_str(), &[]).await.map(|_| Reply::Done)
-            }
-            Action::Read { path } => {
-                let url = bucket.get_object(key, path).sign(VALIDITY);
-                Ok(Reply::Tag(tag_of(&self.send("GET", url.as_str(), &[]).await?)))
-            }
+            Action::Delete { path } => self.send(request("DELETE", path)).await.map(|_| Reply::Done),
+            Action::Read { path } => Ok(Reply::Tag(tag_of(&self.send(request("GET", path)).await?))),
             Action::List { directory } => self.list(&format!("{directory}/")).await.map(Reply::Names),
             Action::Touch { .. } | Action::Take { .. } => bail!("S3 has no call for {action:?}"),
         }
@@ -95,15 +71,14 @@ impl Gateway {
         let mut keys = Vec::new();
         let mut token: Option<String> = None;
         loop {
-            let mut request = self.bucket.get_object(Some(&self.credentials), "");
-            for (name, value) in [("list-type", "2"), ("prefix", prefix), ("max-keys", PAGE_KEYS)] {
-                request.query_mut().insert(name, value);
-            }
+            let mut list = request("GET", "")
+                .query("list-type", "2")
+                .query("prefix", prefix)
+                .query("max-keys", PAGE_KEYS);
             if let Some(token) = token {
-                request.query_mut().insert("continuation-token", token);
+                list = list.query("continuation-token", &token);
             }
-            let url = request.sign(VALIDITY);
-            let page = String::from_utf8(self.send("GET", url.as_str(), &[]).await?)?;
+            let page = String::from_utf8(self.send(list).await?)?;
             keys.extend(
                 elements(&page, "<Key>").map(|key| key.strip_prefix(prefix).unwrap_or(key).to_owned()),
             );
@@ -114,33 +89,19 @@ impl Gateway {
         }
     }
 
-    /// Sends a request over a new connection, and returns the body of a successful answer. With HTTP/1.0 the body comes
-    /// in one piece.
-    async fn send(&self, method: &str, url: &str, body: &[u8]) -> Result<Vec<u8>> {
-        let (address, length) = (&self.address, body.len());
-        let target =
-            url.strip_prefix(&format!("http://{address}")).context("the URL names another server")?;
-        let head =
-            format!("{method} {target} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n");
-        let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(&[head.as_bytes(), body].concat()).await?;
-        let mut answer = Vec::new();
-        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-        let end =
-            answer.windows(4).position(|four| four == b"\r\n\r\n").context("the answer is incomplete")?;
-        let body = answer.split_off(end + 4);
-        let head = String::from_utf8(answer)?.to_lowercase();
-        match head.split(' ').nth(1).unwrap_or_default() {
-            "200" | "204" => {}
-            "404" => bail!(NotFound(String::from_utf8_lossy(&body).into_owned())),
-            status => bail!("{status} {}", String::from_utf8_lossy(&body)),
+    /// Sends a request over a new connection, and returns the body of a successful response.
+    async fn send(&self, request: Request<'_>) -> Result<Vec<u8>> {
+        let response = self.client.send(request).await?;
+        match response.status {
+            200 | 204 => Ok(response.body),
+            404 => bail!(NotFound(String::from_utf8_lossy(&response.body).into_owned())),
+            status => bail!("{status} {}", String::from_utf8_lossy(&response.body)),
         }
-        // The gateway reports a failure during a download by ending the connection.
-        let announced = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-        let length = body.len().to_string();
-        ensure!(announced.is_none_or(|all| all == length), "the answer has {length} of {announced:?} bytes");
-        Ok(body)
     }
+}
+
+fn request<'a>(method: &'a str, name: &str) -> Request<'a> {
+    Request::for_object(method, ROOT.trim_start_matches('/'), name)
 }
 
 /// The texts of the XML elements that begin with this tag.

@@ -1,5 +1,5 @@
 //! What the access keys of the S3 gateway allow: their grants, their users, and their end. The objects are empty, so
-//! that these stories are quick enough for `make mutants`.
+//! that these tests are quick enough for `make mutants`.
 
 mod older_gateways;
 mod policies;
@@ -8,10 +8,11 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::ensure;
 use gfs_client::fs::Changes;
+use gfs_tests::s3::{self, Authentication, Client, Request};
 use gfs_tests::{Cluster, Hosts, Loopback, Shape, eventually};
 
 use crate::security::authentication::{PATIENCE, Person, closed, json_of, operate};
-use crate::{complaint, json_lines, printed};
+use crate::{complaint, json_lines};
 
 const DENIED: &str = "<Code>AccessDenied</Code>";
 const NO_KEY: &str = "<Code>InvalidAccessKeyId</Code>";
@@ -37,27 +38,18 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// `None` without a curl that signs requests.
-    pub(crate) async fn start(cluster: &Cluster) -> Option<Self> {
+    pub(crate) async fn start(cluster: &Cluster) -> Self {
         Self::start_with(cluster, &[]).await
     }
 
-    pub(crate) async fn start_with(cluster: &Cluster, flags: &[&str]) -> Option<Self> {
+    pub(crate) async fn start_with(cluster: &Cluster, flags: &[&str]) -> Self {
         Self::start_prepared(cluster, |command| {
             command.args(flags);
         })
         .await
     }
 
-    pub(crate) async fn start_prepared(
-        cluster: &Cluster,
-        prepare: impl FnOnce(&mut Command),
-    ) -> Option<Self> {
-        let curl = Command::new("curl").args(["--aws-sigv4", "a", "--version"]).output();
-        if !curl.is_ok_and(|said| said.status.success()) {
-            eprintln!("skipped: there is no curl that signs requests");
-            return None;
-        }
+    pub(crate) async fn start_prepared(cluster: &Cluster, prepare: impl FnOnce(&mut Command)) -> Self {
         let address = Loopback.address("gateway").unwrap();
         let mut command = cluster.gfs(&["gateway", "--s3", &address]).unwrap();
         if cluster.token_file().is_some() {
@@ -69,7 +61,7 @@ impl Gateway {
         let gateway = Self { process: command.stdout(Stdio::null()).spawn().unwrap(), address };
         let listens = async || Ok(std::net::TcpStream::connect(&gateway.address)?);
         eventually("the gateway listens", PATIENCE, listens).await.unwrap();
-        Some(gateway)
+        gateway
     }
 
     /// Ends the gateway as an operator does.
@@ -79,17 +71,19 @@ impl Gateway {
         self.process.wait().unwrap();
     }
 
-    /// The answer, with its headers, to a request such as `GET /bucket/object`. `flags` are those of curl.
+    /// A client that signs with this key. The gateway accepts any region.
+    pub(crate) fn client(&self, key: &Key) -> Client {
+        let key = s3::Key { id: key.id.clone(), secret: key.secret.clone() };
+        Client::new(&self.address, Authentication::Header(key)).in_region("gfs")
+    }
+
+    /// Signs a request for [`send`].
     pub(crate) fn ask(&self, key: &Key, request: &str, flags: &[&str]) -> String {
-        let (method, path) = request.split_once(' ').unwrap();
-        let mut curl = Command::new("curl");
-        curl.args(["--silent", "--show-error", "--include", "--noproxy", "*", "--request", method]);
-        curl.args(["--aws-sigv4", "aws:amz:gfs:s3", "--user", &format!("{}:{}", key.id, key.secret)]);
-        curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]).args(flags);
-        if method == "PUT" && !flags.contains(&"--data-binary") {
-            curl.args(["--data-binary", ""]);
-        }
-        printed(&curl.arg(format!("http://{}{path}", self.address)).output().unwrap())
+        send(&self.client(key), request, flags)
+    }
+
+    fn ask_unsigned(&self, request: &str, flags: &[&str]) -> String {
+        send(&Client::new(&self.address, Authentication::Anonymous), request, flags)
     }
 
     #[track_caller]
@@ -112,6 +106,25 @@ impl Gateway {
     }
 }
 
+/// The response, with its headers, to a request such as `GET /bucket/object`. The flags are in curl's notation:
+/// `--header` with `name: value`, and `--data-binary` with a text or `@file`.
+fn send(client: &Client, line: &str, flags: &[&str]) -> String {
+    let (method, target) = line.split_once(' ').unwrap();
+    let (mut request, mut body) = (Request::new(method, target), Vec::new());
+    for flag in flags.chunks(2) {
+        match *flag {
+            ["--header", header] => {
+                let (name, value) = header.split_once(':').unwrap();
+                request = request.header(name, value);
+            }
+            ["--data-binary", file] if file.starts_with('@') => body = std::fs::read(&file[1..]).unwrap(),
+            ["--data-binary", text] => body = text.into(),
+            _ => panic!("unknown flag {flag:?}"),
+        }
+    }
+    client.send_blocking(request.body(&body)).expect(line).to_string()
+}
+
 impl Drop for Gateway {
     fn drop(&mut self) {
         self.process.kill().ok();
@@ -122,7 +135,7 @@ impl Drop for Gateway {
 #[tokio::test(flavor = "multi_thread")]
 async fn key_reaches_only_its_grants_and_deletes_nothing_behind_a_link() {
     let cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     let fs = cluster.connect().await.unwrap();
     operate(&cluster, &["mkdir", "-p", "/work/in", "/work/out", "/private", "/empty"]);
     let files = ["/work/in/kept", "/work/unseen", "/private/kept"];
@@ -168,7 +181,7 @@ async fn key_reaches_only_its_grants_and_deletes_nothing_behind_a_link() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rights_end_when_the_key_user_or_group_is_removed() {
     let cluster = Cluster::start(Shape { chunkservers: 1, ..closed() }).await.unwrap();
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     let fs = cluster.connect().await.unwrap();
     operate(&cluster, &["user", "add", "ann", "--uid", "1501", "--groups", "2000"]);
     let bob = Person::with_token(&cluster, "bob", &["--uid", "1502"]);

@@ -21,7 +21,7 @@ struct Scene {
     key: Key,
 }
 
-async fn start_gateway(cluster: &Cluster, day_seconds: u32, rate: u32) -> Option<Gateway> {
+async fn start_gateway(cluster: &Cluster, day_seconds: u32, rate: u32) -> Gateway {
     let prepare = |command: &mut Command| {
         command.env("GFS_TEST_DAY_SECONDS", day_seconds.to_string()).arg(format!("--expiry-rate={rate}"));
     };
@@ -30,17 +30,17 @@ async fn start_gateway(cluster: &Cluster, day_seconds: u32, rate: u32) -> Option
 
 impl Scene {
     /// A cluster with the bucket `logs`, and a gateway that removes `rate` objects a second.
-    async fn start(shape: Shape, day_seconds: u32, rate: u32) -> Option<Self> {
+    async fn start(shape: Shape, day_seconds: u32, rate: u32) -> Self {
         let cluster = Cluster::start(Shape { chunkservers: 2, ..shape }).await.unwrap();
-        let s3 = start_gateway(&cluster, day_seconds, rate).await?;
+        let s3 = start_gateway(&cluster, day_seconds, rate).await;
         let (fs, key) = (cluster.connect().await.unwrap(), Key::new(&cluster, &[]));
         fs.create_dir("/logs").await.unwrap();
-        Some(Self { cluster, fs, s3, key })
+        Self { cluster, fs, s3, key }
     }
 
     #[track_caller]
     fn answers(&self, request: &str, flags: &[&str], status: u16) -> String {
-        let answer = self.s3.ask(&self.key, request, flags).replace("HTTP/1.1 100 Continue\r\n\r\n", "");
+        let answer = self.s3.ask(&self.key, request, flags);
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {answer}");
         answer
     }
@@ -98,7 +98,7 @@ fn lifecycle(rules: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_remove_what_they_select_and_nothing_else() {
-    let Some(scene) = Scene::start(Shape::default(), 3, 100).await else { return };
+    let scene = Scene::start(Shape::default(), 3, 100).await;
     let Scene { cluster, fs, .. } = &scene;
     for key in ["old/a/b/c", "older", "old-folder/", "old-folder/a", "ol", "disabled", "tagged/not"] {
         scene.answers(&format!("PUT /logs/{key}"), &[], 200);
@@ -155,7 +155,7 @@ async fn rules_remove_what_they_select_and_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writer_that_races_the_expiry_loses_nothing() {
-    let Some(scene) = Scene::start(Shape::default(), 5, 1).await else { return };
+    let scene = Scene::start(Shape::default(), 5, 1).await;
     let fs = &scene.fs;
     scene.write_many(14).await;
     scene.set_rules(&[&format!("<Filter><ObjectSizeLessThan>1</ObjectSizeLessThan></Filter>{AT_ONCE}")]);
@@ -171,7 +171,7 @@ async fn writer_that_races_the_expiry_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_rule_stops_the_run_of_the_old_one() {
-    let Some(scene) = Scene::start(Shape::default(), 5, 1).await else { return };
+    let scene = Scene::start(Shape::default(), 5, 1).await;
     scene.write_many(40).await;
     scene.set_rules(&[AT_ONCE]);
     scene.until_gone("/logs/000").await;
@@ -183,12 +183,12 @@ async fn changed_rule_stops_the_run_of_the_old_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn other_gateway_goes_on_with_the_run_of_a_killed_one() {
-    let Some(mut scene) = Scene::start(Shape::default(), 5, 2).await else { return };
+    let mut scene = Scene::start(Shape::default(), 5, 2).await;
     scene.write_many(50).await;
     scene.set_rules(&[AT_ONCE]);
     let before = scene.until_run("current_run", |run| run["objects"] != 0).await;
     // This kills the first gateway.
-    scene.s3 = start_gateway(&scene.cluster, 5, 2).await.unwrap();
+    scene.s3 = start_gateway(&scene.cluster, 5, 2).await;
     let done = 50 - scene.paths().await.len() as u64;
     let after = scene.until_run("current_run", |run| run["objects"].as_u64().unwrap() > done).await;
     assert_eq!(after["began_ms"], before["began_ms"]);
@@ -197,7 +197,7 @@ async fn other_gateway_goes_on_with_the_run_of_a_killed_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_of_a_user_remove_only_what_the_user_may() {
-    let Some(mut scene) = Scene::start(closed(), 3, 100).await else { return };
+    let mut scene = Scene::start(closed(), 3, 100).await;
     let (cluster, fs) = (&scene.cluster, &scene.fs);
     let ann = Person::with_token(cluster, "ann", &["--uid", "1501"]);
     scene.key = Key::new(cluster, &["--user", "ann"]);
@@ -229,7 +229,7 @@ async fn rules_of_a_user_remove_only_what_the_user_may() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_belong_to_the_directory_not_to_its_name() {
-    let Some(scene) = Scene::start(Shape::default(), 1, 100).await else { return };
+    let scene = Scene::start(Shape::default(), 1, 100).await;
     let Scene { cluster, fs, .. } = &scene;
     let has_rules =
         |bucket: &str| scene.s3.ask(&scene.key, &format!("GET /{bucket}?lifecycle="), &[]).contains("<Rule>");
@@ -266,7 +266,7 @@ async fn settings_belong_to_the_directory_not_to_its_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn older_versions_expire_unless_they_are_locked() {
-    let Some(scene) = Scene::start(Shape::default(), 2, 100).await else { return };
+    let scene = Scene::start(Shape::default(), 2, 100).await;
     let fs = &scene.fs;
     fs.set_object_lock("/logs", ObjectLock::new()).await.unwrap();
     let retained = Retention::new(RetentionMode::Governance, SystemTime::now() + Duration::from_secs(3600));
@@ -304,7 +304,7 @@ async fn older_versions_expire_unless_they_are_locked() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volume_expires_as_a_bucket_but_not_inside_of_one() {
-    let Some(mut scene) = Scene::start(Shape::default(), 2, 100).await else { return };
+    let mut scene = Scene::start(Shape::default(), 2, 100).await;
     scene.cluster.add_volume("/logs/inner", 1).await.unwrap();
     scene.cluster.add_volume("/photos", 1).await.unwrap();
     scene.fs.set_versioning("/photos", Versioning::On).await.unwrap();

@@ -6,6 +6,7 @@ mod instance;
 use std::process::Child;
 
 use anyhow::ensure;
+use gfs_tests::s3::Request;
 use gfs_tests::{Hosts, Loopback, eventually};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -15,7 +16,7 @@ use crate::{complaint, json_lines, printed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn variables_of_minio_give_a_key_and_buckets_in_a_closed_cluster() {
-    let Some(mut single) = Instance::new() else { return };
+    let mut single = Instance::new();
     std::fs::create_dir_all(single.data().join("lost+found")).unwrap();
     let variables =
         [("MINIO_DEFAULT_BUCKETS", "photos,logs:download"), ("MINIO_KMS_SECRET_KEY", "name:hidden")];
@@ -56,7 +57,7 @@ async fn variables_of_minio_give_a_key_and_buckets_in_a_closed_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn public_access_is_changed_or_explained() {
-    let Some(mut single) = Instance::new() else { return };
+    let mut single = Instance::new();
     let with = |buckets| [&ROOT.variables()[..], &[("GFS_S3_BUCKETS", buckets)]].concat();
     single.start(&with("closed:download,kept:download"), &[]).await;
     let paths = ["/closed/sub/a", "/kept/sub/a"];
@@ -74,7 +75,7 @@ async fn public_access_is_changed_or_explained() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_variables_revoke_the_former_key_and_no_other() {
-    let Some(mut single) = Instance::new() else { return };
+    let mut single = Instance::new();
     single.start(&[("GFS_S3_BUCKETS", "work")], &[]).await;
     let log = single.log();
     let value_of = |name: &str| log.split_once(name).unwrap().1.split_whitespace().next().unwrap();
@@ -104,7 +105,7 @@ async fn changed_variables_revoke_the_former_key_and_no_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn start_that_is_killed_at_any_step_can_be_repeated() {
-    let Some(mut single) = Instance::new() else { return };
+    let mut single = Instance::new();
     let variables = [&ROOT.variables()[..], &[("GFS_S3_BUCKETS", "work")]].concat();
     let steps = [
         "single.lock",
@@ -133,7 +134,7 @@ async fn start_that_is_killed_at_any_step_can_be_repeated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_server_is_restarted_until_that_is_pointless() {
-    let Some(mut single) = Instance::new() else { return };
+    let mut single = Instance::new();
     single.start(&[&ROOT.variables()[..], &[("GFS_S3_BUCKETS", "work")]].concat(), &[]).await;
     single.put(ROOT, "/work/kept", "kept");
     let [master, chunkserver] = children_of(single.id())[..] else { panic!("{}", single.log()) };
@@ -180,15 +181,11 @@ fn directories_of_minio_and_of_other_servers_are_left_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn flags_of_the_gateway_work_and_health_needs_no_certificate() {
-    let Some(mut single) = Instance::new() else { return };
+    let mut single = Instance::new();
     let variables = [&ROOT.variables()[..], &[("GFS_S3_BUCKETS", "work")]].concat();
     single.start(&variables, &["--tls-names", "127.0.0.1", "--root", "/s3", "--log", "json"]).await;
-    let authority = single.beside("authority.pem");
-    std::fs::write(&authority, printed(&single.run(&["access", "ca"]))).unwrap();
-    let mut curl = instance::signed_curl(ROOT, "PUT", "over TLS");
-    printed(
-        &curl.arg("--cacert").arg(authority).arg(format!("https://{}/work/a", single.s3)).output().unwrap(),
-    );
+    let client = single.client(ROOT).with_tls(&printed(&single.run(&["access", "ca"]))).unwrap();
+    client.send(Request::new("PUT", "/work/a").body(b"over TLS")).await.unwrap().successful().unwrap();
     assert_eq!(printed(&single.run(&["cat", "/s3/work/a"])), "over TLS");
     for line in single.log().lines() {
         assert!(serde_json::from_str::<Value>(line).is_ok(), "{line}");
@@ -207,7 +204,7 @@ impl Drop for AddedServer {
 /// The steps of docs/run/single.md.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_container_grows_into_a_cluster_that_survives_it() {
-    let Some(mut single) = Instance::new() else { return };
+    let mut single = Instance::new();
     let variables = [&ROOT.variables()[..], &[("GFS_S3_BUCKETS", "work")]].concat();
     single.start(&variables, &[]).await;
     single.put(ROOT, "/work/old", "old");

@@ -18,7 +18,7 @@ fn assert_answer(answer: &str, status: u16, part: &str) {
 async fn versions_get_501_from_older_masters() {
     let Some(old) = OldProgram::find_last().unwrap() else { return };
     let cluster = start_old(&old).await;
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     let key = Key::new(&cluster, &[]);
     let ask = |request: &str, flags: &[&str]| s3.ask(&key, request, flags);
     assert_answer(&ask("PUT /plain", &[]), 200, "");
@@ -51,7 +51,7 @@ async fn volumes_and_directories_above_buckets_have_versions() {
     operate(&cluster, &["set", "/all", "versions=on"]);
     let key = Key::new(&cluster, &[]);
     for root in ["/s3", "/all"] {
-        let Some(s3) = Gateway::start_with(&cluster, &["--root", root]).await else { return };
+        let s3 = Gateway::start_with(&cluster, &["--root", root]).await;
         let ask = |request: &str, flags: &[&str]| s3.ask(&key, request, flags);
         if root == "/s3" {
             assert_answer(&ask("PUT /photos?versioning=", &ENABLE), 200, "");

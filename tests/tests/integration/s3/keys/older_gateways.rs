@@ -33,7 +33,7 @@ async fn objects_of_an_older_gateway_read_as_before() {
     let Some(program) = OldProgram::find_version_8().unwrap() else { return };
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     cluster.connect().await.unwrap().write("/work/of-the-shell.txt", "text").parents().await.unwrap();
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     let older = Gateway::start_by(command_of(&program, &cluster, &["gateway"])).await;
     let key = Key::new(&cluster, &[]);
     let headers =
@@ -66,7 +66,7 @@ async fn objects_of_an_older_gateway_read_as_before() {
 async fn older_gateway_cannot_get_around_a_lock() {
     let Some(program) = OldProgram::find_version_8().unwrap() else { return };
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     let older = Gateway::start_by(command_of(&program, &cluster, &["gateway"])).await;
     let key = Key::new(&cluster, &[]);
     assert_status(&s3.ask(&key, "PUT /work", &["--header", "x-amz-bucket-object-lock-enabled: true"]), 200);
@@ -90,7 +90,7 @@ async fn older_gateway_cannot_get_around_a_lock() {
 async fn older_gateway_cannot_get_around_a_deny() {
     let Some(program) = OldProgram::find_version_8().unwrap() else { return };
     let cluster = start(Shape::default(), &["/work/secret"]).await;
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     let old = |arguments: &[&str]| command_of(&program, &cluster, arguments);
     let older = Gateway::start_by(old(&["gateway"])).await;
 

@@ -8,8 +8,8 @@ use gfs_tests::{Cluster, Hosts, Loopback, Shape, eventually};
 use serde_json::{Value, json};
 
 use super::{DENIED, Gateway, Key};
+use crate::complaint;
 use crate::security::authentication::{PATIENCE, closed, json_of, operate};
-use crate::{complaint, printed};
 
 pub(super) fn statement(effect: &str, principal: &str, action: &str, resources: &[&str]) -> Value {
     let resources: Vec<String> = resources.iter().map(|name| format!("arn:aws:s3:::{name}")).collect();
@@ -42,25 +42,6 @@ impl Gateway {
         gateway
     }
 
-    fn ask_unsigned(&self, request: &str, flags: &[&str]) -> String {
-        let (method, path) = request.split_once(' ').unwrap();
-        let mut curl = Command::new("curl");
-        curl.args([
-            "--silent",
-            "--show-error",
-            "--include",
-            "--path-as-is",
-            "--noproxy",
-            "*",
-            "--request",
-            method,
-        ]);
-        if method == "PUT" {
-            curl.args(["--data-binary", ""]);
-        }
-        printed(&curl.args(flags).arg(format!("http://{}{path}", self.address)).output().unwrap())
-    }
-
     fn send_policy(&self, key: &Key, bucket: &str, statements: &[Value]) -> String {
         let policy = json!({"Version": "2012-10-17", "Statement": statements}).to_string();
         self.ask(key, &format!("PUT /{bucket}?policy="), &["--data-binary", &policy])
@@ -88,7 +69,7 @@ pub(super) async fn start(shape: Shape, files: &[&str]) -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn public_bucket_hides_planted_links_and_private_files() {
     let cluster = start(closed(), &["/site/a/open", "/site/own", "/site/home/open", "/private/kept"]).await;
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     operate(&cluster, &["chmod", "640", "/site/own"]);
     operate(&cluster, &["chmod", "750", "/site/home"]);
     operate(&cluster, &["ln", "-s", "/private", "/site/out"]);
@@ -129,10 +110,10 @@ async fn public_bucket_hides_planted_links_and_private_files() {
         assert!(!s3.ask_unsigned(request, &[]).starts_with("HTTP/1.1 20"), "{request}");
     }
     assert_status(&s3.ask_unsigned("PUT /site/new", &["--header", "x-amz-object-lock-legal-hold: ON"]), 403);
-    assert_status(
-        &s3.ask_unsigned("POST /site", &["--form", "key=b/form", "--form", "file=;filename=f"]),
-        204,
-    );
+    let form = "--part\r\nContent-Disposition: form-data; name=\"key\"\r\n\r\nb/form\r\n\
+                --part\r\nContent-Disposition: form-data; name=\"file\"; filename=\"f\"\r\n\r\n\r\n--part--\r\n";
+    let flags = ["--header", "content-type: multipart/form-data; boundary=part", "--data-binary", form];
+    assert_status(&s3.ask_unsigned("POST /site", &flags), 204);
     assert_status(&s3.ask_unsigned("DELETE /site/b/form", &[]), 204);
 
     let own = s3.ask_unsigned("POST /site/large?uploads", &[]);
@@ -151,11 +132,8 @@ async fn public_bucket_hides_planted_links_and_private_files() {
 #[tokio::test(flavor = "multi_thread")]
 async fn deny_holds_on_every_way_to_an_object() {
     let cluster = start(Shape::default(), &["/work/secret/plan", "/work/open", "/other/kept"]).await;
-    let Some((s3, second)) =
-        Gateway::start_with(&cluster, &["--domain", "s3.test"]).await.zip(Gateway::start(&cluster).await)
-    else {
-        return;
-    };
+    let s3 = Gateway::start_with(&cluster, &["--domain", "s3.test"]).await;
+    let second = Gateway::start(&cluster).await;
     for (target, link) in
         [("secret", "/work/inside"), ("/work/secret", "/other/way"), ("/work/secret/plan", "/other/file")]
     {
@@ -226,7 +204,7 @@ async fn deny_holds_on_every_way_to_an_object() {
 #[tokio::test(flavor = "multi_thread")]
 async fn allow_lends_the_owners_rights_until_a_chown() {
     let cluster = start(closed(), &["/team/of-root", "/team/of-ann"]).await;
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     let fs = cluster.connect().await.unwrap();
     for (name, uid) in [("ann", "1501"), ("bob", "1502")] {
         operate(&cluster, &["user", "add", name, "--uid", uid]);
@@ -260,7 +238,7 @@ async fn allow_lends_the_owners_rights_until_a_chown() {
 #[tokio::test(flavor = "multi_thread")]
 async fn key_has_its_policy_in_place_of_grants() {
     let cluster = start(Shape::default(), &["/work/in/kept", "/work/unseen", "/private/kept"]).await;
-    let Some(s3) = Gateway::start_with(&cluster, &["--proxies", "127.0.0.0/8"]).await else { return };
+    let s3 = Gateway::start_with(&cluster, &["--proxies", "127.0.0.0/8"]).await;
     let list = statement("Allow", "", "s3:ListBucket", &["work"]);
     let outside = statement("Deny", "", "s3:PutObject", &["*"]);
     let mut statements = [
@@ -304,7 +282,7 @@ async fn key_has_its_policy_in_place_of_grants() {
 async fn policy_of_a_volume_holds_and_is_audited() {
     let mut cluster = start(Shape::default(), &["/other/kept"]).await;
     cluster.add_volume("/photos", 1).await.unwrap();
-    let Some(first) = Gateway::start(&cluster).await else { return };
+    let first = Gateway::start(&cluster).await;
     let key = Key::new(&cluster, &[]);
     first.allows(&key, "PUT /photos/secret/plan");
     operate(&cluster, &["ln", "-s", "/photos/secret", "/other/way"]);

@@ -85,7 +85,7 @@ async fn image_runs_as_process_one_for_any_user_and_host_name() {
     if !probe.is_ok_and(|said| said.status.success()) {
         return eprintln!("skipped: namespaces need root");
     }
-    let Some(mut single) = Instance::new() else { return };
+    let mut single = Instance::new();
     let first = start_container(&mut single, "/data", "first", &instruction("CMD")).await;
     let guard = KillOnPanic(first);
     single.put(ROOT, "/work/kept", "kept");

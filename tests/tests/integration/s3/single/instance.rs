@@ -1,4 +1,4 @@
-//! A `gfs single` with a directory and ports of its own, and the requests that its stories send.
+//! A `gfs single` with a directory and ports of its own, and the requests that its tests send.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -6,10 +6,9 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use gfs_tests::s3::{Authentication, Client, Key, Request};
 use gfs_tests::{Hosts, Loopback, eventually, gfs_binary};
 use rustix::process::{Pid, Signal, kill_process};
-
-use crate::printed;
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(90);
 /// Docker waits this long after SIGTERM.
@@ -39,17 +38,6 @@ pub(super) fn gfs(arguments: &[&str]) -> Command {
     command
 }
 
-pub(super) fn signed_curl(key: Login<'_>, method: &str, body: &str) -> Command {
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--show-error", "--include", "--noproxy", "*", "--request", method]);
-    curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &format!("{}:{}", key.id, key.secret)]);
-    curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
-    if method == "PUT" {
-        curl.args(["--data-binary", body]);
-    }
-    curl
-}
-
 /// The children of the main thread, the oldest first.
 pub(super) fn children_of(process: u32) -> Vec<u32> {
     let listed = std::fs::read_to_string(format!("/proc/{process}/task/{process}/children")).unwrap();
@@ -69,16 +57,10 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    /// `None` without a curl that signs requests.
-    pub(super) fn new() -> Option<Self> {
-        let curl = Command::new("curl").args(["--aws-sigv4", "a", "--version"]).output();
-        if !curl.is_ok_and(|said| said.status.success()) {
-            eprintln!("skipped: there is no curl that signs requests");
-            return None;
-        }
+    pub(super) fn new() -> Self {
         let [s3, master, chunkserver] =
             ["s3", "master", "chunkserver"].map(|name| Loopback.address(name).unwrap());
-        Some(Self { directory: tempfile::tempdir().unwrap(), s3, master, chunkserver, process: None })
+        Self { directory: tempfile::tempdir().unwrap(), s3, master, chunkserver, process: None }
     }
 
     pub(super) fn beside(&self, name: &str) -> PathBuf {
@@ -164,10 +146,14 @@ impl Instance {
         gfs(arguments).env("GFS_TOKEN_FILE", self.data().join("token")).output().unwrap()
     }
 
+    pub(super) fn client(&self, key: Login<'_>) -> Client {
+        Client::new(&self.s3, Authentication::Header(Key { id: key.id.into(), secret: key.secret.into() }))
+    }
+
     /// The answer, with its headers, to a request such as `GET /bucket/object`.
     pub(super) fn ask(&self, key: Login<'_>, request: &str, body: &str) -> String {
         let (method, path) = request.split_once(' ').unwrap();
-        printed(&signed_curl(key, method, body).arg(format!("http://{}{path}", self.s3)).output().unwrap())
+        self.client(key).send_blocking(Request::new(method, path).body(body.as_bytes())).unwrap().to_string()
     }
 
     #[track_caller]
@@ -177,9 +163,8 @@ impl Instance {
     }
 
     pub(super) fn status_of_unsigned(&self, path: &str) -> String {
-        let mut curl = Command::new("curl");
-        curl.args(["--silent", "--noproxy", "*", "--output", "/dev/null", "--write-out", "%{http_code}"]);
-        printed(&curl.arg(format!("http://{}{path}", self.s3)).output().unwrap())
+        let client = Client::new(&self.s3, Authentication::Anonymous);
+        client.send_blocking(Request::new("GET", path)).unwrap().status.to_string()
     }
 }
 
