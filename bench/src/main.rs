@@ -8,7 +8,6 @@
 
 mod append;
 mod baselines;
-mod closed_cluster;
 mod core_shares;
 mod counts;
 mod empty_fuse;
@@ -26,6 +25,7 @@ mod replay;
 mod rivals;
 mod s3;
 mod sdk;
+mod secured_cluster;
 mod small_files;
 mod small_objects;
 mod step;
@@ -304,7 +304,7 @@ async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -
         many_files::run(arguments.files, bench.duration, rounds, table).await?;
     }
     if arguments.wants(Workload::Closed) {
-        closed_cluster::run(arguments, table).await?;
+        secured_cluster::run(arguments, table).await?;
     }
     Ok(())
 }

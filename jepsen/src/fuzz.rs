@@ -6,12 +6,12 @@ use gfs_fuzz::{Dice, Target};
 use serde_json::{Value, json};
 
 use crate::check::{cells, lease};
-use crate::export::{Format, export};
+use crate::history::recorder;
+use crate::history::timeline::{self, Line};
+use crate::history::verdict::Verdict;
 use crate::history::{Operation, pair_up};
-use crate::recorder;
 use crate::report;
-use crate::timeline::{self, Line};
-use crate::verdict::Verdict;
+use crate::report::export::{Format, export};
 use crate::workload::WORKLOADS;
 
 /// Maximum number of events of a history: the search over whole trees tries many orders of the events.

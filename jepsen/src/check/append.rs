@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{History, count, count_writes, doubt_without, read};
 use crate::history::Operation;
-use crate::outcome::Outcome;
-use crate::verdict::Verdict;
+use crate::history::outcome::Outcome;
+use crate::history::verdict::Verdict;
 
 /// Operations of the clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -250,7 +250,7 @@ pub(super) fn check_order(what: &str, moments: &[(u64, Option<u64>, u64)], verdi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Validity;
+    use crate::history::verdict::Validity;
 
     /// An append: producer and time of the call; if acknowledged, also time of the return and offset.
     type Asked = (u64, u64, Option<(u64, u64)>);

@@ -8,8 +8,8 @@ use anyhow::Result;
 
 use super::namespace::{Op, judge_text};
 use super::namespace_model::{Call, Entry};
-use crate::outcome::Outcome;
-use crate::verdict::Verdict;
+use crate::history::outcome::Outcome;
+use crate::history::verdict::Verdict;
 
 /// The directories between which tokens move.
 pub(crate) const SIDES: [&str; 2] = ["left", "right"];

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{History, count, count_writes, doubt_without, read};
 use crate::history::Operation;
-use crate::outcome::Outcome;
-use crate::verdict::Verdict;
+use crate::history::outcome::Outcome;
+use crate::history::verdict::Verdict;
 
 /// The value of a cell that was never written.
 pub(crate) const HOLE: u64 = 0;

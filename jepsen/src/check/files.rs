@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::linearizability::{Item, Judgement, Limits, Model, Response, Step, search};
 use super::{History, count, doubt_without, read};
 use crate::history::Operation;
-use crate::outcome::{Outcome, Refusal};
-use crate::verdict::Verdict;
+use crate::history::outcome::{Outcome, Refusal};
+use crate::history::verdict::Verdict;
 
 /// Limits for the search of one directory.
 const LIMITS: Limits = Limits { steps: 1_000_000, remembered: 300_000 };
@@ -312,7 +312,7 @@ fn judge(operations: &[Op], verdict: &mut Verdict) {
 mod tests {
     use super::Refusal::{AlreadyExists, Changed, NotFound};
     use super::*;
-    use crate::verdict::Validity;
+    use crate::history::verdict::Validity;
 
     type Line = (Action, Outcome<Reply>);
 

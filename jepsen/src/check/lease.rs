@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::verdict::Verdict;
+use crate::history::verdict::Verdict;
 
 /// The log target of the trace.
 const TARGET: &str = " gfs::lease: ";

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{History, TORN, clocks_until, count, count_writes, doubt_without, pair};
 use crate::history::Operation;
-use crate::outcome::{Outcome, Refusal};
-use crate::recorder;
-use crate::verdict::Verdict;
+use crate::history::outcome::{Outcome, Refusal};
+use crate::history::recorder;
+use crate::history::verdict::Verdict;
 
 /// After a sync or close that took less time than this, the masters know the file's length. If a writer can't
 /// reach the masters, it tries for a second, and then succeeds without telling them the length.

@@ -9,7 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
 use crate::history::Operation;
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 /// What the caller knows about the outcome.
 #[derive(Debug, PartialEq, Eq)]

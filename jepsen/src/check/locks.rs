@@ -20,9 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{History, count, read};
 use crate::history::Operation;
-use crate::outcome::Outcome;
-use crate::timeline::{self, Band, SECOND_NS};
-use crate::verdict::Verdict;
+use crate::history::outcome::Outcome;
+use crate::history::timeline::{self, Band, SECOND_NS};
+use crate::history::verdict::Verdict;
 
 /// A fault that lasts this long has silenced a host until it lost its locks.
 const LONG_SILENCE_NS: u64 = 60 * SECOND_NS;

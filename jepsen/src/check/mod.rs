@@ -1,12 +1,12 @@
 //! The checkers: pure functions from a history to a verdict.
 //!
-//! May use: `history`, `outcome`, `recorder`, `timeline`, `verdict`.
+//! May use: `history`.
 
 pub(crate) mod append;
 pub(crate) mod bank;
 pub(crate) mod cells;
-pub(crate) mod doors;
 pub(crate) mod files;
+pub(crate) mod interfaces;
 pub(crate) mod lease;
 pub(crate) mod lengths;
 mod linearizability;
@@ -23,10 +23,10 @@ pub(crate) mod volumes;
 use anyhow::Result;
 use serde::de::DeserializeOwned;
 
+use crate::history::outcome::Outcome;
+use crate::history::recorder;
+use crate::history::verdict::{Verdict, WRITES};
 use crate::history::{Event, Operation, pair_up};
-use crate::outcome::Outcome;
-use crate::recorder;
-use crate::verdict::{Verdict, WRITES};
 
 /// The doubt about an incomplete history.
 const TORN: &str = "the last line of the history is incomplete: the runner was killed";

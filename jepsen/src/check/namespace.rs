@@ -18,8 +18,8 @@ use anyhow::Result;
 use super::namespace_model::{Call, Reply, Tree};
 use super::{History, count, doubt_without, namespace_search, read};
 use crate::history::Operation;
-use crate::outcome::Outcome;
-use crate::verdict::Verdict;
+use crate::history::outcome::Outcome;
+use crate::history::verdict::Verdict;
 
 /// An operation and its outcome.
 pub(crate) type Op = Operation<Call, Reply>;
@@ -353,7 +353,7 @@ mod tests {
 
     use super::*;
     use crate::check::namespace_model::{Entry, Stale};
-    use crate::verdict::Validity;
+    use crate::history::verdict::Validity;
 
     /// Judges lines of `CALLED RETURNED CALL -> ANSWER`. An answer is `REV [ID]`, `?` for an unknown outcome,
     /// `no` for a refusal without a reason, or `absent` or `taken` for a refusal because a name is missing or

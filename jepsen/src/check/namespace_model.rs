@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::outcome::Refusal;
+use crate::history::outcome::Refusal;
 
 /// Operations on the namespace. Paths begin with a slash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use super::linearizability::{Item, Judgement, Limits, Model, Response, Step, search};
 use super::namespace::Op;
 use super::namespace_model::{Call, Reply, Tree};
-use crate::outcome::Outcome;
-use crate::verdict::Verdict;
+use crate::history::outcome::Outcome;
+use crate::history::verdict::Verdict;
 
 /// Maximum number of operations in a searched tree, and of operations with an unknown outcome among them.
 /// Larger searches rarely finish.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 
 use super::namespace::{Op, judge_text};
-use crate::outcome::Outcome;
-use crate::verdict::Verdict;
+use crate::history::outcome::Outcome;
+use crate::history::verdict::Verdict;
 
 /// A shadow that was asked this often must have answered at least once: it is up to date when a run starts,
 /// before the first fault.

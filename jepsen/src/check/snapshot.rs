@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::append::{Found, Record, check_log, check_order};
 use super::{History, count, count_writes, doubt_without, read};
 use crate::history::Operation;
-use crate::outcome::Outcome;
-use crate::verdict::Verdict;
+use crate::history::outcome::Outcome;
+use crate::history::verdict::Verdict;
 
 /// Operations of the clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -171,7 +171,7 @@ fn check_copy(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Validity;
+    use crate::history::verdict::Validity;
 
     fn record(producer: u64) -> Record {
         Record { producer, sequence: 1, length: 10, crc: 7 }

@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::tagged_files::Reply;
 use super::{History, TORN, clocks_until, count, count_writes, doubt_without, pair};
 use crate::history::Operation;
-use crate::outcome::{Outcome, Refusal};
-use crate::recorder;
-use crate::verdict::Verdict;
+use crate::history::outcome::{Outcome, Refusal};
+use crate::history::recorder;
+use crate::history::verdict::Verdict;
 
 /// How long deleted files stay in the trash.
 pub(crate) const TRASH: Duration = Duration::from_millis(500);
@@ -280,7 +280,7 @@ mod tests {
     use gfs_proto::Error;
 
     use super::*;
-    use crate::verdict::Validity;
+    use crate::history::verdict::Validity;
 
     /// Judges sequential operations of one client, each written as `CALL -> ANSWER`. The calls are `put p 1`,
     /// `copy p q`, `remove p`, `undelete p`, `read p`, and `names x` for the final listing. The answers are

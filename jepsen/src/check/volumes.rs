@@ -14,8 +14,8 @@ use super::linearizability::{Item, Judgement, Limits, Model, Response, Step, sea
 use super::namespace_model::{Call as Names, Reply, Tree, is_below};
 use super::{History, count, doubt_without, read};
 use crate::history::Operation;
-use crate::outcome::{Outcome, Refusal};
-use crate::verdict::Verdict;
+use crate::history::outcome::{Outcome, Refusal};
+use crate::history::verdict::Verdict;
 
 /// The half of each tree that is in the root group, and the half in a volume.
 pub(crate) const NEAR: &str = "/near";

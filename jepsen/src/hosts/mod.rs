@@ -7,6 +7,8 @@
 //!
 //! May use: nothing beside it.
 
+pub(crate) mod flaky_network;
+pub(crate) mod injected_faults;
 mod namespace;
 mod needs;
 mod network;

@@ -9,7 +9,7 @@ use gfs_tests::Role;
 use rand::Rng;
 
 use super::Nemesis;
-use crate::injected_faults::Skew;
+use crate::hosts::injected_faults::Skew;
 
 /// Largest error of a clock's rate, in parts per million. The clocks of two servers then differ by less than
 /// a tenth, which the fence allows for (guard *slow_clock*). The simulation has the same limit.

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Nemesis;
-use crate::holders::{Caught, Host};
+use crate::interfaces::holders::{Caught, Host};
 
 /// The masters wait longer than this for a silent holder, so it keeps its locks.
 pub(super) const SHORT_SILENCE: Duration = Duration::from_secs(10);

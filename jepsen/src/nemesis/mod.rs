@@ -3,7 +3,7 @@
 //!
 //! Each group of related faults is a file with more functions of [`Nemesis`].
 //!
-//! May use: `all_files`, `holders`, `hosts`, `injected_faults`, `recorder`.
+//! May use: `all_files`, `history`, `hosts`, `interfaces`.
 
 mod access;
 mod clock;
@@ -30,10 +30,10 @@ use rand::seq::IndexedRandom;
 use tokio::runtime::Handle;
 
 use crate::all_files::wait_for_each_group;
-use crate::holders::Holders;
+use crate::history::recorder::Recorder;
+use crate::hosts::injected_faults::Inside;
 use crate::hosts::{Needs, Network};
-use crate::injected_faults::Inside;
-use crate::recorder::Recorder;
+use crate::interfaces::holders::Holders;
 
 pub(crate) use fault_counts::{FaultCounts, STRUCK};
 pub(crate) use rot::{Corruption, Fate, chunk_file};

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use anyhow::Result;
 
 use super::{class, escape};
-use crate::timeline::{AnyOperation, SECOND_NS, Timeline};
+use crate::history::timeline::{AnyOperation, SECOND_NS, Timeline};
 
 /// Width and height of a chart, and space for its axis labels.
 const WIDTH: f64 = 1100.0;

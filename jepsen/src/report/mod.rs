@@ -1,8 +1,9 @@
 //! Writes `report.html`: a run on one page that needs only a browser.
 //!
-//! May use: `outcome`, `timeline`, `verdict`.
+//! May use: `check`, `history`.
 
 mod chart;
+pub(crate) mod export;
 
 use std::fmt::Write;
 use std::path::Path;
@@ -10,9 +11,9 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::outcome::Outcome;
-use crate::timeline::{self, Timeline};
-use crate::verdict::Verdict;
+use crate::history::outcome::Outcome;
+use crate::history::timeline::{self, Timeline};
+use crate::history::verdict::Verdict;
 
 /// Maximum number of operations in the chart of processes. If there are more, the chart shows the first ones,
 /// and the page says how many are omitted. `history.jsonl` has all.

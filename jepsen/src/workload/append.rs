@@ -17,7 +17,7 @@ use super::{
 };
 pub(crate) use crate::check::append::Scan;
 use crate::check::append::{Call, Record, Reply, check};
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 /// The file of all records.
 const PATH: &str = "/log";

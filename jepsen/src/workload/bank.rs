@@ -14,7 +14,7 @@ use super::raw_client::{RawClient, make_root};
 use super::{Minimum, Scene, Workload};
 use crate::check::bank::{SIDES, TOKENS, check};
 use crate::check::namespace_model::Call;
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 /// Directory of this workload.
 const ROOT: &str = "/bank";

@@ -15,7 +15,7 @@ use super::{
     layout, read_replica,
 };
 use crate::check::cells::{Call, HOLE, Reply, TORN, check};
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 /// The file of all cells.
 const PATH: &str = "/cells";

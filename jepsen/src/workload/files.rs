@@ -18,7 +18,7 @@ use super::{
     AGAIN, LAST_PATIENCE, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand, patiently, unavailable,
 };
 use crate::check::files::{Action, Call, Expected, Reply, Seen, check};
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 const ROOT: &str = "/files";
 /// Few names, so that clients conflict.

@@ -11,8 +11,8 @@ use futures::{FutureExt, TryFutureExt};
 use gfs_proto::volume::Volume;
 
 use super::{STANDING_VOLUMES_MAX, Scene, Workload, mixed, volumes};
-use crate::recorder::{lines_of_part, part_of};
-use crate::verdict::Verdict;
+use crate::history::recorder::{lines_of_part, part_of};
+use crate::history::verdict::Verdict;
 
 /// The names of the groups in a history, and of the volumes in the tree.
 const GROUPS: [&str; STANDING_VOLUMES_MAX + 1] = ["root", "vol1", "vol2", "vol3", "vol4"];
@@ -114,7 +114,7 @@ impl Spread {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::super::{doors, namespace};
+    use super::super::{interfaces, namespace};
     use super::*;
 
     #[test]
@@ -139,6 +139,6 @@ mod tests {
     fn each_part_of_mixed_comes_to_each_group() {
         let group_of_first = |seed| Spread::new(&mixed::WORKLOAD, 2, seed).parts[0].group;
         assert_eq!((0..3).map(group_of_first).collect::<BTreeSet<_>>().len(), 3);
-        assert_eq!(Spread::new(&doors::WORKLOAD, 2, 0).volume_paths(), ["/doors", "/vol1"]);
+        assert_eq!(Spread::new(&interfaces::WORKLOAD, 2, 0).volume_paths(), ["/doors", "/vol1"]);
     }
 }

@@ -18,7 +18,7 @@ use super::{
     AGAIN, LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, despite_faults, patiently, unavailable,
 };
 use crate::check::lengths::{Call, Reply, Reported, check};
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 const ROOT: &str = "/lengths";
 /// A file to which all clients append.

@@ -10,9 +10,9 @@ use rand::Rng;
 
 use super::{AGAIN, LAST_PATIENCE, Minimum, PATIENCE, Scene, TAGS_PER_CLIENT, Workload};
 use crate::check::locks::{Action, Call, Counter, Kind, Place, Reply, Way, check};
-use crate::holders::{Holders, Host, Program, ROOT, Task, encode, file_name};
-use crate::outcome::Outcome;
-use crate::recorder::Process;
+use crate::history::outcome::Outcome;
+use crate::history::recorder::Process;
+use crate::interfaces::holders::{Holders, Host, Program, ROOT, Task, encode, file_name};
 
 /// One call in this many does not wait for its lock.
 const IMPATIENT_ONE_IN: u32 = 4;

@@ -7,8 +7,8 @@ use futures::future::{BoxFuture, try_join_all};
 use futures::{FutureExt, TryFutureExt};
 
 use super::{Minimum, Scene, WORKLOADS, Workload};
-use crate::recorder::lines_of_part;
-use crate::verdict::Verdict;
+use crate::history::recorder::lines_of_part;
+use crate::history::verdict::Verdict;
 
 pub(super) const NAME: &str = "mixed";
 /// `doors` and `locks` need mounts. The last two would take time from the others, and add little.
@@ -65,7 +65,7 @@ fn check(text: &str) -> Result<Verdict> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Validity;
+    use crate::history::verdict::Validity;
 
     #[test]
     fn each_workload_of_a_mixed_run_has_its_own_checker() {

@@ -1,14 +1,14 @@
 //! The workloads, which define what clients do. Each workload has a file here, a checker, and a line in
 //! [`WORKLOADS`].
 //!
-//! May use: `check`, `doors`, `flaky_network`, `holders`, `hosts`, `outcome`, `recorder`, `timeline`, `verdict`.
+//! May use: `check`, `history`, `hosts`, `interfaces`.
 
 pub(crate) mod append;
 mod bank;
 mod cells;
-mod doors;
 mod files;
 mod groups;
+mod interfaces;
 mod lengths;
 mod locks;
 mod mixed;
@@ -38,13 +38,13 @@ use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::doors::{self as mounts, Doors};
-use crate::holders::{self, Holders};
+use crate::history::outcome::Outcome;
+use crate::history::recorder::Recorder;
+use crate::history::timeline::Minimum;
+use crate::history::verdict::Verdict;
 use crate::hosts::Needs;
-use crate::outcome::Outcome;
-use crate::recorder::Recorder;
-use crate::timeline::Minimum;
-use crate::verdict::Verdict;
+use crate::interfaces::holders::{self, Holders};
+use crate::interfaces::{self as mounts, Doors};
 
 pub(crate) use groups::{Home, Spread};
 pub(crate) use volumes::Rounds;
@@ -133,7 +133,7 @@ pub const WORKLOADS: &[Workload] = &[
     namespace::WORKLOAD,
     namespace::OLDER,
     files::WORKLOAD,
-    doors::WORKLOAD,
+    interfaces::WORKLOAD,
     bank::WORKLOAD,
     snapshot::WORKLOAD,
     shadow::WORKLOAD,
@@ -178,7 +178,7 @@ pub struct Scene {
     /// For the workload `volumes`, if the cluster has volumes.
     pub(crate) rounds: Option<Arc<Rounds>>,
     /// Mounts and a gateway, if the workload uses them.
-    pub(crate) doors: Option<Arc<Doors>>,
+    pub(crate) interfaces: Option<Arc<Doors>>,
     /// The hosts of the clients, if the workload takes locks.
     pub(crate) holders: Option<Arc<Holders>>,
     pub(crate) recorder: Recorder,
@@ -211,7 +211,7 @@ impl Scene {
                 volume: home.map(|home| home.volume.clone()),
                 homes: self.homes.clone(),
                 rounds: self.rounds.clone(),
-                doors: self.doors.clone(),
+                interfaces: self.interfaces.clone(),
                 holders: self.holders.clone(),
                 recorder: self.recorder.part(name),
                 // Each part needs its own seed, because session nonces are drawn from it.
@@ -240,7 +240,7 @@ impl Scene {
             volume: None,
             homes: Vec::new(),
             rounds: None,
-            doors: None,
+            interfaces: None,
             holders: None,
             recorder,
             seed,

@@ -16,8 +16,8 @@ use super::raw_client::{RawClient, Requests, make_root};
 use super::{LAST_PATIENCE, Minimum, Scene, Workload, demand};
 use crate::check::namespace::check;
 use crate::check::namespace_model::{Call, Reply};
-use crate::outcome::Outcome;
-use crate::recorder::Process;
+use crate::history::outcome::Outcome;
+use crate::history::recorder::Process;
 
 /// Directories of the two workloads.
 const ROOT: &str = "/namespace";

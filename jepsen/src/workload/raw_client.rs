@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 
 use super::{LAST_PATIENCE, PATIENCE, Scene};
 use crate::check::namespace_model::{Call, Entry, Reply};
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 /// Page size of a listing: larger than any directory of the workloads.
 const LIST_LIMIT: u32 = 1000;

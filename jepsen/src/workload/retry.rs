@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use super::raw_client::{Requests, make_root};
 use super::{Minimum, Workload, append, cells, files, namespace};
 use crate::check;
-use crate::flaky_network::flaky;
+use crate::hosts::flaky_network::flaky;
 
 /// Directory of the workload `retry-names`.
 const ROOT: &str = "/retry-names";

@@ -17,7 +17,7 @@ use super::raw_client::{self, RawClient, make_root};
 use super::{Minimum, Scene, Workload, namespace};
 use crate::check::namespace_model::{Call, Reply, Stale};
 use crate::check::shadow::check;
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 /// Directory of this workload.
 const ROOT: &str = "/shadow";

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::append::{LAST, LAST_PRODUCER, record, scan_chunks};
 use super::{LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, demand, despite_faults, patiently};
 use crate::check::snapshot::{Call, Reply, check};
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 const ROOT: &str = "/snapshot";
 const PATH: &str = "/snapshot/log";

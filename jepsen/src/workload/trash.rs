@@ -15,7 +15,7 @@ use rand::seq::IteratorRandom;
 use super::{LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, patiently, unavailable};
 use crate::check::tagged_files::Reply;
 use crate::check::trash::{Call, TRASH, check};
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 const ROOT: &str = "/trash";
 /// Maximum number of files that a client has.

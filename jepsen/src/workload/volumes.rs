@@ -26,8 +26,8 @@ use super::{
 };
 use crate::check::namespace_model::{Call as Names, Entry, Reply};
 use crate::check::volumes::{Action, Call, FAR, NEAR, SPOT, check};
-use crate::outcome::{Outcome, Refusal};
-use crate::recorder::Process;
+use crate::history::outcome::{Outcome, Refusal};
+use crate::history::recorder::Process;
 
 /// The directory of this workload, in the root group and in the first volume.
 const ROOT: &str = "/volumes";

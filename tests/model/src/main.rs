@@ -43,8 +43,8 @@
 )]
 
 mod chunk_content;
-mod claims;
 mod config;
+mod delegations;
 mod effect;
 mod fence;
 mod locks;
@@ -147,8 +147,8 @@ fn fences() -> bool {
     let rules = [&[RIGHT, leaving], fence::BUGS].concat();
     judge(&rules, &["right", fence::LEAVING, "no_lapse_check"], fence::explore)
 }
-fn claimed_directories() -> bool {
-    judge(&[&[RIGHT], claims::BUGS].concat(), &["right"], claims::explore)
+fn directory_delegations() -> bool {
+    judge(&[&[RIGHT], delegations::BUGS].concat(), &["right"], delegations::explore)
 }
 
 fn life_of_a_volume() -> bool {
@@ -190,7 +190,7 @@ fn main() {
             })
         }
         Some("fence") => fences(),
-        Some("claims") => claimed_directories(),
+        Some("claims") => directory_delegations(),
         Some("volumes") => life_of_a_volume(),
         Some("locks") => host_locks(),
         Some("lookups") => lookups_without_a_round(),
@@ -250,7 +250,7 @@ mod tests {
     }
     #[test]
     fn claims_are_safe_and_every_seeded_bug_is_caught() {
-        assert!(claimed_directories());
+        assert!(directory_delegations());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use gfs_proto::Error;
 use serde_json::json;
 
 use super::*;
-use crate::verdict::Validity;
+use crate::history::verdict::Validity;
 
 /// Parses a report of the masters: the length, then `@` if the masters are sure of it or `~` if not, then the
 /// change counter.

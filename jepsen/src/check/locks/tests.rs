@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::history::Event;
-use crate::verdict::Validity;
+use crate::history::verdict::Validity;
 
 /// Writes a history in which each line comes a millisecond after the last.
 #[derive(Default)]

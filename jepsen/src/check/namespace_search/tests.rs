@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use super::*;
 use crate::check::namespace::replay_all;
 use crate::check::namespace_model::Entry;
-use crate::verdict::Validity;
+use crate::history::verdict::Validity;
 
 /// A correct cluster and its clients.
 struct Simulated {

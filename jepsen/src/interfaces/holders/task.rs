@@ -6,7 +6,7 @@ use gfs_client::fs::{self, ErrorKind, Gfs, Lock};
 
 use super::{ROOT, decode, encode, file_name, is_replaced};
 use crate::check::locks::{Action, Call, Counter, Kind, Place, Reply};
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 pub(crate) struct Task {
     fs: Gfs,

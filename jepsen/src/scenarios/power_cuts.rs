@@ -23,12 +23,11 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 
-use crate::measure_failover::middle_and_longest;
+use crate::measure::failover::middle_and_longest;
+use crate::runs::runner::DISK_BYTES;
 use judge::Kept;
 use load::Answers;
 
-/// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.
-pub(crate) const DISK_BYTES: u64 = 3 << 30;
 /// Timeout of a client's call: longer than a power cut and the recovery after it.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Timeout of a client's call if the requested data may be lost.

@@ -11,7 +11,7 @@ use gfs_tests::{Cluster, Role, Shape, eventually};
 use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
 
-use crate::measure_repair::put_files;
+use crate::measure::repair::put_files;
 
 /// How many clients read at one time, and how many bytes each of them reads at once.
 const READERS: usize = 4;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use serde_json::Value;
 
+use crate::history::outcome::Outcome;
+use crate::history::recorder;
+use crate::history::verdict::Verdict;
 use crate::history::{Event, Operation, pair_up};
-use crate::outcome::Outcome;
-use crate::recorder;
-use crate::verdict::Verdict;
 
 /// Time after a fault that still doesn't count as quiet, because elections and new grants take time.
 const AFTERMATH_NS: u64 = 3 * SECOND_NS;

@@ -17,8 +17,8 @@ use gfs_tests::{Cluster, Shape};
 use tokio::task::JoinSet;
 
 use crate::hosts::Site;
-use crate::runner::wait_until_whole;
-use crate::units::parse_time;
+use crate::measure::units::parse_time;
+use crate::runs::runner::wait_until_whole;
 
 /// Number of chunkservers in the cluster, and number of replicas of a chunk.
 const CHUNKSERVERS: usize = 4;

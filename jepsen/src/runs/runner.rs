@@ -17,17 +17,16 @@ use tokio::task::JoinSet;
 
 use crate::all_files::wait_for_each_group;
 use crate::check::lease;
-use crate::converge;
-use crate::doors::{self, Doors};
-use crate::holders::Holders;
+use crate::history::recorder::Recorder;
+use crate::history::timeline::{self, Timeline};
+use crate::history::verdict::Verdict;
+use crate::hosts::injected_faults::Inside;
 use crate::hosts::{Needs, Site};
-use crate::injected_faults::Inside;
+use crate::interfaces::holders::Holders;
+use crate::interfaces::{self, Doors};
 use crate::nemesis::{CHUNKSERVERS, FAULTS, Fault, FaultCounts, Nemesis, STRUCK};
-use crate::power_cuts::DISK_BYTES;
-use crate::recorder::Recorder;
 use crate::report::report;
-use crate::timeline::{self, Timeline};
-use crate::verdict::Verdict;
+use crate::runs::converge;
 use crate::workload::{Home, Rounds, STANDING_VOLUMES_MAX, Scene, Spread, Workload, all_workloads};
 
 /// How long the cluster may take to restore everything after the last fault.
@@ -40,6 +39,8 @@ const STRIKE_PATIENCE: Duration = Duration::from_secs(70);
 /// If the first fault takes effect after the planned time, clients continue for this long.
 const LATE_STRIKE_TIME: Duration = Duration::from_secs(2);
 
+/// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.
+pub(crate) const DISK_BYTES: u64 = 3 << 30;
 /// Log filter of the servers: the usual filter, and the trace of leases.
 const LOG: &str = "info,openraft=error,gfs::lease=trace";
 
@@ -83,7 +84,7 @@ impl Plan {
     /// The requested faults: those that are possible here, and those that are not.
     fn faults(&self, site: &Site) -> Result<(Vec<&'static Fault>, Vec<&'static Fault>)> {
         let workload = self.workload()?;
-        if let Some(obstacle) = doors::obstacle().filter(|_| workload.uses_doors) {
+        if let Some(obstacle) = interfaces::obstacle().filter(|_| workload.uses_doors) {
             bail!("the workload {} is impossible here: {obstacle}", workload.name);
         }
         let find = |name: &String| {
@@ -233,8 +234,8 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     // With the default lifetime, deleted files stay in the trash for days.
     let trash_expires = shape.trash < Shape::default().trash;
     // Declared after the cluster, so that the mounts end first.
-    let mut door_processes = doors::Processes::default();
-    let doors = match workload.uses_doors {
+    let mut door_processes = interfaces::Processes::default();
+    let interfaces = match workload.uses_doors {
         true => Some(Arc::new(Doors::start(&cluster, site, plan.clients, &mut door_processes).await?)),
         false => None,
     };
@@ -243,7 +244,7 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
         false => None,
     };
     let scene = Arc::new(Scene {
-        doors,
+        interfaces,
         holders: holders.clone(),
         environment: cluster.environment()?,
         operations: plan.operations,
@@ -289,7 +290,7 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     plan.check_load(workload, &text, &mut verdict)?;
     doubt_without_strike(&faults, &mut verdict);
     left_out(&impossible).into_iter().for_each(|what| verdict.note(format!("left out: {what}")));
-    if let Some(obstacle) = doors::obstacle().filter(|_| workload.takes_locks) {
+    if let Some(obstacle) = interfaces::obstacle().filter(|_| workload.takes_locks) {
         verdict.note(format!("left out: the programs of this workload, because {obstacle}"));
     }
     judge_servers(&mut cluster, &mut verdict)?;
@@ -441,7 +442,7 @@ pub(crate) async fn wait_until_whole(cluster: &mut Cluster) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Validity;
+    use crate::history::verdict::Validity;
 
     #[test]
     fn a_server_that_ends_by_itself_is_a_finding() {

@@ -6,9 +6,9 @@ use anyhow::{Result, bail};
 use gfs_tests::s3::{Authentication, Client, Request};
 
 use super::{ROOT, content, tag_of};
-use crate::check::doors::Action;
+use crate::check::interfaces::Action;
 use crate::check::tagged_files::Reply;
-use crate::outcome::{Outcome, Refusal};
+use crate::history::outcome::{Outcome, Refusal};
 
 /// Timeout of an operation.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -1,11 +1,18 @@
 //! The history of a test: calls and returns ordered by one clock, one JSON object per line.
+//!
+//! May use: nothing beside it.
+
+pub(crate) mod outcome;
+pub(crate) mod recorder;
+pub(crate) mod timeline;
+pub(crate) mod verdict;
 
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 /// Latest time in a history, in nanoseconds: a week. The load check allocates an entry per second.
 const AT_NS_MAX: u64 = 7 * 86_400 * 1_000_000_000;

@@ -20,9 +20,9 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, RngCore, SeedableRng};
 
-use crate::measure_failover::middle_and_longest;
+use crate::measure::failover::middle_and_longest;
 use crate::nemesis::{Corruption, Fate, chunk_file};
-use crate::runner::wait_until_whole;
+use crate::runs::runner::wait_until_whole;
 
 /// Maximum number of files, and maximum size of a file. Sizes are random, so that some chunks are full and
 /// some are not.

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::{Promise, Round};
 use crate::check::append::Record;
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 const APPENDERS: u64 = 4;
 const WRITERS: u64 = 2;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 
+use crate::history::verdict::Verdict;
 use crate::hosts::Needs;
 use crate::nemesis::{FAULTS, STRUCK};
-use crate::runner::Plan;
-use crate::verdict::Verdict;
+use crate::runs::runner::Plan;
 use crate::workload::{Workload, all_workloads};
 
 /// The mixes of faults of a matrix.

@@ -13,8 +13,8 @@ use gfs_proto::volume::Group;
 use gfs_tests::{Cluster, ROOT_GROUP, check_no_alarm, compare_states, eventually};
 
 use crate::all_files::{client, files};
+use crate::history::verdict::Verdict;
 use crate::nemesis::{Corruption, Fate};
-use crate::verdict::Verdict;
 
 /// How long each check may take.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::runner::Plan;
-use crate::verdict::{Validity, Verdict};
+use crate::history::verdict::{Validity, Verdict};
+use crate::runs::runner::Plan;
 
 /// A line of a ledger: one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

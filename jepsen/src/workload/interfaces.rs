@@ -11,11 +11,11 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{AGAIN, LAST_PATIENCE, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand};
-use crate::check::doors::{Action, Call, Door, JOBS, SHELF, TAKEN, check, is_temporary};
+use crate::check::interfaces::{Action, Call, Door, JOBS, SHELF, TAKEN, check, is_temporary};
 use crate::check::tagged_files::Reply;
-use crate::doors::ROOT;
-use crate::outcome::Outcome;
-use crate::recorder::Process;
+use crate::history::outcome::Outcome;
+use crate::history::recorder::Process;
+use crate::interfaces::ROOT;
 
 const DOORS: [Door; 3] = [Door::FirstMount, Door::SecondMount, Door::S3];
 /// The shelf has this many places. Each has a file that always exists, and the first ones have names that come and go.
@@ -56,9 +56,9 @@ async fn perform(
     door: Door,
     action: Action,
 ) -> Result<Outcome<Reply>> {
-    let doors = scene.doors.as_ref().context("the run has no mounts")?;
+    let interfaces = scene.interfaces.as_ref().context("the run has no mounts")?;
     let call = Call { door, action: action.clone() };
-    let outcome = process.perform(call, doors.perform(door, action).boxed()).await?;
+    let outcome = process.perform(call, interfaces.perform(door, action).boxed()).await?;
     if matches!(outcome, Outcome::Info { .. }) {
         tokio::time::sleep(AGAIN).await;
     }

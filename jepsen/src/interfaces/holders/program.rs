@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::{COUNTER_BYTES, decode, encode, file_name, is_replaced};
 use crate::check::locks::{Action, Call, Counter, Kind, Place, Reply};
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 /// A thread with a table of file descriptors of its own. The locks of `fcntl` belong to that table, so the kernel treats the thread
 /// like a process. It ends when this value is dropped.

@@ -6,10 +6,10 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use crate::check::{append, cells};
+use crate::history::outcome::Outcome;
+use crate::history::recorder;
+use crate::history::timeline::{Line, lines};
 use crate::history::{Event, Operation, pair_up};
-use crate::outcome::Outcome;
-use crate::recorder;
-use crate::timeline::{Line, lines};
 
 /// A target format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,9 +16,9 @@ use rustix::fs::{FileType, RawDir};
 use tokio::sync::oneshot;
 
 use super::{content, tag_of};
-use crate::check::doors::{Action, JOBS, TAKEN, TEMPORARY};
+use crate::check::interfaces::{Action, JOBS, TAKEN, TEMPORARY};
 use crate::check::tagged_files::Reply;
-use crate::outcome::{Outcome, Refusal};
+use crate::history::outcome::{Outcome, Refusal};
 
 /// A listing asks for this many bytes of names at a time, and pauses in between, so that others change the directory
 /// meanwhile.

@@ -10,7 +10,7 @@ use gfs_proto::fault::{self, Count};
 use gfs_tests::{Cluster, Loopback, Role, Shape};
 use rand::seq::IndexedRandom;
 
-use crate::injected_faults::Inside;
+use crate::hosts::injected_faults::Inside;
 
 /// Constants that are smaller than usual, so that a short run includes rare events: checkpoints of the
 /// masters, a checkpoint sent to a master that was away, a full log of a chunkserver, extended leases and

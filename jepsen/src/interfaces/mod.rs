@@ -1,7 +1,8 @@
 //! Two mounts and an S3 gateway on the clients' host. All three show the same directory.
 //!
-//! May use: `check`, `hosts`, `outcome`, `verdict`.
+//! May use: `check`, `history`, `hosts`.
 
+pub(crate) mod holders;
 mod mount;
 mod s3;
 
@@ -15,11 +16,11 @@ use gfs_tests::{Cluster, eventually};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-use crate::check::doors::{Action, Door};
+use crate::check::interfaces::{Action, Door};
 use crate::check::tagged_files::Reply;
+use crate::history::outcome::Outcome;
+use crate::history::verdict::Verdict;
 use crate::hosts::{CLIENTS, Site};
-use crate::outcome::Outcome;
-use crate::verdict::Verdict;
 
 use mount::Threads;
 use s3::Gateway;

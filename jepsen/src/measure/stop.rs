@@ -9,8 +9,8 @@ use anyhow::{Context, Result};
 use gfs_client::Client;
 use gfs_tests::{Cluster, Shape};
 
-use crate::measure_failover::middle_and_longest;
-use crate::units::parse_time;
+use crate::measure::failover::middle_and_longest;
+use crate::measure::units::parse_time;
 
 /// How long clients work before the server is stopped, and after it has ended.
 const WORK_TIME: Duration = Duration::from_secs(1);

@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use super::tagged_files::Reply;
 use super::{History, TORN, count, doubt_without, pair};
+use crate::history::outcome::{Outcome, Refusal};
+use crate::history::recorder;
+use crate::history::timeline::SECOND_NS;
+use crate::history::verdict::Verdict;
 use crate::history::{Event, Operation};
-use crate::outcome::{Outcome, Refusal};
-use crate::recorder;
-use crate::timeline::SECOND_NS;
-use crate::verdict::Verdict;
 
 /// The directory that clients list, and the two between which they move jobs.
 pub(crate) const SHELF: &str = "shelf";

@@ -17,8 +17,8 @@ use gfs_proto::Environment;
 use gfs_proto::fault::{self, BUILT, Count, POINTS, Point};
 use tokio::task::JoinSet;
 
-use crate::runner::wait_until_whole;
-use crate::verdict::Verdict;
+use crate::history::verdict::Verdict;
+use crate::runs::runner::wait_until_whole;
 use crate::workload::{Load, Scene, WORKLOADS, Workload};
 use stage::Stage;
 

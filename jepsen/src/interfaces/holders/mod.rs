@@ -1,7 +1,7 @@
 //! The holders of locks: tasks that use the SDK on the clients' host, and programs on two mounts, which have hosts of their own.
 //! A fault can catch one of them while it has its lock.
 //!
-//! May use: `check`, `doors`, `hosts`, `outcome`.
+//! May use: nothing beside it.
 
 mod program;
 mod task;
@@ -15,8 +15,8 @@ use rustix::process::Pid;
 use tokio::sync::oneshot;
 
 use crate::check::locks::{Counter, Kind, Place, Way};
-use crate::doors::{self, Processes};
 use crate::hosts::{CLIENTS, Site};
+use crate::interfaces::{self, Processes};
 
 pub(crate) use program::Program;
 pub(crate) use task::Task;
@@ -73,8 +73,8 @@ impl Holders {
     pub(crate) async fn start(cluster: &Cluster, site: &Site, processes: &mut Processes) -> Result<Self> {
         cluster.connect().await?.create_dir(ROOT).parents().await?;
         let mut hosts = vec![Host { name: CLIENTS, way: Way::Sdk, mount: None }];
-        for (way, name) in MOUNTS.into_iter().filter(|_| doors::obstacle().is_none()) {
-            let point = processes.mount(cluster, site, doors::Placed { name, host: name }, ROOT).await?;
+        for (way, name) in MOUNTS.into_iter().filter(|_| interfaces::obstacle().is_none()) {
+            let point = processes.mount(cluster, site, interfaces::Placed { name, host: name }, ROOT).await?;
             hosts.push(Host { name, way, mount: Some(Mount { point, process: processes.id_of(name)? }) });
         }
         Ok(Self { hosts, trap: Mutex::default() })

@@ -15,7 +15,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::sync::{RwLock, RwLockWriteGuard};
 
 use crate::history::Event;
-use crate::outcome::Outcome;
+use crate::history::outcome::Outcome;
 
 /// Writes the history of a running test. In the workload `mixed` each part has its own recorder, which adds
 /// the name of the part to each line.

@@ -1,0 +1,8 @@
+//! Tests that bring their own faults and checks: bit rot, fail points, power cuts and restored masters.
+//!
+//! May use: `check`, `history`, `hosts`, `measure`, `nemesis`, `runs`, `workload`.
+
+pub(crate) mod bit_rot;
+pub(crate) mod fail_point_sweep;
+pub(crate) mod power_cuts;
+pub(crate) mod restore;
