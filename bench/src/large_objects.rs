@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use gfs_client::Client;
+use gfs_client::fs::Gfs;
 use tokio::task::JoinSet;
 
 use crate::s3::{BUCKET, start_gateway};
@@ -19,7 +19,7 @@ pub(crate) async fn run(bench: &Bench, streams: u64, table: &mut Table) -> Resul
     let count = (bench.stream_bytes / OBJECT_BYTES).max(streams);
     let (_process, gateway) = start_gateway(bench).await?;
     let client = bench.client().await?;
-    client.mkdir_all(&format!("/{BUCKET}")).await?;
+    client.create_dir(format!("/{BUCKET}")).parents().await?;
     let data = Bytes::from(baselines::noise(PIECE_BYTES));
 
     let sdk_write =
@@ -42,7 +42,7 @@ pub(crate) async fn run(bench: &Bench, streams: u64, table: &mut Table) -> Resul
     };
     let s3_write = in_streams(streams, count, put).await?;
     let s3_read = in_streams(streams, count, get).await?;
-    client.delete_tree(&format!("/{BUCKET}")).await?;
+    client.remove(format!("/{BUCKET}")).recursive().await?;
     for (name, ours, limit) in [("write", s3_write, sdk_write), ("read", s3_read, sdk_read)] {
         let name = format!("S3: {name} objects of 64 MiB, {streams} at a time");
         table.add(name, "GB/s", "the SDK", Round { ours, limit, times_ms: None, cost: 0.0 });
@@ -72,17 +72,17 @@ where
     Ok(baselines::gigabytes(count * OBJECT_BYTES, started.elapsed()))
 }
 
-async fn write(client: Client, object: u64, data: Bytes) -> Result<()> {
-    let mut writer = client.create(&format!("/{BUCKET}/sdk-{object}"), 3).await?.writer(0);
+async fn write(client: Gfs, object: u64, data: Bytes) -> Result<()> {
+    let mut writer = client.create(format!("/{BUCKET}/sdk-{object}")).replication(3).await?.writer(0);
     for _ in 0..OBJECT_BYTES / PIECE_BYTES as u64 {
-        writer.write(&data).await?;
+        writer.write_slice(&data).await?;
     }
     writer.finish().await?;
     Ok(())
 }
 
-async fn read(client: Client, object: u64) -> Result<()> {
-    let mut reader = client.open(&format!("/{BUCKET}/sdk-{object}")).await?.reader(0).await?;
+async fn read(client: Gfs, object: u64) -> Result<()> {
+    let mut reader = client.open(format!("/{BUCKET}/sdk-{object}")).await?.reader(..);
     let mut bytes = 0;
     while let Some(piece) = reader.next().await? {
         bytes += piece.len() as u64;

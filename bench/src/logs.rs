@@ -20,7 +20,7 @@ const APPENDERS: [usize; 2] = [1, 64];
 const READER_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) async fn run(bench: &Bench, rounds: usize, table: &mut Table) -> Result<()> {
-    let fs = bench.client().await?.fs();
+    let fs = bench.client().await?;
     let log = fs.log("/bench/log").replication(3).await?;
     let record = Bytes::from(baselines::noise(RECORD_BYTES));
     // The first record creates the chunk and its lease, which are not measured.
@@ -37,7 +37,7 @@ pub(crate) async fn run(bench: &Bench, rounds: usize, table: &mut Table) -> Resu
 }
 
 async fn measure_waiting_reader(bench: &Bench, log: &Log, record: &Bytes, table: &mut Table) -> Result<()> {
-    let mut reader = bench.client().await?.fs().log(log.path()).await?.read_new().await?;
+    let mut reader = bench.client().await?.log(log.path()).await?.read_new().await?;
     let (mut appends, mut arrivals) = (Vec::new(), Vec::new());
     let started = Instant::now();
     while started.elapsed() < bench.duration {

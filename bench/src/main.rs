@@ -4,8 +4,6 @@
 //! All servers and the client share one machine and one disk. Each round measures first the limit, then the
 //! cluster. The table shows medians over the rounds.
 
-#![allow(deprecated, reason = "older calls of the SDK are measured, too")]
-
 mod append;
 mod baselines;
 mod core_shares;
@@ -42,7 +40,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Parser, Subcommand, ValueEnum};
-use gfs_client::{Client, Options};
+use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Role, Shape};
 
 use machine::Processors;
@@ -232,10 +230,10 @@ impl Bench {
         }
         Ok(())
     }
-    async fn client(&self) -> Result<Client> {
-        Ok(Client::connect(&self.masters, Options::default()).await?)
+    async fn client(&self) -> Result<Gfs> {
+        Ok(Gfs::connect(&self.masters).await?)
     }
-    async fn clients(&self, count: usize) -> Result<Vec<Client>> {
+    async fn clients(&self, count: usize) -> Result<Vec<Gfs>> {
         futures::future::try_join_all((0..count).map(|_| self.client())).await
     }
 }
@@ -279,7 +277,7 @@ async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -
     let cluster =
         if arguments.masters.is_empty() { Some(Cluster::start(arguments.shape()).await?) } else { None };
     let bench = Bench::new(arguments, cluster.as_ref());
-    bench.client().await?.mkdir_all("/bench").await?;
+    bench.client().await?.create_dir("/bench").parents().await?;
     for round in 0..rounds {
         announce_round(round, rounds)?;
         for step in Step::wanted(arguments) {

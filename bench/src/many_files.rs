@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use gfs_client::Client;
+use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Shape, gfs_binary};
 
 use crate::machine::Processors;
@@ -48,7 +48,7 @@ pub(crate) async fn run(files: u64, duration: Duration, rounds: usize, table: &m
     many.cluster.kill(MASTER)?;
     let started = Instant::now();
     many.cluster.restart(MASTER)?;
-    many.cluster.client().await?.stat("/files").await?;
+    many.cluster.connect().await?.attributes("/files").await?;
     let start = started.elapsed().as_secs_f64();
     table.note(format!(
         "{files} files: {} bytes each on disk, {} MiB of memory, first answer {start:.1} s after a start",
@@ -87,7 +87,7 @@ fn add(table: &mut Table, name: String, limit_name: &'static str, limit: Rate, o
 /// A cluster of one master with empty files. Creates and lookups need no chunkservers.
 struct Filled {
     cluster: Cluster,
-    clients: Vec<Client>,
+    clients: Vec<Gfs>,
     directories: u64,
 }
 
@@ -97,9 +97,10 @@ impl Filled {
         let directories = files.div_ceil(DIRECTORY_FILES).max(1);
         let cluster =
             Cluster::start_with_program(Shape { chunkservers: 0, ..Shape::default() }, program).await?;
-        let clients = futures::future::try_join_all((0..CLIENTS_MAX).map(|_| cluster.client())).await?;
+        let clients =
+            futures::future::try_join_all((0..CLIENTS_MAX).map(|_| cluster.connect().into_future())).await?;
         for directory in 0..directories {
-            clients[0].mkdir_all(&format!("/files/{directory}")).await?;
+            clients[0].create_dir(format!("/files/{directory}")).parents().await?;
         }
         let filled = Self { cluster, clients, directories };
         let fillers =
@@ -125,21 +126,21 @@ impl Filled {
         anyhow::bail!("the master is still busy long after the last file was created")
     }
 
-    fn client(&self, caller: u64) -> Client {
+    fn client(&self, caller: u64) -> Gfs {
         let count = self.clients.len() as u64;
         self.clients[usize::try_from(caller % count).unwrap_or(0)].clone()
     }
 
     /// Measures how fast files are created. Each caller has a new directory.
     async fn creates(&self, round: usize, duration: Duration) -> Result<Rate> {
-        self.clients[0].mkdir_all(&format!("/new/{round}")).await?;
+        self.clients[0].create_dir(format!("/new/{round}")).parents().await?;
         let make_directory =
-            async |caller| self.clients[0].mkdir_all(&format!("/new/{round}/{caller}")).await;
+            async |caller| self.clients[0].create_dir(format!("/new/{round}/{caller}")).parents().await;
         futures::future::try_join_all((0..CALLERS).map(make_directory)).await?;
         closed_loop(CALLERS, duration, |caller, count| {
             let client = self.client(caller as u64);
             let path = format!("/new/{round}/{caller}/{count}");
-            async move { Ok(client.create(&path, 3).await.map(drop)?) }
+            async move { Ok(client.create(&path).replication(3).await.map(drop)?) }
         })
         .await
     }
@@ -151,18 +152,18 @@ impl Filled {
             let file = rand::random_range(0..DIRECTORY_FILES);
             let client = self.client(caller as u64);
             let path = format!("/files/{directory}/{file}");
-            async move { Ok(client.stat(&path).await.map(drop)?) }
+            async move { Ok(client.attributes(&path).await.map(drop)?) }
         })
         .await
     }
 }
 
 /// Creates every 500th file, beginning with number `filler`.
-async fn fill(client: Client, filler: u64, directories: u64) -> Result<()> {
+async fn fill(client: Gfs, filler: u64, directories: u64) -> Result<()> {
     for file in (filler..directories * DIRECTORY_FILES).step_by(FILLERS) {
         let directory = file / DIRECTORY_FILES;
         let name = file % DIRECTORY_FILES;
-        client.create(&format!("/files/{directory}/{name}"), 3).await?;
+        client.create(format!("/files/{directory}/{name}")).replication(3).await?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Measures creates and lookups at the masters.
 
 use anyhow::Result;
-use gfs_client::Client;
+use gfs_client::fs::Gfs;
 
 use crate::table::Table;
 use crate::timing::Calls;
@@ -32,7 +32,7 @@ pub(crate) async fn run(
         let round = bench.operations(echo, lookups.repeat_for(bench.duration)).await?;
         table.add(lookups.name, "ops/s", "gRPC echo", round);
     }
-    callers.clients[0].delete_tree(&callers.directory).await?;
+    callers.clients[0].remove(&callers.directory).recursive().await?;
     Ok(())
 }
 
@@ -40,7 +40,7 @@ pub(crate) async fn run(
 #[derive(Clone)]
 pub(crate) struct Callers {
     count: usize,
-    clients: Vec<Client>,
+    clients: Vec<Gfs>,
     directory: String,
 }
 
@@ -49,15 +49,15 @@ impl Callers {
         let clients = bench.clients(count.min(CLIENTS_MAX)).await?;
         let callers =
             Self { count, clients, directory: format!("/bench/metadata-{}", rand::random::<u64>()) };
-        callers.clients[0].mkdir_all(&callers.directory).await?;
+        callers.clients[0].create_dir(&callers.directory).parents().await?;
         // This also opens the session of each client, which is not measured.
         let make_directory =
-            async |caller| callers.client(caller).mkdir_all(&callers.directory_of(caller)).await;
+            async |caller| callers.client(caller).create_dir(callers.directory_of(caller)).parents().await;
         futures::future::try_join_all((0..count).map(make_directory)).await?;
         Ok(callers)
     }
 
-    fn client(&self, caller: usize) -> Client {
+    fn client(&self, caller: usize) -> Gfs {
         self.clients[caller % self.clients.len()].clone()
     }
 
@@ -70,7 +70,7 @@ impl Callers {
         Calls::new("create", self.count, move |caller, number| {
             let (client, path) =
                 (callers.client(caller), format!("{}/{number}", callers.directory_of(caller)));
-            async move { Ok(client.create(&path, 3).await.map(drop)?) }
+            async move { Ok(client.create(&path).replication(3).await.map(drop)?) }
         })
     }
 
@@ -78,7 +78,7 @@ impl Callers {
         let callers = self.clone();
         Calls::new("lookup", self.count, move |caller, _| {
             let (client, path) = (callers.client(caller), callers.directory_of(caller));
-            async move { Ok(client.stat(&path).await.map(drop)?) }
+            async move { Ok(client.attributes(&path).await.map(drop)?) }
         })
     }
 }

@@ -38,11 +38,11 @@ pub(crate) async fn run(bench: &Bench, cluster: &Cluster, round: usize, table: &
     let name = format!("mount-{round}");
     let Some(mounted) = Mounted::start(cluster, &name, &[])? else { return Ok(()) };
     let client = bench.client().await?;
-    client.mkdir_all("/bench/stream").await?;
+    client.create_dir("/bench/stream").parents().await?;
     let bytes = bench.stream_bytes;
     let write = bench.limit(stream::write(&client, 1, bytes)).await?;
     let read = bench.limit(stream::read(&client, 1, bytes)).await?;
-    client.delete_tree("/bench/stream").await?;
+    client.remove("/bench/stream").recursive().await?;
     let directory = mounted.point().join("bench").join(name);
     fs::create_dir(&directory)?;
     let ours = block_in_place(|| measure_stream(&directory, bytes))?;

@@ -83,7 +83,7 @@ impl Contender {
         let cluster = Cluster::start_with_program(arguments.shape(), program).await?;
         let program = Some(program.to_owned());
         let mut bench = Bench { program, measures_limits: false, ..Bench::new(arguments, Some(&cluster)) };
-        bench.client().await?.mkdir_all("/bench").await?;
+        bench.client().await?.create_dir("/bench").parents().await?;
         let mut s3 = None;
         if arguments.wants(Workload::SmallObjects) {
             let load = s3.insert(small_objects::prepare_load(&bench).await?);

@@ -1,5 +1,7 @@
 //! Measures the calls of `gfs_client::fs` beside those of older releases, which are the limit of each row.
 
+#![allow(deprecated, reason = "this file measures the deprecated calls")]
+
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -10,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::table::Table;
 use crate::timing::{Calls, closed_loop};
-use crate::{Bench, baselines, stream};
+use crate::{Bench, baselines};
 
 const PIECE_BYTES: usize = 1 << 20;
 const SMALL_FILE_BYTES: usize = 12 << 10;
@@ -19,7 +21,7 @@ const RECORD_BYTES: usize = 4096;
 const TASKS: usize = 16;
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> Result<()> {
-    let client = bench.client().await?;
+    let client = bench.client().await?.client().clone();
     streams(bench, &client, table).await?;
     client.mkdir_all("/bench/sdk").await?;
     small_files(bench, &client, table).await?;
@@ -32,13 +34,43 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> Result<()> {
 async fn streams(bench: &Bench, client: &Client, table: &mut Table) -> Result<()> {
     let fs = client.fs();
     client.mkdir_all("/bench/stream").await?;
-    let old = stream::write(client, 1, bench.stream_bytes).await?;
+    let old = write_older_stream(client, bench.stream_bytes).await?;
     let round = bench.throughput(old, write_stream(&fs, bench.stream_bytes)).await?;
     table.add("Gfs: write a stream with AsyncWrite".into(), "GB/s", "the older Writer", round);
-    let old = stream::read(client, 1, bench.stream_bytes).await?;
+    let old = read_older_stream(client, bench.stream_bytes).await?;
     let round = bench.throughput(old, read_stream(&fs, bench.stream_bytes)).await?;
     table.add("Gfs: read a stream".into(), "GB/s", "the older Reader", round);
     Ok(client.delete_tree("/bench/stream").await?)
+}
+
+async fn write_older_stream(client: &Client, bytes: u64) -> Result<f64> {
+    let data = baselines::noise(PIECE_BYTES);
+    let client = client.clone();
+    let started = Instant::now();
+    let write = tokio::spawn(async move {
+        let mut writer = client.create("/bench/stream/old", 3).await?.writer(0);
+        for _ in 0..bytes / PIECE_BYTES as u64 {
+            writer.write(&data).await?;
+        }
+        writer.finish().await
+    });
+    ensure!(write.await?? == bytes, "the file's length differs from the bytes written");
+    Ok(baselines::gigabytes(bytes, started.elapsed()))
+}
+
+async fn read_older_stream(client: &Client, bytes: u64) -> Result<f64> {
+    let client = client.clone();
+    let started = Instant::now();
+    let read = tokio::spawn(async move {
+        let mut reader = client.open("/bench/stream/old").await?.reader(0).await?;
+        let mut read = 0;
+        while let Some(piece) = reader.next().await? {
+            read += piece.len() as u64;
+        }
+        anyhow::Ok(read)
+    });
+    ensure!(read.await?? == bytes, "the file's length differs from the bytes read");
+    Ok(baselines::gigabytes(bytes, started.elapsed()))
 }
 
 async fn write_stream(fs: &Gfs, bytes: u64) -> Result<f64> {
@@ -99,10 +131,10 @@ pub(crate) async fn prepare_new_and_replaced_files(bench: &Bench) -> Result<[Cal
     let prepare = async |what, name_of: fn(u64) -> u64| {
         let client = bench.client().await?;
         let directory = format!("/bench/sdk/{}", rand::random::<u64>());
-        client.mkdir_all(&directory).await?;
+        client.create_dir(&directory).parents().await?;
         let content = Bytes::from(baselines::noise(SMALL_FILE_BYTES));
         anyhow::Ok(Calls::new(what, 1, move |_, number| {
-            let write = client.fs().write(format!("{directory}/{}", name_of(number)), &content);
+            let write = client.write(format!("{directory}/{}", name_of(number)), &content);
             async move { Ok(write.await.map(drop)?) }
         }))
     };

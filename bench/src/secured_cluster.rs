@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use gfs_client::Client;
+use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Shape, eventually};
 
 use crate::machine::used_by_ended_children;
@@ -72,7 +72,7 @@ impl Kind {
 
 /// One of the compared clusters.
 struct Contender {
-    client: Client,
+    client: Gfs,
     bench: Bench,
     cluster: Cluster,
 }
@@ -154,20 +154,20 @@ impl Contender {
             Kind::PlainData => drop(run_command(&mut cluster.gfs(&["access", "data", "plain"])?)?),
         }
         let bench = Bench { duration: TURN, ..Bench::new(arguments, Some(&cluster)) };
-        Ok(Self { client: cluster.client().await?, bench, cluster })
+        Ok(Self { client: cluster.connect().await?, bench, cluster })
     }
 
     async fn create_files(&self) -> Result<()> {
-        self.client.mkdir_all("/bench/stream").await?;
-        self.client.fs().write("/bench/pieces", Bytes::from(baselines::noise(READ_FILE_BYTES))).await?;
-        self.client.fs().create("/bench/records").await?;
+        self.client.create_dir("/bench/stream").parents().await?;
+        self.client.write("/bench/pieces", Bytes::from(baselines::noise(READ_FILE_BYTES))).await?;
+        self.client.create("/bench/records").await?;
         Ok(())
     }
 
     /// The result has no limit yet.
     async fn measure(&self, work: Work, turn: usize) -> Result<Round> {
         let Self { bench, client, .. } = self;
-        let fs = client.fs();
+        let fs = client.clone();
         match work {
             Work::WriteStream => bench.throughput(0.0, stream::write(client, 1, bench.stream_bytes)).await,
             Work::ReadStream => bench.throughput(0.0, stream::read(client, 1, bench.stream_bytes)).await,

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use gfs_client::Client;
+use gfs_client::fs::Gfs;
 
 use crate::table::Table;
 use crate::{Bench, Workload, baselines};
@@ -19,7 +19,7 @@ pub(crate) async fn write_and_read(
 ) -> Result<()> {
     let each = bench.stream_bytes / streams as u64;
     let client = bench.client().await?;
-    client.mkdir_all("/bench/stream").await?;
+    client.create_dir("/bench/stream").parents().await?;
     if is_wanted(Workload::Write) {
         let bare =
             bench.limit(async { baselines::three_files(&bench.directory, bench.stream_bytes) }).await?;
@@ -36,20 +36,20 @@ pub(crate) async fn write_and_read(
         let name = format!("read, {streams} stream{}, cached", plural(streams));
         table.add(name, "GB/s", "sendfile over loopback, unchecked", round);
     }
-    client.delete_tree("/bench/stream").await?;
+    client.remove("/bench/stream").recursive().await?;
     Ok(())
 }
 
-pub(crate) async fn write(client: &Client, streams: usize, each: u64) -> Result<f64> {
+pub(crate) async fn write(client: &Gfs, streams: usize, each: u64) -> Result<f64> {
     let data = baselines::noise(PIECE_BYTES);
     let started = Instant::now();
     let writes = (0..streams).map(|stream| {
         let client = client.clone();
         let data = data.clone();
         tokio::spawn(async move {
-            let mut writer = client.create(&path(stream), 3).await?.writer(0);
+            let mut writer = client.create(path(stream)).replication(3).await?.writer(0);
             for _ in 0..each / PIECE_BYTES as u64 {
-                writer.write(&data).await?;
+                writer.write_slice(&data).await?;
             }
             ensure!(writer.finish().await? == each, "the file's length differs from the bytes written");
             Ok(())
@@ -61,12 +61,12 @@ pub(crate) async fn write(client: &Client, streams: usize, each: u64) -> Result<
     Ok(baselines::gigabytes(each * streams as u64, started.elapsed()))
 }
 
-pub(crate) async fn read(client: &Client, streams: usize, each: u64) -> Result<f64> {
+pub(crate) async fn read(client: &Gfs, streams: usize, each: u64) -> Result<f64> {
     let started = Instant::now();
     let reads = (0..streams).map(|stream| {
         let client = client.clone();
         tokio::spawn(async move {
-            let mut reader = client.open(&path(stream)).await?.reader(0).await?;
+            let mut reader = client.open(path(stream)).await?.reader(..);
             let mut bytes = 0;
             while let Some(piece) = reader.next().await? {
                 bytes += piece.len() as u64;

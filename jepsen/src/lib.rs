@@ -4,8 +4,6 @@
 //! A run is a cluster of real processes, a workload and faults (`runs`). It leaves a history, which a pure
 //! checker (`check`) judges at once or later. `README.md` beside this crate explains the method.
 
-#![allow(deprecated, reason = "these tests show that the older calls of the SDK still work")]
-
 mod all_files;
 mod check;
 #[cfg(any(test, fuzzing))]

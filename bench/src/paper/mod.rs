@@ -13,7 +13,6 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use gfs_client::fs::Gfs;
-use gfs_client::{Client, Options};
 use gfs_tests::{Cluster, Shape};
 use tokio::io::AsyncWriteExt;
 
@@ -104,7 +103,7 @@ pub(crate) async fn run() -> Result<()> {
         ..Shape::default()
     };
     let cluster = Cluster::start_on(shape, network.clone()).await?;
-    cluster.client().await?.mkdir_all("/files").await?;
+    cluster.connect().await?.create_dir("/files").parents().await?;
     let mut table = Table::default();
     for (work, name) in [(Work::Write, "write"), (Work::Read, "read"), (Work::Append, "append")] {
         for clients in [1, CLIENTS] {
@@ -122,7 +121,7 @@ async fn measure(network: &Network, cluster: &Cluster, work: Work, clients: u32)
     let running = network.clients.iter().take(clients as usize).map(|machine| {
         let (machine, masters) = (machine.clone(), cluster.masters());
         let client = async move {
-            let fs = Client::connect(&masters, Options::default()).await?.fs();
+            let fs = Gfs::connect(&masters).await?;
             work.run_until(&fs, started + DURATION).await
         };
         // Only this thread is on the client's machine, so all of the client's tasks must run on it.

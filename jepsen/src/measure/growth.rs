@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use gfs_client::Client;
+use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Role, Shape, eventually};
 use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
@@ -57,10 +57,10 @@ impl fmt::Display for Grown {
 }
 
 /// Reads parts of random files until `stop` is set, and counts the reads.
-async fn read(client: Client, files: usize, count: Arc<AtomicU64>, stop: Arc<AtomicBool>) -> Result<()> {
+async fn read(client: Gfs, files: usize, count: Arc<AtomicU64>, stop: Arc<AtomicBool>) -> Result<()> {
     let mut opened = Vec::new();
     for index in 0..files {
-        opened.push(client.open(&format!("/f{index}")).await?);
+        opened.push(client.open(format!("/f{index}")).await?);
     }
     while !stop.load(Ordering::Relaxed) {
         let Some(file) = opened.choose(&mut rand::rng()) else { break };
@@ -80,14 +80,14 @@ async fn read(client: Client, files: usize, count: Arc<AtomicU64>, stop: Arc<Ato
 pub async fn grow(files: usize, mut progress: impl FnMut(&str) -> Result<()>) -> Result<Grown> {
     let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await?;
     cluster.judge_elsewhere();
-    let client = cluster.client().await?;
+    let client = cluster.connect().await?;
     put_files(&client, files, FILE_BYTES).await?;
     progress(&format!("{files} files stored"))?;
     let count = Arc::new(AtomicU64::new(0));
     let stop = Arc::new(AtomicBool::new(false));
     let mut readers = JoinSet::new();
     for _ in 0..READERS {
-        readers.spawn(read(cluster.client().await?, files, count.clone(), stop.clone()));
+        readers.spawn(read(cluster.connect().await?, files, count.clone(), stop.clone()));
     }
     eventually("the clients read", NOTICE_PATIENCE, async || {
         ensure!(count.load(Ordering::Relaxed) > 0, "no read has ended");
@@ -106,7 +106,7 @@ pub async fn grow(files: usize, mut progress: impl FnMut(&str) -> Result<()>) ->
     let address = cluster.address_of(&name).unwrap_or_default();
     let wait = async |what: &str, patience, is_uneven: bool| {
         eventually(what, patience, async || {
-            let uneven = client.cluster_details().await?.uneven;
+            let uneven = client.admin().cluster_details().await?.uneven;
             ensure!(uneven.is_some() == is_uneven, "data that still has to move: {uneven:?}");
             Ok(())
         })

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use gfs_client::{Client, Options, PutOptions};
+use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Role, Shape, eventually};
 use tokio::task::JoinSet;
 
@@ -101,14 +101,14 @@ impl fmt::Display for Repaired {
 }
 
 /// Stores `count` files `/f0`, `/f1` .. of `bytes` each, several at a time.
-pub(crate) async fn put_files(client: &Client, count: usize, bytes: usize) -> Result<()> {
+pub(crate) async fn put_files(client: &Gfs, count: usize, bytes: usize) -> Result<()> {
     let mut puts = JoinSet::new();
     for first in 0..PUTS_MAX {
         let client = client.clone();
         puts.spawn(async move {
             let content = vec![0xA5; bytes];
             for index in (first..count).step_by(PUTS_MAX) {
-                client.put(&content[..], &format!("/f{index}"), PutOptions::default(), |_| {}).await?;
+                client.upload(format!("/f{index}"), &content[..]).only_new().await?;
             }
             anyhow::Ok(())
         });
@@ -139,9 +139,8 @@ pub async fn repair(plan: RepairPlan, mut progress: impl FnMut(&str) -> Result<(
     let mut cluster = Cluster::start(shape).await?;
     // The loss makes servers log errors, which don't matter here.
     cluster.judge_elsewhere();
-    let options = Options { patience: PUT_PATIENCE, ..Options::default() };
-    let client = Client::connect(&cluster.masters(), options).await?;
-    client.set_repair_rate(plan.rate_mb * 1_000_000).await?;
+    let client = Gfs::connect(cluster.masters()).patience(PUT_PATIENCE).await?;
+    client.admin().set_repair_rate(plan.rate_mb * 1_000_000).await?;
     let files = plan.chunks * plan.chunkservers / GOAL;
     put_files(&client, files, usize::try_from(plan.chunk_kib << 10)?).await?;
     cluster

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use gfs_client::Client;
+use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Shape};
 
 use crate::measure::failover::middle_and_longest;
@@ -131,18 +131,18 @@ async fn one_round(
     stopped: Stopped,
     round: u32,
 ) -> Result<([Duration; 2], [Duration; 2])> {
-    let client = cluster.client().await?;
-    let file = client.create(&format!("/log-{round}"), 0).await?;
-    file.append("a record".into()).await?;
+    let client = cluster.connect().await?;
+    let file = client.create(format!("/log-{round}")).await?;
+    file.append_padded("a record").await?;
     let victim = choose(cluster, &client, stopped, round).await?;
     let begun = Arc::new(AtomicBool::new(false));
     let stop = Arc::new(AtomicBool::new(false));
     let appending = tokio::spawn(repeat(begun.clone(), stop.clone(), async move |_| {
-        file.append("a record".into()).await?;
+        file.append_padded("a record").await?;
         Ok(())
     }));
     let naming = tokio::spawn(repeat(begun.clone(), stop.clone(), async move |number| {
-        client.mkdir(&format!("/d{round}-{number}")).await?;
+        client.create_dir(format!("/d{round}-{number}")).await?;
         Ok(())
     }));
     tokio::time::sleep(WORK_TIME).await;
@@ -157,11 +157,11 @@ async fn one_round(
 }
 
 /// The name of the server to stop.
-async fn choose(cluster: &Cluster, client: &Client, stopped: Stopped, round: u32) -> Result<String> {
+async fn choose(cluster: &Cluster, client: &Gfs, stopped: Stopped, round: u32) -> Result<String> {
     if stopped == Stopped::Leader {
         return cluster.leader().await;
     }
-    let chunks = client.chunks(&format!("/log-{round}")).await?;
+    let chunks = client.admin().chunks(&client.open(format!("/log-{round}")).await?).await?;
     let chunk = chunks.first().context("the file has no chunk")?;
     let wants_primary = stopped == Stopped::Primary;
     let mut replicas = chunk.replicas.iter();

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use gfs_client::{Chunk, Client, File, Options, Server};
+use gfs_client::fs::{Admin, File, Gfs};
+use gfs_client::{Chunk, Server};
 use gfs_proto::Error;
 use gfs_proto::id::ChunkIndex;
 use gfs_tests::{Cluster, Shape, eventually};
@@ -85,6 +86,7 @@ impl fmt::Display for RotReport {
 /// A file and its content.
 struct Written {
     file: File,
+    admin: Admin,
     content: Bytes,
 }
 
@@ -120,7 +122,7 @@ pub async fn rot(
     let mut cluster = Cluster::start(shape).await?;
     // The report lists the errors of servers, so the cluster doesn't check for them when it is dropped.
     cluster.judge_elsewhere();
-    let client = Client::connect(&cluster.masters(), Options::default()).await?;
+    let client = Gfs::connect(cluster.masters()).await?;
     let mut dice = StdRng::seed_from_u64(seed);
     let files = write_files(&client, corruptions.min(FILES_MAX), &mut dice).await?;
     let mut report = RotReport::default();
@@ -148,7 +150,7 @@ pub async fn rot(
     Ok(report)
 }
 
-async fn write_files(client: &Client, count: u64, dice: &mut StdRng) -> Result<Vec<Written>> {
+async fn write_files(client: &Gfs, count: u64, dice: &mut StdRng) -> Result<Vec<Written>> {
     let contents: Vec<Bytes> = (0..count)
         .map(|_| {
             let mut content = vec![0; dice.random_range(1..=FILE_BYTES_MAX)];
@@ -157,9 +159,9 @@ async fn write_files(client: &Client, count: u64, dice: &mut StdRng) -> Result<V
         })
         .collect();
     let writes = contents.into_iter().enumerate().map(async |(number, content)| {
-        let file = client.create(&format!("/rot-{number}"), 0).await?;
+        let file = client.create(format!("/rot-{number}")).await?;
         file.write_at(0, content.clone()).await?;
-        anyhow::Ok(Written { file, content })
+        anyhow::Ok(Written { file, admin: client.admin(), content })
     });
     stream::iter(writes).buffered(AT_ONCE).try_collect().await
 }
@@ -213,7 +215,7 @@ async fn round(
 /// Reads all files with a new client. Each client always asks the replicas of a chunk in the same order, so a
 /// new client may read other replicas than the last one.
 async fn read_all(cluster: &Cluster, files: &[Written], report: &mut RotReport) -> Result<()> {
-    let reader = Client::connect(&cluster.masters(), Options::default()).await?;
+    let reader = Gfs::connect(cluster.masters()).await?;
     for bytes in all(files.iter().map(|written| written.read(&reader))).await? {
         match bytes {
             Ok(bytes) => report.bytes += bytes,
@@ -237,7 +239,7 @@ async fn damage<'a>(
 ) -> Result<Vec<Damaged<'a>>> {
     let mut damaged = Vec::new();
     for written in files {
-        for chunk in written.file.chunks().await? {
+        for chunk in written.admin.chunks(&written.file).await? {
             let mut replicas = chunk.replicas.clone();
             if replicas.len() < chunk.goal as usize {
                 continue;
@@ -263,7 +265,7 @@ async fn damage<'a>(
 
 impl Written {
     /// Returns the number of bytes read, or an error message if the bytes are wrong.
-    async fn read(&self, reader: &Client) -> Result<Result<u64, String>> {
+    async fn read(&self, reader: &Gfs) -> Result<Result<u64, String>> {
         let length = self.content.len() as u64;
         let file = reader.open(self.file.path()).await?;
         let bytes = file.read_at(0, length).await.with_context(|| self.file.path().to_owned())?;
@@ -286,13 +288,13 @@ impl Written {
     async fn wait_until_sound(&self, patience: Duration) -> Result<()> {
         let what = format!("every replica of {} is correct", self.file.path());
         eventually(&what, patience, async || {
-            for chunk in self.file.chunks().await? {
+            for chunk in self.admin.chunks(&self.file).await? {
                 let there = chunk.replicas.len();
                 let goal = chunk.goal as usize;
                 ensure!(there >= goal, "chunk {} has {there} of {goal} replicas", chunk.handle);
                 for server in &chunk.replicas {
                     let read =
-                        self.file.read_replica(&chunk, server, 0, self.file.chunk_bytes().raw()).await?;
+                        self.admin.read_replica(&chunk, server, 0, self.file.chunk_bytes().raw()).await?;
                     ensure!(
                         read.bytes == self.of(chunk.index),
                         "the content of chunk {} on {} is wrong",
@@ -311,10 +313,10 @@ impl Damaged<'_> {
     /// Reads the replica directly, so that its server finds the damage.
     async fn ask(&self) -> Result<Asked> {
         let Self { written, chunk, server, corruption } = self;
-        match written.file.read_replica(chunk, server, 0, written.file.chunk_bytes().raw()).await {
+        match written.admin.read_replica(chunk, server, 0, written.file.chunk_bytes().raw()).await {
             Ok(read) if read.bytes == written.of(chunk.index) => Ok(Asked::Out),
             Ok(_) => Ok(Asked::Served(format!("{} returned damaged bytes: {corruption}", server.id))),
-            Err(Error::Corrupt { .. }) => Ok(Asked::Refused),
+            Err(error) if matches!(error.cause(), Some(Error::Corrupt { .. })) => Ok(Asked::Refused),
             // A reader had found the damage before, so the replica was excluded or is already repaired.
             Err(_) => Ok(Asked::Out),
         }

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use gfs_client::{Client, Durability, Options};
+use gfs_client::fs::{Durability, Gfs};
 use gfs_tests::{Cluster, Shape, eventually};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -127,12 +127,12 @@ impl Round {
     fn path(&self, name: &str) -> String {
         format!("{}/{name}", self.directory)
     }
-    async fn connect(&self) -> Result<Client> {
+    async fn connect(&self) -> Result<Gfs> {
         let (durability, patience) = match self.promise {
             Promise::Synced => (Durability::Synced, PATIENCE),
             Promise::Replicated => (Durability::Replicated, PATIENCE_REPLICATED),
         };
-        Ok(Client::connect(&self.masters, Options { durability, patience, ..Options::default() }).await?)
+        Ok(Gfs::connect(&self.masters).durability(durability).patience(patience).await?)
     }
 }
 

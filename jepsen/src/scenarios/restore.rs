@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use gfs_client::{Client, Options, PutOptions};
+use gfs_client::fs::Gfs;
 use gfs_proto::id::ChunkHandle;
 use gfs_tests::{Cluster, Role, Shape, eventually};
 use rand::rngs::StdRng;
@@ -133,9 +133,8 @@ async fn round(
 }
 
 /// Connects a new client, with a new session.
-async fn connect(cluster: &Cluster) -> Result<Client> {
-    let options = Options { patience: PATIENCE, ..Options::default() };
-    Ok(Client::connect(&cluster.masters(), options).await?)
+async fn connect(cluster: &Cluster) -> Result<Gfs> {
+    Ok(Gfs::connect(cluster.masters()).patience(PATIENCE).await?)
 }
 
 fn content(dice: &mut StdRng) -> Bytes {
@@ -150,7 +149,7 @@ async fn store(cluster: &Cluster, prefix: &str, dice: &mut StdRng, files: &mut F
     for number in 0..FILES {
         let path = format!("{prefix}-{number}");
         let content = content(dice);
-        client.put(&content[..], &path, PutOptions::default(), |_| {}).await?;
+        client.upload(&path, &content[..]).only_new().await?;
         files.insert(path, content);
     }
     Ok(())
@@ -169,7 +168,7 @@ async fn store_again(
     for number in 0..FILES {
         let path = format!("{prefix}-{number}");
         let content = content(dice);
-        match client.put(&content[..], &path, PutOptions::default(), |_| {}).await {
+        match client.upload(&path, &content[..]).only_new().await {
             Ok(_) => {
                 files.insert(path, content);
                 report.stored += 1;
@@ -185,7 +184,8 @@ async fn chunks_of(cluster: &Cluster, files: &Files) -> Result<Vec<ChunkHandle>>
     let client = connect(cluster).await?;
     let mut chunks = Vec::new();
     for path in files.keys() {
-        chunks.extend(client.open(path).await?.chunks().await?.into_iter().map(|chunk| chunk.handle));
+        let file = client.open(path).await?;
+        chunks.extend(client.admin().chunks(&file).await?.into_iter().map(|chunk| chunk.handle));
     }
     Ok(chunks)
 }

@@ -5,7 +5,8 @@
 use std::time::Instant;
 
 use anyhow::{Result, bail};
-use gfs_client::{CheckedChunk, CheckedReplica, ChunkHealth, Client, Error, File};
+use gfs_client::fs::{Admin, File, Gfs};
+use gfs_client::{CheckedChunk, CheckedReplica, ChunkHealth, Error};
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId};
 
 use super::judge::{AGAIN, PATIENCE, patiently, replica};
@@ -22,7 +23,7 @@ pub(super) enum Decided {
 
 /// If an unreadable chunk waits for an operator's decision, accepts one of its replicas, then checks that the
 /// chunk is restored.
-pub(super) async fn decide(client: &Client, file: &File, path: &str, index: u32) -> Result<Decided> {
+pub(super) async fn decide(client: &Gfs, file: &File, path: &str, index: u32) -> Result<Decided> {
     let Some(chunk) = waiting(client, file, index).await? else { return Ok(Decided::Healed) };
     let name = format!("{path} #{index} c{} v{}", chunk.handle, chunk.version);
     let members = || chunk.replicas.iter().filter(|replica| replica.member);
@@ -43,17 +44,17 @@ pub(super) async fn decide(client: &Client, file: &File, path: &str, index: u32)
     let handle = ChunkHandle::from_raw(chunk.handle);
     let version = ChunkVersion::from_raw(chunk.version);
     let late = ChunkVersion::from_raw(chunk.version.wrapping_sub(1));
-    if client.accept_replica(handle, late, server, &[]).await.is_ok() {
+    if client.admin().accept_replica(handle, late, server, &[]).await.is_ok() {
         return Ok(Decided::Broken(format!(
             "blind: the masters accept a decision about {name} that names the outdated version {late}"
         )));
     }
-    if let Err(error) = client.accept_replica(handle, version, server, &[]).await {
+    if let Err(error) = client.admin().accept_replica(handle, version, server, &[]).await {
         return Ok(Decided::Broken(format!(
             "stuck: {name} waits for a decision, but the masters reject the replica on {server}: {error}"
         )));
     }
-    Ok(match check(file, index, length).await {
+    Ok(match check(&client.admin(), file, index, length).await {
         Ok(()) => Decided::By,
         Err(error) => Decided::Broken(format!(
             "not restored: {name}, though the replica on {server} was accepted: {error}"
@@ -62,14 +63,14 @@ pub(super) async fn decide(client: &Client, file: &File, path: &str, index: u32)
 }
 
 /// The chunk if it waits for a decision; `None` if it can be read.
-async fn waiting(client: &Client, file: &File, index: u32) -> Result<Option<CheckedChunk>> {
+async fn waiting(client: &Gfs, file: &File, index: u32) -> Result<Option<CheckedChunk>> {
     let until = Instant::now() + PATIENCE;
     let start = u64::from(index) * u64::from(file.chunk_bytes().raw());
     loop {
-        let page = client.check_chunks(file.id(), index).await?;
+        let page = client.admin().check_chunks(file.id(), index).await?;
         let known = page.unhealthy.into_iter().find(|chunk| chunk.index == index);
         if let Some(known) = known.filter(|chunk| page.counted && chunk.health() == ChunkHealth::Waiting) {
-            return Ok(Some(client.inspect_chunk(ChunkHandle::from_raw(known.handle)).await?));
+            return Ok(Some(client.admin().inspect_chunk(ChunkHandle::from_raw(known.handle)).await?));
         }
         if file.read_at(start, 1).await.is_ok() {
             return Ok(None);
@@ -90,10 +91,9 @@ fn most(replica: &CheckedReplica, chunk: &CheckedChunk) -> Option<((u64, u64, u6
 }
 
 /// Checks that the chunk has all its replicas, and that they are equal and have the decided length.
-async fn check(file: &File, index: u32, length: u32) -> gfs_client::Result<()> {
-    let start = u64::from(index) * u64::from(file.chunk_bytes().raw());
+async fn check(admin: &Admin, file: &File, index: u32, length: u32) -> gfs_client::Result<()> {
     patiently(PATIENCE, async || {
-        let chunks = file.chunks().await?;
+        let chunks = admin.chunks(file).await?;
         let chunk = chunks.iter().find(|chunk| chunk.index == ChunkIndex::from_raw(index));
         let chunk = chunk.ok_or_else(|| Error::unavailable("the chunk is gone"))?;
         if chunk.replicas.len() < chunk.goal as usize {
@@ -103,7 +103,7 @@ async fn check(file: &File, index: u32, length: u32) -> gfs_client::Result<()> {
         }
         let mut first = None;
         for server in &chunk.replicas {
-            let bytes = replica(file, start, server).await?;
+            let bytes = replica(admin, file, chunk.index, server).await?;
             if bytes.len() != length as usize {
                 return Err(Error::internal(format!(
                     "{} holds {} bytes, not {length}",

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::{Bytes, BytesMut};
-use futures::TryStreamExt;
-use gfs_client::{Chunk, Client, Error, File, Server};
+use gfs_client::fs::{Admin, File, Gfs};
+use gfs_client::{Chunk, Error, Server};
+use gfs_proto::id::ChunkIndex;
 use gfs_tests::Cluster;
 
 use super::decide::{self, Decided};
@@ -41,14 +42,14 @@ pub(super) struct Judged {
 
 /// Reads every replica of every file, and compares the content with the answers that clients got.
 pub(super) async fn judge(round: &Round, answers: &Answers, cluster: &Cluster) -> Result<Judged> {
-    let client = cluster.client().await?;
+    let client = cluster.connect().await?;
     let mut judged = Judged::default();
     let mut waiting = Vec::new();
     let mut paths = vec![round.path(LOG)];
     paths.extend(answers.cells.keys().cloned().chain(answers.puts.keys().cloned()));
     for path in paths {
         let file = client.open(&path).await.with_context(|| format!("{path} is gone"))?;
-        let content = judged.content(&file, &path, round).await?;
+        let content = judged.content(&client.admin(), &file, &path, round).await?;
         if path == round.path(LOG) {
             judged.log(&content, answers, client.chunk_bytes().raw());
         } else if let Some(cells) = answers.cells.get(&path) {
@@ -88,7 +89,7 @@ pub(super) async fn look_again(round: &Round, kept: BTreeMap<String, Kept>) -> R
         let file = client.open(&path).await.with_context(|| format!("{path} is gone"))?;
         let content = patiently(PATIENCE, async || {
             let length = file.len().await?;
-            file.read_at(0, length).await
+            Ok(file.read_at(0, length).await?)
         });
         let now = match content.await {
             Ok(content) => sum(&content),
@@ -106,7 +107,7 @@ pub(super) async fn look_again(round: &Round, kept: BTreeMap<String, Kept>) -> R
         directories.extend(path.rsplit_once('/').map(|(directory, _)| directory.to_owned()));
     }
     for directory in directories {
-        client.delete_tree(&directory).await?;
+        client.remove(&directory).recursive().await?;
     }
     Ok(findings)
 }
@@ -142,13 +143,13 @@ impl Content {
 
 impl Judged {
     /// Reads a file from every current replica.
-    async fn content(&mut self, file: &File, path: &str, round: &Round) -> Result<Content> {
+    async fn content(&mut self, admin: &Admin, file: &File, path: &str, round: &Round) -> Result<Content> {
         let patience = match round.promise {
             Promise::Synced => PATIENCE,
             Promise::Replicated => PATIENCE_WAITING,
         };
         let located = patiently(patience, async || {
-            let chunks = file.chunks().await?;
+            let chunks = admin.chunks(file).await?;
             // Waiting for all replicas in every round would take too long.
             let enough = |chunk: &Chunk| match (round.promise, round.waits_for_replicas) {
                 (Promise::Synced, true) => chunk.goal as usize,
@@ -164,7 +165,7 @@ impl Judged {
         for chunk in located.await.with_context(|| format!("can't locate the replicas of {path}"))? {
             let start = u64::from(chunk.index.raw()) * u64::from(file.chunk_bytes().raw());
             content.bytes.resize(usize::try_from(start)?, 0);
-            match self.chunk(file, &chunk, start, patience).await {
+            match self.chunk(admin, file, &chunk, patience).await {
                 Ok(bytes) => content.bytes.extend_from_slice(&bytes),
                 Err(Error::Corrupt { .. }) => self.findings.push(format!("damage: {path}: {chunk:?}")),
                 Err(error) if round.promise == Promise::Synced => {
@@ -182,14 +183,14 @@ impl Judged {
     /// Reads a chunk from each of its replicas.
     async fn chunk(
         &mut self,
+        admin: &Admin,
         file: &File,
         chunk: &Chunk,
-        start: u64,
         patience: Duration,
     ) -> gfs_client::Result<Bytes> {
         let mut first: Option<Bytes> = None;
         for server in &chunk.replicas {
-            let bytes = patiently(patience, async || replica(file, start, server).await).await?;
+            let bytes = patiently(patience, async || replica(admin, file, chunk.index, server).await).await?;
             self.replicas += 1;
             match &first {
                 None => first = Some(bytes),
@@ -201,10 +202,10 @@ impl Judged {
     }
 
     /// Checks that the masters report the unreadable chunks.
-    async fn check_reports(&mut self, client: &Client) -> Result<()> {
+    async fn check_reports(&mut self, client: &Gfs) -> Result<()> {
         let waiting = self.waiting;
         let reported = patiently(PATIENCE, async || {
-            let status = client.cluster_status().await?;
+            let status = client.admin().cluster_status().await?;
             match status.chunks_without_replica {
                 reported if reported < waiting => {
                     Err(Error::unavailable(format!("only {reported} chunks are reported as unreadable")))
@@ -221,7 +222,7 @@ impl Judged {
     }
 
     /// Makes the operator's decision about each unreadable chunk that needs one.
-    async fn decide(&mut self, client: &Client, waiting: &[(String, u32)]) -> Result<()> {
+    async fn decide(&mut self, client: &Gfs, waiting: &[(String, u32)]) -> Result<()> {
         for (path, index) in waiting {
             let file = client.open(path).await?;
             match decide::decide(client, &file, path, *index).await.with_context(|| path.clone())? {
@@ -289,8 +290,8 @@ impl Judged {
         }
     }
 
-    async fn names(&mut self, round: &Round, client: &Client, answers: &Answers) -> Result<()> {
-        let entries: Vec<_> = client.list(&round.path(NAMES)).try_collect().await?;
+    async fn names(&mut self, round: &Round, client: &Gfs, answers: &Answers) -> Result<()> {
+        let entries = client.list(round.path(NAMES)).await?;
         let there: std::collections::BTreeSet<String> = entries.into_iter().map(|entry| entry.name).collect();
         for name in answers.names.difference(&there) {
             self.findings.push(format!("lost: {name} is not in its directory"));
@@ -303,10 +304,21 @@ impl Judged {
 }
 
 /// Reads a whole replica. The version is looked up for each piece, because a restart may raise it meanwhile.
-pub(super) async fn replica(file: &File, start: u64, server: &Server) -> gfs_client::Result<Bytes> {
+pub(super) async fn replica(
+    admin: &Admin,
+    file: &File,
+    index: ChunkIndex,
+    server: &Server,
+) -> gfs_client::Result<Bytes> {
     let mut bytes = BytesMut::new();
     while bytes.len() < file.chunk_bytes().raw() as usize {
-        let piece = file.read_from(server.id, start + bytes.len() as u64, PIECE_BYTES).await?;
+        let chunks = admin.chunks(file).await?;
+        let chunk = chunks.iter().find(|chunk| chunk.index == index);
+        let missing = || Error::NotFound { what: format!("a replica of chunk {index} on {}", server.id) };
+        let chunk = chunk.ok_or_else(missing)?;
+        let current = chunk.replicas.iter().find(|replica| replica.id == server.id).ok_or_else(missing)?;
+        let offset = u32::try_from(bytes.len()).map_err(Error::internal)?;
+        let piece = admin.read_replica(chunk, current, offset, PIECE_BYTES).await?.bytes;
         if piece.is_empty() {
             break;
         }

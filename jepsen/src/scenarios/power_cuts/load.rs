@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result};
 use bytes::{BufMut, Bytes, BytesMut};
+use gfs_client::Error;
+use gfs_client::fs::ErrorKind;
 use gfs_client::record::{self, RecordId};
-use gfs_client::{Client, Error, File, PutOptions, TransferError};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -87,9 +88,9 @@ impl Answers {
 /// Creates the files and starts the clients.
 pub(super) async fn start(round: &Arc<Round>) -> Result<JoinSet<Result<Answers>>> {
     let client = round.connect().await?;
-    client.mkdir(&round.directory).await?;
-    client.mkdir(&round.path(NAMES)).await?;
-    client.create(&round.path(LOG), 0).await?;
+    client.create_dir(&round.directory).await?;
+    client.create_dir(round.path(NAMES)).await?;
+    client.create(round.path(LOG)).await?;
     let mut clients = JoinSet::new();
     for number in 0..APPENDERS {
         clients.spawn(append(round.clone(), number));
@@ -113,7 +114,7 @@ fn noise(dice: &mut StdRng, length: usize) -> Vec<u8> {
 async fn append(round: Arc<Round>, number: u64) -> Result<Answers> {
     let mut answers = Answers::default();
     let mut dice = round.dice(number);
-    let file = round.connect().await?.open(&round.path(LOG)).await?;
+    let file = round.connect().await?.open(round.path(LOG)).await?;
     for sequence in 1.. {
         if !round.goes_on() {
             break;
@@ -126,7 +127,7 @@ async fn append(round: Arc<Round>, number: u64) -> Result<Answers> {
         let length = u32::try_from(bytes.len())?;
         let crc = crc32fast::hash(&payload);
         let record = Record { producer: number, sequence, length, crc };
-        let place = match answers.note(file.append(bytes).await) {
+        let place = match answers.note(file.append_padded(bytes).await) {
             Outcome::Ok { value } => {
                 round.appended.fetch_add(1, Ordering::Relaxed);
                 Some(value)
@@ -152,7 +153,7 @@ async fn write(round: Arc<Round>, number: u64) -> Result<Answers> {
     let mut answers = Answers::default();
     let mut dice = round.dice(100 + number);
     let path = round.path(&format!("cells-{number}"));
-    let file = round.connect().await?.create(&path, 0).await?;
+    let file = round.connect().await?.create(&path).await?;
     let mut cells: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     for tag in 1_u64.. {
         if !round.goes_on() {
@@ -185,7 +186,7 @@ async fn write(round: Arc<Round>, number: u64) -> Result<Answers> {
 async fn rename(round: Arc<Round>) -> Result<Answers> {
     let mut answers = Answers::default();
     let mut dice = round.dice(200);
-    let client = round.connect().await?.fs();
+    let client = round.connect().await?;
     let path = |name: &str| round.path(&format!("{NAMES}/{name}"));
     for number in 0_u64.. {
         if !round.goes_on() {
@@ -220,7 +221,7 @@ async fn rename(round: Arc<Round>) -> Result<Answers> {
 async fn put(round: Arc<Round>) -> Result<Answers> {
     let mut answers = Answers::default();
     let mut dice = round.dice(300);
-    let client: Client = round.connect().await?;
+    let client = round.connect().await?;
     for number in 0_u64.. {
         if !round.goes_on() {
             break;
@@ -228,13 +229,14 @@ async fn put(round: Arc<Round>) -> Result<Answers> {
         let length = dice.random_range(PUT_BYTES);
         let bytes = noise(&mut dice, length);
         let path = round.path(&format!("put-{number}"));
-        match client.put(&bytes[..], &path, PutOptions::default(), |_| {}).await {
-            Ok(length) => {
+        match client.upload(&path, &bytes[..]).only_new().await {
+            Ok(stored) => {
+                let length = stored.length.context("a stored file has no length")?;
                 answers.acknowledged += 1;
                 answers.puts.insert(path, (length, crc32fast::hash(&bytes)));
             }
-            Err(TransferError::Gfs(_)) => answers.unknown += 1,
-            Err(error @ TransferError::Local(_)) => return Err(error.into()),
+            Err(error) if error.kind() == ErrorKind::Local => return Err(error.into()),
+            Err(_) => answers.unknown += 1,
         }
     }
     Ok(answers)
@@ -244,12 +246,12 @@ async fn put(round: Arc<Round>) -> Result<Answers> {
 async fn read(round: Arc<Round>) -> Result<Answers> {
     let mut answers = Answers::default();
     let mut dice = round.dice(400);
-    let file: File = round.connect().await?.open(&round.path(LOG)).await?;
+    let file = round.connect().await?.open(round.path(LOG)).await?;
     while round.goes_on() {
         let Ok(length) = file.len().await else { continue };
         let from = if dice.random_range(0..3) == 0 { dice.random_range(0..=length) } else { length };
         let from = from.saturating_sub(READ_BYTES / 2);
-        match file.read_at(from, READ_BYTES).await {
+        match file.read_at(from, READ_BYTES).await.map_err(Error::from) {
             Ok(bytes) => answers.seen.push((from, bytes)),
             Err(error) if error.is_damage() => {
                 answers.findings.push(format!(
