@@ -1,11 +1,10 @@
 //! Many small files at once: their calls share messages and entries of the log.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
 use gfs_client::fs::{ErrorKind, Gfs};
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 
 const AT_ONCE: usize = 32;
 
@@ -34,10 +33,10 @@ async fn store_and_check(fs: Gfs, numbers: std::ops::Range<usize>) {
 async fn files_of_groups_are_made_once_while_servers_die() {
     let mut cluster =
         Cluster::start(Shape { masters: 3, chunkservers: 4, ..Shape::default() }).await.unwrap();
-    let fs = cluster.client().await.unwrap().fs();
+    let fs = cluster.connect().await.unwrap();
     let storing = tokio::spawn(store_and_check(fs.clone(), 0..1500));
     let until_stored = async |name: &str| {
-        eventually(name, Duration::from_secs(60), async || Ok(fs.attributes(name).await?)).await.unwrap();
+        eventually(name, TIMEOUT, async || Ok(fs.attributes(name).await?)).await.unwrap();
     };
     until_stored("/100").await;
     let leader = cluster.leader().await.unwrap();
@@ -50,7 +49,7 @@ async fn files_of_groups_are_made_once_while_servers_die() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_file_of_a_group_has_its_line_in_the_audit_log() {
     let cluster = Cluster::start(Shape { masters: 1, closed: true, ..Shape::default() }).await.unwrap();
-    store_and_check(cluster.client().await.unwrap().fs(), 0..200).await;
+    store_and_check(cluster.connect().await.unwrap(), 0..200).await;
     let directory = cluster.data_of(&cluster.leader().await.unwrap()).join("audit");
     let all_lines = async || {
         let mut lines = Vec::new();
@@ -63,8 +62,7 @@ async fn each_file_of_a_group_has_its_line_in_the_audit_log() {
         anyhow::ensure!(lines.len() >= 200, "{} lines", lines.len());
         Ok(lines)
     };
-    let lines =
-        eventually("all files are in the audit log", Duration::from_secs(30), all_lines).await.unwrap();
+    let lines = eventually("all files are in the audit log", TIMEOUT, all_lines).await.unwrap();
     let different =
         |field: &str| lines.iter().map(|line| line[field].to_string()).collect::<BTreeSet<_>>().len();
     assert_eq!((lines.len(), different("path")), (200, 200));

@@ -1,13 +1,8 @@
 //! A change with a condition loses nothing that another client was told is written.
 
-use std::time::Duration;
-
-use gfs_client::fs::ErrorKind;
-use gfs_client::{
-    Changes, Client, Condition, Error, File, MoveOptions, PutOptions, RemoveOptions, TransferError,
-    UploadOptions,
-};
-use gfs_tests::{Cluster, OldProgram, Role, Shape, eventually};
+use anyhow::Context;
+use gfs_client::fs::{self, Cause, Changes, ErrorKind, File, Gfs};
+use gfs_tests::{Cluster, Release, Role, Shape, TIMEOUT, eventually, require};
 use tokio::sync::watch;
 
 use crate::printed;
@@ -18,29 +13,26 @@ const CHUNK_BYTES: u64 = 256 << 10;
 const LINES: usize = 40;
 
 /// Appends a line as a text editor does: reads the whole file, and replaces it if nobody has changed it meanwhile.
-async fn edit(client: &Client, path: &str, line: &str) -> Result<(), TransferError> {
+async fn edit(client: &Gfs, path: &str, line: &str) -> fs::Result<()> {
     let mut text = Vec::new();
-    let old = client.download(path, &mut text, |_| {}).await?;
+    let old = client.download(path, &mut text).await?;
     text.extend_from_slice(line.as_bytes());
-    let options = UploadOptions::new().replace_only(Condition::unchanged(&old)).changes(Changes::like(&old));
-    client.upload(&text[..], path, options, |_| {}).await.map(drop)
-}
-
-async fn read(client: &Client, path: &str) -> Vec<u8> {
-    let mut content = Vec::new();
-    client.get(path, &mut content, |_| {}).await.unwrap();
-    content
+    client.upload(path, &text[..]).if_unchanged(&old).changes(Changes::like(&old)).await.map(drop)
 }
 
 /// Appends numbered lines, and tells after each how many there are. If the file was replaced, appends to the new one.
-async fn write_lines(client: Client, path: &str, written: watch::Sender<usize>) {
+async fn write_lines(client: Gfs, path: &str, written: watch::Sender<usize>) {
     for number in 0..LINES {
         loop {
             let file = client.open(path).await.unwrap();
-            match file.append_unpadded(format!("writer {number}\n").into()).await {
+            match file.append(format!("writer {number}\n")).await {
                 Ok(_) => break,
                 // The file was replaced, maybe while the line was being written.
-                Err(Error::NotFound { .. } | Error::DeadlineExceeded { .. }) => {}
+                Err(error)
+                    if matches!(
+                        error.cause(),
+                        Some(Cause::NotFound { .. } | Cause::DeadlineExceeded { .. })
+                    ) => {}
                 Err(error) => panic!("{error}"),
             }
         }
@@ -52,39 +44,38 @@ async fn write_lines(client: Client, path: &str, written: watch::Sender<usize>) 
 async fn conditions_count_all_acknowledged_writes() {
     let shape = Shape { masters: 3, chunk_bytes: CHUNK_BYTES, ..Shape::default() };
     let mut cluster = Cluster::start(shape).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    let other = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let other = cluster.connect().await.unwrap();
     no_line_is_lost_beside_an_editor(&client, other.clone()).await;
 
     let small = b"first\n".to_vec();
     let large = vec![b'x'; 70 * usize::try_from(CHUNK_BYTES).unwrap()];
     for (path, content) in [("/small", &small), ("/large", &large), ("/linked", &small), ("/held", &small)] {
-        client.put(&content[..], path, PutOptions::default(), |_| {}).await.unwrap();
+        client.upload(path, &content[..]).await.unwrap();
         let file = other.open(path).await.unwrap();
         let _held = match path {
             "/held" => Some(file.hold().await.unwrap()),
             _ => None,
         };
         if path == "/linked" {
-            client.link(path, "/link").await.unwrap();
+            client.hard_link(path, "/link").await.unwrap();
         }
         changes_after_a_write_are_refused(&client, path, &file).await;
     }
 
     // The leader that has heard of the write is gone before the condition is checked.
     let file = other.open("/small").await.unwrap();
-    let seen = client.download("/small", Vec::new(), |_| {}).await.unwrap();
+    let seen = client.download("/small", Vec::new()).await.unwrap();
     let leader = cluster.leader().await.unwrap();
-    file.write_at(0, "FIRST".into()).await.unwrap();
+    file.write_at(0, "FIRST").await.unwrap();
     cluster.kill(&leader).unwrap();
-    let options = RemoveOptions::new().only_if(Condition::unchanged(&seen));
-    let refused = client.remove("/small", options).await;
-    assert!(matches!(refused, Err(Error::Changed { .. })), "{refused:?}");
-    assert!(read(&client, "/small").await.starts_with(b"FIRST"));
+    let refused = client.remove("/small").if_unchanged(&seen).await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Changed, "{refused:?}");
+    assert!(client.read("/small").await.unwrap().starts_with(b"FIRST"));
 }
 
-async fn no_line_is_lost_beside_an_editor(client: &Client, other: Client) {
-    client.put(&b"first\n"[..], "/notes", PutOptions::default(), |_| {}).await.unwrap();
+async fn no_line_is_lost_beside_an_editor(client: &Gfs, other: Gfs) {
+    client.upload("/notes", &b"first\n"[..]).await.unwrap();
     let (sender, mut written) = watch::channel(0);
     let writing = tokio::spawn(async move { write_lines(other, "/notes", sender).await });
     let mut edits = Vec::new();
@@ -100,7 +91,7 @@ async fn no_line_is_lost_beside_an_editor(client: &Client, other: Client) {
                 }
             }
             // The editor has to start again, or the file that it reads was replaced by itself.
-            Err(TransferError::Gfs(Error::Changed { .. })) if !is_last => {}
+            Err(error) if error.kind() == ErrorKind::Changed && !is_last => {}
             Err(error) => panic!("{error}"),
         }
         if is_last {
@@ -108,49 +99,51 @@ async fn no_line_is_lost_beside_an_editor(client: &Client, other: Client) {
         }
     }
     writing.await.unwrap();
-    let text = String::from_utf8(read(client, "/notes").await).unwrap();
+    let text = client.read_to_string("/notes").await.unwrap();
     let missing = |line: &String| !text.contains(line.as_str());
     let lines = (0..LINES).map(|number| format!("writer {number}\n"));
     assert_eq!(lines.chain(edits).filter(missing).collect::<Vec<_>>(), Vec::<String>::new());
 }
 
 /// Each change that depends on an older state of the file is refused, right after a write to its first chunk.
-async fn changes_after_a_write_are_refused(client: &Client, path: &str, file: &File) {
+async fn changes_after_a_write_are_refused(client: &Gfs, path: &str, file: &File) {
     let new = format!("{path}-new");
     for change in ["upload", "move", "source", "remove", "change"] {
-        let seen = client.download(path, Vec::new(), |_| {}).await.unwrap();
-        let condition = Condition::unchanged(&seen);
-        file.write_at(0, change.to_owned().into()).await.unwrap();
+        let seen = client.download(path, Vec::new()).await.unwrap();
+        file.write_at(0, change).await.unwrap();
         let refused = match change {
-            "upload" => {
-                let options = UploadOptions::new().replace_only(condition);
-                match client.upload(&b"new"[..], path, options, |_| {}).await {
-                    Err(TransferError::Gfs(error)) => Err(error),
-                    uploaded => uploaded.map(drop).map_err(|error| panic!("{error}")),
-                }
-            }
+            "upload" => client.upload(path, &b"new"[..]).if_unchanged(&seen).await.map(drop),
             "move" => {
-                client.create(&new, 0).await.unwrap();
-                client.move_to(&new, path, MoveOptions::new().replace_only(condition)).await.map(drop)
+                client.create(&new).await.unwrap();
+                client.rename(&new, path).replace_if_unchanged(&seen).await.map(drop)
             }
-            "source" => {
-                let renamed = client.fs().rename(path, "/elsewhere").if_unchanged(&seen).await;
-                renamed.map(drop).map_err(Error::from)
-            }
-            "remove" => client.remove(path, RemoveOptions::new().only_if(condition)).await,
-            _ => client.change_if(path, &Changes::new().mode(0o600), condition).await.map(drop),
+            "source" => client.rename(path, "/elsewhere").if_unchanged(&seen).await.map(drop),
+            "remove" => client.remove(path).if_unchanged(&seen).await,
+            _ => client.change(path, Changes::new().mode(0o600)).if_unchanged(&seen).await.map(drop),
         };
-        assert!(matches!(refused, Err(Error::Changed { .. })), "{change} of {path}: {refused:?}");
-        assert!(read(client, path).await.starts_with(change.as_bytes()), "{change} of {path}");
+        assert_eq!(refused.map_err(|error| error.kind()), Err(ErrorKind::Changed), "{change} of {path}");
+        assert!(client.read(path).await.unwrap().starts_with(change.as_bytes()), "{change} of {path}");
     }
-    client.remove(&new, RemoveOptions::new()).await.unwrap();
+    client.remove(&new).await.unwrap();
+}
+
+/// Waits until the cluster version is the highest that the leader knows, and returns it.
+pub(crate) async fn until_cluster_version_is_newest(fs: &Gfs) -> u32 {
+    let has_risen = async || {
+        let details = fs.admin().cluster_details().await?;
+        anyhow::ensure!(details.version == details.version_known, "version {:?}", details.version);
+        details.version.context("the leader does not report its version")
+    };
+    eventually("the cluster version rises", TIMEOUT, has_risen).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rename_with_a_condition_waits_for_the_cluster_version() {
-    let Some(old) = OldProgram::find_last().unwrap() else { return };
+    let release = Release::with_cluster_version(4);
+    require!(release);
+    let old = release.program().unwrap();
     let mut cluster = start_old(&old).await;
-    let fs = cluster.client().await.unwrap().fs();
+    let fs = cluster.connect().await.unwrap();
     let seen = fs.write("/job", "one\n").await.unwrap();
     let is_refused = async || {
         let error = fs.rename("/job", "/taken").if_unchanged(&seen).await.unwrap_err();
@@ -170,11 +163,9 @@ async fn rename_with_a_condition_waits_for_the_cluster_version() {
 
     printed(&cluster.run_gfs(&["cluster", "set", "--hold-version", "false"]).unwrap());
     // Each master tells the leader within a second that it holds the version no longer.
-    let seen = eventually("the version rises", Duration::from_secs(60), async || {
-        let seen = fs.attributes("/job").await?;
-        Ok(fs.rename("/job", "/taken").if_unchanged(&seen).await?)
-    });
-    let seen = seen.await.unwrap();
+    until_cluster_version_is_newest(&fs).await;
+    let seen = fs.attributes("/job").await.unwrap();
+    let seen = fs.rename("/job", "/taken").if_unchanged(&seen).await.unwrap();
     let worker = fs.open("/taken").await.unwrap();
     worker.append("two\n").await.unwrap();
     let error = fs.rename("/taken", "/job").if_unchanged(&seen).await.unwrap_err();

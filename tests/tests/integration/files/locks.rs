@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use gfs_client::fs::{Changes, ErrorKind, Gfs, ListedLock, Lock, TakeLock};
-use gfs_tests::{Cluster, OldProgram, Role, Shape, eventually, gfs_binary};
+use gfs_tests::{Cluster, Release, Role, Shape, TIMEOUT, eventually, gfs_binary, require};
 use rustix::process::Signal;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use self::shell::{LOCK_LOST, LOCKED, ShellHolder};
-use crate::security::authentication::{PATIENCE, assert_refused, json_of, operate};
+use crate::files::conditions::until_cluster_version_is_newest;
+use crate::security::authentication::{assert_refused, json_of, operate};
 use crate::security::permissions::Homes;
 use crate::{complaint, json_lines, until_printed};
 
@@ -39,7 +40,7 @@ pub(crate) async fn until_waiting(fs: &Gfs, count: usize) -> Vec<ListedLock> {
         ensure!(locks.iter().filter(|lock| lock.is_waiting).count() == count, "{locks:?}");
         Ok(locks)
     };
-    eventually("the waits are listed", PATIENCE, list).await.unwrap()
+    eventually("the waits are listed", TIMEOUT, list).await.unwrap()
 }
 
 async fn session_of(fs: &Gfs, token: u64) -> u64 {
@@ -53,7 +54,7 @@ async fn counter_loses_no_step_and_tokens_rise() {
     let add_five_times = async || {
         let mut steps = Vec::new();
         for _ in 0..5 {
-            let lock = fs.lock("/jobs/lock").parents().wait(PATIENCE).await.unwrap();
+            let lock = fs.lock("/jobs/lock").parents().wait(TIMEOUT).await.unwrap();
             let count: u32 = lock.fs().read_to_string("/count").await.unwrap().parse().unwrap();
             lock.fs().write("/count", (count + 1).to_string()).await.unwrap();
             steps.push((count, lock.token()));
@@ -126,7 +127,7 @@ async fn holder_and_wait_survive_a_change_of_the_leader() {
     first.fs().write("/data", "first").await.unwrap();
     assert!(first.is_held() && !waiting.is_finished());
     first.release().await.unwrap();
-    assert!(timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap().token() > token);
+    assert!(timeout(TIMEOUT, waiting).await.unwrap().unwrap().unwrap().token() > token);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +147,7 @@ async fn waits_follow_the_name_when_the_file_is_replaced() {
         assert!(old["id"] == first.file().raw() && old["path"].is_null(), "{old}");
         let old_file = first.file();
         first.release().await.unwrap();
-        let next = timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap();
+        let next = timeout(TIMEOUT, waiting).await.unwrap().unwrap().unwrap();
         assert!(next.file() != old_file && next.file() == fs.attributes("/f").await.unwrap().id);
         assert_eq!(refusal(fs.lock("/f")).await, Some(ErrorKind::Locked));
         next.release().await.unwrap();
@@ -204,8 +205,8 @@ async fn frozen_holders_lose_their_locks_and_late_writes() {
     let stopped = ShellHolder::start(&cluster, &["/job"], "exec sleep 300");
     stopped.signal(Signal::STOP);
     let (next, next_job, _) = tokio::join!(
-        fs.lock("/lock").wait(PATIENCE).into_future(),
-        fs.lock("/job").wait(PATIENCE).into_future(),
+        fs.lock("/lock").wait(TIMEOUT).into_future(),
+        fs.lock("/job").wait(TIMEOUT).into_future(),
         until_printed(&cluster, "locks /job", &["held, silent for ", "waiting"])
     );
     assert!(began.elapsed() > Duration::from_secs(30) && next_job.unwrap().token() > stopped.token);
@@ -222,11 +223,11 @@ async fn servers_refuse_a_holder_that_missed_its_end() {
     let frozen = FrozenHolder::start(&cluster).await;
     let session = session_of(&fs, frozen.token).await;
     fs.admin().end_lock_holder(session).await.unwrap();
-    let next = fs.lock("/lock").wait(PATIENCE).await.unwrap();
+    let next = fs.lock("/lock").wait(TIMEOUT).await.unwrap();
     frozen.assert_fenced_by(&next).await;
     assert_eq!(fs.admin().end_lock_holder(session).await.unwrap_err().kind(), ErrorKind::NotFound);
     fs.admin().end_lock_holder(session_of(&fs, next.token()).await).await.unwrap();
-    timeout(PATIENCE, next.lost()).await.unwrap();
+    timeout(TIMEOUT, next.lost()).await.unwrap();
     assert!(!next.is_held());
 }
 
@@ -266,30 +267,33 @@ async fn users_lock_and_list_what_they_may_use() {
     assert_eq!(as_alice.admin().end_lock_holder(session).await.err().map(|error| error.kind()), denied);
     public.fs().write("/alice/data", "y").await.unwrap();
     operate(&cluster, &["locks", "--end", &session.to_string()]);
-    as_bob.lock("/alice/public").wait(PATIENCE).await.unwrap().release().await.unwrap();
+    as_bob.lock("/alice/public").wait(TIMEOUT).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_are_refused_until_the_masters_are_upgraded() {
-    let Some(old) = OldProgram::find_version_8().unwrap() else { return };
+    let release = Release::with_cluster_version(8);
+    require!(release);
+    let old = release.program().unwrap();
     let shape = Shape { masters: 3, closed: false, ..Shape::default() };
     let mut cluster = Cluster::start_with_program(shape, old.path()).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     let assert_unsupported = async |cluster: &Cluster| {
         assert_eq!(refusal(fs.lock("/f")).await, Some(ErrorKind::Unsupported));
         assert_eq!(fs.locks(None).await.unwrap_err().kind(), ErrorKind::Unsupported);
-        for arguments in [&["lock", "/f", "--", "echo", "ran"][..], &["locks"]] {
-            let mut gfs = Command::new(gfs_binary().unwrap());
-            gfs.env_clear().env("GFS_MASTERS", cluster.masters().join(",")).args(arguments);
-            // A new leader knows the reason only when the old master has told it its version.
-            let named = eventually("the refusal names the upgrade", PATIENCE, async || {
-                let output = gfs.output()?;
-                assert!(output.status.code() == Some(1) && output.stdout.is_empty(), "{output:?}");
-                anyhow::ensure!(complaint(&output).contains("upgrade"), "{output:?}");
-                Ok(())
-            });
-            named.await.unwrap();
-        }
+        let check_refusal = |arguments: &[&str]| {
+            let mut gfs = Command::new(gfs_binary()?);
+            let output =
+                gfs.env_clear().env("GFS_MASTERS", cluster.masters().join(",")).args(arguments).output()?;
+            assert!(output.status.code() == Some(1) && output.stdout.is_empty(), "{output:?}");
+            ensure!(complaint(&output).contains("upgrade"), "{output:?}");
+            Ok(())
+        };
+        // A new leader knows the reason only when the old master has told it its version.
+        eventually("the listing names the upgrade", TIMEOUT, async || check_refusal(&["locks"]))
+            .await
+            .unwrap();
+        check_refusal(&["lock", "/f", "--", "echo", "ran"]).unwrap();
     };
     assert_unsupported(&cluster).await;
     // A new leader, while an old master keeps the version low.
@@ -305,7 +309,7 @@ async fn locks_are_refused_until_the_masters_are_upgraded() {
         cluster.upgrade(name).await.unwrap();
         cluster.wait_until_up().await.unwrap();
     }
-    let lock =
-        eventually("the version has risen", PATIENCE, async || Ok(fs.lock("/f").await?)).await.unwrap();
+    until_cluster_version_is_newest(&fs).await;
+    let lock = fs.lock("/f").await.unwrap();
     lock.fs().write("/data", "x").await.unwrap();
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use gfs_client::fs::{DefaultRetention, ErrorKind, Gfs, ObjectLock, RetentionMode, Versioning};
-use gfs_tests::{Cluster, OldProgram, Shape, eventually};
+use gfs_tests::{Cluster, Release, Shape, TIMEOUT, eventually, require};
 
 use crate::s3::keys::{Gateway, Key};
-use crate::security::authentication::{PATIENCE, json_of, operate};
+use crate::security::authentication::{json_of, operate};
 
 /// A cluster in which each file of `/vault` gets a compliance retention of a day.
 async fn start_with_vault(shape: Shape) -> (Cluster, Gfs) {
@@ -52,7 +52,7 @@ async fn emptying_the_trash_leaves_all_versions() {
         ensure!(chunks == 4, "{chunks} chunks");
         Ok(())
     };
-    eventually("only the chunks of the plain file are gone", PATIENCE, is_collected).await.unwrap();
+    eventually("only the chunks of the plain file are gone", TIMEOUT, is_collected).await.unwrap();
     for path in ["/v/f", "/vault/f"] {
         assert_eq!(contents(&fs, path).await, ["-", "two", "one"]);
     }
@@ -85,9 +85,11 @@ async fn lease_from_before_the_lock_changes_no_byte() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn earlier_release_cannot_get_around_a_lock() {
-    let Some(program) = OldProgram::find_version_8().unwrap() else { return };
+    let release = Release::with_cluster_version(8);
+    require!(release);
+    let program = release.program().unwrap();
     let (cluster, fs) = start_with_vault(Shape { closed: false, ..Shape::default() }).await;
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     let old = |line: &str| {
         let mut command = Command::new(program.path());
         command.env_clear().env("GFS_MASTERS", cluster.masters().join(",")).args(line.split(' '));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use gfs_client::fs::{Changes, ErrorKind, Gfs};
-use gfs_tests::{Cluster, Role, Shape, Tree, eventually};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, Tree, eventually};
 use tokio::task::JoinSet;
 
 #[path = "../../../../client/examples/count.rs"]
@@ -22,14 +22,13 @@ mod mirror;
 #[expect(dead_code, reason = "the test calls the functions below `main`")]
 mod quickstart;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const WRITERS: usize = 4;
 /// Number of events that each writer appends.
 const EVENTS: usize = 400;
 const LOG: &str = "/logs/events";
 
 async fn connect(cluster: &Cluster) -> Gfs {
-    cluster.connect().patience(PATIENCE).await.unwrap()
+    cluster.connect().patience(TIMEOUT).await.unwrap()
 }
 
 /// Appends events, each with the same id until it is there.
@@ -64,7 +63,7 @@ async fn events_count_once_through_kills_rotation_and_restore() {
     let counter = connect(&cluster).await;
     tasks.spawn(async move { Ok(count::count(&counter, all as u64).await?) });
     for (part, rotated) in [(1, "/logs/events.1"), (2, "/logs/events.2")] {
-        eventually("the writers go on", PATIENCE, async || {
+        eventually("the writers go on", TIMEOUT, async || {
             ensure!(written.load(Ordering::Relaxed) >= all * part / 4);
             Ok(())
         })
@@ -135,7 +134,7 @@ async fn work(fs: &Gfs, worker: &str) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_error_says_what_is_so() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let fs = cluster.connect().patience(Duration::from_secs(4)).await.unwrap();
+    let fs = cluster.connect().patience(Duration::from_secs(8)).await.unwrap();
     fs.create_dir("/d").changes(Changes::new().entries_max(2)).await.unwrap();
     fs.write("/d/a", "old").await.unwrap();
     fs.write("/quiet", "text").await.unwrap();
@@ -167,7 +166,7 @@ async fn each_kind_of_error_says_what_is_so() {
     let is_known = |status: &gfs_client::ClusterStatusReply| {
         status.servers.iter().filter(|server| server.alive).count() == 1
     };
-    cluster.wait_for_status("the servers are missed", PATIENCE, is_known).await.unwrap();
+    cluster.wait_for_status("the servers are missed", TIMEOUT, is_known).await.unwrap();
     for refused in [fs.write("/b", "x").await.map(drop), fs.write("/d/a", "x").await.map(drop)] {
         let error = refused.unwrap_err();
         assert_eq!((error.kind(), error.may_have_happened()), (ErrorKind::TooFewServers, false), "{error}");

@@ -11,12 +11,12 @@ async fn snapshot_and_original_change_separately() {
     let copy = cluster.directory().join("copy");
     Tree::make(&source, 12, 1 << 20, 1).unwrap();
     printed(&cluster.run_gfs(&["put", "-r", source.to_str().unwrap(), "/tree"]).unwrap());
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     // An open writer with a lease and a cached location, which continues after the snapshot.
-    let log = client.create("/tree/log", 0).await.unwrap();
-    log.append((&b"one"[..]).into()).await.unwrap();
+    let log = client.create("/tree/log").await.unwrap();
+    log.append_padded("one").await.unwrap();
     // A reader of another client with a cached location.
-    let reader = cluster.client().await.unwrap();
+    let reader = cluster.connect().await.unwrap();
     let cached = reader.open("/tree/log").await.unwrap();
     assert_eq!(cached.read_at(0, 3).await.unwrap(), &b"one"[..]);
 
@@ -24,13 +24,13 @@ async fn snapshot_and_original_change_separately() {
     assert!(answer.contains("/snap"), "{answer}");
     let refused = cluster.run_gfs(&["snapshot", "/tree", "/tree/below"]).unwrap();
     assert!(!refused.status.success() && complaint(&refused).contains("inside"), "{refused:?}");
-    let chunks = client.cluster_status().await.unwrap().chunks;
+    let chunks = client.admin().cluster_status().await.unwrap().chunks;
 
     // Append to both files, which share their last chunk, and overwrite a byte in one file.
     let other = client.open("/snap/log").await.unwrap();
-    log.append((&b"two"[..]).into()).await.unwrap();
-    other.append((&b"three"[..]).into()).await.unwrap();
-    log.write_at(0, (&b"O"[..]).into()).await.unwrap();
+    log.append_padded("two").await.unwrap();
+    other.append_padded("three").await.unwrap();
+    log.write_at(0, "O").await.unwrap();
     assert_eq!(
         cached.read_at(0, 6).await.unwrap(),
         &b"Onetwo"[..],
@@ -43,11 +43,14 @@ async fn snapshot_and_original_change_separately() {
     };
     assert_eq!(text("/tree/log").await, "Onetwo");
     assert_eq!(text("/snap/log").await, "onethree");
-    assert!(client.cluster_status().await.unwrap().chunks <= chunks + 2, "only changed chunks are copied");
+    assert!(
+        client.admin().cluster_status().await.unwrap().chunks <= chunks + 2,
+        "only changed chunks are copied"
+    );
 
     // A snapshot of the snapshot can be read after both originals were deleted.
-    client.snapshot("/snap", "/third").await.unwrap();
-    other.append((&b"four"[..]).into()).await.unwrap();
+    client.copy("/snap", "/third").await.unwrap();
+    other.append_padded("four").await.unwrap();
     assert_eq!(
         (text("/third/log").await, text("/snap/log").await),
         ("onethree".into(), "onethreefour".into())

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use gfs_tests::{Cluster, Shape, Tree, eventually};
+use gfs_tests::{Cluster, Shape, TIMEOUT, Tree, eventually};
 
 use crate::{complaint, json_lines, printed};
 
@@ -95,7 +95,8 @@ async fn deleted_files_can_be_restored() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_files_are_deleted_for_good() {
-    let shape = Shape { trash: Duration::from_secs(4), ..Shape::default() };
+    // `/stays` must be restored within this time.
+    let shape = Shape { trash: Duration::from_secs(15), ..Shape::default() };
     let cluster = Cluster::start(shape).await.unwrap();
     let local = cluster.directory().join("local");
     std::fs::write(&local, "content").unwrap();
@@ -109,10 +110,10 @@ async fn expired_files_are_deleted_for_good() {
     for arguments in [["rm", "/stays"], ["undelete", "/stays"], ["rm", "/goes"], ["rm", "/long/file"]] {
         printed(&run(&arguments));
     }
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     // First the masters remove the chunk of the expired file, then the chunkservers delete its replicas.
-    eventually("the file expires", Duration::from_secs(60), async || {
-        let status = client.cluster_status().await?;
+    eventually("the file expires", TIMEOUT, async || {
+        let status = client.admin().cluster_status().await?;
         ensure!(status.chunks == 2, "the cluster has {} chunks", status.chunks);
         let held: u64 = status.servers.iter().map(|server| server.chunks).sum();
         ensure!(held == 6, "the servers hold {held} replicas");
@@ -143,7 +144,7 @@ async fn emptied_trash_frees_many_small_files_and_no_others() {
     }
     printed(&run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()));
     assert_eq!(printed(&run(&["trash", "empty"])), "1080 deleted for good\n");
-    let freed = cluster.wait_for_status("the replicas are deleted", Duration::from_secs(60), |status| {
+    let freed = cluster.wait_for_status("the replicas are deleted", TIMEOUT, |status| {
         status.chunks == 120 && status.servers.iter().map(|server| server.chunks).sum::<u64>() == 3 * 120
     });
     freed.await.unwrap();

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::{Output, Stdio};
 
 use gfs_client::fs::Changes;
-use gfs_tests::{Cluster, Mounted, Shape};
+use gfs_tests::{Cluster, Mounted, Need, Shape, require};
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 
@@ -205,6 +205,7 @@ async fn governance_and_legal_hold_bind_a_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mount_makes_versions_and_refuses_changes_of_locked_files() {
+    require!(Need::Fuse);
     let cluster = &Cluster::start(Shape::default()).await.unwrap();
     ok(cluster, "mkdir /v /vault");
     ok(cluster, "set /v versions=on");
@@ -212,7 +213,7 @@ async fn mount_makes_versions_and_refuses_changes_of_locked_files() {
     put(cluster, "/vault/a", "kept");
     for flags in [&[][..], &["--fast-close"]] {
         let name = format!("m{}", flags.len());
-        let Some(mount) = Mounted::start(cluster, &name, flags).unwrap() else { return };
+        let mount = Mounted::new(cluster, &name, flags).unwrap();
         let (top, vault) = (mount.point().join("v").join(&name), mount.point().join("vault"));
         fs::create_dir(&top).unwrap();
         for text in ["one", "two"] {

@@ -1,16 +1,13 @@
 //! `gfs explain`, `gfs log`, `gfs debug bundle` and the call log.
 
 use std::process::Output;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use gfs_client::fs::Gfs;
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 use serde_json::Value;
 
 use crate::{chunkserver_at, complaint, json_lines, printed, until_printed};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 fn run(cluster: &Cluster, line: &str) -> Output {
     cluster.run_gfs(&line.split(' ').collect::<Vec<_>>()).unwrap()
@@ -89,7 +86,7 @@ async fn log_filter_changes_at_run_time_and_returns() {
     assert!(text.contains("and for 10 min: gfs_chunkserver=debug"), "{text}");
     greet_wrongly();
     let is_logged = async || cluster.logged("neither gRPC nor data frames").pop().context("no such line");
-    eventually("the connection is logged", PATIENCE, is_logged).await.unwrap();
+    eventually("the connection is logged", TIMEOUT, is_logged).await.unwrap();
     printed(&run(&cluster, "log chunkservers --reset"));
     assert_eq!(greet_wrongly(), 1);
     printed(&run(&cluster, "log all debug --for 1s"));
@@ -97,7 +94,7 @@ async fn log_filter_changes_at_run_time_and_returns() {
         ensure!(cluster.logged("log filter is the usual one again").len() == 2);
         Ok(())
     };
-    eventually("the filters have returned", PATIENCE, has_returned).await.unwrap();
+    eventually("the filters have returned", TIMEOUT, has_returned).await.unwrap();
     assert_eq!(greet_wrongly(), 1);
     assert!(json_lines(&run(&cluster, "log --json")).iter().all(|line| line["added"].is_null()));
 
@@ -173,7 +170,7 @@ async fn bundle_has_no_secrets_and_needs_no_leader() {
         }
         Ok(())
     };
-    eventually("a bundle has all servers", PATIENCE, has_all).await.unwrap();
+    eventually("a bundle has all servers", TIMEOUT, has_all).await.unwrap();
     let again = run(&cluster, &format!("debug bundle {}", file.display()));
     assert_eq!(again.status.code(), Some(4), "{}", complaint(&again));
 
@@ -189,7 +186,7 @@ async fn bundle_has_no_secrets_and_needs_no_leader() {
         ensure!(said["servers"] == 3 && text.contains("No leader of the masters answers"), "{said}");
         Ok(())
     };
-    eventually("a bundle has the running servers", PATIENCE, has_the_rest).await.unwrap();
+    eventually("a bundle has the running servers", TIMEOUT, has_the_rest).await.unwrap();
 
     cluster.kill_all().unwrap();
     let output = run(&cluster, "debug bundle - --timeout 1s");
@@ -226,7 +223,7 @@ async fn call_log_follows_a_write_and_has_no_secrets() {
         }
         Ok(of_trail)
     };
-    let of_trail = eventually("the logs have the whole write", PATIENCE, follow_a_write).await.unwrap();
+    let of_trail = eventually("the logs have the whole write", TIMEOUT, follow_a_write).await.unwrap();
 
     let files = directories.iter().flat_map(|directory| std::fs::read_dir(directory).unwrap());
     let bytes: Vec<u8> = files.flat_map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();

@@ -6,13 +6,13 @@ mod machines;
 pub(crate) mod seen;
 mod watchers;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use gfs_client::ClusterStatusReply;
 use gfs_tests::{Cluster, Role, Shape, eventually};
 
 use crate::{chunkserver_at, printed, until_printed};
-use seen::{PATIENCE, see, see_green, try_to_see, until_finding};
+use seen::{REPORT_TIMEOUT, see, see_green, try_to_see, until_finding};
 
 fn operate(cluster: &Cluster, line: &str) -> String {
     printed(&cluster.run_gfs(&line.split(' ').collect::<Vec<_>>()).unwrap())
@@ -26,7 +26,7 @@ async fn store(cluster: &Cluster, path: &str, bytes: usize, replication: u32) {
 
 async fn until_all_have_a_replica(cluster: &Cluster) {
     let holds = |status: &ClusterStatusReply| status.servers.iter().all(|server| server.chunks > 0);
-    cluster.wait_for_status("each chunkserver has a replica", PATIENCE, holds).await.unwrap();
+    cluster.wait_for_status("each chunkserver has a replica", REPORT_TIMEOUT, holds).await.unwrap();
 }
 
 fn open(shape: Shape) -> Shape {
@@ -53,7 +53,7 @@ async fn lost_servers_are_found() {
 
     // The next leader knows since when.
     let silent = until_finding(&cluster, "chunkserver_silent", |found| found["subject"] == first).await;
-    eventually("all masters have the finding", PATIENCE, async || {
+    eventually("all masters have the finding", REPORT_TIMEOUT, async || {
         for master in cluster.names(Role::Master) {
             let history = std::fs::read_to_string(cluster.data_of(&master).join("findings.jsonl"))?;
             anyhow::ensure!(history.contains("chunks_unreadable"));
@@ -81,10 +81,17 @@ async fn master_that_waits_for_reports_is_not_green() {
     let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
     store(&cluster, "/file", 100, 3).await;
     cluster.kill("chunkserver-1").unwrap();
-    // After its start, a master waits only ten seconds for the reports of chunkservers.
-    eventually("the wait is seen", PATIENCE, async || {
+    // After its start, a master waits only ten seconds for the reports of chunkservers. A busy machine may need
+    // another crash to look in all places, but the status must be right during each wait.
+    eventually("the wait is seen", REPORT_TIMEOUT, async || {
         cluster.kill("master-1")?;
+        let began = Instant::now();
         cluster.restart("master-1")?;
+        let status = operate(&cluster, "cluster status");
+        assert!(
+            status.contains("counting the replicas") || began.elapsed() >= Duration::from_secs(10),
+            "{status}"
+        );
         let look = async || try_to_see(&cluster, "unmeasured", &["GfsFinding"]).await;
         eventually("unmeasured", Duration::from_secs(20), look).await
     })
@@ -110,15 +117,11 @@ async fn lost_chunk_and_full_quota_are_found() {
     for name in cluster.names(Role::Chunkserver) {
         cluster.kill(&name).unwrap();
     }
+    until_printed(&cluster, "cluster status", &["chunkservers: 0 of 3 alive"]).await;
     for name in cluster.names(Role::Chunkserver) {
         let lost = chunkserver_at(&cluster, &cluster.address_of(&name).unwrap()).await;
         cluster.retire(&name).unwrap();
-        eventually("the server is given up", PATIENCE, async || {
-            anyhow::ensure!(cluster.run_gfs(&["server", "forget", &lost, "--give-up"])?.status.success());
-            Ok(())
-        })
-        .await
-        .unwrap();
+        operate(&cluster, &format!("server forget {lost} --give-up"));
     }
     for _ in 0..3 {
         cluster.join(Role::Chunkserver).unwrap();
@@ -126,7 +129,7 @@ async fn lost_chunk_and_full_quota_are_found() {
     see(&cluster, "chunks_lost", &["GfsChunksUnreadable"]).await;
     // A master that has just started must not take the lost chunk for a new one.
     cluster.restart_cleanly("master-1").await.unwrap();
-    eventually("the chunk is lost again", PATIENCE, async || {
+    eventually("the chunk is lost again", REPORT_TIMEOUT, async || {
         let status = String::from_utf8(cluster.run_gfs(&["cluster", "status"])?.stdout)?;
         assert!(!status.contains("All files can be read"), "{status}");
         anyhow::ensure!(status.contains("No good replica is left"));
@@ -166,26 +169,14 @@ async fn unreachable_server_and_failing_deletions_are_found() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stuck_drain_and_misplaced_chunks_are_found() {
     let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    let drained = chunkserver_at(&cluster, &cluster.address_of("chunkserver-1").unwrap()).await;
+    operate(&cluster, &format!("server drain {drained} --no-wait"));
+    // A drained server still gets a replica that no other server can take.
     store(&cluster, "/file", 100, 3).await;
     until_all_have_a_replica(&cluster).await;
-    let drained = chunkserver_at(&cluster, &cluster.address_of("chunkserver-1").unwrap()).await;
-    // Only this server could take the replica. When frozen, it counts as alive for three seconds, so the drain begins.
-    let spare = cluster.prepare_server(Role::Chunkserver).unwrap();
-    cluster.restart(&spare).unwrap();
-    eventually("the drain begins", PATIENCE, async || {
-        cluster.resume(&spare)?;
-        cluster.wait_until_up().await?;
-        cluster.pause(&spare)?;
-        let output = cluster.run_gfs(&["server", "drain", &drained, "--no-wait"])?;
-        anyhow::ensure!(output.status.success(), "{output:?}");
-        Ok(())
-    })
-    .await
-    .unwrap();
     see(&cluster, "drain_stuck", &["GfsFinding"]).await;
     let stuck = until_finding(&cluster, "drain_stuck", |found| found["subject"] == drained).await;
     operate(&cluster, stuck["command"].as_str().unwrap().strip_prefix("gfs ").unwrap());
-    cluster.resume(&spare).unwrap();
     see_green(&cluster).await;
 
     // The new rack has a server that can't take replicas yet.

@@ -3,16 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use gfs_tests::{Cluster, Hosts, Loopback, Role, Shape, eventually};
+use gfs_tests::{Cluster, Need, Role, Shape, TIMEOUT, eventually, free_address, require};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::printed;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The status line and the text of a page.
 async fn page(cluster: &Cluster, server: &str, path: &str) -> Result<(String, String)> {
@@ -31,9 +28,9 @@ pub(crate) async fn page_at(address: &str, path: &str) -> Result<(String, String
 
 /// The metrics of a gateway that has answered one request.
 async fn metrics_of_a_gateway(cluster: &Cluster) -> String {
-    let [s3, metrics] = ["s3", "metrics"].map(|name| Loopback.address(name).unwrap());
+    let [s3, metrics] = [(); 2].map(|()| free_address().unwrap());
     let mut gateway = cluster.gfs(&["gateway", "--s3", &s3, "--metrics", &metrics]).unwrap().spawn().unwrap();
-    let shown = eventually("the gateway counts a request", PATIENCE, async || {
+    let shown = eventually("the gateway counts a request", TIMEOUT, async || {
         page_at(&s3, "/").await?;
         let (_, text) = page_at(&metrics, "/metrics").await?;
         ensure!(text.contains("gfs_s3_request_seconds_count{"), "{text}");
@@ -63,14 +60,24 @@ fn names(text: &str) -> BTreeSet<&str> {
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_answer_monitoring_systems() {
     let mut cluster = Cluster::start(Shape { shadows: 1, ..Shape::default() }).await.unwrap();
-    cluster.client().await.unwrap().create("/log", 3).await.unwrap().append("record".into()).await.unwrap();
-    cluster.client().await.unwrap().create("/log", 3).await.unwrap_err();
+    cluster
+        .connect()
+        .await
+        .unwrap()
+        .create("/log")
+        .replication(3)
+        .await
+        .unwrap()
+        .append_padded("record")
+        .await
+        .unwrap();
+    cluster.connect().await.unwrap().create("/log").replication(3).await.unwrap_err();
     let all: Vec<String> = [Role::Master, Role::Shadow, Role::Chunkserver]
         .into_iter()
         .flat_map(|role| cluster.names(role))
         .collect();
     // The leader's metrics of the cluster can be a second old.
-    eventually("the leader shows its chunkservers", PATIENCE, async || {
+    eventually("the leader shows its chunkservers", TIMEOUT, async || {
         let (_, metrics) = page(&cluster, "master-1", "/metrics").await?;
         let parts = ["gfs_chunkserver_free_bytes{", "\ngfs_replicas_counted 1", "\ngfs_master_free_bytes"];
         ensure!(parts.iter().all(|part| metrics.contains(part)), "{metrics}");
@@ -81,7 +88,7 @@ async fn servers_answer_monitoring_systems() {
     let mut shown = String::new();
     for server in &all {
         assert_eq!(page(&cluster, server, "/healthz").await.unwrap().1, "ok\n");
-        eventually("the server is ready", PATIENCE, async || {
+        eventually("the server is ready", TIMEOUT, async || {
             let (status, why) = page(&cluster, server, "/readyz").await?;
             ensure!(status.contains("200"), "{server}: {why}");
             Ok(())
@@ -92,10 +99,10 @@ async fn servers_answer_monitoring_systems() {
         assert!(metrics.contains("gfs_info{version="), "{server}: {metrics}");
         shown.push_str(&metrics);
     }
-    for request in ["Master/Create", "apply"] {
+    for request in ["Files/Make", "apply"] {
         assert!(shown.contains(&format!("gfs_request_seconds_count{{request=\"{request}\"}}")), "{shown}");
     }
-    assert!(shown.contains("gfs_request_errors_total{request=\"Master/Create\",code="), "{shown}");
+    assert!(shown.contains("gfs_request_errors_total{request=\"Files/Make\",code="), "{shown}");
     shown.push_str(&metrics_of_a_gateway(&cluster).await);
     let used = std::fs::read_to_string(alerts()).unwrap();
     let mut missing: Vec<&str> = names(&used).difference(&names(&shown)).copied().collect();
@@ -104,7 +111,7 @@ async fn servers_answer_monitoring_systems() {
     assert_eq!(missing, Vec::<&str>::new(), "metrics in {} that no server has", alerts().display());
 
     cluster.kill("chunkserver-3").unwrap();
-    eventually("the leader shows the lost chunkserver", PATIENCE, async || {
+    eventually("the leader shows the lost chunkserver", TIMEOUT, async || {
         let (_, metrics) = page(&cluster, "master-1", "/metrics").await?;
         let lost =
             metrics.lines().filter(|line| line.starts_with("gfs_chunkserver_alive{") && line.ends_with(" 0"));
@@ -115,7 +122,7 @@ async fn servers_answer_monitoring_systems() {
     .unwrap();
     cluster.kill("master-1").unwrap();
     for server in ["chunkserver-1", "shadow-1"] {
-        eventually("a server without a leader is not ready", PATIENCE, async || {
+        eventually("a server without a leader is not ready", TIMEOUT, async || {
             let (status, why) = page(&cluster, server, "/readyz").await?;
             ensure!(status.contains("503") && why.contains("no lead"), "{server}: {status} {why}");
             Ok(())
@@ -132,8 +139,6 @@ fn each_alert_fires_for_its_problem() {
     for alert in names_of_alerts() {
         assert!(tested.contains(&format!("- alertname: {alert}\n")), "{alert} has no test");
     }
-    match Command::new("promtool").args(["test", "rules"]).arg(&tests).output() {
-        Ok(output) => drop(printed(&output)),
-        Err(_) => eprintln!("skipped: promtool is not installed (Debian's package prometheus)"),
-    }
+    require!(Need::Program("promtool"));
+    printed(&Command::new("promtool").args(["test", "rules"]).arg(&tests).output().unwrap());
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use gfs_tests::{Cluster, Mounted, Role, Shape, eventually};
+use anyhow::ensure;
+use gfs_tests::{Cluster, Mounted, Need, Prerequisite, Role, Shape, TIMEOUT, eventually, require};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,18 +19,17 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::monitoring::metrics::page_at;
 use crate::s3::keys::{Gateway, Key};
-use crate::security::authentication::{PATIENCE, operate};
+use crate::security::authentication::operate;
 use crate::web_ui::visitor::Visitor;
 use crate::{chunkserver_at, json_lines, until_printed};
 
 /// What a slow link adds in each direction.
 const DELAY: Duration = Duration::from_millis(200);
-/// How often an operation is tried. On a busy machine it may miss the prepared fault, or be slow for another reason.
-const TRIES_MAX: usize = 3;
 
-/// A cluster's doors. Those that this machine can't have are missing.
+/// The shell, a gateway and, if this machine has FUSE, a mount.
 struct Doors {
-    s3: Option<(Gateway, Key)>,
+    gateway: Gateway,
+    key: Key,
     mount: Option<Mounted>,
     file: String,
     /// For a fault that comes and goes: each operation waits until it has begun.
@@ -41,70 +40,46 @@ impl Doors {
     async fn open(cluster: &Cluster) -> Self {
         let file = cluster.directory().join("file").display().to_string();
         std::fs::write(&file, vec![7; 100_000]).unwrap();
-        let s3 = Gateway::start(cluster).await.map(|gateway| (gateway, Key::new(cluster, &[])));
-        Self { s3, mount: Mounted::start(cluster, "mount", &[]).unwrap(), file, fault_begins: None }
+        let (gateway, key) = (Gateway::start(cluster).await, Key::new(cluster, &[]));
+        let mount = Need::Fuse.is_met().then(|| Mounted::new(cluster, "mount", &[]).unwrap());
+        Self { gateway, key, mount, file, fault_begins: None }
     }
 
     fn wait_for_fault(&self) {
-        self.fault_begins.iter().for_each(|begins| begins.recv_timeout(PATIENCE).unwrap());
+        self.fault_begins.iter().for_each(|begins| begins.recv_timeout(TIMEOUT).unwrap());
     }
 
     /// Stores a file by `gfs put` and by S3. Both must end with a verdict that has these parts.
     async fn check_writes(&self, cluster: &Cluster, parts: [&str; 2]) {
-        try_a_few_times(async |turn| {
-            self.wait_for_fault();
-            operate(cluster, &["put", &self.file, &format!("/work/put-{turn}")]);
-            check_verdict(cluster, |row| row["call"] == "gfs put", parts, PATIENCE / 6).await
-        })
-        .await;
-        let Some((gateway, key)) = &self.s3 else { return };
-        try_a_few_times(async |turn| {
-            self.wait_for_fault();
-            let request = format!("PUT /work/s3-{turn}");
-            let answer = gateway.ask(key, &request, &["--data-binary", &format!("@{}", self.file)]);
-            let id = answer.lines().find_map(|line| line.strip_prefix("x-amz-request-id: ")).unwrap();
-            let is_wanted = |row: &Value| row["trail"] == id && row["call"] == "PutObject";
-            check_verdict(cluster, is_wanted, parts, PATIENCE / 6).await
-        })
-        .await;
+        self.wait_for_fault();
+        operate(cluster, &["put", &self.file, "/work/put"]);
+        check_verdict(cluster, |row| row["call"] == "gfs put", parts).await;
+
+        self.wait_for_fault();
+        let answer =
+            self.gateway.ask(&self.key, "PUT /work/s3", &["--data-binary", &format!("@{}", self.file)]);
+        let id = answer.lines().find_map(|line| line.strip_prefix("x-amz-request-id: ")).unwrap();
+        let is_wanted = |row: &Value| row["trail"] == id && row["call"] == "PutObject";
+        check_verdict(cluster, is_wanted, parts).await;
     }
 
     async fn check_listing(&self, cluster: &Cluster, parts: [&str; 2]) {
         let Some(mount) = &self.mount else { return };
-        try_a_few_times(async |_| {
-            self.wait_for_fault();
-            assert!(std::fs::read_dir(mount.point().join("work/listed")).unwrap().count() > 0);
-            let is_wanted = |row: &Value| row["by"].as_str().unwrap().starts_with("mount ");
-            check_verdict(cluster, is_wanted, parts, PATIENCE / 3).await
-        })
-        .await;
+        self.wait_for_fault();
+        assert!(std::fs::read_dir(mount.point().join("work/listed")).unwrap().count() > 0);
+        let is_wanted = |row: &Value| row["by"].as_str().unwrap().starts_with("mount ");
+        check_verdict(cluster, is_wanted, parts).await;
     }
-}
-
-async fn try_a_few_times(check: impl AsyncFn(usize) -> Result<()>) {
-    let mut errors = Vec::new();
-    for turn in 0..TRIES_MAX {
-        match check(turn).await {
-            Ok(()) => return,
-            Err(error) => errors.push(format!("{error:#}")),
-        }
-    }
-    panic!("{}", errors.join("\n"));
 }
 
 /// The two commands of the manual: finds such operations in the list, and asks about their trails. Waits until one has a
 /// verdict with these parts.
-async fn check_verdict(
-    cluster: &Cluster,
-    is_wanted: impl Fn(&Value) -> bool,
-    parts: [&str; 2],
-    patience: Duration,
-) -> Result<()> {
+async fn check_verdict(cluster: &Cluster, is_wanted: impl Fn(&Value) -> bool, parts: [&str; 2]) {
     let is_right = |text: &String| {
         let verdict = text.lines().rev().nth(1).unwrap();
         verdict.starts_with("Verdict: ") && parts.iter().all(|part| verdict.contains(part))
     };
-    eventually(&format!("a verdict has {parts:?}"), patience, async || {
+    eventually(&format!("a verdict has {parts:?}"), TIMEOUT, async || {
         let rows = json_lines(&cluster.run_gfs(&["slow", "--json", "--limit", "100"])?);
         let explain = |row: &Value| operate(cluster, &["slow", row["trail"].as_str().unwrap()]);
         let texts: Vec<String> = rows.iter().filter(|row| is_wanted(row)).map(explain).collect();
@@ -112,6 +87,7 @@ async fn check_verdict(
         Ok(())
     })
     .await
+    .unwrap();
 }
 
 async fn fill(cluster: &Cluster, names: usize) {
@@ -122,23 +98,19 @@ async fn fill(cluster: &Cluster, names: usize) {
     futures::future::try_join_all(made).await.unwrap();
 }
 
-/// Starts a cluster whose disks [`slow_disk_flag`] can slow down. `None` without a compiler for C.
-pub(crate) async fn start_with_slow_disks(shape: Shape) -> Option<Cluster> {
+/// Starts a cluster whose disks [`slow_disk_flag`] can slow down. Needs `cc`.
+pub(crate) async fn start_with_slow_disks(shape: Shape) -> Cluster {
     let mut cluster = Cluster::prepare(shape).unwrap();
     let flags = cluster.directory().display().to_string();
     let shim = format!("{flags}/slow_disk.so");
     std::fs::write(format!("{shim}.c"), include_str!("../../../src/slow_disk.c")).unwrap();
     let compiler =
         Command::new("cc").args(["-shared", "-fPIC", "-o", &shim, &format!("{shim}.c"), "-ldl"]).status();
-    let Ok(compiled) = compiler else {
-        eprintln!("skipped: there is no compiler for tests/src/slow_disk.c");
-        return None;
-    };
-    assert!(compiled.success());
+    assert!(compiler.unwrap().success());
     cluster.set_variables(&[("LD_PRELOAD", &shim), ("GFS_SLOW_DISKS", &flags)]);
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
-    Some(cluster)
+    cluster
 }
 
 /// The disk of this server is slow while this file exists.
@@ -148,7 +120,8 @@ pub(crate) fn slow_disk_flag(cluster: &Cluster, name: &str) -> PathBuf {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_disk_is_named_behind_each_door() {
-    let Some(mut cluster) = start_with_slow_disks(Shape::default()).await else { return };
+    require!(Need::Program("cc"));
+    let mut cluster = start_with_slow_disks(Shape::default()).await;
     fill(&cluster, 150).await;
     // A master reads its disk only for what it has not in memory.
     cluster.restart_cleanly("master-1").await.unwrap();
@@ -215,7 +188,7 @@ async fn slow_link_is_named_behind_each_door() {
     cluster.restart_all().unwrap();
     let is_up =
         |status: &gfs_client::ClusterStatusReply| status.servers.iter().filter(|it| it.alive).count() == 3;
-    cluster.wait_for_status("the chunkservers are there", PATIENCE, is_up).await.unwrap();
+    cluster.wait_for_status("the chunkservers are there", TIMEOUT, is_up).await.unwrap();
     fill(&cluster, 1).await;
     let doors = Doors::open(&cluster).await;
 
@@ -233,12 +206,9 @@ async fn master_that_waits_for_others_is_not_called_busy() {
     let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
     let frozen = chunkserver_at(&cluster, &cluster.address_of("chunkserver-3").unwrap()).await;
     cluster.pause("chunkserver-3").unwrap();
-    try_a_few_times(async |_| {
-        cluster.run_gfs(&["log"])?;
-        let parts = ["a server that does not answer", &format!("the wait for chunkserver {frozen},")];
-        check_verdict(&cluster, |row| row["call"] == "gfs log", parts, PATIENCE / 6).await
-    })
-    .await;
+    cluster.run_gfs(&["log"]).unwrap();
+    let parts = ["a server that does not answer", &format!("the wait for chunkserver {frozen},")];
+    check_verdict(&cluster, |row| row["call"] == "gfs log", parts).await;
     cluster.resume("chunkserver-3").unwrap();
 
     let fs = cluster.connect().patience(Duration::from_secs(8)).await.unwrap();
@@ -254,7 +224,7 @@ async fn master_that_waits_for_others_is_not_called_busy() {
     assert!(page.get("").body.contains("data-light=\"no_leader\""));
     let listed = operate(&cluster, &["slow", "--limit", "100"]);
     assert!(!listed.contains("Insight/"), "{listed}");
-    eventually("the metrics show no leader", PATIENCE, async || {
+    eventually("the metrics show no leader", TIMEOUT, async || {
         let (_, metrics) = page_at(&cluster.address_of(&leader).unwrap(), "/metrics").await?;
         ensure!(metrics.contains("\ngfs_master_leads 0"), "{metrics}");
         Ok(())

@@ -1,13 +1,8 @@
 //! `gfs cluster status` reports lost servers correctly.
 
-use std::time::Duration;
-
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 
 use crate::{complaint, json_lines, printed, until_printed};
-
-/// Time limit for changes that take a few seconds.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_without_a_quorum_names_missing_masters() {
@@ -19,7 +14,7 @@ async fn status_without_a_quorum_names_missing_masters() {
     let lost = others.pop().unwrap();
     let address = cluster.address_of(&lost).unwrap();
     cluster.kill(&lost).unwrap();
-    eventually("the killed master has no lag", PATIENCE, async || {
+    eventually("the killed master has no lag", TIMEOUT, async || {
         let status = &json_lines(&cluster.run_gfs(&["--json", "cluster", "status"])?)[0];
         let masters = status["masters"].as_array().unwrap();
         let master = masters.iter().find(|master| master["address"] == address.as_str()).unwrap();
@@ -31,7 +26,7 @@ async fn status_without_a_quorum_names_missing_masters() {
     until_printed(&cluster, "cluster status", &["silent for"]).await;
 
     cluster.kill(&second).unwrap();
-    eventually("the missing masters are named", PATIENCE, async || {
+    eventually("the missing masters are named", TIMEOUT, async || {
         let output = cluster.run_gfs(&["cluster", "status", "--timeout", "3s"])?;
         let message = complaint(&output);
         anyhow::ensure!(output.status.code() == Some(5), "{message}");
@@ -58,7 +53,7 @@ async fn lost_chunkserver_can_be_forgotten() {
 
     printed(&cluster.run_gfs(&["server", "maintenance", &name, "10min"]).unwrap());
     cluster.kill("chunkserver-4").unwrap();
-    eventually("the status shows the loss", PATIENCE, async || {
+    eventually("the status shows the loss", TIMEOUT, async || {
         let text = printed(&cluster.run_gfs(&["cluster", "status"])?);
         for part in
             ["chunkservers: 3 of 4 alive", "silent for", "in maintenance for", "`gfs server forget SERVER`"]
@@ -70,13 +65,7 @@ async fn lost_chunkserver_can_be_forgotten() {
     .await
     .unwrap();
     printed(&cluster.run_gfs(&["server", "maintenance", &name, "--end"]).unwrap());
-    eventually("the chunkserver is forgotten", PATIENCE, async || {
-        let output = cluster.run_gfs(&["cluster", "forget", &name])?;
-        anyhow::ensure!(output.status.success(), "{}", complaint(&output));
-        Ok(())
-    })
-    .await
-    .unwrap();
+    printed(&cluster.run_gfs(&["cluster", "forget", &name]).unwrap());
     assert_eq!(cluster.status().await.unwrap().servers.len(), 3);
     assert_eq!(cluster.run_gfs(&["cluster", "forget", &name]).unwrap().status.code(), Some(3));
 
@@ -85,5 +74,5 @@ async fn lost_chunkserver_can_be_forgotten() {
     let is_back = |status: &gfs_client::ClusterStatusReply| {
         status.servers.iter().any(|server| server.id == id && server.alive)
     };
-    cluster.wait_for_status("the chunkserver is listed again", PATIENCE, is_back).await.unwrap();
+    cluster.wait_for_status("the chunkserver is listed again", TIMEOUT, is_back).await.unwrap();
 }

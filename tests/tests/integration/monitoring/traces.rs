@@ -6,13 +6,13 @@ use std::net::TcpListener;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use gfs_client::fs::TrailId;
-use gfs_tests::{Cluster, Hosts, Loopback, Mounted, Shape, eventually};
+use gfs_tests::{Cluster, Mounted, Need, Shape, TIMEOUT, eventually, free_address, require};
 use serde_json::Value;
 
 use crate::monitoring::metrics::page_at;
-use crate::security::authentication::{PATIENCE, Person, assert_refused, closed, json_of, operate};
+use crate::security::authentication::{Person, assert_refused, closed, json_of, operate};
 use crate::{complaint, printed, until_printed};
 
 fn audit_lines(cluster: &Cluster) -> anyhow::Result<Vec<Value>> {
@@ -38,7 +38,7 @@ async fn files_that_are_sent_in_groups_keep_their_trails() {
         ensure!(trails.len() == 64, "{trails:?}");
         Ok(Vec::from_iter(trails))
     };
-    let trails = eventually("each file has a line with its own trail", PATIENCE, audited).await.unwrap();
+    let trails = eventually("each file has a line with its own trail", TIMEOUT, audited).await.unwrap();
     let noted = async || {
         let notes = fs.admin().calls_of_trails(&trails).await?.notes;
         for trail in &trails {
@@ -49,7 +49,7 @@ async fn files_that_are_sent_in_groups_keep_their_trails() {
         }
         Ok(notes)
     };
-    let notes = eventually("three replicas and the master have notes", PATIENCE, noted).await.unwrap();
+    let notes = eventually("three replicas and the master have notes", TIMEOUT, noted).await.unwrap();
     assert!(notes.iter().any(|note| note.call == "Drafts/PublishAll"), "no group was sent");
 
     let trail = trails[0].to_string();
@@ -100,14 +100,12 @@ async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
     until_printed(&cluster, &format!("slow {}", &trail[..16]), &["Master/AddChunk"]).await;
 
     cluster.kill("chunkserver-1").unwrap();
-    // On a busy machine, a client with so little patience may fail before it reads, or before it has told its note.
-    let connect = async || Ok(cluster.connect().patience(Duration::from_secs(1)).await?);
-    let impatient = eventually("a client connects", PATIENCE, connect).await.unwrap();
+    let impatient = cluster.connect().patience(Duration::from_secs(8)).await.unwrap();
     let lost = impatient.read("/large").await.unwrap_err();
     assert!(lost.to_string().ends_with(&format!("(trail {})", lost.trail().unwrap())), "{lost}");
-    let fail_and_look = async || {
-        let failed = complaint(&cluster.run_gfs(&["cat", "--timeout", "1s", "/large"])?);
-        let trail = &failed.split_once("`gfs slow ").with_context(|| failed.clone())?.1[..16];
+    let failed = complaint(&cluster.run_gfs(&["cat", "--timeout", "8s", "/large"]).unwrap());
+    let trail = &failed.split_once("`gfs slow ").expect(&failed).1[..16];
+    let look = async || {
         let shown = cluster.run_gfs(&["slow", trail])?;
         let text = String::from_utf8_lossy(&shown.stdout);
         ensure!(
@@ -115,19 +113,19 @@ async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
             "{shown:?}"
         );
         ensure!(shown.status.success() && complaint(&shown).contains("do not answer: s1"), "{shown:?}");
-        Ok(trail.to_owned())
+        Ok(())
     };
-    let trail = eventually("the error leads to its notes", PATIENCE, fail_and_look).await.unwrap();
+    eventually("the error leads to its notes", TIMEOUT, look).await.unwrap();
 
     // The collector is not there at first. It gets the spans when it comes.
-    let address = Loopback.address("collector").unwrap();
+    let address = free_address().unwrap();
     let mut follow = cluster.gfs(&["slow", "--follow", "--otlp", &format!("http://{address}")]).unwrap();
     let mut follow = follow.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut warnings = BufReader::new(follow.stderr.take().unwrap()).lines();
     assert!(warnings.next().unwrap().unwrap().contains("can't post to"));
     let collector = TcpListener::bind(address).unwrap();
     let spans =
-        tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(move || collect_spans(&collector))).await;
+        tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(move || collect_spans(&collector))).await;
     follow.kill().unwrap();
     follow.wait().unwrap();
     let trace = format!("{}{trail}", &fs.cluster_id().to_string()[..16]);
@@ -145,11 +143,12 @@ async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mount_counts_its_requests_and_losses_without_a_cluster() {
+    require!(Need::Fuse);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let port = Loopback.address("metrics").unwrap();
-    // The first write must succeed in this time, and the second fails after it.
-    let flags = ["-o", &format!("metrics={port},timeout=8s")];
-    let Some(mount) = Mounted::start(&cluster, "mount", &flags).unwrap() else { return };
+    let port = free_address().unwrap();
+    // The second write fails after this timeout.
+    let flags = ["-o", &format!("metrics={port},timeout=30s")];
+    let mount = Mounted::new(&cluster, "mount", &flags).unwrap();
     let point = mount.point().display().to_string();
     let mut file = std::fs::File::create(mount.point().join("secret-name")).unwrap();
     file.write_all(b"first").unwrap();
@@ -163,7 +162,7 @@ async fn mount_counts_its_requests_and_losses_without_a_cluster() {
         ensure!(stats["lost_files"] == 1 && stats["recent_errors"].as_u64() >= Some(1), "{stats}");
         Ok(stats)
     };
-    let stats = eventually("the loss is counted", PATIENCE, counted).await.unwrap();
+    let stats = eventually("the loss is counted", TIMEOUT, counted).await.unwrap();
     let writes = stats["requests"].as_array().unwrap().iter().find(|row| row["request"] == "write").unwrap();
     assert_eq!((&writes["count"], &writes["bytes"]), (&2.into(), &11.into()));
     let text = operate(&cluster, &["stats", &format!("{point}/not/looked/up")]);

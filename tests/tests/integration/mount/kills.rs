@@ -7,16 +7,13 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use gfs_tests::{Cluster, Mounted, Role, Shape};
+use gfs_tests::{Cluster, Mounted, Need, Role, Shape, TIMEOUT, require};
 use rustix::process::{Pid, Signal, kill_process};
-
-/// Time for a program to begin waiting, or to end. The calls of these mounts wait much longer.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "{what}");
+        assert!(began.elapsed() < TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -44,8 +41,9 @@ fn kill(mut child: Child, signal: Signal, line: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killing_a_long_truncate_stops_it() {
+    require!(Need::Fuse);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(mounted) = Mounted::start(&cluster, "mount", &[]).unwrap() else { return };
+    let mounted = Mounted::new(&cluster, "mount", &[]).unwrap();
     let file = mounted.point().join("file");
     fs::write(&file, "text").unwrap();
     let line = "exec truncate -s 900G $D/file";
@@ -58,8 +56,10 @@ async fn killing_a_long_truncate_stops_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_can_be_killed_during_an_outage() {
+    require!(Need::Fuse);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(mounted) = Mounted::start(&cluster, "mount", &["--timeout", "120s"]).unwrap() else { return };
+    // Far longer than the test: only the signal can end a call.
+    let mounted = Mounted::new(&cluster, "mount", &["--timeout", "10m"]).unwrap();
     let point = mounted.point();
     fs::write(point.join("old"), "old").unwrap();
     // This program waits for the mount only after the signal, when it closes its output.

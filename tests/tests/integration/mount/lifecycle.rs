@@ -6,28 +6,26 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use gfs_tests::{Cluster, Mounted, Shape};
+use gfs_tests::{Cluster, Mounted, Need, Shape, TIMEOUT, require};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::complaint;
 
-/// Time for a mount to come back.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn mount_is_taken_over_after_a_kill_and_for_an_upgrade() {
+    require!(Need::Fuse);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(first) = Mounted::start(&cluster, "mount", &[]).unwrap() else { return };
+    let first = Mounted::new(&cluster, "mount", &[]).unwrap();
     let point = first.point().to_owned();
     let again = cluster.gfs(&["mount"]).unwrap().arg(&point).output().unwrap();
     assert!(!again.status.success() && complaint(&again).contains("--replace"), "{}", complaint(&again));
 
     first.abandon().unwrap();
     assert!(fs::read_dir(&point).is_err());
-    let second = Mounted::start_at(&cluster, &point, &[]).unwrap().unwrap();
+    let second = Mounted::at(&cluster, &point, &[]).unwrap();
     let mut log = File::create(point.join("log")).unwrap();
     log.write_all(b"before ").unwrap();
-    let third = Mounted::start_at(&cluster, &point, &["--replace"]).unwrap().unwrap();
+    let third = Mounted::at(&cluster, &point, &["--replace"]).unwrap();
     log.write_all(b"and after").unwrap();
     log.sync_all().unwrap();
     assert_eq!(fs::read_to_string(point.join("log")).unwrap(), "before and after");
@@ -67,15 +65,16 @@ impl Drop for Background {
 fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "{what}");
+        assert!(began.elapsed() < TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mount_in_the_background_waits_for_masters_and_comes_back() {
+    require!(Need::Fuse);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(mounted) = Mounted::start(&cluster, "mount", &[]).unwrap() else { return };
+    let mounted = Mounted::new(&cluster, "mount", &[]).unwrap();
     let mount = Background(mounted.point().to_owned());
     fs::write(mount.0.join("file"), "text").unwrap();
     mounted.stop().unwrap();
@@ -104,8 +103,9 @@ async fn mount_in_the_background_waits_for_masters_and_comes_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_mount_refuses_writes_at_once_and_recovers() {
+    require!(Need::Fuse);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(mount) = Mounted::start(&cluster, "mount", &[]).unwrap() else { return };
+    let mount = Mounted::new(&cluster, "mount", &[]).unwrap();
     let fs = cluster.connect().await.unwrap();
     for (name, content) in [("first", ""), ("second", ""), ("ballast", "x")] {
         fs.write(format!("/full/{name}"), content).parents().await.unwrap();

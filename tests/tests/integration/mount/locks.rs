@@ -8,21 +8,16 @@ mod sqlite;
 
 use anyhow::ensure;
 use gfs_client::fs::ListedLock;
-use gfs_tests::{Cluster, Mounted, OldProgram, Role, Shape, eventually};
+use gfs_tests::{Cluster, Mounted, Need, Release, Role, Shape, eventually, require};
 use rustix::process::Signal;
 
-use self::program::{PATIENCE, Program, has_python, wait_until};
+use self::program::{ANSWER_TIMEOUT, Program, wait_until};
 
 const KINDS: [&str; 3] = ["flock", "fcntl", "ofd"];
 
-/// Mounts the cluster once for each list of flags. `None` if the story can't run here.
-pub(crate) fn mount<const N: usize>(cluster: &Cluster, flags: [&[&str]; N]) -> Option<[Mounted; N]> {
-    if !has_python() {
-        return None;
-    }
-    let start = |(number, flags)| Mounted::start(cluster, &format!("host-{number}"), flags).unwrap();
-    let mounts: Vec<Mounted> = flags.into_iter().enumerate().map(start).collect::<Option<_>>()?;
-    mounts.try_into().ok()
+/// Mounts the cluster once for each list of flags.
+pub(crate) fn mount<const N: usize>(cluster: &Cluster, flags: [&[&str]; N]) -> [Mounted; N] {
+    std::array::from_fn(|number| Mounted::new(cluster, &format!("host-{number}"), flags[number]).unwrap())
 }
 
 /// Waits until the leader lists such a lock on the file.
@@ -33,13 +28,14 @@ async fn listed(cluster: &Cluster, path: &str, is_wanted: impl Fn(&ListedLock) -
         ensure!(found.is_some(), "{locks:?}");
         Ok(locks.swap_remove(found.unwrap()))
     };
-    eventually("the leader lists the lock", PATIENCE, find).await.unwrap()
+    eventually("the leader lists the lock", ANSWER_TIMEOUT, find).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_of_each_kind_exclude_other_hosts() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     for kind in KINDS {
         let [shared, exclusive, unlock] =
             ["shared", "exclusive", "unlock"].map(|mode| format!("lock f {kind} {mode}"));
@@ -71,8 +67,9 @@ async fn locks_of_each_kind_exclude_other_hosts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_lock_different_ranges_of_one_file() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     let mut first = Program::with_file(here.point(), "file");
     first.run(&["lock f fcntl exclusive 0 10", "lock f ofd shared 20 10"]);
     let mut second = Program::with_file(there.point(), "file");
@@ -96,8 +93,9 @@ async fn hosts_lock_different_ranges_of_one_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signal_ends_a_wait_for_a_lock() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     for kind in KINDS {
         let lock = format!("f {kind} exclusive");
         let mut holder = Program::with_file(here.point(), kind);
@@ -123,8 +121,9 @@ async fn signal_ends_a_wait_for_a_lock() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deadlock_on_one_host_fails_one_of_the_waits() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([host]) = mount(&cluster, [&[]]) else { return };
+    let [host] = mount(&cluster, [&[]]);
     let mut programs = [0, 1].map(|byte| {
         let mut program = Program::with_file(host.point(), "file");
         program.run(&[&format!("lock f fcntl exclusive {byte} 1")]);
@@ -145,8 +144,9 @@ async fn deadlock_on_one_host_fails_one_of_the_waits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_and_waits_survive_a_change_of_the_leader() {
+    require!(Need::Fuse, Need::Python);
     let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     let mut holder = Program::with_file(here.point(), "file");
     holder.run(&["lock f flock exclusive", "lock f fcntl exclusive 0 10", "write f 0 before"]);
     let [mut waiter, mut other] = [(); 2].map(|()| Program::with_file(there.point(), "file"));
@@ -165,8 +165,9 @@ async fn locks_and_waits_survive_a_change_of_the_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn local_locks_exclude_only_programs_of_their_host() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([local, other]) = mount(&cluster, [&["--local-locks"], &[]]) else { return };
+    let [local, other] = mount(&cluster, [&["--local-locks"], &[]]);
     for kind in KINDS {
         let lock = format!("lock f {kind} exclusive");
         let mut holder = Program::with_file(local.point(), kind);
@@ -178,13 +179,15 @@ async fn local_locks_exclude_only_programs_of_their_host() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_reach_other_hosts_once_the_cluster_is_upgraded() {
-    let Some(old) = OldProgram::find_version_8().unwrap() else { return };
+    let release = Release::with_cluster_version(8);
+    require!(release, Need::Fuse, Need::Python);
+    let old = release.program().unwrap();
     // `Cluster::upgrade` waits for a log line of this level.
     let mut cluster = Cluster::prepare(Shape { masters: 3, log: Some("info"), ..Shape::default() }).unwrap();
     cluster.use_program(old.path());
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     let locks = ["lock f flock exclusive", "lock f fcntl exclusive 0 10"];
     let mut holder = Program::with_file(here.point(), "file");
     holder.run(&locks);
@@ -202,7 +205,7 @@ async fn locks_reach_other_hosts_once_the_cluster_is_upgraded() {
     }
     upgraded.iter().for_each(|name| cluster.restart(name).unwrap());
     cluster.leader().await.unwrap();
-    let late = Mounted::start(&cluster, "late", &[]).unwrap().unwrap();
+    let late = Mounted::new(&cluster, "late", &[]).unwrap();
     Program::with_file(late.point(), "file").run(&locks);
 
     cluster.restart("master-3").unwrap();

@@ -10,12 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use gfs_client::fs::{Changes, Gfs};
-use gfs_tests::{Cluster, Mounted, Shape, eventually};
+use gfs_tests::{Cluster, Mounted, Need, Shape, TIMEOUT, eventually, require};
 use rustix::fs::{Mode, OFlags, RawDir, XattrFlags};
 
 use crate::printed;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Two mounts of a cluster. On a closed cluster `one` is an administrator's, and `two` that of a plain user.
 struct Hosts {
@@ -26,7 +24,7 @@ struct Hosts {
 }
 
 impl Hosts {
-    async fn start(closed: bool) -> Option<Self> {
+    async fn start(closed: bool) -> Self {
         let cluster =
             Cluster::start(Shape { closed, masters: 1, shadows: 0, ..Shape::default() }).await.unwrap();
         let token = cluster.directory().join("alice.token");
@@ -37,9 +35,9 @@ impl Hosts {
             fs::set_permissions(&token, Permissions::from_mode(0o600)).unwrap();
             flags.extend(["--token-file", token.to_str().unwrap()]);
         }
-        let one = Mounted::start(&cluster, "one", &[]).unwrap()?;
-        let two = Mounted::start(&cluster, "two", &flags).unwrap()?;
-        Some(Self { one, two, fs: cluster.connect().await.unwrap(), _cluster: cluster })
+        let one = Mounted::new(&cluster, "one", &[]).unwrap();
+        let two = Mounted::new(&cluster, "two", &flags).unwrap();
+        Self { one, two, fs: cluster.connect().await.unwrap(), _cluster: cluster }
     }
 }
 
@@ -55,7 +53,8 @@ fn names_in(directory: &Path) -> io::Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn listing_has_each_lasting_name_once_despite_deletions() {
-    let Some(hosts) = Hosts::start(false).await else { return };
+    require!(Need::Fuse);
+    let hosts = Hosts::start(false).await;
     let name = |number: usize| format!("{number:04}-{}", "x".repeat(100));
     let directory = hosts.one.point();
     (0..200).for_each(|number| drop(File::create(directory.join(name(number))).unwrap()));
@@ -74,7 +73,8 @@ async fn listing_has_each_lasting_name_once_despite_deletions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_renames_of_one_entry_one_succeeds() {
-    let Some(hosts) = Hosts::start(false).await else { return };
+    require!(Need::Fuse);
+    let hosts = Hosts::start(false).await;
     for case in ["plain", "target seen", "target listed", "target replaced", "linked", "directory", "symlink"]
     {
         for target in ["taken", "cur/job"] {
@@ -110,7 +110,8 @@ type Call = fn(&Path) -> io::Result<()>;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_reach_the_file_that_has_replaced_another() {
-    let Some(hosts) = Hosts::start(false).await else { return };
+    require!(Need::Fuse);
+    let hosts = Hosts::start(false).await;
     let calls: [Call; 4] = [
         |path| fs::set_permissions(path, Permissions::from_mode(0o600)),
         |path| fs::hard_link(path, path.with_extension("link")),
@@ -136,6 +137,7 @@ async fn calls_reach_the_file_that_has_replaced_another() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_reach_the_directory_that_has_replaced_another() {
+    require!(Need::Fuse);
     let calls: [Call; 6] = [
         |path| fs::read(path.join("result")).map(drop),
         |path| fs::write(path.join("more"), "text"),
@@ -145,7 +147,7 @@ async fn calls_reach_the_directory_that_has_replaced_another() {
         |path| names_in(path).map(|names| assert_eq!(names, ["result"])),
     ];
     for closed in [false, true] {
-        let Some(hosts) = Hosts::start(closed).await else { return };
+        let hosts = Hosts::start(closed).await;
         for is_moved in [false, true] {
             for (number, call) in calls.iter().enumerate() {
                 let top = format!("/{number}-{is_moved}");
@@ -172,7 +174,8 @@ async fn calls_reach_the_directory_that_has_replaced_another() {
 /// `rm -r` and `find` work like this, and expect no other error than "not found".
 #[tokio::test(flavor = "multi_thread")]
 async fn open_directory_stays_the_same_when_it_is_replaced() {
-    let Some(hosts) = Hosts::start(false).await else { return };
+    require!(Need::Fuse);
+    let hosts = Hosts::start(false).await;
     let make = |directory: &File| rustix::fs::mkdirat(directory, "inner", Mode::RWXU);
     let create =
         |directory: &File| rustix::fs::openat(directory, "new", OFlags::CREATE, Mode::RUSR).map(drop);
@@ -191,8 +194,9 @@ async fn open_directory_stays_the_same_when_it_is_replaced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn name_that_is_replaced_all_the_time_can_be_read() {
     const ROUNDS: usize = 25;
+    require!(Need::Fuse);
     for closed in [false, true] {
-        let Some(hosts) = Hosts::start(closed).await else { return };
+        let hosts = Hosts::start(closed).await;
         let (here, there) = (hosts.one.point(), hosts.two.point());
         let publish = |round: usize| {
             replace(&here.join("file"), round.to_string());
@@ -224,7 +228,8 @@ async fn name_that_is_replaced_all_the_time_can_be_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_hosts_overwrite_and_read_one_file() {
-    let Some(hosts) = Hosts::start(false).await else { return };
+    require!(Need::Fuse);
+    let hosts = Hosts::start(false).await;
     hosts.fs.write("/number", "0").await.unwrap();
     std::thread::scope(|scope| {
         for mount in [&hosts.one, &hosts.two] {
@@ -243,9 +248,10 @@ async fn two_hosts_overwrite_and_read_one_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn open_file_stays_readable_when_another_host_replaces_it() {
+    require!(Need::Fuse);
     // The reader either finds nothing in the trash, or may not use it.
     for closed in [false, true] {
-        let Some(hosts) = Hosts::start(closed).await else { return };
+        let hosts = Hosts::start(closed).await;
         let trash = Duration::from_secs(if closed { 3600 } else { 0 });
         hosts.fs.create_dir("/d").changes(Changes::new().trash(trash)).await.unwrap();
         hosts.fs.create_dir("/d/e").await.unwrap();
@@ -256,7 +262,7 @@ async fn open_file_stays_readable_when_another_host_replaces_it() {
             open.push((File::open(hosts.two.point().join(&path)).unwrap(), length as u64));
             replace(&hosts.one.point().join(&path), "other");
         }
-        eventually("the mount knows of the deletions", PATIENCE, async || {
+        eventually("the mount knows of the deletions", TIMEOUT, async || {
             anyhow::ensure!(open.iter().all(|(file, _)| file.metadata().unwrap().nlink() == 0));
             Ok(())
         })
@@ -273,8 +279,9 @@ async fn open_file_stays_readable_when_another_host_replaces_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn directory_keeps_a_time_that_is_set_after_its_files() {
+    require!(Need::Fuse);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(mounted) = Mounted::start(&cluster, "mount", &["--fast-close"]).unwrap() else { return };
+    let mounted = Mounted::new(&cluster, "mount", &["--fast-close"]).unwrap();
     let time = SystemTime::UNIX_EPOCH + Duration::from_secs(9);
     for name in 0..10 {
         let directory = mounted.point().join(name.to_string());
@@ -291,7 +298,8 @@ async fn directory_keeps_a_time_that_is_set_after_its_files() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_mounts_with_a_users_token_owns_new_files() {
-    let Some(hosts) = Hosts::start(true).await else { return };
+    require!(Need::Fuse);
+    let hosts = Hosts::start(true).await;
     hosts.fs.create_dir("/all").mode(0o777).await.unwrap();
     let new = hosts.two.point().join("all/new");
     fs::create_dir(&new).unwrap();

@@ -9,17 +9,16 @@ use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context;
-use gfs_tests::{Cluster, Mounted, Role, Shape, Tree, eventually, gfs_binary};
+use gfs_tests::{
+    Cluster, Mounted, Need, Prerequisite, Role, Shape, TIMEOUT, Tree, eventually, gfs_binary, require,
+    test_name,
+};
 use rustix::process::Signal;
 
 use crate::complaint;
 
-/// Runs a shell script in a new directory of the mount. Skips the script if `program` is not installed.
+/// Runs a shell script in a new directory of the mount.
 fn run(mounted: &Mounted, program: &str, script: &str) {
-    let is_there = Command::new("sh").args(["-c", &format!("command -v {program}")]).output().unwrap();
-    if !is_there.status.success() {
-        return eprintln!("skipped, because {program} is not installed");
-    }
     let directory = mounted.point().join(program);
     fs::create_dir(&directory).unwrap();
     let mut shell = Command::new("sh");
@@ -76,12 +75,13 @@ EOF";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ordinary_programs_work_on_a_mount() {
+    require!(Need::Fuse);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(mounted) = Mounted::start(&cluster, "mount", &[]).unwrap() else { return };
+    let mounted = Mounted::new(&cluster, "mount", &[]).unwrap();
     std::thread::scope(|scope| {
         let programs =
             [("git", GIT), ("tar", TAR), ("rsync", RSYNC), ("sqlite3", SQLITE), ("python3", PYTHON)];
-        for (program, script) in programs {
+        for (program, script) in programs.into_iter().filter(|(name, _)| Need::Program(name).is_met()) {
             let mounted = &mounted;
             scope.spawn(move || run(mounted, program, script));
         }
@@ -99,7 +99,7 @@ async fn ordinary_programs_work_on_a_mount() {
     mounted.stop().unwrap();
     drop(open);
 
-    let again = Mounted::start(&cluster, "again", &["--read-only"]).unwrap().unwrap();
+    let again = Mounted::new(&cluster, "again", &["--read-only"]).unwrap();
     let differences = Tree::read(&again.point().join("tree")).unwrap().differences(&content);
     assert!(differences.is_empty(), "{differences:#?}");
     assert_eq!(fs::read(again.point().join("last")).unwrap(), b"written, but not closed");
@@ -213,9 +213,10 @@ fn append_lines(path: &Path, writer: usize, lines: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn appends_from_two_mounts_are_complete_and_intact() {
     const LINES: usize = 500;
+    require!(Need::Fuse);
     let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
-    let Some(one) = Mounted::start(&cluster, "one", &[]).unwrap() else { return };
-    let two = Mounted::start(&cluster, "two", &[]).unwrap().unwrap();
+    let one = Mounted::new(&cluster, "one", &[]).unwrap();
+    let two = Mounted::new(&cluster, "two", &[]).unwrap();
     std::thread::scope(|scope| {
         for (writer, mount) in [&one, &two, &two].into_iter().enumerate() {
             scope.spawn(move || append_lines(&mount.point().join("log"), writer, LINES));
@@ -243,9 +244,20 @@ async fn appends_from_two_mounts_are_complete_and_intact() {
 /// Looks up many names in one directory, so that the mount remembers all of them.
 #[tokio::test(flavor = "multi_thread")]
 async fn remembered_names_show_own_changes_at_once_and_others_soon() {
+    check_remembered_names(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_remembered_names_expire_within_seconds() {
+    check_remembered_names(Duration::from_secs(3)).await;
+}
+
+async fn check_remembered_names(visible_within: Duration) {
+    require!(Need::Fuse);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(one) = Mounted::start(&cluster, "one", &["--fast-close"]).unwrap() else { return };
-    let two = Mounted::start(&cluster, "two", &[]).unwrap().unwrap();
+    let one = Mounted::new(&cluster, "one", &["--fast-close"]).unwrap();
+    let two = Mounted::new(&cluster, "two", &[]).unwrap();
     let here = one.point().join("many");
     let there = two.point().join("many");
     fs::create_dir(&here).unwrap();
@@ -284,7 +296,7 @@ async fn remembered_names_show_own_changes_at_once_and_others_soon() {
         let began = Instant::now();
         let mut number = 20;
         while fs::exists(&new).unwrap() != (change == "made") {
-            assert!(began.elapsed() < Duration::from_secs(3), "{change} too late");
+            assert!(began.elapsed() < visible_within, "{change} too late");
             number += 1;
             look(number);
         }
@@ -307,10 +319,21 @@ fn make_many(directory: &Path, name: &str) {
 /// A mount that makes many files in a directory answers before the masters know them. Other hosts must not notice this.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_can_be_made_by_one_host_only() {
+    check_names_are_made_once(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_delegation_of_a_dead_host_ends_soon() {
+    check_names_are_made_once(Duration::from_secs(10)).await;
+}
+
+async fn check_names_are_made_once(usable_within: Duration) {
     const ROUNDS: usize = 100;
+    require!(Need::Fuse);
     let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
-    let Some(one) = Mounted::start(&cluster, "one", &[]).unwrap() else { return };
-    let two = Mounted::start(&cluster, "two", &["--fast-close"]).unwrap().unwrap();
+    let one = Mounted::new(&cluster, "one", &[]).unwrap();
+    let two = Mounted::new(&cluster, "two", &["--fast-close"]).unwrap();
     let here = one.point().join("d");
     let there = two.point().join("d");
     fs::create_dir(&here).unwrap();
@@ -345,15 +368,27 @@ async fn a_name_can_be_made_by_one_host_only() {
     one.kill().unwrap();
     let began = Instant::now();
     make_many(&there, "two");
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+    assert!(began.elapsed() < usable_within, "{:?}", began.elapsed());
     assert_eq!(fs::read_dir(&there).unwrap().count(), 60);
     two.stop().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mount_outlives_the_loss_of_the_cluster() {
+    check_loss_of_the_cluster(Duration::from_secs(8)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_calls_fail_soon_after_a_short_timeout() {
+    check_loss_of_the_cluster(Duration::from_secs(2)).await;
+}
+
+async fn check_loss_of_the_cluster(timeout: Duration) {
+    require!(Need::Fuse);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(mounted) = Mounted::start(&cluster, "mount", &["--timeout", "2s"]).unwrap() else { return };
+    let mounted =
+        Mounted::new(&cluster, "mount", &["--timeout", &format!("{}s", timeout.as_secs())]).unwrap();
     let path = mounted.point().join("file");
     let mut file = File::create(&path).unwrap();
     file.write_all(b"one").unwrap();
@@ -364,7 +399,7 @@ async fn mount_outlives_the_loss_of_the_cluster() {
     let refused = file.sync_all().unwrap_err();
     assert_eq!(refused.raw_os_error(), Some(rustix::io::Errno::IO.raw_os_error()), "{refused}");
     assert!(fs::metadata(mounted.point().join("other")).is_err());
-    assert!(began.elapsed() < Duration::from_secs(15), "{:?}", began.elapsed());
+    assert!(began.elapsed() < timeout.mul_f32(7.5), "{:?}", began.elapsed());
     // The first write after the failed sync fails, too. Later writes work again.
     assert!(file.write_all(b"two").is_err());
     cluster.restart_all().unwrap();
@@ -375,21 +410,21 @@ async fn mount_outlives_the_loss_of_the_cluster() {
     mounted.stop().unwrap();
 }
 
-/// A time limit of a mount that a test exceeds, and an outage that is longer.
-const LIMIT: [&str; 2] = ["--timeout", "1s"];
-const OUTAGE: Duration = Duration::from_secs(4);
-const PATIENCE: Duration = Duration::from_secs(60);
+/// A timeout of a mount that a test exceeds, and an outage that is longer.
+const LIMIT: [&str; 2] = ["--timeout", "4s"];
+const OUTAGE: Duration = Duration::from_secs(16);
 
 async fn content(cluster: &Cluster, path: &str) -> anyhow::Result<String> {
-    let content = cluster.client().await?.open(path).await?.read_at(0, 1000).await?;
+    let content = cluster.connect().await?.open(path).await?.read_at(0, 1000).await?;
     Ok(String::from_utf8(content.to_vec())?)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closed_files_and_new_ones_survive_an_outage() {
+    require!(Need::Fuse);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let flags = [&["--fast-close"], &LIMIT[..]].concat();
-    let Some(mounted) = Mounted::start(&cluster, "mount", &flags).unwrap() else { return };
+    let mounted = Mounted::new(&cluster, "mount", &flags).unwrap();
     let directory = mounted.point().join("d");
     fs::create_dir(&directory).unwrap();
     make_many(&directory, "old");
@@ -401,7 +436,7 @@ async fn closed_files_and_new_ones_survive_an_outage() {
     std::thread::sleep(OUTAGE);
     servers.iter().for_each(|server| cluster.resume(server).unwrap());
     cluster.wait_until_up().await.unwrap();
-    eventually("the letter is stored", PATIENCE, async || {
+    eventually("the letter is stored", TIMEOUT, async || {
         let letter = content(&cluster, "/d/letter").await?;
         anyhow::ensure!(letter == "important", "{letter:?}");
         Ok(())
@@ -416,9 +451,10 @@ async fn closed_files_and_new_ones_survive_an_outage() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_changes_replace_nothing_that_another_host_has_stored() {
+    require!(Need::Fuse);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let flags = [&["--fast-close"], &LIMIT[..]].concat();
-    let Some(mounted) = Mounted::start(&cluster, "mount", &flags).unwrap() else { return };
+    let mounted = Mounted::new(&cluster, "mount", &flags).unwrap();
     let path = mounted.point().join("letter");
     fs::write(&path, "old text").unwrap();
     File::open(&path).unwrap().sync_all().unwrap();
@@ -432,11 +468,11 @@ async fn late_changes_replace_nothing_that_another_host_has_stored() {
     mounted.signal(Signal::STOP).unwrap();
     servers.iter().for_each(|server| cluster.resume(server).unwrap());
     cluster.wait_until_up().await.unwrap();
-    let other = cluster.client().await.unwrap().open("/letter").await.unwrap();
-    other.write_at(0, "new text of another host".into()).await.unwrap();
-    other.settle_attributes().await.unwrap();
+    let other = cluster.connect().await.unwrap().open("/letter").await.unwrap();
+    other.write_at(0, "new text of another host").await.unwrap();
+    other.report_length().await.unwrap();
     mounted.signal(Signal::CONT).unwrap();
-    let name = eventually("the late text is stored", PATIENCE, async || {
+    let name = eventually("the late text is stored", TIMEOUT, async || {
         let names = fs::read_dir(mounted.point())?.map(|entry| Ok(entry?.file_name().into_string()));
         let names: Vec<_> = names.collect::<std::io::Result<_>>()?;
         let beside = names.into_iter().flatten().find(|name| name.starts_with("letter.unsaved-"));
@@ -445,7 +481,7 @@ async fn late_changes_replace_nothing_that_another_host_has_stored() {
     .await
     .unwrap();
     assert_eq!(content(&cluster, "/letter").await.unwrap(), "new text of another host");
-    eventually("the late text is complete", PATIENCE, async || {
+    eventually("the late text is complete", TIMEOUT, async || {
         let late = content(&cluster, &format!("/{name}")).await?;
         anyhow::ensure!(late == "late", "{late:?}");
         Ok(())
@@ -458,9 +494,20 @@ async fn late_changes_replace_nothing_that_another_host_has_stored() {
 /// Shells ignore errors of `close`, so a write to a file that is gone would be lost without a word.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_replaced_on_another_host_is_written_under_its_name() {
+    check_writes_to_replaced_files(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_other_host_sees_a_new_file_within_seconds() {
+    check_writes_to_replaced_files(Duration::from_secs(3)).await;
+}
+
+async fn check_writes_to_replaced_files(visible_within: Duration) {
+    require!(Need::Fuse);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(one) = Mounted::start(&cluster, "one", &[]).unwrap() else { return };
-    let two = Mounted::start(&cluster, "two", &[]).unwrap().unwrap();
+    let one = Mounted::new(&cluster, "one", &[]).unwrap();
+    let two = Mounted::new(&cluster, "two", &[]).unwrap();
     let here = one.point().join("file");
     let there = two.point().join("file");
     for change in ["replaced", "removed"] {
@@ -468,7 +515,7 @@ async fn a_file_replaced_on_another_host_is_written_under_its_name() {
             fs::write(&here, "old\n").unwrap();
             let began = Instant::now();
             while fs::read_to_string(&there).ok().as_deref() != Some("old\n") {
-                assert!(began.elapsed() < Duration::from_secs(3), "the file is seen too late");
+                assert!(began.elapsed() < visible_within, "the file is seen too late");
             }
             let is_removed = change == "removed";
             if is_removed {
@@ -494,9 +541,13 @@ async fn a_file_replaced_on_another_host_is_written_under_its_name() {
 #[test]
 fn pjdfstest_finds_no_error_on_a_mount() {
     let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("posix/run");
-    let output = Command::new(run).arg("pjdfstest").env("GFS_BIN", gfs_binary().unwrap()).output().unwrap();
+    // The script reports a missing prerequisite under this test's name.
+    let output = Command::new(run)
+        .arg("pjdfstest")
+        .env("GFS_TEST", test_name())
+        .env("GFS_BIN", gfs_binary().unwrap())
+        .output()
+        .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}{}", complaint(&output));
-    // If the script skips the test, its output says why.
-    eprint!("{text}");
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::process::Command;
 use std::time::Duration;
 
-use gfs_tests::{Cluster, Mounted, Role, Shape, TwoMounts};
+use gfs_tests::{Cluster, Mounted, Need, Role, Shape, TwoMounts, require};
 use rustix::fs::OFlags;
 
 /// How long random programs run. `make posix` runs them for an hour.
@@ -16,13 +16,25 @@ const CLOSED_FILES: usize = 400;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_on_two_mounts_see_what_was_stored() {
+    run_random_programs(Duration::from_secs(3)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_caches_of_two_mounts_expire_in_time() {
+    run_random_programs(Duration::ZERO).await;
+}
+
+/// Cached names and attributes may expire later than the manual says, by `delay`.
+async fn run_random_programs(delay: Duration) {
+    require!(Need::Fuse);
     let shape = Shape { masters: 3, chunkservers: 4, ..Shape::default() };
     let mut cluster = Cluster::start(shape).await.unwrap();
-    let Some(one) = Mounted::start(&cluster, "one", &[]).unwrap() else { return };
-    let two = Mounted::start(&cluster, "two", &["--fast-close"]).unwrap().unwrap();
+    let one = Mounted::new(&cluster, "one", &[]).unwrap();
+    let two = Mounted::new(&cluster, "two", &["--fast-close"]).unwrap();
     let points = [one.point().to_owned(), two.point().to_owned()];
     let mounts = TwoMounts { points, fast: [false, true], seed: 1 };
-    let judged = std::thread::spawn(move || mounts.run(TIME));
+    let judged = std::thread::spawn(move || mounts.run_with_delay(TIME, delay));
     // The programs go on while servers fail.
     let (leader, chunkserver) = (cluster.leader().await.unwrap(), cluster.names(Role::Chunkserver).remove(0));
     for server in [&chunkserver, &leader] {
@@ -47,12 +59,13 @@ enum End {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn other_host_finds_what_a_mount_took_before_its_end() {
+    require!(Need::Fuse);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some(other) = Mounted::start(&cluster, "other", &[]).unwrap() else { return };
+    let other = Mounted::new(&cluster, "other", &[]).unwrap();
     let text = |number: usize| format!("file {number}\n").repeat(number + 1);
     for end in [End::Terminated, End::UnmountedAndTerminated, End::Killed] {
         let name = format!("{end:?}");
-        let mounted = Mounted::start(&cluster, &name, &["--fast-close"]).unwrap().unwrap();
+        let mounted = Mounted::new(&cluster, &name, &["--fast-close"]).unwrap();
         let directory = mounted.point().join(&name);
         fs::create_dir(&directory).unwrap();
         // More than the kernel releases at a time. A killed mount promises nothing about them.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use gfs_proto::access::certificate::{Authority, PrivateKey, sign_chain};
 use gfs_proto::access::table::Method;
@@ -12,11 +11,9 @@ use gfs_proto::id::Uuid;
 use gfs_proto::leader::{Access, Master};
 use gfs_proto::net::{self, Net, TcpNet};
 use gfs_proto::{Environment, Error, pb};
-use gfs_tests::{Cluster, Shape, eventually};
+use gfs_tests::{Cluster, Shape, TIMEOUT, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// No request has this type in its first field, so a call that is let through fails before it has an effect.
 #[derive(Clone, prost::Message)]
@@ -96,7 +93,7 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
     let master = cluster.masters().remove(0);
     let chunkserver = cluster.address_of("chunkserver-1").unwrap();
     let as_master = net_of_server(&cluster.data_of("master-1"));
-    let mut admin = Master::new(net::channel(as_master.clone(), &master, PATIENCE).unwrap()).access();
+    let mut admin = Master::new(net::channel(as_master.clone(), &master, TIMEOUT).unwrap()).access();
 
     let mut callers =
         vec![("master", as_master), ("chunkserver", net_of_server(&cluster.data_of("chunkserver-2")))];
@@ -141,22 +138,22 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
         ("revoked", net_of_server(&cluster.data_of("chunkserver-3"))),
         ("stranger", Arc::new(TcpNet)),
     ]);
-    let status = cluster.client().await.unwrap().cluster_status().await.unwrap();
+    let status = cluster.connect().await.unwrap().admin().cluster_status().await.unwrap();
     let third = cluster.address_of("chunkserver-3").unwrap();
     let server = status.servers.iter().find(|server| server.address == third).unwrap().id;
     admin.revoke(pb::RevokeServerRequest { server }).await.unwrap();
     let to_chunkserver =
-        |net| net::channel_to(access::Role::Chunkserver, net, &chunkserver, PATIENCE).unwrap();
+        |net| net::channel_to(access::Role::Chunkserver, net, &chunkserver, TIMEOUT).unwrap();
     let revoked = to_chunkserver(net_of_server(&cluster.data_of("chunkserver-3")));
     let has_learnt = async || {
         anyhow::ensure!(!is_let_through(&revoked, Method::ChunkserverAdopt).await);
         Ok(())
     };
-    eventually("chunkservers learn of the revocation", PATIENCE, has_learnt).await.unwrap();
+    eventually("chunkservers learn of the revocation", TIMEOUT, has_learnt).await.unwrap();
 
-    let channels = callers.into_iter().map(|(name, net)| {
-        (name, net::channel(net.clone(), &master, PATIENCE).unwrap(), to_chunkserver(net))
-    });
+    let channels = callers
+        .into_iter()
+        .map(|(name, net)| (name, net::channel(net.clone(), &master, TIMEOUT).unwrap(), to_chunkserver(net)));
     let channels: Vec<_> = channels.collect();
     let mut rows: BTreeMap<Vec<&str>, Vec<&str>> = BTreeMap::new();
     for method in Method::ALL {
@@ -189,7 +186,7 @@ async fn recorded_connection_of_an_administrator_cant_be_replayed() {
     let cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
     let master = cluster.masters().remove(0);
     let as_master = net_of_server(&cluster.data_of("master-1"));
-    let mut admin = Master::new(net::channel(as_master, &master, PATIENCE).unwrap()).access();
+    let mut admin = Master::new(net::channel(as_master, &master, TIMEOUT).unwrap()).access();
     let token = add_user(&mut admin, "recorded", pb::UserKind::Admin).await;
 
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -207,8 +204,7 @@ async fn recorded_connection_of_an_administrator_cant_be_replayed() {
         }
         std::io::Result::Ok(())
     });
-    let mut relayed =
-        Master::new(net::channel(net_of_token(token, None), &relay, PATIENCE).unwrap()).access();
+    let mut relayed = Master::new(net::channel(net_of_token(token, None), &relay, TIMEOUT).unwrap()).access();
     add_user(&mut relayed, "made-once", pb::UserKind::Admin).await;
     relaying.abort();
     admin.remove_user(pb::RemoveUserRequest { name: "made-once".to_owned() }).await.unwrap();
@@ -217,7 +213,7 @@ async fn recorded_connection_of_an_administrator_cant_be_replayed() {
     assert!(!recorded.windows(9).any(|bytes| bytes == b"made-once"));
     let mut replay = tokio::net::TcpStream::connect(&master).await.unwrap();
     replay.write_all(&recorded).await.unwrap();
-    let closed = tokio::time::timeout(PATIENCE, replay.read_to_end(&mut Vec::new())).await;
+    let closed = tokio::time::timeout(TIMEOUT, replay.read_to_end(&mut Vec::new())).await;
     assert!(closed.is_ok(), "the master ends the connection");
     let users = admin.list_users(pb::ListUsersRequest::default()).await.unwrap().into_inner().users;
     assert!(users.iter().all(|user| user.name != "made-once"));

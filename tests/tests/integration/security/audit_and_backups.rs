@@ -1,13 +1,9 @@
 //! What a closed cluster leaves behind: its audit log, and encrypted backups.
 
-use std::time::Duration;
-
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 use serde_json::Value;
 
 use crate::{complaint, json_lines, printed};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 fn one_master(closed: bool) -> Shape {
     Shape { masters: 1, shadows: 0, chunkservers: 1, closed, ..Shape::default() }
@@ -38,7 +34,7 @@ async fn audit_log_has_changes_logins_and_refusals() {
     assert!(!stranger.output().unwrap().status.success());
     fs.remove((directory.id, "cat")).await.unwrap();
 
-    let text = eventually("the removal is in the audit log", PATIENCE, async || {
+    let text = eventually("the removal is in the audit log", TIMEOUT, async || {
         let text = audit_text(&cluster);
         anyhow::ensure!(text.contains("Files/Remove") && text.ends_with('\n'), "{text}");
         Ok(text)

@@ -3,17 +3,17 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
 
 use anyhow::ensure;
 use gfs_client::fs::{AccessMode, ErrorKind, Gfs, Token, UserKind};
 use gfs_proto::Environment;
-use gfs_tests::{Cluster, Hosts, Loopback, OldProgram, Role, Shape, eventually, gfs_binary};
+use gfs_tests::{
+    Cluster, Need, Prerequisite, Release, Role, Shape, TIMEOUT, eventually, free_address, gfs_binary, require,
+};
 use serde_json::Value;
 
 use crate::{complaint, json_lines, printed};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 /// The exit code without a valid token.
 pub(crate) const DENIED: Option<i32> = Some(7);
 
@@ -107,7 +107,8 @@ async fn seven_invited_servers_serve_only_those_with_tokens() {
     let refused = stranger.run(&["ls", "/", "--masters", &masters]);
     assert_refused(&refused, "this cluster is closed");
     assert_eq!(complaint(&refused).lines().count(), 1, "{refused:?}");
-    for old in [OldProgram::find().unwrap(), OldProgram::find_last().unwrap()].into_iter().flatten() {
+    for release in [0, 4].map(Release::with_cluster_version).into_iter().filter(Release::is_met) {
+        let old = release.program().unwrap();
         let refused = stranger.command(old.path(), &["ls", "/", "--masters", &masters]).output().unwrap();
         let told = complaint(&refused);
         assert!(!refused.status.success() && told.contains("this cluster is closed"), "{refused:?}");
@@ -142,7 +143,7 @@ async fn pasted_invitation_is_all_that_a_server_needs() {
     let cluster = Cluster::start(Shape { chunkservers: 0, ..closed() }).await.unwrap();
     let operator = Person::new(&cluster, "operator");
     for (role, list) in [("chunkserver", "chunkservers"), ("master", "masters")] {
-        let (data, address) = (cluster.directory().join(role), Loopback.address(role).unwrap());
+        let (data, address) = (cluster.directory().join(role), free_address().unwrap());
         let mut arguments = vec![role, "--data", data.to_str().unwrap(), "--listen", &address, "--invited"];
         let token = std::fs::read_to_string(cluster.token_file().unwrap()).unwrap();
         let mistaken = operator.run_with_input(&arguments, &token);
@@ -161,11 +162,11 @@ async fn pasted_invitation_is_all_that_a_server_needs() {
                 ensure!(listed.any(|one| one["alive"] == true || one["lag"].is_u64()) == wanted, "{status}");
                 Ok(())
             };
-            let joined = eventually("the server takes part", PATIENCE, async || is_in(true)).await;
+            let joined = eventually("the server takes part", TIMEOUT, async || is_in(true)).await;
             server.kill().unwrap();
             server.wait().unwrap();
             joined.unwrap();
-            eventually("the server is missed", PATIENCE, async || is_in(false)).await.unwrap();
+            eventually("the server is missed", TIMEOUT, async || is_in(false)).await.unwrap();
         }
     }
 }
@@ -223,7 +224,7 @@ async fn revoked_chunkserver_is_out_and_its_data_is_replaced() {
     let name = cluster.name_at(address.as_str().unwrap()).unwrap();
     cluster.excuse(&name).unwrap();
     operate(&cluster, &["server", "revoke", &id]);
-    eventually("three other servers have the file", PATIENCE, async || {
+    eventually("three other servers have the file", TIMEOUT, async || {
         let status = cluster.status().await?;
         ensure!(status.servers.iter().filter(|server| server.alive).count() == 3, "{status:?}");
         ensure!(cluster.run_gfs(&["fsck"])?.status.success());
@@ -239,13 +240,13 @@ async fn revoked_chunkserver_is_out_and_its_data_is_replaced() {
 async fn revoked_chunkserver_takes_a_piped_invitation() {
     let cluster = Cluster::start(Shape { chunkservers: 0, ..closed() }).await.unwrap();
     let operator = Person::new(&cluster, "operator");
-    let (data, address) = (cluster.directory().join("own"), Loopback.address("own").unwrap());
+    let (data, address) = (cluster.directory().join("own"), free_address().unwrap());
     let arguments = ["chunkserver", "--data", data.to_str().unwrap(), "--listen", &address, "--invited"];
     for _ in 0..2 {
         let mut command = operator.command(&gfs_binary().unwrap(), &arguments);
         let invitation = operate(&cluster, &["invite", "chunkserver"]);
         let mut server = start_with_input(command.stderr(Stdio::inherit()), &invitation);
-        let joined = eventually("the server has a key and takes part", PATIENCE, async || {
+        let joined = eventually("the server has a key and takes part", TIMEOUT, async || {
             let status = json_of(&cluster, &["access", "status"]);
             ensure!(
                 status["servers"][1].is_object() && status["servers"][1]["problem"].is_null(),
@@ -277,6 +278,7 @@ async fn client_takes_no_token_of_another_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn other_programs_trust_the_printed_authority() {
+    require!(Need::Program("curl"));
     let cluster = Cluster::start(Shape { chunkservers: 1, ..closed() }).await.unwrap();
     let file = cluster.directory().join("ca.pem");
     std::fs::write(&file, operate(&cluster, &["access", "ca"])).unwrap();
@@ -284,9 +286,7 @@ async fn other_programs_trust_the_printed_authority() {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--fail", "--noproxy", "*", "--cacert"]).arg(&file);
         curl.arg("--connect-to").arg(format!("::{}", cluster.address_of(name).unwrap()));
-        let Ok(output) = curl.arg("https://gfs.invalid/metrics").output() else {
-            return eprintln!("skipped: curl is missing");
-        };
+        let output = curl.arg("https://gfs.invalid/metrics").output().unwrap();
         assert!(printed(&output).contains("gfs_"), "{output:?}");
     }
 }

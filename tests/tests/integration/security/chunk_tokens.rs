@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
@@ -15,10 +14,7 @@ use gfs_proto::net::{Net, TcpNet, channel};
 use gfs_proto::pb::drafts_client::DraftsClient;
 use gfs_proto::pb::master_client::MasterClient;
 use gfs_proto::{Environment, Error, frame::Payload, pb};
-use gfs_tests::{Cluster, Shape, eventually};
-
-/// Time to notice a dead server and copy its chunks.
-const PATIENCE: Duration = Duration::from_secs(90);
+use gfs_tests::{Cluster, Shape, TIMEOUT, eventually};
 
 async fn closed(chunkservers: usize) -> (Cluster, Gfs) {
     let cluster = Cluster::start(Shape { closed: true, chunkservers, ..Shape::default() }).await.unwrap();
@@ -75,7 +71,7 @@ async fn no_call_fails_while_passes_and_modes_change() {
     let file = fs.open("/old").await.unwrap();
     let listed = fs.admin().chunks(&file).await.unwrap().remove(0);
     let mut master =
-        MasterClient::new(channel(administrator(&cluster), &cluster.masters()[0], PATIENCE).unwrap());
+        MasterClient::new(channel(administrator(&cluster), &cluster.masters()[0], TIMEOUT).unwrap());
     let links = Links::new(&Environment { net: administrator(&cluster), ..Environment::real() });
 
     let (rounds, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
@@ -109,9 +105,9 @@ async fn no_call_fails_while_passes_and_modes_change() {
             }
             Ok(())
         };
-        eventually("the passes work", PATIENCE, async || all_answer(false).await).await.unwrap();
+        eventually("the passes work", TIMEOUT, async || all_answer(false).await).await.unwrap();
         gfs(&cluster, change);
-        eventually("the change has arrived", PATIENCE, async || all_answer(ends_passes).await).await.unwrap();
+        eventually("the change has arrived", TIMEOUT, async || all_answer(ends_passes).await).await.unwrap();
         let before = rounds.load(Ordering::Relaxed);
         let went_on = async || {
             ensure!(
@@ -120,7 +116,7 @@ async fn no_call_fails_while_passes_and_modes_change() {
             );
             Ok(())
         };
-        eventually("the work goes on", PATIENCE, went_on).await.unwrap();
+        eventually("the work goes on", TIMEOUT, went_on).await.unwrap();
         assert!(file.read().await.unwrap() == old);
         let replica = fs.admin().read_replica(&listed, &listed.replicas[0], 0, 100).await.unwrap();
         assert_eq!(replica.bytes, old[..100]);
@@ -162,7 +158,7 @@ async fn closed_cluster_repairs_and_keeps_restarted_members() {
     let file = fs.open("/healed").await.unwrap();
     let victim = servers_of(&file).await.0.remove(0).address;
     cluster.kill(&cluster.name_at(&victim).unwrap()).unwrap();
-    eventually("every chunk has three equal replicas again", PATIENCE, async || {
+    eventually("every chunk has three equal replicas again", TIMEOUT, async || {
         for chunk in fs.admin().chunks(&file).await? {
             ensure!(
                 chunk.replicas.iter().filter(|server| server.address != victim).count() == 3,
@@ -182,7 +178,7 @@ async fn closed_cluster_repairs_and_keeps_restarted_members() {
 async fn draft_is_published_only_by_its_holder() {
     let (cluster, fs) = closed(3).await;
     let connect = async |net: Arc<dyn Net>| {
-        let channel = channel(net, &cluster.masters()[0], PATIENCE).unwrap();
+        let channel = channel(net, &cluster.masters()[0], TIMEOUT).unwrap();
         let open = pb::OpenSessionRequest { nonce: Environment::real().random.bits128().to_vec().into() };
         let session = MasterClient::new(channel.clone()).open_session(open).await.unwrap().into_inner();
         (DraftsClient::new(channel), session.client)
@@ -235,7 +231,7 @@ async fn draft_is_published_only_by_its_holder() {
 async fn lease_lets_only_those_read_who_may() {
     let (cluster, fs) = closed(3).await;
     let net = net_of(&gfs(&cluster, &["user", "add", "writer", "--uid", "2000"]));
-    let mut master = MasterClient::new(channel(net.clone(), &cluster.masters()[0], PATIENCE).unwrap());
+    let mut master = MasterClient::new(channel(net.clone(), &cluster.masters()[0], TIMEOUT).unwrap());
     let links = Links::new(&Environment { net, ..Environment::real() });
     for (mode, may_read) in [(0o666, true), (0o622, false)] {
         let file = fs.create(format!("/{mode:o}")).mode(mode).await.unwrap();

@@ -4,14 +4,13 @@ mod every_call;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::Duration;
 
-use gfs_tests::{Cluster, Mounted, Shape, eventually};
+use gfs_tests::{Cluster, Mounted, Need, Shape, TIMEOUT, eventually, require};
 
+use crate::files::conditions::until_cluster_version_is_newest;
 use crate::security::permissions::add_user;
-use crate::{complaint, printed};
+use crate::{complaint, json_lines, printed};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const DENIED: i32 = 7;
 
 /// Runs a script in the cluster's local directory, in which `gfs` has this token.
@@ -48,12 +47,14 @@ async fn add_volumes(cluster: &mut Cluster, paths: &[&str]) {
     for path in paths {
         cluster.add_volume(path, 1).await.unwrap();
     }
-    let takes_them = async || {
-        let added = cluster.run_gfs(&["user", "add", "first", "--backup", "--replace"])?;
-        anyhow::ensure!(added.status.success(), "{added:?}");
+    let newest = until_cluster_version_is_newest(&cluster.connect().await.unwrap()).await;
+    let have_risen = async || {
+        let volumes = json_lines(&cluster.run_gfs(&["volume", "list", "--json"])?);
+        anyhow::ensure!(volumes.iter().all(|volume| volume["version"] == newest), "{volumes:?}");
         Ok(())
     };
-    eventually("the volumes have the newest version", PATIENCE, takes_them).await.unwrap();
+    eventually("the volumes have the newest version", TIMEOUT, have_risen).await.unwrap();
+    add_user(cluster, &["first", "--backup", "--replace"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,13 +119,14 @@ async fn only_a_real_directory_can_confine() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mounts_share_a_directory_with_its_quota_and_locks() {
+    require!(Need::Fuse);
     let (cluster, token) = neighbours().await;
     as_admin(&cluster, "gfs set /k/own max-bytes=64MiB max-entries=100 trash=0s");
     let unsaved = cluster.directory().join("unsaved");
     let flags =
         ["--token-file", token.to_str().unwrap(), "--unsaved-directory", unsaved.to_str().unwrap(), "/k/own"];
-    let Some(first) = Mounted::start(&cluster, "a", &flags).unwrap() else { return };
-    let second = Mounted::start(&cluster, "b", &flags).unwrap().unwrap();
+    let first = Mounted::new(&cluster, "a", &flags).unwrap();
+    let second = Mounted::new(&cluster, "b", &flags).unwrap();
     let pod = |text| printed(&script(&cluster, &token, text));
     assert_eq!(pod("stat -f -c '%b %c %d' a").trim(), "16384 100 100");
     let shown = pod(
@@ -140,7 +142,7 @@ async fn mounts_share_a_directory_with_its_quota_and_locks() {
         anyhow::ensure!(shown.trim() == "3600000\n100 96", "{shown}");
         Ok(())
     };
-    eventually("the mount shows all appends, and four names", PATIENCE, is_counted).await.unwrap();
+    eventually("the mount shows all appends, and four names", TIMEOUT, is_counted).await.unwrap();
     first.stop().unwrap();
     second.stop().unwrap();
 }

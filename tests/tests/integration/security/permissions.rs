@@ -16,7 +16,7 @@ use gfs_proto::pb::claims_client::ClaimsClient;
 use gfs_proto::pb::files_client::FilesClient;
 use gfs_proto::pb::master_client::MasterClient;
 use gfs_proto::{Error as Cause, pb};
-use gfs_tests::{Cluster, Mounted, Shape, Tree};
+use gfs_tests::{Cluster, Mounted, Need, Shape, Tree, require};
 
 use crate::{complaint, printed};
 
@@ -49,10 +49,10 @@ impl Homes {
         Gfs::connect(self.cluster.masters()).token_file(token).await.unwrap()
     }
     /// Mounts with a token, at a directory that all local users can reach.
-    fn mount(&self, token: &Path, point: &Path) -> Option<Mounted> {
+    fn mount(&self, token: &Path, point: &Path) -> Mounted {
         let mut flags = vec!["--token-file", token.to_str().unwrap()];
         flags.extend(is_root().then_some("--allow-other"));
-        Mounted::start_at(&self.cluster, point, &flags).unwrap()
+        Mounted::at(&self.cluster, point, &flags).unwrap()
     }
 }
 
@@ -238,13 +238,12 @@ const OWN_WORK: &str = "
     seq 20000 >numbers && chmod 444 numbers && cp -p numbers copy && cmp numbers copy
     mkdir many && for i in $(seq 30); do echo $i >many/$i; done && chmod 555 many && test $(cat many/* | wc -l) = 30
     echo hidden >secret && chmod 600 secret
-    if command -v git >/dev/null; then
-        git init -q --template= repository && cd repository && cp ../numbers . && git add .
-        git -c user.name=a -c user.email=a@b commit -qm first && git gc -q && git fsck --strict
-    fi";
+    git init -q --template= repository && cd repository && cp ../numbers . && git add .
+    git -c user.name=a -c user.email=a@b commit -qm first && git gc -q && git fsck --strict";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mount_of_a_user_refuses_at_open() {
+    require!(Need::Fuse, Need::Program("git"));
     let homes = Homes::start().await;
     let bob = homes.connect(&homes.bob).await;
     for (path, mode) in [("/bob/public", 0o644), ("/bob/secret", 0o600), ("/bob/program", 0o4777)] {
@@ -253,7 +252,7 @@ async fn mount_of_a_user_refuses_at_open() {
     bob.create_dir("/bob/blind").mode(0o711).await.unwrap();
     bob.write("/bob/blind/f", "abc").await.unwrap();
     let point = tempfile::tempdir_in("/tmp").unwrap();
-    let Some(mounted) = homes.mount(&homes.alice, point.path()) else { return };
+    let mounted = homes.mount(&homes.alice, point.path());
     let at = |path: &str| mounted.point().join(path);
     printed(&shell_as(ALICE, &at("alice"), OWN_WORK));
     assert_eq!(bob.attributes("/alice/many/30").await.unwrap().owner, Some(ALICE));
@@ -283,16 +282,12 @@ async fn mount_of_a_user_refuses_at_open() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mount_of_a_host_keeps_users_apart_and_squashes_root() {
-    if !is_root() {
-        return eprintln!("skipped: only root can act as other users");
-    }
+    require!(Need::Root, Need::Fuse, Need::Program("git"));
     let homes = Homes::start().await;
     let admin = homes.cluster.connect().await.unwrap();
     admin.write("/of-root", "abc").mode(0o600).await.unwrap();
     let point = tempfile::tempdir_in("/tmp").unwrap();
-    let Some(mounted) = homes.mount(&add_user(&homes.cluster, &["host", "--host"]), point.path()) else {
-        return;
-    };
+    let mounted = homes.mount(&add_user(&homes.cluster, &["host", "--host"]), point.path());
     let at = |path: &str| point.path().join(path);
     printed(&shell_as(ALICE, &at("alice"), OWN_WORK));
     printed(&shell_as(BOB, &at("bob"), "cp ../alice/numbers ."));
@@ -307,7 +302,7 @@ async fn mount_of_a_host_keeps_users_apart_and_squashes_root() {
     mounted.stop().unwrap();
 
     let trusted = add_user(&homes.cluster, &["trusted", "--host", "--root"]);
-    let mounted = homes.mount(&trusted, point.path()).unwrap();
+    let mounted = homes.mount(&trusted, point.path());
     assert_eq!(fs::read(at("of-root")).unwrap(), b"abc");
     assert_eq!(fs::create_dir(at(".gfs")).unwrap_err().kind(), PermissionDenied);
     mounted.stop().unwrap();

@@ -12,11 +12,9 @@ use gfs_client::fs::{Gfs, Invitation};
 use gfs_proto::Environment;
 use gfs_proto::access::{self, Applicant, Fingerprint, Gate};
 use gfs_proto::id::Uuid;
-use gfs_tests::{Cluster, Hosts, Loopback, Role, Shape, eventually, gfs_binary};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually, free_address, gfs_binary};
 
-use crate::security::authentication::{
-    PATIENCE, Person, assert_refused, closed, json_of, operate, start_with_input,
-};
+use crate::security::authentication::{Person, assert_refused, closed, json_of, operate, start_with_input};
 use crate::{json_lines, printed};
 use programs::Programs;
 
@@ -100,7 +98,7 @@ async fn manual_makes_a_closed_cluster_and_a_user() {
     let mut shell =
         Shell::new(&unstarted).with("/srv/gfs-master --listen 10.0.0.2", "second --listen 10.0.0.2");
     for address in ["10.0.0.1:7000", "10.0.0.2:7000", "10.0.1.1:7100"] {
-        shell = shell.with(address, Loopback.address(address).unwrap());
+        shell = shell.with(address, free_address().unwrap());
     }
     let shell = shell.with("/srv/gfs-master", "first").with("/disk1/gfs", "disk");
     let [first, others] = blocks("Make a closed cluster");
@@ -115,7 +113,7 @@ async fn manual_makes_a_closed_cluster_and_a_user() {
         ensure!(status["access"] == "closed" && status["servers"][2].is_object(), "{status}");
         Ok(())
     };
-    eventually("both servers have joined", PATIENCE, have_joined).await.unwrap();
+    eventually("both servers have joined", TIMEOUT, have_joined).await.unwrap();
 
     let [user] = blocks("Users and tokens");
     printed(&shell.run(user[1], &shell.type_all(&user[..1])));
@@ -186,7 +184,7 @@ async fn assert_ends_invitations(cluster: &Cluster, recipe: impl FnOnce()) {
         assert!(refusal.contains("not valid any more"), "{refusal}");
         let file = cluster.invitation_file(server);
         let works = async || enroll(cluster, role, &std::fs::read_to_string(&file)?).await;
-        eventually("the file has a new invitation", PATIENCE, works).await.unwrap();
+        eventually("the file has a new invitation", TIMEOUT, works).await.unwrap();
     }
 }
 
@@ -234,7 +232,7 @@ async fn manual_shuts_out_servers_while_programs_work() {
             ensure!(alive.count() == wanted, "{status}");
             Ok(())
         };
-        eventually("the server is out, or back", PATIENCE, has_changed).await.unwrap();
+        eventually("the server is out, or back", TIMEOUT, has_changed).await.unwrap();
         programs.have_not_failed().await;
     }
 }

@@ -5,16 +5,14 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{Gfs, Token};
-use gfs_tests::{Cluster, Role, Shape, eventually, gfs_binary};
+use gfs_tests::{Cluster, Need, Role, Shape, TIMEOUT, eventually, gfs_binary, require};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::security::authentication::{
-    PATIENCE, Person, assert_refused, closed, json_of, operate, start_with_input,
-};
+use crate::security::authentication::{Person, assert_refused, closed, json_of, operate, start_with_input};
 use crate::{complaint, printed};
 
 /// A client that writes and reads files until it is stopped, or a call fails.
@@ -56,7 +54,7 @@ impl Load {
 
 /// The output of `gfs access status`, as soon as it meets a condition.
 pub(crate) async fn wait_for_access(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    let met = eventually(what, PATIENCE, async || {
+    let met = eventually(what, TIMEOUT, async || {
         let status = json_of(cluster, &["access", "status"]);
         ensure!(holds(&status), "{status}");
         Ok(status)
@@ -80,12 +78,7 @@ pub(crate) async fn prepare(cluster: &Cluster, master: &str) {
         "{declined:?}"
     );
     assert_eq!(json_of(cluster, &["cluster", "status"])["access"], "open");
-    let prepared = eventually("the cluster version allows it", PATIENCE, async || {
-        let output = operator.run_with_input(&arguments, "yes\n");
-        ensure!(output.status.success(), "{output:?}");
-        Ok(printed(&output))
-    });
-    assert!(prepared.await.unwrap().contains("`gfs backup` needs a token"));
+    assert!(printed(&operator.run_with_input(&arguments, "yes\n")).contains("`gfs backup` needs a token"));
     wait_for_access(cluster, "all servers have certificates", are_servers_ready).await;
 }
 
@@ -117,7 +110,7 @@ async fn running_cluster_is_closed_and_opened_under_load() {
         [(&["close", "--anyway"][..], false), (&["open"], true), (&["close", "--anyway"], false)]
     {
         operate(&cluster, &[&["access"], change].concat());
-        let in_force = eventually("the change is in force", PATIENCE, async || {
+        let in_force = eventually("the change is in force", TIMEOUT, async || {
             ensure!(list().status.success() == is_let_in);
             Ok(())
         });
@@ -201,7 +194,7 @@ async fn servers_that_missed_a_renewal_need_one_invitation() {
     })
     .await;
     let has_warned = async || cluster.logged("gfs invite master").pop().context("no warning");
-    eventually("the master says what it needs", PATIENCE, has_warned).await.unwrap();
+    eventually("the master says what it needs", TIMEOUT, has_warned).await.unwrap();
     for (_, role) in late {
         std::fs::write(file(&cluster, role), operate(&cluster, &["invite", role])).unwrap();
     }
@@ -245,7 +238,7 @@ async fn key_of_a_closed_cluster_never_travels_in_clear() {
         ensure!(cluster.status().await?.masters.len() == 2);
         Ok(())
     };
-    eventually("the shadow has joined", PATIENCE, has_joined).await.unwrap();
+    eventually("the shadow has joined", TIMEOUT, has_joined).await.unwrap();
     prepare(&cluster, "master-1").await;
     printed(&cluster.run_gfs(&["access", "close", "--lock-out-clients"]).unwrap());
 
@@ -259,11 +252,9 @@ async fn key_of_a_closed_cluster_never_travels_in_clear() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_comes_back_after_a_year_off() {
-    let Ok(library) = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output()
-    else {
-        return eprintln!("skipped: faketime is missing");
-    };
-    let library = printed(&library);
+    require!(Need::Program("faketime"));
+    let library = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
+    let library = printed(&library.unwrap());
     let next_year = [("LD_PRELOAD", library.trim()), ("FAKETIME", "+400d"), ("DONT_FAKE_MONOTONIC", "1")];
     let mut cluster = Cluster::start(Shape { masters: 3, chunkservers: 4, ..closed() }).await.unwrap();
     let ann = Person::with_token(&cluster, "ann", &["--admin"]);
@@ -285,7 +276,7 @@ async fn cluster_comes_back_after_a_year_off() {
     let join = ["chunkserver", "--data", data.to_str().unwrap(), "--listen", "127.0.0.1:0", "--invited"];
     let mut late = start_with_input(ann.command(&gfs_binary().unwrap(), &join).envs(next_year), &invitation);
     let has_ended = async || late.try_wait()?.context("it still runs");
-    eventually("the server gives up", PATIENCE, has_ended).await.unwrap();
+    eventually("the server gives up", TIMEOUT, has_ended).await.unwrap();
     let refused = late.wait_with_output().unwrap();
     assert!(!refused.status.success() && complaint(&refused).contains("not valid any more"), "{refused:?}");
 }

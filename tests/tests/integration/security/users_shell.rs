@@ -5,17 +5,15 @@ use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
 
 use futures::TryStreamExt;
 use gfs_client::fs::Changes;
-use gfs_tests::{Role, eventually};
+use gfs_tests::{Role, TIMEOUT, eventually};
 use serde_json::Value;
 
 use crate::security::permissions::Homes;
 use crate::{complaint, printed};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const DENIED: i32 = 7;
 
 /// A script that runs in the cluster's local directory, in which `gfs` has this token.
@@ -84,7 +82,7 @@ async fn copies_are_private_before_they_are_complete() {
         let mut put = script(&homes, &homes.alice, &command).spawn().unwrap();
         let fs = homes.cluster.connect().await.unwrap();
         let is_stored = async || Ok(fs.attributes(format!("{directory}/f")).await?);
-        eventually("the file is stored", PATIENCE, is_stored).await.unwrap();
+        eventually("the file is stored", TIMEOUT, is_stored).await.unwrap();
         put.kill().unwrap();
         put.wait().unwrap();
         assert_eq!(modes(&homes, directory, &[""]).await, "700");
@@ -229,7 +227,7 @@ async fn audit_lines_have_the_real_path() {
         anyhow::ensure!(text.contains("/bob/end") && text.ends_with('\n'), "{text}");
         Ok(text)
     };
-    let text = eventually("the last change is in the audit log", PATIENCE, read).await.unwrap();
+    let text = eventually("the last change is in the audit log", TIMEOUT, read).await.unwrap();
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     for (call, result, path) in [
         ("Master/Locate", "refused", "/secret"),

@@ -9,16 +9,16 @@ use gfs_proto::leader::Master;
 use gfs_proto::net::{self, Net, TcpNet};
 use gfs_proto::volume::Volume;
 use gfs_proto::{Environment, Error, pb};
-use gfs_tests::{Cluster, ROOT_GROUP, Role, Shape, eventually};
+use gfs_tests::{Cluster, ROOT_GROUP, Role, Shape, TIMEOUT, eventually};
 
+use crate::complaint;
 use crate::security::access_table::Unreadable;
-use crate::security::authentication::{PATIENCE, Person, closed, operate};
+use crate::security::authentication::{Person, closed, operate};
 use crate::security::rotation::{are_servers_ready, prepare, start_relay, wait_for_access};
-use crate::{complaint, printed};
 
 /// Looks up a volume's top directory at its first master, on a new connection.
 async fn look_up(volume: &Volume, net: &Arc<dyn Net>) -> Result<(), Error> {
-    let master = Master::of_cluster(net::channel(net.clone(), &volume.masters[0], PATIENCE)?, volume.cluster);
+    let master = Master::of_cluster(net::channel(net.clone(), &volume.masters[0], TIMEOUT)?, volume.cluster);
     let at = Some(pb::Address { path: volume.path.to_string(), ..Default::default() });
     master.files().look(pb::LookRequest { at, ..Default::default() }).await?;
     Ok(())
@@ -30,7 +30,7 @@ async fn until_answer(
     net: &Arc<dyn Net>,
     is_wanted: impl Fn(&Result<(), Error>) -> bool,
 ) {
-    let answered = eventually(what, PATIENCE, async || {
+    let answered = eventually(what, TIMEOUT, async || {
         let answer = look_up(volume, net).await;
         ensure!(is_wanted(&answer), "{answer:?}");
         Ok(())
@@ -63,7 +63,7 @@ async fn removed_user_and_revoked_server_are_out_of_a_volume() {
     assert!(is_shut_out(&look_up(&volume, &ann).await), "as soon as the command returns");
 
     let server = Gate::open(&[cluster.data_of("chunkserver-1")], &Environment::real()).unwrap();
-    let channel = net::channel(server.net(Arc::new(TcpNet)), &volume.masters[0], PATIENCE).unwrap();
+    let channel = net::channel(server.net(Arc::new(TcpNet)), &volume.masters[0], TIMEOUT).unwrap();
     let ask = async || Master::of_cluster(channel.clone(), volume.cluster).leader(pb::LeaderRequest {}).await;
     ask().await.unwrap();
     cluster.expect_error("revoked");
@@ -72,7 +72,7 @@ async fn removed_user_and_revoked_server_are_out_of_a_volume() {
 
     // The volume misses a removal, and comes back while the root group can't reach it. So does a restored one.
     cluster.kill(&master).unwrap();
-    let refused = cluster.run_gfs(&["user", "remove", "bob", "--timeout", "3s"]).unwrap();
+    let refused = cluster.run_gfs(&["user", "remove", "bob", "--timeout", "8s"]).unwrap();
     assert!(!refused.status.success() && complaint(&refused).contains("/v"), "{refused:?}");
     cluster.pause_group(ROOT_GROUP).unwrap();
     cluster.restart(&master).unwrap();
@@ -98,11 +98,11 @@ async fn closing_and_renewal_count_the_masters_of_volumes() {
     cluster.restart(&shadow).unwrap();
     let is_listed =
         async || cluster.listed_volume("/v").await?.masters.into_iter().find(|at| *at == relay).context("no");
-    eventually("the root group knows the shadow", PATIENCE, is_listed).await.unwrap();
+    eventually("the root group knows the shadow", TIMEOUT, is_listed).await.unwrap();
 
     prepare(&cluster, "master-1").await;
     cluster.kill(&shadow).unwrap();
-    let refused = cluster.run_gfs(&["access", "close", "--lock-out-clients", "--timeout", "3s"]).unwrap();
+    let refused = cluster.run_gfs(&["access", "close", "--lock-out-clients", "--timeout", "8s"]).unwrap();
     assert!(!refused.status.success() && complaint(&refused).contains(&relay), "{refused:?}");
     cluster.restart(&shadow).unwrap();
     wait_for_access(&cluster, "the shadow is back", are_servers_ready).await;
@@ -117,17 +117,13 @@ async fn closing_and_renewal_count_the_masters_of_volumes() {
     );
 
     cluster.kill_group("/v").unwrap();
-    assert!(!cluster.run_gfs(&["access", "renew-ca", "--timeout", "3s"]).unwrap().status.success());
-    let finish = ["access", "renew-ca", "--finish", "--lock-out-clients", "--timeout", "3s"];
-    assert!(complaint(&cluster.run_gfs(&finish).unwrap()).contains("--anyway"));
+    assert!(!cluster.run_gfs(&["access", "renew-ca", "--timeout", "8s"]).unwrap().status.success());
+    let finish = ["access", "renew-ca", "--finish", "--lock-out-clients"];
+    let refused = cluster.run_gfs(&[&finish[..], &["--timeout", "8s"]].concat()).unwrap();
+    assert!(complaint(&refused).contains("--anyway"));
     cluster.restart_group("/v").unwrap();
     wait_for_access(&cluster, "the volume has the new authority", are_servers_ready).await;
-    let finished = async || {
-        let output = cluster.run_gfs(&finish)?;
-        ensure!(output.status.success(), "{output:?}");
-        Ok(printed(&output))
-    };
-    eventually("the renewal ends", PATIENCE, finished).await.unwrap();
+    operate(&cluster, &finish);
     until_answer("a new token works", &volume, &net_of_new_user(&cluster, "ann"), Result::is_ok).await;
 }
 
@@ -160,7 +156,7 @@ async fn each_rpc_goes_to_the_group_of_its_row() {
     cluster.add_volume("/v", 1).await.unwrap();
     let volume = cluster.listed_volume("/v").await.unwrap();
     let [at_root, at_volume] = [&cluster.masters()[0], &volume.masters[0]]
-        .map(|address| net::channel(Arc::new(TcpNet), address, PATIENCE).unwrap());
+        .map(|address| net::channel(Arc::new(TcpNet), address, TIMEOUT).unwrap());
     let mut rows = std::collections::BTreeMap::<String, String>::new();
     let mut methods: Vec<_> =
         Method::ALL.iter().filter(|method| !method.name().starts_with("Chunkserver/")).collect();

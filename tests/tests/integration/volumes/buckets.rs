@@ -22,7 +22,7 @@ async fn volumes_are_buckets_and_a_silent_one_stops_no_other() {
     let mut cluster = Cluster::start(Shape { chunkservers: 2, ..closed() }).await.unwrap();
     operate(&cluster, &["mkdir", "-p", "/plain", "/outer/empty"]);
     cluster.add_volume("/outer/dir/inner", 1).await.unwrap();
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     cluster.add_volume("/photos", 1).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     operate(&cluster, &["user", "add", "ann", "--uid", "1501"]);
@@ -98,7 +98,7 @@ async fn volumes_are_buckets_and_a_silent_one_stops_no_other() {
 async fn volume_holds_the_buckets_of_a_gateway() {
     let mut cluster = Cluster::start(Shape { chunkservers: 2, ..Shape::default() }).await.unwrap();
     cluster.add_volume("/s3", 1).await.unwrap();
-    let Some(s3) = Gateway::start_with(&cluster, &["--root", "/s3"]).await else { return };
+    let s3 = Gateway::start_with(&cluster, &["--root", "/s3"]).await;
     let key = Key::new(&cluster, &[]);
     assert_answer(&s3.ask(&key, "PUT /work", &[]), 200, "");
     assert_answer(&s3.ask(&key, "PUT /work/a/one", &["--data-binary", "text"]), 200, "etag");

@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::ensure;
 use gfs_client::fs::{Changes, Gfs, New};
-use gfs_tests::{Cluster, Shape, eventually};
+use gfs_tests::{Cluster, Shape, TIMEOUT, eventually};
 
 use crate::complaint;
-use crate::security::authentication::{DENIED, PATIENCE, Person, closed, json_of};
+use crate::security::authentication::{DENIED, Person, closed, json_of};
 
 const FILL: [&str; 5] = ["volume", "fill", "/photos", "--from", "/old"];
 const MIB: u64 = 1 << 20;
@@ -101,7 +101,7 @@ async fn fill_makes_an_equal_tree_despite_kills_and_a_writer() {
             ensure!(fs.usage("/photos").await?.files >= files);
             Ok(())
         };
-        eventually("files are copied", PATIENCE, has_copied).await.unwrap();
+        eventually("files are copied", TIMEOUT, has_copied).await.unwrap();
         fill.kill().unwrap();
         fill.wait().unwrap();
         assert_eq!(ann.run(&["ls", "/photos"]).status.code(), DENIED);

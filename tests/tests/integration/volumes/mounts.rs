@@ -3,12 +3,11 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::ensure;
 use gfs_client::fs::{Changes, Gfs};
-use gfs_tests::{Cluster, Mounted, ROOT_GROUP, Shape, eventually};
+use gfs_tests::{Cluster, Mounted, Need, ROOT_GROUP, Shape, require};
 
 use crate::mount::locks::mount;
-use crate::mount::locks::program::{PATIENCE, Program, wait_until};
+use crate::mount::locks::program::{Program, wait_until};
 use crate::printed;
 use crate::security::authentication::{Person, closed, operate};
 
@@ -31,8 +30,9 @@ fn begin_call(program: &mut Program, line: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mounts_cross_borders_of_volumes_that_come_and_go() {
+    require!(Need::Fuse, Need::Python);
     let mut cluster = Cluster::start(closed()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     let (fs, point) = (cluster.connect().await.unwrap(), here.point());
     shell(
         point,
@@ -76,7 +76,7 @@ async fn mounts_cross_borders_of_volumes_that_come_and_go() {
     for (path, name, names) in
         [("/data/photos", "top", "tree\n"), ("/data/photos/tree", "below", "link\nsub\n")]
     {
-        let inside = Mounted::start(&cluster, name, &[path]).unwrap().unwrap();
+        let inside = Mounted::new(&cluster, name, &[path]).unwrap();
         assert_eq!(shell(inside.point(), "echo 1 >a; mv a b; rm b; df . >/dev/null; ls"), names);
     }
 
@@ -99,11 +99,7 @@ async fn mounts_cross_borders_of_volumes_that_come_and_go() {
 
     program.run(&["remove other/new"]);
     operate(&cluster, &["trash", "empty", "/other"]);
-    let remove = async || {
-        ensure!(cluster.run_gfs(&["volume", "remove", "/other"])?.status.success());
-        Ok(())
-    };
-    eventually("the volume is removed", PATIENCE, remove).await.unwrap();
+    operate(&cluster, &["volume", "remove", "/other"]);
     cluster.retire_volume("/other").unwrap();
     wait_until("the volume's name is gone", || program.call("size other") == "ENOENT");
     assert_eq!(shell(point, "mkdir other; mv file other; cat other/file; mv other plain"), "two\n");
@@ -111,9 +107,10 @@ async fn mounts_cross_borders_of_volumes_that_come_and_go() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_volume_stops_nothing_else_on_a_mount() {
+    require!(Need::Fuse, Need::Python);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     cluster.add_volume("/photos", 1).await.unwrap();
-    let Some([here, there, hasty]) = mount(&cluster, [&WAITS, &WAITS, &["--timeout", "2s"]]) else { return };
+    let [here, there, hasty] = mount(&cluster, [&WAITS, &WAITS, &["--timeout", "8s"]]);
     let fs = cluster.connect().await.unwrap();
     shell(here.point(), "mkdir photos/sub; printf old >photos/old");
     let mut killed = Program::with_file(here.point(), "photos/killed");
@@ -155,8 +152,8 @@ async fn silent_volume_stops_nothing_else_on_a_mount() {
 
     // The kernel has allowed this call by the mode of the stub, which is not that of the directory.
     operate(&cluster, &["chmod", "700", "/photos"]);
-    let inside = Mounted::start(&cluster, "inside", &["--timeout", "10m", "/photos"]).unwrap().unwrap();
-    let fresh = Mounted::start(&cluster, "fresh", &WAITS).unwrap().unwrap();
+    let inside = Mounted::new(&cluster, "inside", &["--timeout", "10m", "/photos"]).unwrap();
+    let fresh = Mounted::new(&cluster, "fresh", &WAITS).unwrap();
     cluster.pause_group("/photos").unwrap();
     let mut early = Program::start(fresh.point());
     early.call("size photos");

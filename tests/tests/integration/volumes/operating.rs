@@ -5,11 +5,12 @@ use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context, ensure};
 use gfs_client::fs::{EntryId, ErrorKind, Gfs};
-use gfs_tests::{Cluster, Hosts, Loopback, ROOT_GROUP, Role, Shape, eventually, gfs_binary, gfs_has_faults};
+use gfs_tests::{
+    Cluster, ROOT_GROUP, Role, Shape, TIMEOUT, eventually, free_address, gfs_binary, gfs_has_faults,
+};
 use serde_json::{Value, json};
 
-use crate::security::authentication::PATIENCE;
-use crate::{complaint, json_lines, printed, until_printed};
+use crate::{complaint, json_lines, printed, run_once, until_printed};
 
 const PHOTOS: &str = "/data/photos";
 
@@ -31,23 +32,32 @@ fn refusal(output: &Output, code: i32) -> String {
     complaint(output)
 }
 
+/// Waits until every group has noticed that one chunkserver is down.
+async fn until_a_server_is_silent(cluster: &Cluster) {
+    until_printed(cluster, "server list", &["silent for"]).await;
+    for group in cluster.groups() {
+        let has_noticed = async || {
+            let status = cluster.status_of(&group).await?;
+            ensure!(status.servers.iter().any(|server| !server.alive), "{status:?}");
+            Ok(())
+        };
+        eventually("the group misses the server", TIMEOUT, has_noticed).await.unwrap();
+    }
+}
+
+/// Repeats a command that only reads, until it fails in this way.
 async fn until_refused(cluster: &Cluster, line: &str, code: i32, part: &str) -> Output {
     let is_refused = async || {
         let output = run(cluster, line);
         ensure!(output.status.code() == Some(code) && complaint(&output).contains(part), "{output:?}");
         Ok(output)
     };
-    eventually(&format!("`gfs {line}` is refused"), PATIENCE, is_refused).await.unwrap()
+    eventually(&format!("`gfs {line}` is refused"), TIMEOUT, is_refused).await.unwrap()
 }
 
 /// Runs commands at the same time, because each waits for a silent volume.
 fn run_all<const N: usize>(cluster: &Cluster, lines: [&str; N]) -> [Output; N] {
-    // On a loaded machine, the root group may miss the short time limit, too.
-    let is_final = |output: &Output| output.status.code() != Some(5) || complaint(output).contains(PHOTOS);
-    let run_one = |line: &str| {
-        let early = (0..3).map(|_| run(cluster, &format!("{line} --timeout 5s"))).find(is_final);
-        early.unwrap_or_else(|| run(cluster, line))
-    };
+    let run_one = |line: &str| run(cluster, &format!("{line} --timeout 15s"));
     std::thread::scope(|scope| {
         let running = lines.map(|line| scope.spawn(move || run_one(line)));
         running.map(|thread| thread.join().unwrap())
@@ -130,7 +140,7 @@ async fn commands_cover_volumes_and_name_a_silent_one() {
     cluster.restart(first).unwrap();
     until_refused(&cluster, "ls /data/photos --timeout 1s", 5, "only 1 of 2 masters answer").await;
     let recover = format!("master recover --data {}", cluster.data_of(second).display());
-    until_refused(&cluster, &recover, 1, "another master of this cluster runs").await;
+    assert!(refusal(&run(&cluster, &recover), 1).contains("another master of this cluster runs"));
     let login =
         format!("login --name second --token-file second --data {}", cluster.data_of(first).display());
     let mut login = cluster.gfs(&login.split(' ').collect::<Vec<_>>()).unwrap();
@@ -172,7 +182,7 @@ async fn check_commands_with_all_groups(cluster: &Cluster) {
     let follower = masters.iter().find(|master| master["role"] == "follower").unwrap();
     assert_eq!((masters.len(), &follower["volume"]), (4, &json!(PHOTOS)));
     let [name, address] = ["name", "address"].map(|field| follower[field].as_str().unwrap());
-    until_printed(cluster, &format!("master transfer-leader {name}"), &[address]).await;
+    run_once(cluster, &format!("master transfer-leader {name}"), &[address]);
     refusal(&run(cluster, &format!("master remove {name} --volume /logs")), 3);
 }
 
@@ -184,7 +194,7 @@ async fn until_replicas_are_counted(cluster: &Cluster, replicas: u64) {
         }
         Ok(())
     };
-    eventually("the servers' replicas are counted", PATIENCE, are_counted).await.unwrap();
+    eventually("the servers' replicas are counted", TIMEOUT, are_counted).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -206,12 +216,11 @@ async fn drained_server_is_needed_by_no_volume() {
         until_refused(&cluster, &format!("ok-to-stop {server} --enough 1"), 5, "could not be read").await;
     assert!(String::from_utf8_lossy(&stop.stdout).contains(&paths[0]), "{stop:?}");
     cluster.kill(&name).unwrap();
-    until_printed(&cluster, "server list", &["silent for"]).await;
-    until_refused(&cluster, &format!("server forget {server}"), 2, "last replica").await;
+    until_a_server_is_silent(&cluster).await;
+    assert!(refusal(&run(&cluster, &format!("server forget {server}")), 2).contains("last replica"));
     cluster.restart(&name).unwrap();
-    cluster.wait_until_up().await.unwrap();
-
-    until_printed(&cluster, &format!("server drain {server}"), &["safe to remove"]).await;
+    cluster.wait_for_all_groups().await.unwrap();
+    run_once(&cluster, &format!("server drain {server}"), &["safe to remove"]);
     cluster.kill_group(PHOTOS).unwrap();
     for output in run_all(&cluster, ["server list", "cluster status"]) {
         let text = printed(&output);
@@ -227,7 +236,8 @@ async fn drained_server_is_needed_by_no_volume() {
 
     cluster.kill(&name).unwrap();
     cluster.empty_data(&name, false).unwrap();
-    until_printed(&cluster, &format!("server forget {server}"), &["is forgotten"]).await;
+    until_a_server_is_silent(&cluster).await;
+    run_once(&cluster, &format!("server forget {server}"), &["is forgotten"]);
     for path in &paths {
         assert_eq!(&fs.read_to_string(path).await.unwrap(), path);
     }
@@ -255,7 +265,7 @@ async fn each_group_of_a_closed_cluster_is_restored_alone() {
 
     // A drill can't take the place of a running volume, and leaves nothing behind.
     let invited = format!("--invited {}", cluster.invitation_file(Role::Master).display());
-    let address = Loopback.address("drill").unwrap();
+    let address = free_address().unwrap();
     let drill = format!("restore all.volume-1 --key key --data drill --listen {address} {invited}");
     assert!(complaint(&run(&cluster, &drill)).contains("is sound, but was not restored"));
     assert_eq!(std::fs::read_dir(cluster.directory().join("drill")).unwrap().count(), 0);
@@ -279,11 +289,11 @@ async fn each_group_of_a_closed_cluster_is_restored_alone() {
     until_readable(&cluster, "/a").await;
     until_printed(&cluster, "volume list", &["unlisted", "gfs volume attach /logs"]).await;
     let attach = format!("volume attach {PHOTOS} --at {}", cluster.address_of(&master).unwrap());
-    until_printed(&cluster, &attach, &["is attached"]).await;
+    run_once(&cluster, &attach, &["is attached"]);
     until_readable(&cluster, "/data/photos/b").await;
     until_refused(&cluster, "fsck", 5, "the volume /logs is unavailable").await;
     until_refused(&cluster, "ok-to-stop s1 --enough 1", 5, "the volume /logs is unavailable").await;
-    until_printed(&cluster, "volume attach /logs", &["is attached"]).await;
+    run_once(&cluster, "volume attach /logs", &["is attached"]);
     until_readable(&cluster, "/logs/c").await;
     until_printed(&cluster, "fsck", &["3 files, 3 chunks"]).await;
 }
@@ -310,19 +320,21 @@ async fn restored_root_group_does_not_go_back_to_replaced_masters() {
         ensure!(status.contains("gfs volume attach /data/photos"), "{status}");
         Ok(())
     };
-    eventually("the status names the step", PATIENCE, status).await.unwrap();
+    eventually("the status names the step", TIMEOUT, status).await.unwrap();
     // Unavailable, not missing.
-    refusal(&run(&cluster, "stat /data/photos/new --timeout 3s"), 5);
-    until_printed(&cluster, "volume attach /data/photos", &["is attached"]).await;
+    refusal(&run(&cluster, "stat /data/photos/new --timeout 8s"), 5);
+    run_once(&cluster, "volume attach /data/photos", &["is attached"]);
     until_readable(&cluster, "/data/photos/new").await;
     store(&cluster.connect().await.unwrap(), "/data/photos/newer", 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs fail points; make faults runs it"]
 async fn volume_is_removed_when_empty_or_given_up() {
-    if !gfs_has_faults().unwrap() {
-        return eprintln!("skipped: giving up a volume takes twelve minutes without the feature `faults`");
-    }
+    assert!(
+        gfs_has_faults().unwrap(),
+        "giving up a volume takes twelve minutes without the feature `faults`"
+    );
     let mut cluster = Cluster::prepare(Shape::default()).unwrap();
     cluster.set_variables(&[("GFS_TUNED", "volume_lease_s=5")]);
     cluster.restart_all().unwrap();
@@ -340,12 +352,12 @@ async fn volume_is_removed_when_empty_or_given_up() {
         assert!(!refused.status.success() && complaint(&refused).contains("trash"), "{refused:?}");
         printed(&run(&cluster, step));
     }
-    until_printed(&cluster, "volume remove /data/photos/", &["/data/photos is removed"]).await;
+    run_once(&cluster, "volume remove /data/photos/", &["/data/photos is removed"]);
     assert_eq!(printed(&run(&cluster, "ls /data")), "");
     cluster.retire_volume(PHOTOS).unwrap();
 
     cluster.retire_volume("/logs").unwrap();
-    assert!(refusal(&run(&cluster, "volume remove /logs --timeout 3s"), 5).contains("/logs"));
+    assert!(refusal(&run(&cluster, "volume remove /logs --timeout 8s"), 5).contains("/logs"));
     assert!(refusal(&run(&cluster, "volume remove /logs --lost"), 1).contains("nothing was changed"));
     assert_eq!(json_lines(&run(&cluster, "volume list --json"))[0]["state"], "serving");
     assert_eq!(json_lines(&run(&cluster, "volume remove /logs --lost --yes --json"))[0]["lost"], true);
@@ -374,19 +386,14 @@ async fn start_dev(directory: &Path, flags: &str) -> (Dev, Value) {
         assert_eq!(dev.0.try_wait()?, None, "gfs dev has ended");
         serde_json::from_slice(&std::fs::read(directory.join("cluster.json"))?).context("cluster.json")
     };
-    let file = eventually("gfs dev is up", 2 * PATIENCE, is_up).await.unwrap();
+    let file = eventually("gfs dev is up", 2 * TIMEOUT, is_up).await.unwrap();
     (dev, file)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dev_cluster_has_its_volumes_again_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    // Between the ports of other tests and those that the system gives out.
-    let is_free = |first: &u16| {
-        (*first..first + 4).all(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok())
-    };
-    let start = 32_000 + 10 * u16::try_from(std::process::id() % 60).unwrap();
-    let port = (start..32_760).step_by(10).find(is_free).unwrap();
+    let port = gfs_tests::free_ports(4).unwrap();
     let gfs = |line: &str| {
         let mut command = Command::new(gfs_binary().unwrap());
         command

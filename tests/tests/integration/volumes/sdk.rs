@@ -7,12 +7,11 @@ use std::time::Duration;
 use anyhow::ensure;
 use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{self, At, Cause, Changes, ErrorKind, Find, Gfs, Kind, User, UserKind};
-use gfs_tests::{Cluster, ROOT_GROUP, Shape, eventually, gfs_has_faults};
+use gfs_tests::{Cluster, ROOT_GROUP, Shape, TIMEOUT, eventually, gfs_has_faults};
 use tokio::io::AsyncWriteExt;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// For calls that are expected to wait in vain.
-const SHORT: Duration = Duration::from_secs(3);
+const SHORT: Duration = Duration::from_secs(8);
 const ALICE: u32 = 2001;
 
 #[track_caller]
@@ -209,7 +208,7 @@ async fn links_lead_across_the_border(fs: &Gfs) {
         ensure!(seen.as_ref().is_err_and(fs::Error::is_replaced), "{seen:?}");
         Ok(())
     };
-    eventually("the masters have dropped the file", PATIENCE, is_replaced).await.unwrap();
+    eventually("the masters have dropped the file", TIMEOUT, is_replaced).await.unwrap();
 
     fs.symlink("/home/a/circle", "/home/out/circle").await.unwrap();
     fs.symlink("/home/out/circle", "/home/a/circle").await.unwrap();
@@ -284,6 +283,7 @@ async fn upload_does_not_start_again_in_the_middle(fs: &Gfs) {
     assert!(!fs.exists("/home/b/half").await.unwrap());
 }
 
+#[allow(deprecated, reason = "this tests the deprecated calls")]
 async fn older_calls_work_only_outside(fs: &Gfs) {
     let client = fs.client();
     client.mkdir("/home/out/older").await.unwrap();
@@ -365,8 +365,7 @@ async fn connections_follow_volumes_that_come_and_go() {
 
     fs.remove("/volume/moved").forever().await.unwrap();
     fs.remove_from_trash(trash[0].entry.id).await.unwrap();
-    let remove = async || Ok(fs.admin().remove_volume("/volume", false).await?);
-    eventually("the empty volume is removed", PATIENCE, remove).await.unwrap();
+    fs.admin().remove_volume("/volume", false).await.unwrap();
     // Its master still runs, and sends this call away.
     assert_eq!(older[4].create_dir("/volume").await.unwrap().volume(), 0);
     cluster.retire_volume("/volume").unwrap();
@@ -375,12 +374,7 @@ async fn connections_follow_volumes_that_come_and_go() {
     refused(older[1].attributes(&file).await, ErrorKind::NotFound);
 
     cluster.add_volume("/volume", 1).await.unwrap();
-    let again = async || {
-        let made = older[2].write("/volume/file", "second").await?;
-        ensure!(made.volume() == 2, "{made:?}");
-        Ok(())
-    };
-    eventually("the new volume takes files", PATIENCE, again).await.unwrap();
+    assert_eq!(older[2].write("/volume/file", "second").await.unwrap().volume(), 2);
     assert_eq!(older[3].read("/volume/file").await.unwrap(), "second");
 }
 
@@ -388,7 +382,7 @@ async fn connections_follow_volumes_that_come_and_go() {
 async fn waiting_call_finds_a_volume_at_its_new_address() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let master = cluster.add_volume("/volume", 1).await.unwrap().remove(0);
-    let fs = cluster.connect().patience(2 * PATIENCE).await.unwrap();
+    let fs = cluster.connect().patience(2 * TIMEOUT).await.unwrap();
     fs.create_dir("/volume/before").await.unwrap();
 
     cluster.kill(&master).unwrap();
@@ -397,23 +391,24 @@ async fn waiting_call_finds_a_volume_at_its_new_address() {
     cluster.restart_group("/volume").unwrap();
     let addresses = cluster.addresses_of("/volume");
     let admin = cluster.connect().await.unwrap().admin();
-    let attach = async || Ok(admin.attach_volume("/volume", &addresses).await?);
-    eventually("the root group has the new address", PATIENCE, attach).await.unwrap();
+    admin.attach_volume("/volume", &addresses).await.unwrap();
     waiting.await.unwrap().unwrap();
     assert_eq!(fs.list("/volume").await.unwrap().len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs fail points; make faults runs it"]
 async fn change_without_an_answer_stays_with_its_volume() {
-    if !gfs_has_faults().unwrap() {
-        return eprintln!("skipped: giving up a volume takes twelve minutes without the feature `faults`");
-    }
+    assert!(
+        gfs_has_faults().unwrap(),
+        "giving up a volume takes twelve minutes without the feature `faults`"
+    );
     let mut cluster = Cluster::prepare(Shape::default()).unwrap();
     cluster.set_variables(&[("GFS_TUNED", "volume_lease_s=10")]);
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
     cluster.add_volume("/volume", 1).await.unwrap();
-    let fs = cluster.connect().patience(2 * PATIENCE).await.unwrap();
+    let fs = cluster.connect().patience(2 * TIMEOUT).await.unwrap();
     fs.create_dir("/volume/before").await.unwrap();
 
     cluster.pause_group("/volume").unwrap();

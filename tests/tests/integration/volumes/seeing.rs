@@ -1,12 +1,11 @@
 //! What operators see of volumes: in the overview, on the page, in the metrics and by alerts.
 
 use anyhow::{Context, Result, ensure};
-use gfs_tests::{Cluster, Shape, eventually};
+use gfs_tests::{Cluster, Shape, TIMEOUT, eventually};
 use serde_json::Value;
 
 use crate::monitoring::health_checks::seen::{see, see_green, until_finding};
 use crate::monitoring::metrics::page_at;
-use crate::security::authentication::PATIENCE;
 use crate::web_ui::visitor::Visitor;
 use crate::{json_lines, printed, until_printed};
 
@@ -29,7 +28,7 @@ async fn until_served(cluster: &Cluster, server: &str, path: &str, parts: &[&str
         ensure!(parts.iter().all(|part| text.contains(part)), "{text}");
         Ok(text)
     };
-    eventually(&format!("{server} shows {parts:?}"), PATIENCE, has_parts).await.unwrap()
+    eventually(&format!("{server} shows {parts:?}"), TIMEOUT, has_parts).await.unwrap()
 }
 
 async fn until_shown(visitor: &Visitor, screen: &str, parts: &[&str]) {
@@ -38,7 +37,7 @@ async fn until_shown(visitor: &Visitor, screen: &str, parts: &[&str]) {
         ensure!(parts.iter().all(|part| text.contains(part)), "{text}");
         Ok(())
     };
-    eventually(&format!("{screen} shows {parts:?}"), PATIENCE, has_parts).await.unwrap();
+    eventually(&format!("{screen} shows {parts:?}"), TIMEOUT, has_parts).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output};
 
-use gfs_tests::{Cluster, OldProgram, Shape};
+use gfs_tests::{Cluster, Release, Shape, require};
 
 use crate::{complaint, json_lines, printed};
 
@@ -69,18 +69,18 @@ async fn file_commands_see_one_tree() {
     assert!(printed(&run(&cluster, "set /data")).contains("100, 3 used"));
     assert_eq!(json_lines(&run(&cluster, "--json ls /data"))[2]["stub"], true);
     for line in ["rm -f /data/photos/cat", "du -s /data"] {
-        let output = run(&cluster, &format!("{line} --timeout 2s"));
+        let output = run(&cluster, &format!("{line} --timeout 8s"));
         assert_fails(&output, 5, &["the volume /data/photos is unavailable"]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn earlier_releases_work_only_outside_of_volumes() {
-    let programs = [OldProgram::find(), OldProgram::find_last(), OldProgram::find_version_8()];
-    let programs: Vec<OldProgram> = programs.into_iter().filter_map(Result::unwrap).collect();
-    if programs.is_empty() {
-        return;
+    let releases = [0, 4, 8].map(Release::with_cluster_version);
+    for release in releases {
+        require!(release);
     }
+    let programs = releases.map(|release| release.program().unwrap());
     let cluster = start(Shape { closed: false, ..Shape::default() }).await;
     std::fs::write(cluster.directory().join("local"), "local").unwrap();
     for (number, program) in programs.iter().enumerate() {

@@ -1,11 +1,11 @@
 //! The screen of locks: who sees which, and who may end a holder.
 
 use gfs_client::fs::{Changes, ErrorKind};
-use gfs_tests::{Cluster, Shape, gfs_binary};
+use gfs_tests::{Cluster, Shape, TIMEOUT, gfs_binary};
 
 use super::visitor::{Visitor, get};
 use crate::files::locks::until_waiting;
-use crate::security::authentication::{PATIENCE, Person, closed};
+use crate::security::authentication::{Person, closed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn users_see_their_locks_and_administrators_end_them() {
@@ -22,7 +22,7 @@ async fn users_see_their_locks_and_administrators_end_them() {
     fs.create("/private").changes(Changes::new().mode(0o600)).await.unwrap();
     let _private = fs.lock("/private").range(3..8).await.unwrap();
     let held = fs.lock(path).await.unwrap();
-    let waiting = tokio::spawn(fs.lock(path).wait(PATIENCE).into_future());
+    let waiting = tokio::spawn(fs.lock(path).wait(TIMEOUT).into_future());
     let session = until_waiting(&fs, 1).await.iter().find(|lock| lock.token == held.token()).unwrap().session;
     let (action, typed) = (format!("do=end-holder&session={session}"), format!("typed=k{session}"));
 

@@ -8,11 +8,11 @@ pub(crate) mod visitor;
 use std::io::Write;
 
 use anyhow::ensure;
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 
 use self::visitor::{Visitor, encode, get, request};
 use crate::complaint;
-use crate::security::authentication::{PATIENCE, Person, closed, operate};
+use crate::security::authentication::{Person, closed, operate};
 
 fn small() -> Shape {
     Shape { chunkservers: 3, ..Shape::default() }
@@ -25,7 +25,7 @@ async fn until_shown(screen: impl Fn() -> String, part: &str) -> String {
         ensure!(shown.contains(part), "{shown}");
         Ok(shown)
     };
-    eventually(&format!("the page shows {part:?}"), PATIENCE, has_part).await.unwrap()
+    eventually(&format!("the page shows {part:?}"), TIMEOUT, has_part).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,8 +75,7 @@ async fn cut_upload_stores_nothing_and_cut_download_is_short() {
     let mut cluster = Cluster::start(Shape { chunk_bytes: 1 << 20, ..small() }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     fs.write("/old", "old").await.unwrap();
-    // The uploads must succeed in this time, and the last download fails after it.
-    let mut command = cluster.gfs(&["page", "--timeout", "8s"]).unwrap();
+    let mut command = cluster.gfs(&["page"]).unwrap();
     command.stderr(std::process::Stdio::null());
     let page = Visitor::enter(command);
     let names = async || fs.list("/").await.unwrap().into_iter().map(|entry| entry.name).collect::<Vec<_>>();
@@ -99,7 +98,7 @@ async fn cut_upload_stores_nothing_and_cut_download_is_short() {
             ensure!(names().await.len() == count);
             Ok(())
         };
-        eventually("the hidden file has come or gone", PATIENCE, has_count).await.unwrap();
+        eventually("the hidden file has come or gone", TIMEOUT, has_count).await.unwrap();
     };
     count_is(2).await;
     drop(socket);
@@ -111,10 +110,11 @@ async fn cut_upload_stores_nothing_and_cut_download_is_short() {
 
     page.upload("/large", &vec![b'x'; 3 << 20]).unwrap();
     assert_eq!(page.get("download?path=/large").body.len(), 3 << 20);
+    let hasty = Visitor::enter(cluster.gfs(&["page", "--timeout", "8s"]).unwrap());
     for server in cluster.names(Role::Chunkserver) {
         cluster.kill(&server).unwrap();
     }
-    let cut = page.get("download?path=/large");
+    let cut = hasty.get("download?path=/large");
     assert!(
         cut.status != 200 || (cut.header("content-length") == "3145728" && cut.body.is_empty()),
         "{cut:?}"
@@ -290,8 +290,7 @@ async fn download_is_cut_only_if_its_content_is_overwritten() {
 #[tokio::test(flavor = "multi_thread")]
 async fn change_without_an_answer_is_not_offered_again() {
     let mut cluster = Cluster::start(small()).await.unwrap();
-    // The first change must succeed in this time, and the second fails after it.
-    let page = Visitor::enter(cluster.gfs(&["page", "--timeout", "8s"]).unwrap());
+    let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
     page.act("do=mkdir&in=/", "name=first").unwrap();
     let form = page.form("do=mkdir&in=/").unwrap();
     cluster.pause(&cluster.names(Role::Master)[0]).unwrap();
@@ -328,7 +327,7 @@ async fn other_machines_need_tls_or_a_monitor() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_of_an_open_cluster_show_it_without_names_or_buttons() {
-    let cluster = Cluster::start(Shape { masters: 3, ..small() }).await.unwrap();
+    let cluster = Cluster::start(Shape { masters: 3, closed: false, ..small() }).await.unwrap();
     operate(&cluster, &["mkdir", "/private-name"]);
     let chunkserver = cluster.address_of(&cluster.names(Role::Chunkserver)[0]).unwrap();
     for master in cluster.masters() {
@@ -348,5 +347,5 @@ async fn masters_of_an_open_cluster_show_it_without_names_or_buttons() {
         ensure!(cluster.masters().iter().all(|master| get(master, "/").status == 403));
         Ok(())
     };
-    eventually("a prepared cluster is hidden", PATIENCE, is_hidden).await.unwrap();
+    eventually("a prepared cluster is hidden", TIMEOUT, is_hidden).await.unwrap();
 }

@@ -2,11 +2,11 @@
 
 use anyhow::Context;
 use gfs_client::fs::Gfs;
-use gfs_tests::{Cluster, Role, Shape, eventually, gfs_binary};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually, gfs_binary};
 use serde_json::Value;
 
 use super::visitor::Visitor;
-use crate::security::authentication::{PATIENCE, Person, closed, operate};
+use crate::security::authentication::{Person, closed, operate};
 
 /// A command, the link to the dialog of its action, and what is typed there. `@` is the name of the run, which has a
 /// directory and a user of that name. `{PATH}` is the id of an entry, present or deleted, and `{}` that of the last key.
@@ -96,7 +96,7 @@ async fn audit_lines(cluster: &Cluster, user: &str, run: &str) -> Vec<String> {
         let (log, _) = log.rsplit_once(&format!("\"path\":\"/end-{run}\"")).context("the log is behind")?;
         Ok(log.split_once(&format!("\"path\":\"/{run}\"")).context("no start")?.1.to_owned())
     };
-    let log = eventually("the audit log is written", PATIENCE, read).await.unwrap();
+    let log = eventually("the audit log is written", TIMEOUT, read).await.unwrap();
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     // Each command has a session and drafts of its own, while the page keeps them.
     let is_action = |line: &Value| {

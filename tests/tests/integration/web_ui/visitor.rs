@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
-use crate::security::authentication::PATIENCE;
+use gfs_tests::TIMEOUT;
 
 #[derive(Debug)]
 pub(crate) struct Answer {
@@ -43,7 +43,7 @@ fn begin(address: &str, line: &str, headers: &[(&str, &str)], length: usize) -> 
     let headers: String =
         headers.iter().chain(&host).map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     let mut socket = TcpStream::connect(address).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket
         .write_all(
             format!("{line} HTTP/1.1\r\n{headers}connection: close\r\ncontent-length: {length}\r\n\r\n")
@@ -100,7 +100,7 @@ impl Visitor {
     pub(super) fn begin_download(&self, path: &str) -> TcpStream {
         let line = format!("GET {}download?path={path}", self.directory);
         let socket = begin(&self.address, &line, &[("cookie", self.cookie())], 0);
-        let (mut start, deadline) = ([0; 4096], std::time::Instant::now() + PATIENCE);
+        let (mut start, deadline) = ([0; 4096], std::time::Instant::now() + TIMEOUT);
         while socket.peek(&mut start).unwrap() < start.len() {
             assert!(std::time::Instant::now() < deadline, "{}", String::from_utf8_lossy(&start));
             std::thread::yield_now();

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Longer than the duty of a killed sender and the longest pause of the next one.
-pub(super) const PATIENCE: Duration = Duration::from_secs(150);
+pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// What the stories need of a message. A hundred thousand whole ones would take a gigabyte.
 #[derive(Clone, Debug)]

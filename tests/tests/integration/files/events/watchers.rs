@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{Changes, ErrorKind, EventBookmark, EventKind, Events, Gfs};
-use gfs_tests::{Cluster, Mounted, Shape};
+use gfs_tests::{Cluster, Mounted, Need, Release, Shape, TIMEOUT, require};
 
-use crate::security::authentication::{PATIENCE, closed, operate};
+use crate::security::authentication::{closed, operate};
 use crate::{complaint, json_lines};
 
 /// The events that are there now.
@@ -22,7 +22,7 @@ async fn told(events: &mut Events) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn watcher_gets_each_change_once_across_a_new_leader() {
     let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
-    let fs = cluster.connect().patience(PATIENCE).await.unwrap();
+    let fs = cluster.connect().patience(TIMEOUT).await.unwrap();
     fs.create_dir("/in").await.unwrap();
     let mut events = fs.watch("/in").await.unwrap();
     let waiting = tokio::spawn(async move {
@@ -38,7 +38,7 @@ async fn watcher_gets_each_change_once_across_a_new_leader() {
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
     made.extend(store(10..40).await);
 
-    let (mut seen, bookmark) = tokio::time::timeout(PATIENCE, waiting).await.unwrap().unwrap();
+    let (mut seen, bookmark) = tokio::time::timeout(TIMEOUT, waiting).await.unwrap().unwrap();
     let mut events = fs.watch("/in").after(bookmark.parse::<EventBookmark>().unwrap()).await.unwrap();
     while let Some(event) = events.next().await.unwrap() {
         seen.push(event);
@@ -53,11 +53,11 @@ async fn watcher_gets_each_change_once_across_a_new_leader() {
     assert_eq!(told(&mut fs.watch("/in").after(events.bookmark()).await.unwrap()).await, "gap /in");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn commit_wakes_a_watcher_that_waits() {
+/// Makes changes while a watcher waits. Returns the longest time from a commit until the watcher woke up.
+async fn wake_a_watcher() -> Duration {
     let cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
-    let (mut events, mut quickest) = (fs.watch("/").await.unwrap(), Duration::MAX);
+    let (mut events, mut slowest) = (fs.watch("/").await.unwrap(), Duration::ZERO);
     for number in 0..10 {
         let change = async {
             // By the end of this call, the watcher's call waits at the master.
@@ -67,10 +67,22 @@ async fn commit_wakes_a_watcher_that_waits() {
         };
         let (waited, committed) = tokio::join!(events.wait(), change);
         waited.unwrap();
-        quickest = quickest.min(committed.elapsed());
+        slowest = slowest.max(committed.elapsed());
         assert_eq!(told(&mut events).await, format!("created /{number}"));
     }
-    assert!(quickest < Duration::from_millis(200), "a master holds a call for a second: {quickest:?}");
+    slowest
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commit_wakes_a_watcher_that_waits() {
+    wake_a_watcher().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_commit_wakes_a_watcher_at_once() {
+    let slowest = wake_a_watcher().await;
+    assert!(slowest < Duration::from_millis(200), "a master holds a call for a second: {slowest:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,7 +134,8 @@ async fn shell_continues_at_its_bookmark_and_sees_a_mount() {
     assert_eq!(watch(&[]), "moved /in/b 0");
     assert_eq!(watch(&[]), "");
 
-    let Some(mount) = Mounted::start(&cluster, "mount", &[]).unwrap() else { return };
+    require!(Need::Fuse);
+    let mount = Mounted::new(&cluster, "mount", &[]).unwrap();
     let mut written = std::fs::File::options().append(true).open(mount.point().join("in/b")).unwrap();
     for text in ["one", "two"] {
         written.write_all(text.as_bytes()).unwrap();
@@ -135,8 +148,10 @@ async fn shell_continues_at_its_bookmark_and_sees_a_mount() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watcher_is_told_why_the_cluster_version_is_too_low() {
-    let Some(old) = gfs_tests::OldProgram::find_last().unwrap() else { return };
-    let shape = Shape { chunkservers: 1, ..Shape::default() };
+    let release = Release::with_cluster_version(4);
+    require!(release);
+    let old = release.program().unwrap();
+    let shape = Shape { chunkservers: 1, closed: false, ..Shape::default() };
     let mut cluster = Cluster::prepare(shape).unwrap();
     cluster.use_program(old.path());
     cluster.restart_all().unwrap();

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use gfs_client::fs::{Changes, Gfs, Versioning};
 use gfs_tests::{Cluster, Shape, eventually, gfs_has_faults};
 
-use super::receiver::{Message, PATIENCE, Receiver};
+use super::receiver::{DELIVERY_TIMEOUT, Message, Receiver};
 use crate::monitoring::health_checks::seen::{see, see_no_more, until_finding};
 use crate::s3::keys::{Gateway, Key};
 use crate::security::authentication::{closed, json_of, operate};
@@ -35,12 +35,12 @@ fn assert_answer(answer: &str, status: u16, part: &str) {
 }
 
 /// A gateway, and the bucket `box` with a rule for all its events.
-async fn subscribe(cluster: &Cluster, receiver: &Receiver) -> Option<Gateway> {
-    let s3 = Gateway::start(cluster).await?;
+async fn subscribe(cluster: &Cluster, receiver: &Receiver) -> Gateway {
+    let s3 = Gateway::start(cluster).await;
     operate(cluster, &["mkdir", "/box"]);
     operate(cluster, &["webhook", "add", "app", &receiver.url, "--for", "/box"]);
     assert_answer(&put_rule(&s3, &Key::new(cluster, &[]), "box", ALL), 200, "");
-    Some(s3)
+    s3
 }
 
 fn lines(messages: &[Message]) -> Vec<String> {
@@ -56,7 +56,7 @@ fn between<'a>(answer: &'a str, start: &str, end: char) -> &'a str {
 async fn webhook_hears_of_changes_through_each_door_of_a_volume() {
     let mut cluster = Cluster::start(Shape { chunkservers: 2, ..closed() }).await.unwrap();
     cluster.add_volume("/photos", 1).await.unwrap();
-    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let s3 = Gateway::start(&cluster).await;
     let (fs, receiver) = (cluster.connect().await.unwrap(), Receiver::start().await);
     operate(&cluster, &["user", "add", "ann", "--uid", "1501"]);
     fs.change("/photos", Changes::new().owner(1501)).await.unwrap();
@@ -81,10 +81,10 @@ async fn webhook_hears_of_changes_through_each_door_of_a_volume() {
     assert_answer(&s3.ask(&ann, "DELETE /photos/in/a", &[]), 204, "");
     operate(&cluster, &["truncate", "--size", "5", "/photos/in/large"]);
     operate(&cluster, &["mv", "/photos/out", "/photos/in/tree"]);
-    receiver.messages_until("photos/in/tree/a", PATIENCE).await;
+    receiver.messages_until("photos/in/tree/a", DELIVERY_TIMEOUT).await;
     fs.remove("/photos/in/tree").recursive().await.unwrap();
     fs.write("/photos/in/last", "").await.unwrap();
-    let messages = receiver.messages_until("photos/in/last", PATIENCE).await;
+    let messages = receiver.messages_until("photos/in/last", DELIVERY_TIMEOUT).await;
     let expected = "Put in/a, Put in/large, Delete in/a, Put in/large, Put in/tree/a, Delete in/tree/, Delete in/tree/a, Put in/last";
     assert_eq!(lines(&messages).join(", ").replace("photos/", ""), expected);
     let object = |at: usize| &messages[at].object;
@@ -102,7 +102,7 @@ async fn webhook_hears_of_changes_through_each_door_of_a_volume() {
 async fn multipart_upload_and_append_give_one_event_each() {
     let cluster = Cluster::start(Shape { chunkservers: 2, ..Shape::default() }).await.unwrap();
     let receiver = Receiver::start().await;
-    let Some(s3) = subscribe(&cluster, &receiver).await else { return };
+    let s3 = subscribe(&cluster, &receiver).await;
     let (fs, key) = (cluster.connect().await.unwrap(), Key::new(&cluster, &[]));
     let upload = between(&s3.ask(&key, "POST /box/parts?uploads=", &[]), "<UploadId>", '<').to_owned();
     let part =
@@ -120,7 +120,7 @@ async fn multipart_upload_and_append_give_one_event_each() {
     file.report_length().await.unwrap();
     fs.rename("/box/parts", "/box/last").await.unwrap();
 
-    let messages = receiver.messages_until("box/last", PATIENCE).await;
+    let messages = receiver.messages_until("box/last", DELIVERY_TIMEOUT).await;
     let expected = "CompleteMultipartUpload box/parts, Put box/parts, Delete box/parts, Put box/last";
     assert_eq!(lines(&messages).join(", "), expected);
     assert_eq!([0, 1].map(|at| messages[at].object["size"].as_u64().unwrap()), [4, 10]);
@@ -138,7 +138,7 @@ async fn multipart_upload_and_append_give_one_event_each() {
 async fn webhook_hears_of_versions_and_markers_with_their_ids() {
     let cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
     let receiver = Receiver::start().await;
-    let Some(s3) = subscribe(&cluster, &receiver).await else { return };
+    let s3 = subscribe(&cluster, &receiver).await;
     let (fs, key) = (cluster.connect().await.unwrap(), Key::new(&cluster, &[]));
     fs.set_versioning("/box", Versioning::On).await.unwrap();
     let id_of = |request: &str| between(&s3.ask(&key, request, &[]), "x-amz-version-id: ", '\r').to_owned();
@@ -149,7 +149,7 @@ async fn webhook_hears_of_versions_and_markers_with_their_ids() {
     }
     let last = fs.write("/box/last", "").await.unwrap().version_id;
 
-    let messages = receiver.messages_until("box/last", PATIENCE).await;
+    let messages = receiver.messages_until("box/last", DELIVERY_TIMEOUT).await;
     let ids = messages.iter().map(|message| message.object["versionId"].as_str().unwrap_or("none"));
     let told: Vec<String> =
         lines(&messages).iter().zip(ids).map(|(line, id)| format!("{line} {id}")).collect();
@@ -171,42 +171,41 @@ async fn webhook_hears_of_versions_and_markers_with_their_ids() {
 async fn moved_bucket_leaves_its_webhook_behind_until_it_returns() {
     let cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
     let receiver = Receiver::start().await;
-    let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
+    let _s3 = subscribe(&cluster, &receiver).await;
     operate(&cluster, &["mv", "/box", "/private"]);
     operate(&cluster, &["touch", "/private/a"]);
     until_printed(&cluster, "webhook list", &["/private  1 waiting", "the bucket is not in /box"]).await;
     assert_eq!(receiver.count(), 0);
     operate(&cluster, &["mv", "/private", "/box"]);
-    receiver.messages_until("box/a", PATIENCE).await;
+    receiver.messages_until("box/a", DELIVERY_TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn webhook_whose_receiver_fails_is_found() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let receiver = Receiver::start().await;
-    let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
+    let _s3 = subscribe(&cluster, &receiver).await;
     receiver.set_dead(true);
     operate(&cluster, &["touch", "/box/a"]);
     until_printed(&cluster, "webhook list", &["1 waiting", "last error: can't post to 127.0.0.1"]).await;
     see(&cluster, "webhook", &["GfsFinding"]).await;
     let other = Receiver::start().await;
     operate(&cluster, &["webhook", "add", "app", &other.url, "--for", "/box", "--replace"]);
-    other.messages_until("box/a", PATIENCE).await;
+    other.messages_until("box/a", DELIVERY_TIMEOUT).await;
     see_no_more(&cluster, "webhook").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs fail points; make faults runs it"]
 async fn sender_makes_up_for_events_that_had_no_room() {
-    if !gfs_has_faults().unwrap() {
-        return eprintln!("skipped: this takes 384 MiB of events without the feature `faults`");
-    }
+    assert!(gfs_has_faults().unwrap(), "this takes 384 MiB of events without the feature `faults`");
     let mut cluster = Cluster::prepare(Shape::default()).unwrap();
     cluster.set_variables(&[("GFS_TUNED", "event_bytes_max=2000")]);
     cluster.expect_error("dropped unsent events");
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
     let (fs, receiver) = (cluster.connect().await.unwrap(), Receiver::start().await);
-    let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
+    let _s3 = subscribe(&cluster, &receiver).await;
     receiver.set_dead(true);
     for number in 0..60 {
         fs.write(format!("/box/{number}"), "").await.unwrap();
@@ -215,7 +214,7 @@ async fn sender_makes_up_for_events_that_had_no_room() {
     receiver.set_dead(false);
     until_printed(&cluster, "webhook list", &["all sent", "the changed objects were sent"]).await;
     let keys: BTreeSet<String> =
-        lines(&receiver.messages_until("box/59", PATIENCE).await).into_iter().collect();
+        lines(&receiver.messages_until("box/59", DELIVERY_TIMEOUT).await).into_iter().collect();
     assert_eq!(keys.len(), 60, "{keys:?}");
 }
 
@@ -237,18 +236,21 @@ async fn change_for(fs: Gfs, seconds: usize) -> Vec<String> {
 
 async fn no_event_is_missed(dead_seconds: usize) {
     let mut cluster =
-        Cluster::start(Shape { masters: 3, chunkservers: 1, ..Shape::default() }).await.unwrap();
-    let (fs, receiver) = (cluster.connect().patience(PATIENCE).await.unwrap(), Receiver::start().await);
-    let Some(first_sender) = subscribe(&cluster, &receiver).await else { return };
+        Cluster::start(Shape { masters: 3, chunkservers: 1, closed: false, ..Shape::default() })
+            .await
+            .unwrap();
+    let (fs, receiver) =
+        (cluster.connect().patience(DELIVERY_TIMEOUT).await.unwrap(), Receiver::start().await);
+    let first_sender = subscribe(&cluster, &receiver).await;
     fs.write("/box/first", "").await.unwrap();
-    receiver.messages_until("box/first", PATIENCE).await;
+    receiver.messages_until("box/first", DELIVERY_TIMEOUT).await;
     receiver.set_dead(true);
     let began = std::time::Instant::now();
     let changing = tokio::spawn(change_for(fs.clone(), dead_seconds));
     until_printed(&cluster, "webhook list", &["last error"]).await;
     let leader = cluster.leader().await.unwrap();
     cluster.kill(&leader).unwrap();
-    let Some(second_sender) = Gateway::start(&cluster).await else { return };
+    let second_sender = Gateway::start(&cluster).await;
     drop(first_sender);
     cluster.restart(&leader).unwrap();
     let mut expected = changing.await.unwrap();
@@ -261,12 +263,13 @@ async fn no_event_is_missed(dead_seconds: usize) {
         ensure!(receiver.count() > 100, "{}", json_of(&cluster, &["webhook", "list"]));
         Ok(())
     };
-    eventually("the second gateway sends", PATIENCE, is_sending).await.unwrap();
+    eventually("the second gateway sends", DELIVERY_TIMEOUT, is_sending).await.unwrap();
     drop(second_sender);
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
     let _third_sender = Gateway::start(&cluster).await;
-    let messages =
-        receiver.messages_until("box/last", PATIENCE + Duration::from_secs(dead_seconds as u64)).await;
+    let messages = receiver
+        .messages_until("box/last", DELIVERY_TIMEOUT + Duration::from_secs(dead_seconds as u64))
+        .await;
 
     let (mut seen, mut last) = (BTreeSet::new(), "");
     for (line, message) in lines(&messages).into_iter().zip(&messages) {
@@ -290,7 +293,7 @@ async fn dead_receiver_misses_no_event_when_leader_and_sender_die() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes twelve minutes; make proof runs it"]
+#[ignore = "takes twelve minutes; make acceptance runs it"]
 async fn receiver_that_is_dead_for_ten_minutes_misses_no_event() {
     no_event_is_missed(600).await;
 }

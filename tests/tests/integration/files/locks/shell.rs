@@ -4,13 +4,13 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use gfs_tests::Cluster;
+use gfs_tests::{Cluster, TIMEOUT};
 use rustix::process::{Pid, Signal};
 use serde_json::json;
 use tokio::time::timeout;
 
 use super::{refusal, start, until_waiting};
-use crate::security::authentication::{PATIENCE, json_of, operate};
+use crate::security::authentication::{json_of, operate};
 use crate::{complaint, printed, until_printed};
 
 pub(super) const LOCKED: Option<i32> = Some(75);
@@ -66,7 +66,7 @@ fn spawn(cluster: &Cluster, arguments: &[&str]) -> Child {
 
 async fn output_of(process: Child) -> Output {
     let output = tokio::task::spawn_blocking(|| process.wait_with_output());
-    timeout(PATIENCE, output).await.unwrap().unwrap().unwrap()
+    timeout(TIMEOUT, output).await.unwrap().unwrap().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -163,8 +163,9 @@ async fn wait_outlasts_an_outage() {
         anyhow::ensure!(fs.locks(None).await?.locks.iter().any(|lock| lock.is_waiting && lock.age_ms > 3000));
         Ok(())
     };
-    gfs_tests::eventually("the command waits", PATIENCE, has_had_an_answer).await.unwrap();
+    gfs_tests::eventually("the command waits", TIMEOUT, has_had_an_answer).await.unwrap();
     cluster.kill("master-1").unwrap();
+    // The outage must last longer than the command's timeout.
     tokio::time::sleep(Duration::from_secs(7)).await;
     cluster.restart("master-1").unwrap();
     held.release().await.unwrap();

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use gfs_tests::{Cluster, Hosts, Loopback, Mounted, Shape};
+use gfs_tests::{Cluster, Mounted, Need, Shape, free_address, require};
 
 use super::seen::{see, see_at_gateway, see_green};
 use super::{open, operate, store};
@@ -12,8 +12,8 @@ use crate::s3::keys::{Gateway, Key};
 async fn errors_of_a_gateway_are_found() {
     let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
     store(&cluster, "/bucket/key", 100, 3).await;
-    let metrics = Loopback.address("metrics").unwrap();
-    let Some(gateway) = Gateway::start_with(&cluster, &["--metrics", &metrics]).await else { return };
+    let metrics = free_address().unwrap();
+    let gateway = Gateway::start_with(&cluster, &["--metrics", &metrics]).await;
     let key = Key::new(&cluster, &[]);
     // The gateway tries for half a minute.
     cluster.pause("master-1").unwrap();
@@ -29,9 +29,10 @@ async fn errors_of_a_gateway_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_writes_of_a_mount_are_found() {
+    require!(Need::Fuse);
     let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
     store(&cluster, "/home/full", 100, 3).await;
-    let Some(mount) = Mounted::start(&cluster, "mount", &[]).unwrap() else { return };
+    let mount = Mounted::new(&cluster, "mount", &[]).unwrap();
     let mut file = std::fs::File::create(mount.point().join("home/lost")).unwrap();
     operate(&cluster, "set /home max-bytes=100");
     file.write_all(b"beyond the quota").unwrap();

@@ -3,19 +3,17 @@
 use std::process::Command;
 use std::time::Duration;
 
-use gfs_tests::{Cluster, Disks, OldProgram, Role, Shape, eventually};
+use gfs_tests::{Cluster, Need, Release, Role, Shape, eventually, require};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::seen::{PATIENCE, see, see_green, see_no_more, until_finding};
+use super::seen::{REPORT_TIMEOUT, see, see_green, see_no_more, until_finding};
 use super::{open, operate, store};
 use crate::monitoring::slow_requests::{slow_disk_flag, start_with_slow_disks};
 use crate::printed;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_and_failed_disks_are_found() {
-    if let Some(obstacle) = Disks::obstacle() {
-        return eprintln!("skipped: {obstacle}");
-    }
+    require!(Need::Disks);
     let mut cluster =
         Cluster::start(open(Shape { disk_bytes: Some(2 << 30), ..Shape::default() })).await.unwrap();
     cluster.judge_elsewhere();
@@ -50,11 +48,9 @@ async fn full_and_failed_disks_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_clock_and_old_certificate_are_found() {
-    let Ok(library) = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output()
-    else {
-        return eprintln!("skipped: faketime is missing");
-    };
-    let library = printed(&library);
+    require!(Need::Program("faketime"));
+    let library = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
+    let library = printed(&library.unwrap());
     let shifted = |by| [("LD_PRELOAD", library.trim()), ("FAKETIME", by), ("DONT_FAKE_MONOTONIC", "1")];
     let mut cluster = Cluster::prepare(Shape { masters: 3, closed: true, ..Shape::default() }).unwrap();
     cluster.set_variables(&shifted("-25d"));
@@ -87,11 +83,11 @@ async fn lost_lines_of_the_audit_log_are_found() {
         std::fs::remove_dir_all(&audit)?;
         Ok(std::fs::write(&audit, "in the way")?)
     };
-    eventually("a file is where the directory was", PATIENCE, block).await.unwrap();
+    eventually("a file is where the directory was", REPORT_TIMEOUT, block).await.unwrap();
     // A loss is reported only for half a minute, so the losses go on until they are seen.
     let fs = cluster.connect().await.unwrap();
     let changes = AbortOnDropHandle::new(tokio::spawn(async move {
-        for number in 0..PATIENCE.as_secs() {
+        for number in 0..REPORT_TIMEOUT.as_secs() {
             fs.create_dir(format!("/unrecorded-{number}")).await.unwrap();
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
@@ -104,7 +100,9 @@ async fn lost_lines_of_the_audit_log_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn older_release_is_found() {
-    let Some(old) = OldProgram::find_version_8().unwrap() else { return };
+    let release = Release::with_cluster_version(8);
+    require!(release);
+    let old = release.program().unwrap();
     let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
     cluster.downgrade("chunkserver-1", old.path()).await.unwrap();
     see(&cluster, "older_release", &[]).await;
@@ -114,7 +112,8 @@ async fn older_release_is_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_chunkserver_is_found() {
-    let Some(cluster) = start_with_slow_disks(open(Shape::default())).await else { return };
+    require!(Need::Program("cc"));
+    let cluster = start_with_slow_disks(open(Shape::default())).await;
     let fs = cluster.connect().await.unwrap();
     // Several chunks, so that each server is the primary of some.
     let writer = tokio::spawn(async move {
@@ -137,10 +136,9 @@ async fn slow_chunkserver_is_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn master_with_a_stalled_disk_is_found() {
+    require!(Need::Program("cc"));
     // A shadow, because it can't become the leader meanwhile.
-    let Some(cluster) = start_with_slow_disks(open(Shape { shadows: 1, ..Shape::default() })).await else {
-        return;
-    };
+    let cluster = start_with_slow_disks(open(Shape { shadows: 1, ..Shape::default() })).await;
     see_green(&cluster).await;
     let flag = slow_disk_flag(&cluster, "shadow-1").with_extension("stalled");
     std::fs::write(&flag, "").unwrap();

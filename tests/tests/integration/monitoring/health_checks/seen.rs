@@ -1,18 +1,17 @@
 //! Looks for a finding in all places where operators do.
 
 use std::process::Command;
-use std::sync::Once;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use gfs_tests::{Cluster, Role, eventually};
+use gfs_tests::{Cluster, Need, Prerequisite, Role, eventually};
 use serde_json::{Value, json};
 
 use crate::monitoring::metrics::{alerts, page_at};
 use crate::web_ui::visitor::Visitor;
 
 /// Longer than the 150 s for which the leader remembers a gateway whose last report was lost.
-pub(super) const PATIENCE: Duration = Duration::from_secs(180);
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A series of a metric with its labels, as Prometheus would store it, and its value.
 type Series = (String, f64);
@@ -82,7 +81,7 @@ impl Views {
 
 /// Waits until the finding is everywhere, and these alerts would fire if it stayed.
 pub(crate) async fn see(cluster: &Cluster, light: &str, alerts: &[&str]) {
-    eventually(light, PATIENCE, async || try_to_see(cluster, light, alerts).await).await.unwrap();
+    eventually(light, REPORT_TIMEOUT, async || try_to_see(cluster, light, alerts).await).await.unwrap();
 }
 
 /// One look of [`see`].
@@ -107,7 +106,7 @@ pub(super) async fn see_at_gateway(cluster: &Cluster, address: &str, alerts: &[&
         let (_, metrics) = page_at(address, "/metrics").await?;
         check_alerts_fire(cluster, &parse_series(&metrics, "gateway", &["gfs_"])?, alerts)
     };
-    eventually("the alerts of the gateway fire", PATIENCE, fire).await.unwrap();
+    eventually("the alerts of the gateway fire", REPORT_TIMEOUT, fire).await.unwrap();
 }
 
 /// Waits for a finding of this kind that meets a condition, and returns it. A busy machine may cause others of the kind.
@@ -117,7 +116,7 @@ pub(crate) async fn until_finding(cluster: &Cluster, light: &str, holds: impl Fn
         let found = findings.iter().find(|finding| finding["light"] == light && holds(finding));
         found.cloned().with_context(|| format!("{findings:?}"))
     };
-    eventually(light, PATIENCE, find).await.unwrap()
+    eventually(light, REPORT_TIMEOUT, find).await.unwrap()
 }
 
 /// Waits until the finding is nowhere.
@@ -132,7 +131,7 @@ pub(crate) async fn see_no_more(cluster: &Cluster, light: &str) {
         }
         Ok(())
     };
-    eventually("the finding ends", PATIENCE, is_gone).await.unwrap();
+    eventually("the finding ends", REPORT_TIMEOUT, is_gone).await.unwrap();
 }
 
 /// Waits until all is well everywhere. If this machine's own disk is nearly full, that finding stays.
@@ -157,11 +156,14 @@ pub(crate) async fn see_green(cluster: &Cluster) {
         );
         Ok(())
     };
-    eventually("all is green", PATIENCE, is_green).await.unwrap();
+    eventually("all is green", REPORT_TIMEOUT, is_green).await.unwrap();
 }
 
 /// Lets Prometheus judge seven hours of these metrics. Gauges keep their values, and counters rise by theirs.
 fn check_alerts_fire(cluster: &Cluster, series: &[Series], wanted: &[&str]) -> Result<()> {
+    if wanted.is_empty() || !Need::Program("promtool").is_met() {
+        return Ok(());
+    }
     let input = |(series, value): &Series| {
         let is_counter = series.contains("_count{");
         json!({"series": series, "values": format!("{}{value}x110", if is_counter { "0+" } else { "" })})
@@ -178,12 +180,7 @@ fn check_alerts_fire(cluster: &Cluster, series: &[Series], wanted: &[&str]) -> R
     });
     let path = cluster.directory().join("alerts.test.yml");
     std::fs::write(&path, test.to_string())?;
-    static SKIPPED: Once = Once::new();
-    match Command::new("promtool").args(["test", "rules"]).arg(&path).output() {
-        Ok(output) => ensure!(output.status.success(), "{output:?}"),
-        Err(_) => SKIPPED.call_once(|| {
-            eprintln!("skipped the alerts: promtool is not installed (Debian's package prometheus)")
-        }),
-    }
+    let output = Command::new("promtool").args(["test", "rules"]).arg(&path).output()?;
+    ensure!(output.status.success(), "{output:?}");
     Ok(())
 }

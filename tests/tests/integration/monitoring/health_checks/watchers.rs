@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use gfs_tests::{Cluster, Shape, eventually};
 
-use super::seen::{PATIENCE, see_green};
+use super::seen::{REPORT_TIMEOUT, see_green};
 use super::{operate, store};
 use crate::{json_lines, until_printed};
 
@@ -22,7 +22,7 @@ async fn notifier_outlives_the_cluster_and_a_broken_receiver() {
             .current_dir(cluster.directory());
         command
     };
-    eventually("the monitor sees traffic", PATIENCE, async || {
+    eventually("the monitor sees traffic", REPORT_TIMEOUT, async || {
         store(&cluster, "/file", 1000, 3).await;
         let top = json_lines(&as_monitor(&["top", "--json", "-n", "1"]).output()?);
         ensure!(top[0]["traffic"]["written_bytes_per_second"].as_f64() > Some(0.0), "{top:?}");
@@ -44,7 +44,7 @@ async fn notifier_outlives_the_cluster_and_a_broken_receiver() {
             ensure!(text.contains(part), "{text}");
             Ok(())
         };
-        eventually(part, PATIENCE, has_it).await
+        eventually(part, REPORT_TIMEOUT, has_it).await
     };
     cluster.kill("master-1").unwrap();
     let mut outcome = reported("problem: No leader of the masters answers").await;
@@ -66,7 +66,7 @@ async fn finding_that_ends_during_a_restart_is_reported() {
         let mut command =
             cluster.gfs(&["notify", "--after", "0s", "--run", "echo \"$GFS_TEXT\" >> reports"])?;
         let mut notifier = command.env("XDG_STATE_HOME", directory).current_dir(directory).spawn()?;
-        let outcome = eventually(part, PATIENCE, async || {
+        let outcome = eventually(part, REPORT_TIMEOUT, async || {
             let reports = std::fs::read_to_string(directory.join("reports"))?;
             ensure!(
                 reports.lines().any(|line| line.starts_with(part) && line.contains("backup")),

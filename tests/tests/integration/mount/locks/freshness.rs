@@ -1,14 +1,15 @@
 //! The next holder of a lock sees what the last one wrote, although its host has cached the old state.
 
-use gfs_tests::{Cluster, Shape};
+use gfs_tests::{Cluster, Need, Shape, require};
 
 use super::program::Program;
 use super::{KINDS, mount};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn next_holder_sees_all_changes_of_the_last_one() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([plain, fast]) = mount(&cluster, [&[], &["--fast-close"]]) else { return };
+    let [plain, fast] = mount(&cluster, [&[], &["--fast-close"]]);
     for (kind, [writing, reading]) in
         KINDS.into_iter().zip([[&plain, &fast], [&fast, &plain], [&plain, &fast]])
     {
@@ -58,8 +59,9 @@ async fn next_holder_sees_all_changes_of_the_last_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_on_two_hosts_lose_no_step_of_a_counter() {
     const STEPS: usize = 10;
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &["--fast-close"]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &["--fast-close"]]);
     for kind in KINDS {
         let mut programs = [&here, &there, &here, &there].map(|host| {
             let mut program = Program::with_file(host.point(), kind);

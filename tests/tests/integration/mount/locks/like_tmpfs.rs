@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use gfs_tests::{Cluster, Shape};
+use gfs_tests::{Cluster, Need, Shape, require};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -70,8 +70,9 @@ impl Twins {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_lock_calls_get_the_same_answers_as_on_tmpfs() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([host]) = mount(&cluster, [&[]]) else { return };
+    let [host] = mount(&cluster, [&[]]);
     let mut answers = BTreeSet::new();
     for seed in 0..SEEDS {
         let local = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();

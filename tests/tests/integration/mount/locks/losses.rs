@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use gfs_proto::locks::{HOLDER_SILENCE, LOCK_VALIDITY};
-use gfs_tests::{Cluster, Mounted, Role, Shape};
+use gfs_tests::{Cluster, Mounted, Need, Role, Shape, require};
 use rustix::process::Signal;
 
 use super::program::{Program, wait_until};
@@ -70,8 +70,9 @@ async fn check_loss(cluster: &Cluster, host: &Mounted, mut holder: Program, next
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ended_holder_changes_nothing_and_its_mount_recovers() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     let holder = start_holder(&here, "file");
     let pid = holder.id();
     let frozen = Frozen::new(&here);
@@ -87,8 +88,9 @@ async fn ended_holder_changes_nothing_and_its_mount_recovers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn file_that_a_quota_refuses_keeps_no_lock_from_other_hosts() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     for command in [&["mkdir", "/full"][..], &["set", "/full", "max-bytes=1"]] {
         crate::security::authentication::operate(&cluster, command);
     }
@@ -105,8 +107,9 @@ async fn file_that_a_quota_refuses_keeps_no_lock_from_other_hosts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_holder_loses_its_locks_only_if_somebody_waits() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([unwanted, wanted, there]) = mount(&cluster, [&[], &[], &[]]) else { return };
+    let [unwanted, wanted, there] = mount(&cluster, [&[], &[], &[]]);
     let (mut keeper, loser) = (start_holder(&unwanted, "kept"), start_holder(&wanted, "lost"));
     let (began, frozen) = (Instant::now(), [Frozen::new(&unwanted), Frozen::new(&wanted)]);
     let next = take_over(&there, "lost");
@@ -126,8 +129,9 @@ async fn silent_holder_loses_its_locks_only_if_somebody_waits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn holder_keeps_its_locks_through_a_restart_of_all_servers() {
+    require!(Need::Fuse, Need::Python);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     let mut holder = start_holder(&here, "file");
     let mut neighbour = Program::with_file(here.point(), "file");
     let mut stranger = Program::with_file(there.point(), "file");
@@ -147,8 +151,9 @@ async fn holder_keeps_its_locks_through_a_restart_of_all_servers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_holder_loses_its_lock_before_its_file_is_saved() {
+    require!(Need::Fuse, Need::Python);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([host]) = mount(&cluster, [&[]]) else { return };
+    let [host] = mount(&cluster, [&[]]);
     let [mut killed, mut next, mut neighbour] = [(); 3].map(|()| Program::with_file(host.point(), "file"));
     killed.run(&["lock f fcntl exclusive", "sync f", "write f 0 unsaved"]);
     let servers = cluster.names(Role::Chunkserver);
@@ -162,8 +167,9 @@ async fn killed_holder_loses_its_lock_before_its_file_is_saved() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_of_a_stopped_or_killed_mount_pass_on_early() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([stopped, killed, there]) = mount(&cluster, [&[], &[], &[]]) else { return };
+    let [stopped, killed, there] = mount(&cluster, [&[], &[], &[]]);
     // The mount keeps the lock after its program has ended.
     drop(start_holder(&stopped, "stopped"));
     let _holder = start_holder(&killed, "killed");

@@ -12,28 +12,18 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Time for an answer. The longest wait is that for a silent holder.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Program {
     process: Child,
     answers: Receiver<String>,
 }
 
-/// Whether the programs can run here. If not, prints the reason.
-pub(crate) fn has_python() -> bool {
-    let check = "import fcntl, sqlite3, sys; sys.exit(sys.version_info < (3, 9))";
-    let is_there = Command::new("python3").args(["-c", check]).output().is_ok_and(|ran| ran.status.success());
-    if !is_there {
-        eprintln!("skipped, because there is no python3 of 3.9 or later with sqlite3");
-    }
-    is_there
-}
-
 #[track_caller]
 pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "timed out waiting until {what}");
+        assert!(began.elapsed() < ANSWER_TIMEOUT, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -77,7 +67,7 @@ impl Program {
 
     #[track_caller]
     pub(crate) fn answer(&self) -> String {
-        self.answers.recv_timeout(PATIENCE).expect("the program does not answer")
+        self.answers.recv_timeout(ANSWER_TIMEOUT).expect("the program does not answer")
     }
 
     pub(crate) fn answer_so_far(&self) -> Option<String> {

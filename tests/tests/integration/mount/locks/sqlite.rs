@@ -1,6 +1,6 @@
 //! One SQLite database on two hosts.
 
-use gfs_tests::{Cluster, Mounted, Shape};
+use gfs_tests::{Cluster, Mounted, Need, Shape, require};
 
 use super::mount;
 use super::program::Program;
@@ -12,8 +12,9 @@ fn connect(host: &Mounted) -> Program {
 #[tokio::test(flavor = "multi_thread")]
 async fn sqlite_with_writers_on_two_hosts_loses_no_row() {
     const ROWS: usize = 20;
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     connect(&here).run(&["create table log (number integer unique, filling)"]);
     let mut writers = [&here, &there, &here, &there].map(connect);
     // Without syncs, only the locks make a host save its changes.
@@ -33,8 +34,9 @@ async fn sqlite_with_writers_on_two_hosts_loses_no_row() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sqlite_in_wal_mode_refuses_the_second_host() {
+    require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    let [here, there] = mount(&cluster, [&[], &[]]);
     let [mut first, mut neighbour] = [&here, &here].map(connect);
     first.check(&[("pragma journal_mode = wal", "wal")]);
     first.run(&["create table log (host)", "insert into log values ('here')"]);

@@ -9,10 +9,10 @@ use gfs_proto::access::{Token, token_net};
 use gfs_proto::leader::Master;
 use gfs_proto::net::{self, TcpNet};
 use gfs_proto::{Error, pb};
-use gfs_tests::Cluster;
+use gfs_tests::{Cluster, TIMEOUT};
 use tonic::transport::Channel;
 
-use super::{PATIENCE, as_admin, neighbours};
+use super::{as_admin, neighbours};
 
 const FILE: &str = "/k/other/f";
 const DIRECTORY: &str = "/k/other";
@@ -34,7 +34,7 @@ const WITHOUT_FILES: [Method; 10] = [
 
 fn channel_of(cluster: &Cluster, file: &Path) -> Channel {
     let token = Token::parse(std::fs::read_to_string(file).unwrap().trim()).unwrap();
-    net::channel(token_net(Arc::new(TcpNet), vec![token], None).unwrap(), &cluster.masters()[0], PATIENCE)
+    net::channel(token_net(Arc::new(TcpNet), vec![token], None).unwrap(), &cluster.masters()[0], TIMEOUT)
         .unwrap()
 }
 

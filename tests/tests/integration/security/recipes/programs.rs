@@ -8,10 +8,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use gfs_tests::{Cluster, Hosts, Loopback, Mounted, eventually};
+use gfs_tests::s3::{Authentication, Client, Request};
+use gfs_tests::{Cluster, Mounted, Need, Prerequisite, TIMEOUT, eventually, free_address};
 
 use super::Running;
-use crate::security::authentication::{PATIENCE, json_of, operate};
+use crate::security::authentication::{json_of, operate};
 
 /// Leaves the processors to the servers.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -88,9 +89,9 @@ impl Programs {
             file
         });
         let rounds = [
-            ("mount", mount(cluster, &pc)),
-            ("gateway", gateway(cluster, &s3).await),
-            ("Python", python(cluster, &job)),
+            ("mount", Need::Fuse.is_met().then(|| mount(cluster, &pc))),
+            ("gateway", Some(gateway(cluster, &s3).await)),
+            ("Python", PythonSdk.is_met().then(|| python(cluster, &job))),
         ];
         let started = rounds.into_iter().filter_map(|(name, round)| Some(Program::start(name, round?)));
         let programs = Self(started.collect());
@@ -109,7 +110,7 @@ impl Programs {
                 ensure!(tally.rounds >= wanted, "{:?}", tally.failures.last());
                 Ok(())
             };
-            eventually(&format!("the {name} works"), PATIENCE, has_worked).await.unwrap();
+            eventually(&format!("the {name} works"), TIMEOUT, has_worked).await.unwrap();
             failures.append(&mut tally.lock().unwrap().failures);
         }
         failures
@@ -120,73 +121,62 @@ impl Programs {
     }
 }
 
-fn mount(cluster: &Cluster, token: &Path) -> Option<Round> {
-    let mounted = Mounted::start(cluster, "mount", &["--token-file", token.to_str().unwrap()]).unwrap()?;
-    Some(Box::new(move |text| {
+fn mount(cluster: &Cluster, token: &Path) -> Round {
+    let mounted = Mounted::new(cluster, "mount", &["--token-file", token.to_str().unwrap()]).unwrap();
+    Box::new(move |text| {
         let path = mounted.point().join("work/mount");
         let mut file = std::fs::File::create(&path)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         Ok(std::fs::read_to_string(path)?)
-    }))
+    })
 }
 
-async fn gateway(cluster: &Cluster, token: &Path) -> Option<Round> {
-    if !Command::new("curl")
-        .args(["--aws-sigv4", "a", "--version"])
-        .output()
-        .is_ok_and(|said| said.status.success())
-    {
-        eprintln!("skipped the gateway: there is no curl that signs requests");
-        return None;
-    }
+async fn gateway(cluster: &Cluster, token: &Path) -> Round {
     // The gateway has connections of its own for the user of a key.
     let key = json_of(cluster, &["key", "create", "--user", "job"]);
-    let key = format!("{}:{}", key["key"].as_str().unwrap(), key["secret"].as_str().unwrap());
-    let address = Loopback.address("gateway").unwrap();
+    let key = serde_json::from_value(key).unwrap();
+    let address = free_address().unwrap();
     let mut command = cluster.gfs(&["gateway", "--s3", &address]).unwrap();
     let gateway = Running(command.env("GFS_TOKEN_FILE", token).stdout(Stdio::null()).spawn().unwrap());
     let listens = async || Ok(std::net::TcpStream::connect(&address)?);
-    eventually("the gateway listens", PATIENCE, listens).await.unwrap();
-    let request = move |arguments: &[&str]| {
+    eventually("the gateway listens", TIMEOUT, listens).await.unwrap();
+    let client = Client::new(&address, Authentication::Header(key));
+    Box::new(move |text| {
         let _runs = &gateway;
-        let mut curl = Command::new("curl");
-        curl.args([
-            "--silent",
-            "--show-error",
-            "--fail-with-body",
-            "--noproxy",
-            "*",
-            "--aws-sigv4",
-            "aws:amz:gfs:s3",
-        ]);
-        curl.args(["--user", &key, "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]).args(arguments);
-        let output = curl.arg(format!("http://{address}/work/s3")).output()?;
-        ensure!(output.status.success(), "{output:?}");
-        Ok(String::from_utf8(output.stdout)?)
-    };
-    Some(Box::new(move |text| {
-        request(&["--request", "PUT", "--data-binary", text])?;
-        request(&[])
-    }))
+        client.send_blocking(Request::new("PUT", "/work/s3").body(text.as_bytes()))?.successful()?;
+        Ok(String::from_utf8(client.send_blocking(Request::new("GET", "/work/s3"))?.successful()?.body)?)
+    })
 }
 
-/// Uses the Python of `GFS_PYTHON`, or the environment in which `python/run test` has installed the wheel.
-fn python(cluster: &Cluster, token: &Path) -> Option<Round> {
-    let beside = std::env::current_exe().unwrap().with_file_name("../../python/venv/bin/python");
-    let python = std::env::var_os("GFS_PYTHON").map_or(beside, PathBuf::from);
-    if !Command::new(&python).args(["-c", "import gfs"]).output().is_ok_and(|said| said.status.success()) {
-        eprintln!("skipped the Python program: `python/run test` installs the wheel");
-        return None;
+/// The Python of `GFS_PYTHON`, or of the environment in which `python/run test` has installed the wheel.
+struct PythonSdk;
+
+impl PythonSdk {
+    fn command() -> Command {
+        let beside = std::env::current_exe().unwrap().with_file_name("../../python/venv/bin/python");
+        Command::new(std::env::var_os("GFS_PYTHON").map_or(beside, PathBuf::from))
     }
-    let mut command = Command::new(python);
+}
+
+impl Prerequisite for PythonSdk {
+    fn obstacle(&self) -> Option<String> {
+        // Don't import the package: a broken one must fail the test.
+        let probe = "import importlib.util, sys; sys.exit(not importlib.util.find_spec('gfs'))";
+        let is_installed = Self::command().args(["-c", probe]).output().is_ok_and(|ran| ran.status.success());
+        (!is_installed).then(|| "needs the Python SDK, which `python/run test` installs".to_owned())
+    }
+}
+
+fn python(cluster: &Cluster, token: &Path) -> Round {
+    let mut command = PythonSdk::command();
     command.args(["-c", PYTHON]).env("GFS_MASTERS", cluster.masters().join(",")).env("GFS_TOKEN_FILE", token);
     let mut program = Running(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     let mut answers = BufReader::new(program.0.stdout.take().unwrap());
-    Some(Box::new(move |text| {
+    Box::new(move |text| {
         program.tell(text)?;
         let mut read = String::new();
         answers.read_line(&mut read)?;
         Ok(read)
-    }))
+    })
 }
