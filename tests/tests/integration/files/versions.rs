@@ -1,4 +1,4 @@
-//! Versions and object locks in the shell, on mounts, in volumes and in backups (docs/use/versions.md, promise P13).
+//! Versions and object locks in the shell, on mounts, in metadata volumes and in backups (docs/use/versions.md, promise P13).
 
 use std::fs::{self, File};
 use std::io::{self, Write};

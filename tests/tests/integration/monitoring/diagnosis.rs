@@ -211,19 +211,19 @@ async fn call_log_follows_a_write_and_has_no_secrets() {
     );
     until_printed(&cluster, &calls, &["/last"]).await;
 
-    // One trail leads from the client's calls to the master over the primary to the other members. Each server writes its
+    // One trace leads from the client's calls to the master over the primary to the other members. Each server writes its
     // log a moment later.
     let follow_a_write = async || {
         let of_chunk = json_lines(&run(&cluster, &format!("{calls} --chunk c{handle} --json")));
         let write = of_chunk.iter().find(|call| call["call"] == "Write").context("no write")?;
-        let trail = write["trail"].as_str().unwrap();
-        let of_trail = json_lines(&run(&cluster, &format!("{calls} --trail {trail} --json")));
+        let trace_id = write["trail"].as_str().unwrap();
+        let of_trace = json_lines(&run(&cluster, &format!("{calls} --trail {trace_id} --json")));
         for call in ["Master/AddChunk", "Chunkserver/StoreVersion", "Push", "Write", "Apply"] {
-            ensure!(of_trail.iter().any(|found| found["call"] == call), "{call}: {of_trail:#?}");
+            ensure!(of_trace.iter().any(|found| found["call"] == call), "{call}: {of_trace:#?}");
         }
-        Ok(of_trail)
+        Ok(of_trace)
     };
-    let of_trail = eventually("the logs have the whole write", TIMEOUT, follow_a_write).await.unwrap();
+    let of_trace = eventually("the logs have the whole write", TIMEOUT, follow_a_write).await.unwrap();
 
     let files = directories.iter().flat_map(|directory| std::fs::read_dir(directory).unwrap());
     let bytes: Vec<u8> = files.flat_map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
@@ -236,7 +236,7 @@ async fn call_log_follows_a_write_and_has_no_secrets() {
     let all = json_lines(&run(&cluster, &format!("{calls} --json")));
     assert!(all.iter().any(|call| call["user"] == "planted-user" && call["error"] == "Denied"));
     assert!(all.iter().all(|call| !call.to_string().contains("passes")));
-    assert!(of_trail.len() < all.len() && printed(&run(&cluster, &format!("{calls} --until 1h"))).is_empty());
+    assert!(of_trace.len() < all.len() && printed(&run(&cluster, &format!("{calls} --until 1h"))).is_empty());
 
     // Nothing depends on the files.
     for name in ["chunkserver-1", "master-1"] {

@@ -1,10 +1,10 @@
-//! Each kind of finding: its real fault is seen in the shell, on the page, in the metrics and by its alerts, and is mended.
+//! Each health check: its real fault is seen in the shell, on the web UI, in the metrics and by its alerts, and is mended.
 
 mod all_kinds;
-mod doors;
+mod gateways_and_mounts;
 mod machines;
+mod notifications;
 pub(crate) mod seen;
-mod watchers;
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use gfs_client::ClusterStatusReply;
 use gfs_tests::{Cluster, Role, Shape, eventually};
 
 use crate::{chunkserver_at, printed, until_printed};
-use seen::{REPORT_TIMEOUT, see, see_green, try_to_see, until_finding};
+use seen::{REPORT_TIMEOUT, see, see_green, try_to_see, until_check_fails};
 
 fn operate(cluster: &Cluster, line: &str) -> String {
     printed(&cluster.run_gfs(&line.split(' ').collect::<Vec<_>>()).unwrap())
@@ -29,13 +29,13 @@ async fn until_all_have_a_replica(cluster: &Cluster) {
     cluster.wait_for_status("each chunkserver has a replica", REPORT_TIMEOUT, holds).await.unwrap();
 }
 
-fn open(shape: Shape) -> Shape {
+fn unsecured(shape: Shape) -> Shape {
     Shape { closed: false, ..shape }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_servers_are_found() {
-    let mut cluster = Cluster::start(open(Shape { masters: 3, ..Shape::default() })).await.unwrap();
+    let mut cluster = Cluster::start(unsecured(Shape { masters: 3, ..Shape::default() })).await.unwrap();
     store(&cluster, "/private-name", 100, 3).await;
     see_green(&cluster).await;
     until_printed(&cluster, "cluster status", &["What may fail next: 1 master and 2 chunkservers."]).await;
@@ -52,8 +52,8 @@ async fn lost_servers_are_found() {
     assert!(!status.contains("private-name"), "{status}");
 
     // The next leader knows since when.
-    let silent = until_finding(&cluster, "chunkserver_silent", |found| found["subject"] == first).await;
-    eventually("all masters have the finding", REPORT_TIMEOUT, async || {
+    let silent = until_check_fails(&cluster, "chunkserver_silent", |found| found["subject"] == first).await;
+    eventually("all masters have recorded the failure", REPORT_TIMEOUT, async || {
         for master in cluster.names(Role::Master) {
             let history = std::fs::read_to_string(cluster.data_of(&master).join("findings.jsonl"))?;
             anyhow::ensure!(history.contains("chunks_unreadable"));
@@ -65,7 +65,7 @@ async fn lost_servers_are_found() {
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
     see(&cluster, "master_silent", &["GfsDown"]).await;
     see(&cluster, "chunkserver_silent", &[]).await;
-    let later = until_finding(&cluster, "chunkserver_silent", |found| found["subject"] == first).await;
+    let later = until_check_fails(&cluster, "chunkserver_silent", |found| found["subject"] == first).await;
     assert_eq!(later["since_ms"], silent["since_ms"]);
 
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
@@ -78,7 +78,7 @@ async fn lost_servers_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn master_that_waits_for_reports_is_not_green() {
-    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
     store(&cluster, "/file", 100, 3).await;
     cluster.kill("chunkserver-1").unwrap();
     // After its start, a master waits only ten seconds for the reports of chunkservers. A busy machine may need
@@ -103,12 +103,12 @@ async fn master_that_waits_for_reports_is_not_green() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_chunk_and_full_quota_are_found() {
-    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
     store(&cluster, "/home/ann/one", 100, 3).await;
     operate(&cluster, "set /home/ann max-bytes=100");
     assert!(!cluster.run_gfs(&["put", "/etc/passwd", "/home/ann/two"]).unwrap().status.success());
     see(&cluster, "quota", &["GfsFinding"]).await;
-    let quota = until_finding(&cluster, "quota", |_| true).await;
+    let quota = until_check_fails(&cluster, "quota", |_| true).await;
     assert!(!quota.to_string().contains("ann"), "{quota}");
     assert_eq!(operate(&cluster, "df --quotas"), "/home/ann\n");
     operate(&cluster, "set /home/ann max-bytes=1MB");
@@ -138,7 +138,7 @@ async fn lost_chunk_and_full_quota_are_found() {
     .await
     .unwrap();
     operate(&cluster, "rm /home/ann/one");
-    until_finding(&cluster, "chunks_unreadable", |found| found["command"] == "gfs trash empty").await;
+    until_check_fails(&cluster, "chunks_unreadable", |found| found["command"] == "gfs trash empty").await;
     see(&cluster, "chunks_unreadable", &[]).await;
     operate(&cluster, "trash empty");
     see_green(&cluster).await;
@@ -147,7 +147,7 @@ async fn lost_chunk_and_full_quota_are_found() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_server_and_failing_deletions_are_found() {
     let mut cluster =
-        Cluster::start(open(Shape { trash: Duration::from_secs(1), ..Shape::default() })).await.unwrap();
+        Cluster::start(unsecured(Shape { trash: Duration::from_secs(1), ..Shape::default() })).await.unwrap();
     store(&cluster, "/garbage", 100, 3).await;
     until_all_have_a_replica(&cluster).await;
     let address = cluster.address_of("chunkserver-1").unwrap();
@@ -168,14 +168,14 @@ async fn unreachable_server_and_failing_deletions_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stuck_drain_and_misplaced_chunks_are_found() {
-    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
     let drained = chunkserver_at(&cluster, &cluster.address_of("chunkserver-1").unwrap()).await;
     operate(&cluster, &format!("server drain {drained} --no-wait"));
     // A drained server still gets a replica that no other server can take.
     store(&cluster, "/file", 100, 3).await;
     until_all_have_a_replica(&cluster).await;
     see(&cluster, "drain_stuck", &["GfsFinding"]).await;
-    let stuck = until_finding(&cluster, "drain_stuck", |found| found["subject"] == drained).await;
+    let stuck = until_check_fails(&cluster, "drain_stuck", |found| found["subject"] == drained).await;
     operate(&cluster, stuck["command"].as_str().unwrap().strip_prefix("gfs ").unwrap());
     see_green(&cluster).await;
 
@@ -194,7 +194,7 @@ async fn stuck_drain_and_misplaced_chunks_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_backup_is_found() {
-    let cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    let cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
     operate(&cluster, "cluster set --backup-every 1s");
     see(&cluster, "old_backup", &["GfsFinding"]).await;
     operate(&cluster, &format!("backup {}", cluster.directory().join("backup").display()));

@@ -1,4 +1,4 @@
-//! The web pages that servers have for monitoring systems, and the alerts that use them.
+//! The HTTP endpoints that servers have for monitoring systems, and the alerts that use them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,10 +13,10 @@ use crate::printed;
 
 /// The status line and the text of a page.
 async fn page(cluster: &Cluster, server: &str, path: &str) -> Result<(String, String)> {
-    page_at(&cluster.address_of(server).unwrap(), path).await
+    http_get(&cluster.address_of(server).unwrap(), path).await
 }
 
-pub(crate) async fn page_at(address: &str, path: &str) -> Result<(String, String)> {
+pub(crate) async fn http_get(address: &str, path: &str) -> Result<(String, String)> {
     let mut connection = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     connection.write_all(request.as_bytes()).await?;
@@ -31,8 +31,8 @@ async fn metrics_of_a_gateway(cluster: &Cluster) -> String {
     let [s3, metrics] = [(); 2].map(|()| free_address().unwrap());
     let mut gateway = cluster.gfs(&["gateway", "--s3", &s3, "--metrics", &metrics]).unwrap().spawn().unwrap();
     let shown = eventually("the gateway counts a request", TIMEOUT, async || {
-        page_at(&s3, "/").await?;
-        let (_, text) = page_at(&metrics, "/metrics").await?;
+        http_get(&s3, "/").await?;
+        let (_, text) = http_get(&metrics, "/metrics").await?;
         ensure!(text.contains("gfs_s3_request_seconds_count{"), "{text}");
         Ok(text)
     })
@@ -106,7 +106,7 @@ async fn servers_answer_monitoring_systems() {
     shown.push_str(&metrics_of_a_gateway(&cluster).await);
     let used = std::fs::read_to_string(alerts()).unwrap();
     let mut missing: Vec<&str> = names(&used).difference(&names(&shown)).copied().collect();
-    // This cluster has no volumes. `volumes/seeing.rs` fires their alert.
+    // This cluster has no volumes. `volumes/monitoring.rs` fires their alert.
     missing.retain(|name| !name.starts_with("gfs_volume_"));
     assert_eq!(missing, Vec::<&str>::new(), "metrics in {} that no server has", alerts().display());
 

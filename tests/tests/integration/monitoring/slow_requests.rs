@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::monitoring::metrics::page_at;
+use crate::monitoring::metrics::http_get;
 use crate::s3::keys::{Gateway, Key};
 use crate::security::authentication::operate;
 use crate::web_ui::visitor::Visitor;
@@ -27,7 +27,7 @@ use crate::{chunkserver_at, json_lines, until_printed};
 const DELAY: Duration = Duration::from_millis(200);
 
 /// The shell, a gateway and, if this machine has FUSE, a mount.
-struct Doors {
+struct Interfaces {
     gateway: Gateway,
     key: Key,
     mount: Option<Mounted>,
@@ -36,7 +36,7 @@ struct Doors {
     fault_begins: Option<std::sync::mpsc::Receiver<()>>,
 }
 
-impl Doors {
+impl Interfaces {
     async fn open(cluster: &Cluster) -> Self {
         let file = cluster.directory().join("file").display().to_string();
         std::fs::write(&file, vec![7; 100_000]).unwrap();
@@ -72,7 +72,7 @@ impl Doors {
     }
 }
 
-/// The two commands of the manual: finds such operations in the list, and asks about their trails. Waits until one has a
+/// The two commands of the manual: finds such operations in the list, and asks about their traces. Waits until one has a
 /// verdict with these parts.
 async fn check_verdict(cluster: &Cluster, is_wanted: impl Fn(&Value) -> bool, parts: [&str; 2]) {
     let is_right = |text: &String| {
@@ -119,22 +119,22 @@ pub(crate) fn slow_disk_flag(cluster: &Cluster, name: &str) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_disk_is_named_behind_each_door() {
+async fn slow_disk_is_named_behind_each_interface() {
     require!(Need::Program("cc"));
     let mut cluster = start_with_slow_disks(Shape::default()).await;
     fill(&cluster, 150).await;
     // A master reads its disk only for what it has not in memory.
     cluster.restart_cleanly("master-1").await.unwrap();
-    let doors = Doors::open(&cluster).await;
+    let interfaces = Interfaces::open(&cluster).await;
     let flag_of = |name| slow_disk_flag(&cluster, name);
 
     std::fs::write(flag_of("master-1"), "").unwrap();
-    doors.check_listing(&cluster, ["a slow disk", "the disk of master m"]).await;
+    interfaces.check_listing(&cluster, ["a slow disk", "the disk of master m"]).await;
     std::fs::remove_file(flag_of("master-1")).unwrap();
 
     let slow = chunkserver_at(&cluster, &cluster.address_of("chunkserver-2").unwrap()).await;
     std::fs::write(flag_of("chunkserver-2"), "").unwrap();
-    doors.check_writes(&cluster, ["a slow disk", &format!("the disk of chunkserver {slow}.")]).await;
+    interfaces.check_writes(&cluster, ["a slow disk", &format!("the disk of chunkserver {slow}.")]).await;
 }
 
 /// Stands in front of a server, and delays what it passes on while `is_slow` is set.
@@ -181,7 +181,7 @@ async fn pass_on(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, is_slow: Arc<A
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_link_is_named_behind_each_door() {
+async fn slow_link_is_named_behind_each_interface() {
     let mut cluster = Cluster::prepare(Shape { closed: false, ..Shape::default() }).unwrap();
     let to_master = SlowLink::before(&mut cluster, "master-1").await;
     let to_chunkserver = SlowLink::before(&mut cluster, "chunkserver-2").await;
@@ -190,20 +190,20 @@ async fn slow_link_is_named_behind_each_door() {
         |status: &gfs_client::ClusterStatusReply| status.servers.iter().filter(|it| it.alive).count() == 3;
     cluster.wait_for_status("the chunkservers are there", TIMEOUT, is_up).await.unwrap();
     fill(&cluster, 1).await;
-    let doors = Doors::open(&cluster).await;
+    let interfaces = Interfaces::open(&cluster).await;
 
     let slow = chunkserver_at(&cluster, &to_chunkserver.address).await;
     to_chunkserver.is_slow.store(true, Ordering::Relaxed);
-    doors.check_writes(&cluster, ["a slow link", &format!(" and chunkserver {slow}.")]).await;
+    interfaces.check_writes(&cluster, ["a slow link", &format!(" and chunkserver {slow}.")]).await;
 
     to_master.is_slow.store(true, Ordering::Relaxed);
-    doors.check_listing(&cluster, ["a slow link", " and master m"]).await;
+    interfaces.check_listing(&cluster, ["a slow link", " and master m"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn master_that_waits_for_others_is_not_called_busy() {
     let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
-    let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
+    let ui = Visitor::enter(cluster.gfs(&["page"]).unwrap());
     let frozen = chunkserver_at(&cluster, &cluster.address_of("chunkserver-3").unwrap()).await;
     cluster.pause("chunkserver-3").unwrap();
     cluster.run_gfs(&["log"]).unwrap();
@@ -216,16 +216,16 @@ async fn master_that_waits_for_others_is_not_called_busy() {
     for follower in cluster.names(Role::Master).iter().filter(|name| **name != leader) {
         cluster.kill(follower).unwrap();
     }
-    let trail = fs.create_dir("/late").await.unwrap_err().trail().unwrap().to_string();
+    let trace_id = fs.create_dir("/late").await.unwrap_err().trail().unwrap().to_string();
     // The master refuses at once, or after a wait for the others. Each way has its own verdict.
     let shown =
-        until_printed(&cluster, &format!("slow {trail}"), &["Verdict: ", "`gfs cluster status"]).await;
+        until_printed(&cluster, &format!("slow {trace_id}"), &["Verdict: ", "`gfs cluster status"]).await;
     assert!(!shown.contains("a busy master"), "{shown}");
-    assert!(page.get("").body.contains("data-light=\"no_leader\""));
+    assert!(ui.get("").body.contains("data-light=\"no_leader\""));
     let listed = operate(&cluster, &["slow", "--limit", "100"]);
     assert!(!listed.contains("Insight/"), "{listed}");
     eventually("the metrics show no leader", TIMEOUT, async || {
-        let (_, metrics) = page_at(&cluster.address_of(&leader).unwrap(), "/metrics").await?;
+        let (_, metrics) = http_get(&cluster.address_of(&leader).unwrap(), "/metrics").await?;
         ensure!(metrics.contains("\ngfs_master_leads 0"), "{metrics}");
         Ok(())
     })
@@ -234,11 +234,11 @@ async fn master_that_waits_for_others_is_not_called_busy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn busy_master_is_named_behind_each_door() {
+async fn busy_master_is_named_behind_each_interface() {
     let cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
     fill(&cluster, 1).await;
     let (stopped, fault_begins) = std::sync::mpsc::sync_channel(0);
-    let doors = Doors { fault_begins: Some(fault_begins), ..Doors::open(&cluster).await };
+    let interfaces = Interfaces { fault_begins: Some(fault_begins), ..Interfaces::open(&cluster).await };
     // The master gets a processor for a small part of the time, as on an overloaded machine. Calls wait in its sockets, where it
     // can't time them.
     let master = Pid::from_raw(cluster.process_id("master-1").unwrap().cast_signed()).unwrap();
@@ -252,8 +252,8 @@ async fn busy_master_is_named_behind_each_door() {
     });
     let starving = AbortOnDropHandle::new(starving);
     let verdict = ["a busy master", "the queue of master m"];
-    doors.check_listing(&cluster, verdict).await;
-    doors.check_writes(&cluster, verdict).await;
+    interfaces.check_listing(&cluster, verdict).await;
+    interfaces.check_writes(&cluster, verdict).await;
     starving.abort();
     starving.await.unwrap_err();
     kill_process(master, Signal::CONT).unwrap();

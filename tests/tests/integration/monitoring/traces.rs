@@ -11,7 +11,7 @@ use gfs_client::fs::TrailId;
 use gfs_tests::{Cluster, Mounted, Need, Shape, TIMEOUT, eventually, free_address, require};
 use serde_json::Value;
 
-use crate::monitoring::metrics::page_at;
+use crate::monitoring::metrics::http_get;
 use crate::security::authentication::{Person, assert_refused, closed, json_of, operate};
 use crate::{complaint, printed, until_printed};
 
@@ -22,7 +22,7 @@ fn audit_lines(cluster: &Cluster) -> anyhow::Result<Vec<Value>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_that_are_sent_in_groups_keep_their_trails() {
+async fn files_that_are_sent_in_groups_keep_their_trace_ids() {
     let cluster = Cluster::start(Shape { masters: 1, ..closed() }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     for round in ["warm", "f"] {
@@ -33,32 +33,35 @@ async fn files_that_are_sent_in_groups_keep_their_trails() {
         let lines = audit_lines(&cluster)?;
         let made =
             lines.iter().filter(|line| line["path"].as_str().is_some_and(|path| path.starts_with("/f")));
-        let trails: BTreeSet<TrailId> =
+        let trace_ids: BTreeSet<TrailId> =
             made.map(|line| line["trail"].as_str().unwrap().parse().unwrap()).collect();
-        ensure!(trails.len() == 64, "{trails:?}");
-        Ok(Vec::from_iter(trails))
+        ensure!(trace_ids.len() == 64, "{trace_ids:?}");
+        Ok(Vec::from_iter(trace_ids))
     };
-    let trails = eventually("each file has a line with its own trail", TIMEOUT, audited).await.unwrap();
-    let noted = async || {
-        let notes = fs.admin().calls_of_trails(&trails).await?.notes;
-        for trail in &trails {
+    let trace_ids = eventually("each file has a line with its own trace id", TIMEOUT, audited).await.unwrap();
+    let recorded = async || {
+        let spans = fs.admin().calls_of_trails(&trace_ids).await?.notes;
+        for trace_id in &trace_ids {
             let count = |call| {
-                notes.iter().filter(|note| note.trail == trail.raw() && note.call.starts_with(call)).count()
+                spans
+                    .iter()
+                    .filter(|span| span.trail == trace_id.raw() && span.call.starts_with(call))
+                    .count()
             };
-            ensure!(count("Draft") >= 4 && count("Drafts/Publish") >= 1, "{trail}");
+            ensure!(count("Draft") >= 4 && count("Drafts/Publish") >= 1, "{trace_id}");
         }
-        Ok(notes)
+        Ok(spans)
     };
-    let notes = eventually("three replicas and the master have notes", TIMEOUT, noted).await.unwrap();
-    assert!(notes.iter().any(|note| note.call == "Drafts/PublishAll"), "no group was sent");
+    let spans = eventually("three replicas and the master have spans", TIMEOUT, recorded).await.unwrap();
+    assert!(spans.iter().any(|span| span.call == "Drafts/PublishAll"), "no group was sent");
 
-    let trail = trails[0].to_string();
+    let trace_id = trace_ids[0].to_string();
     assert_refused(
         &Person::with_token(&cluster, "ann", &["--uid", "1000"]).run(&["slow"]),
         "administrator or a monitor",
     );
     assert!(
-        printed(&Person::with_token(&cluster, "eye", &["--monitor"]).run(&["slow", &trail]))
+        printed(&Person::with_token(&cluster, "eye", &["--monitor"]).run(&["slow", &trace_id]))
             .contains("Draft")
     );
 }
@@ -82,7 +85,7 @@ fn collect_spans(collector: &TcpListener) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
+async fn trace_id_of_an_error_leads_to_logs_and_spans() {
     let shape =
         Shape { chunkservers: 1, log: Some("info,openraft=error,gfs_chunkserver=debug"), ..Shape::default() };
     let mut cluster = Cluster::start(shape).await.unwrap();
@@ -96,17 +99,17 @@ async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
     std::fs::write(&large, vec![1; 3 << 20]).unwrap();
     operate(&cluster, &["put", "--replication", "1", &large, "/large"]);
     let logged = cluster.logged("version stored");
-    let (_, trail) = logged[0].split_once("trail=").unwrap();
-    until_printed(&cluster, &format!("slow {}", &trail[..16]), &["Master/AddChunk"]).await;
+    let (_, trace_id) = logged[0].split_once("trail=").unwrap();
+    until_printed(&cluster, &format!("slow {}", &trace_id[..16]), &["Master/AddChunk"]).await;
 
     cluster.kill("chunkserver-1").unwrap();
     let impatient = cluster.connect().patience(Duration::from_secs(8)).await.unwrap();
     let lost = impatient.read("/large").await.unwrap_err();
     assert!(lost.to_string().ends_with(&format!("(trail {})", lost.trail().unwrap())), "{lost}");
     let failed = complaint(&cluster.run_gfs(&["cat", "--timeout", "8s", "/large"]).unwrap());
-    let trail = &failed.split_once("`gfs slow ").expect(&failed).1[..16];
+    let trace_id = &failed.split_once("`gfs slow ").expect(&failed).1[..16];
     let look = async || {
-        let shown = cluster.run_gfs(&["slow", trail])?;
+        let shown = cluster.run_gfs(&["slow", trace_id])?;
         let text = String::from_utf8_lossy(&shown.stdout);
         ensure!(
             ["gfs cat by client", "and failed", "Calls that servers"].iter().all(|part| text.contains(part)),
@@ -115,7 +118,7 @@ async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
         ensure!(shown.status.success() && complaint(&shown).contains("do not answer: s1"), "{shown:?}");
         Ok(())
     };
-    eventually("the error leads to its notes", TIMEOUT, look).await.unwrap();
+    eventually("the error leads to its spans", TIMEOUT, look).await.unwrap();
 
     // The collector is not there at first. It gets the spans when it comes.
     let address = free_address().unwrap();
@@ -128,7 +131,7 @@ async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
         tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(move || collect_spans(&collector))).await;
     follow.kill().unwrap();
     follow.wait().unwrap();
-    let trace = format!("{}{trail}", &fs.cluster_id().to_string()[..16]);
+    let trace = format!("{}{trace_id}", &fs.cluster_id().to_string()[..16]);
     let spans: Vec<_> = spans.unwrap().unwrap().into_iter().filter(|span| span["traceId"] == trace).collect();
     let (roots, below): (Vec<_>, Vec<_>) = spans.iter().partition(|span| span["parentSpanId"].is_null());
     assert!(
@@ -171,7 +174,7 @@ async fn mount_counts_its_requests_and_losses_without_a_cluster() {
         "{text}"
     );
 
-    let (_, page) = page_at(&port, "/metrics").await.unwrap();
+    let (_, page) = http_get(&port, "/metrics").await.unwrap();
     for line in ["gfs_mount_lost_files_total 1", "gfs_mount_bytes_total{request=\"write\"} 11"] {
         assert!(page.lines().any(|found| found == line), "{line} in {page}");
     }

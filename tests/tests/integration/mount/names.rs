@@ -15,7 +15,7 @@ use rustix::fs::{Mode, OFlags, RawDir, XattrFlags};
 
 use crate::printed;
 
-/// Two mounts of a cluster. On a closed cluster `one` is an administrator's, and `two` that of a plain user.
+/// Two mounts of a cluster. On a secured cluster `one` is an administrator's, and `two` that of a plain user.
 struct Hosts {
     one: Mounted,
     two: Mounted,

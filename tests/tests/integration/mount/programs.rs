@@ -309,7 +309,7 @@ async fn check_remembered_names(visible_within: Duration) {
     two.stop().unwrap();
 }
 
-/// Makes files in `directory`, so that the mount claims it.
+/// Makes files in `directory`, so that the mount gets its delegation.
 fn make_many(directory: &Path, name: &str) {
     for number in 0..30 {
         fs::write(directory.join(format!("{name}-{number}")), name).unwrap();
@@ -360,7 +360,7 @@ async fn check_names_are_made_once(usable_within: Duration) {
     let second = second.join().unwrap();
     assert_eq!((first.intersection(&second).count(), first.union(&second).count()), (0, ROUNDS));
 
-    // A host fails while it has claimed a directory. The others can soon use it.
+    // A host fails while it holds the delegation of a directory. The others can soon use it.
     let here = one.point().join("e");
     let there = two.point().join("e");
     fs::create_dir(&here).unwrap();

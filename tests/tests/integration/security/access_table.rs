@@ -1,4 +1,4 @@
-//! Every RPC, sent to a closed cluster by every kind of caller.
+//! Every RPC, sent to a secured cluster by every kind of caller.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What a closed cluster leaves behind: its audit log, and encrypted backups.
+//! What a secured cluster leaves behind: its audit log, and encrypted backups.
 
 use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 use serde_json::Value;
@@ -65,7 +65,7 @@ async fn audit_log_has_changes_logins_and_refusals() {
 }
 
 #[tokio::test]
-async fn open_cluster_has_no_audit_log_and_clear_backups() {
+async fn unsecured_cluster_has_no_audit_log_and_clear_backups() {
     let cluster = Cluster::start(one_master(false)).await.unwrap();
     printed(&cluster.run_gfs(&["mkdir", "/a"]).unwrap());
     assert!(cluster.run_gfs(&["backup", "-"]).unwrap().stdout.starts_with(b"gfs-backup\n"));
@@ -73,7 +73,7 @@ async fn open_cluster_has_no_audit_log_and_clear_backups() {
 }
 
 #[tokio::test]
-async fn backup_of_a_closed_cluster_needs_its_key() {
+async fn backup_of_a_secured_cluster_needs_its_key() {
     let cluster = Cluster::start(one_master(true)).await.unwrap();
     let run = |arguments: &[&str]| {
         cluster.gfs(arguments).unwrap().current_dir(cluster.directory()).output().unwrap()

@@ -1,4 +1,4 @@
-//! A cluster that is closed from its start: invitations, logins, strangers, and the end of tokens and keys.
+//! A cluster that is secured from its start: invitations, logins, strangers, and the end of tokens and keys.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -277,7 +277,7 @@ async fn client_takes_no_token_of_another_user() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_programs_trust_the_printed_authority() {
+async fn other_programs_trust_the_printed_ca() {
     require!(Need::Program("curl"));
     let cluster = Cluster::start(Shape { chunkservers: 1, ..closed() }).await.unwrap();
     let file = cluster.directory().join("ca.pem");

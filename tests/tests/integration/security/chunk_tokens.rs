@@ -1,4 +1,4 @@
-//! Data in a closed cluster: passes come and end, and no call of a client with a token fails.
+//! Data in a secured cluster: chunk access tokens come and end, and no call of a client with a token fails.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use gfs_proto::pb::master_client::MasterClient;
 use gfs_proto::{Environment, Error, frame::Payload, pb};
 use gfs_tests::{Cluster, Shape, TIMEOUT, eventually};
 
-async fn closed(chunkservers: usize) -> (Cluster, Gfs) {
+async fn start_secured(chunkservers: usize) -> (Cluster, Gfs) {
     let cluster = Cluster::start(Shape { closed: true, chunkservers, ..Shape::default() }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     (cluster, fs)
@@ -64,8 +64,8 @@ async fn work(fs: Gfs, rounds: Arc<AtomicU64>, stop: Arc<AtomicBool>) -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_call_fails_while_passes_and_modes_change() {
-    let (cluster, fs) = closed(3).await;
+async fn no_call_fails_while_chunk_tokens_and_modes_change() {
+    let (cluster, fs) = start_secured(3).await;
     let old = content(3 << 20);
     fs.write("/old", &old).await.unwrap();
     let file = fs.open("/old").await.unwrap();
@@ -76,7 +76,7 @@ async fn no_call_fails_while_passes_and_modes_change() {
 
     let (rounds, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
     let working = tokio::spawn(work(fs.clone(), rounds.clone(), stop.clone()));
-    // Each change, and whether it ends the passes from before.
+    // Each change, and whether it ends the chunk access tokens from before.
     let changes: [(&[&str], bool); 6] = [
         (&["access", "renew-passes"], true),
         (&["access", "data", "plain"], false),
@@ -85,7 +85,7 @@ async fn no_call_fails_while_passes_and_modes_change() {
         (&["access", "open"], false),
         (&["access", "close", "--anyway"], false),
     ];
-    for (change, ends_passes) in changes {
+    for (change, ends_chunk_tokens) in changes {
         let locate = pb::LocateRequest { file: file.id().raw(), count: 1, ..Default::default() };
         let chunk = master.locate(locate).await.unwrap().into_inner().chunks.remove(0);
         let links = links.showing(&chunk.passes.into());
@@ -105,9 +105,11 @@ async fn no_call_fails_while_passes_and_modes_change() {
             }
             Ok(())
         };
-        eventually("the passes work", TIMEOUT, async || all_answer(false).await).await.unwrap();
+        eventually("the chunk access tokens work", TIMEOUT, async || all_answer(false).await).await.unwrap();
         gfs(&cluster, change);
-        eventually("the change has arrived", TIMEOUT, async || all_answer(ends_passes).await).await.unwrap();
+        eventually("the change has arrived", TIMEOUT, async || all_answer(ends_chunk_tokens).await)
+            .await
+            .unwrap();
         let before = rounds.load(Ordering::Relaxed);
         let went_on = async || {
             ensure!(
@@ -132,8 +134,8 @@ async fn no_call_fails_while_passes_and_modes_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn closed_cluster_repairs_and_keeps_restarted_members() {
-    let (mut cluster, fs) = closed(4).await;
+async fn secured_cluster_repairs_and_keeps_restarted_members() {
+    let (mut cluster, fs) = start_secured(4).await;
     let bytes = content(3 << 20);
     fs.write("/healed", &bytes).await.unwrap();
     let log = fs.create("/log").await.unwrap();
@@ -176,7 +178,7 @@ async fn closed_cluster_repairs_and_keeps_restarted_members() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn draft_is_published_only_by_its_holder() {
-    let (cluster, fs) = closed(3).await;
+    let (cluster, fs) = start_secured(3).await;
     let connect = async |net: Arc<dyn Net>| {
         let channel = channel(net, &cluster.masters()[0], TIMEOUT).unwrap();
         let open = pb::OpenSessionRequest { nonce: Environment::real().random.bits128().to_vec().into() };
@@ -194,8 +196,11 @@ async fn draft_is_published_only_by_its_holder() {
     let servers: Vec<Peer> = draft.servers.iter().map(Peer::from).collect();
     let (handle, payload) = (ChunkHandle::from_raw(draft.handle), Payload::new(0, "secret".into()));
     let links = Links::new(&Environment { net: administrator(&cluster), ..Environment::real() });
-    let store = async |passes: Passes| {
-        links.showing(&passes).store_draft(&servers[0], &servers[1..], handle, &payload, CALL_TIMEOUT).await
+    let store = async |chunk_tokens: Passes| {
+        links
+            .showing(&chunk_tokens)
+            .store_draft(&servers[0], &servers[1..], handle, &payload, CALL_TIMEOUT)
+            .await
     };
     assert_eq!(store(Passes::default()).await, Err(Error::PassRefused { handle }));
     store(draft.passes.into()).await.unwrap();
@@ -229,7 +234,7 @@ async fn draft_is_published_only_by_its_holder() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lease_lets_only_those_read_who_may() {
-    let (cluster, fs) = closed(3).await;
+    let (cluster, fs) = start_secured(3).await;
     let net = net_of(&gfs(&cluster, &["user", "add", "writer", "--uid", "2000"]));
     let mut master = MasterClient::new(channel(net.clone(), &cluster.masters()[0], TIMEOUT).unwrap());
     let links = Links::new(&Environment { net, ..Environment::real() });

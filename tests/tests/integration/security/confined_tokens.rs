@@ -34,7 +34,7 @@ fn assert_denied(cluster: &Cluster, token: &Path, text: &str) {
     assert_eq!(refused.status.code(), Some(DENIED), "{text}: {refused:?}");
 }
 
-/// A closed cluster with `/k/own` and `/k/other`, and the token of a host with root that is confined to the first.
+/// A secured cluster with `/k/own` and `/k/other`, and the token of a host with root that is confined to the first.
 async fn neighbours() -> (Cluster, PathBuf) {
     let cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
     as_admin(&cluster, "gfs mkdir -p /k/own /k/other; gfs chmod 700 /k; echo secret | gfs put - /k/other/f");

@@ -1,4 +1,4 @@
-//! Two users on a closed cluster: with the shell, the SDK and mounts (docs/use/permissions.md).
+//! Two users on a secured cluster: with the shell, the SDK and mounts (docs/use/permissions.md).
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::ErrorKind::PermissionDenied;
@@ -23,7 +23,7 @@ use crate::{complaint, printed};
 const ALICE: u32 = 2001;
 const BOB: u32 = 2002;
 
-/// A closed cluster with two users, each with a directory, and `/tmp`.
+/// A secured cluster with two users, each with a directory, and `/tmp`.
 pub(crate) struct Homes {
     pub(crate) cluster: Cluster,
     pub(crate) alice: PathBuf,

@@ -92,7 +92,7 @@ impl Shell {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn manual_makes_a_closed_cluster_and_a_user() {
+async fn manual_makes_a_secured_cluster_and_a_user() {
     // Only its directory is used.
     let unstarted = Cluster::prepare(Shape { closed: false, ..Shape::default() }).unwrap();
     let mut shell =
@@ -121,7 +121,7 @@ async fn manual_makes_a_closed_cluster_and_a_user() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn manual_closes_a_cluster_while_programs_work() {
+async fn manual_secures_a_cluster_while_programs_work() {
     let cluster = Cluster::start(Shape { masters: 3, closed: false, ..Shape::default() }).await.unwrap();
     let shell = Shell::new(&cluster).with("/srv/gfs-master", cluster.data_of("master-2"));
     let [prepare, close] = blocks("Close a running cluster");
@@ -163,7 +163,7 @@ async fn manual_replaces_tokens_while_programs_work() {
     programs.have_not_failed().await;
 }
 
-/// Asks for a certificate with an invitation that names the cluster's present authorities, which are no secret.
+/// Asks for a certificate with an invitation that names the cluster's present CAs, which are no secret.
 async fn enroll(cluster: &Cluster, role: access::Role, invitation: &str) -> Result<()> {
     let fs: Gfs = cluster.connect().await?;
     let trusted: Vec<_> = fs.identity().await?.authorities.iter().map(|der| Fingerprint::of(der)).collect();
@@ -189,7 +189,7 @@ async fn assert_ends_invitations(cluster: &Cluster, recipe: impl FnOnce()) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn manual_renews_the_authority_while_programs_work() {
+async fn manual_rotates_the_ca_while_programs_work() {
     let cluster = Cluster::start(Shape { masters: 3, ..closed() }).await.unwrap();
     let programs = Programs::start(&cluster).await;
     let shell = Shell::new(&cluster);

@@ -1,4 +1,4 @@
-//! Access control over the years: a running cluster is closed, renews its authority, is off for long, and is restored.
+//! Access control over the years: a running cluster is secured, rotates its CA, is off for long, and is restored.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -66,7 +66,7 @@ pub(crate) fn are_servers_ready(status: &Value) -> bool {
     status["servers"].as_array().unwrap().iter().all(|server| server["problem"].is_null())
 }
 
-/// Prepares an open cluster through the directory of a master. Its commands use the token from then on.
+/// Prepares an unsecured cluster through the directory of a master. Its commands use the token from then on.
 pub(crate) async fn prepare(cluster: &Cluster, master: &str) {
     let (data, file) = (cluster.data_of(master), cluster.directory().join("token"));
     let arguments =
@@ -83,7 +83,7 @@ pub(crate) async fn prepare(cluster: &Cluster, master: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn running_cluster_is_closed_and_opened_under_load() {
+async fn running_cluster_is_secured_and_unsecured_under_load() {
     let shape = Shape { masters: 3, chunkservers: 4, closed: false, ..Shape::default() };
     let cluster = Cluster::start(shape).await.unwrap();
     assert!(operate(&cluster, &["cluster", "status"]).contains("gfs access prepare"));
@@ -126,7 +126,7 @@ async fn running_cluster_is_closed_and_opened_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_without_strangers_closes_without_force() {
+async fn cluster_without_strangers_is_secured_without_force() {
     let cluster = Cluster::start(Shape { chunkservers: 1, closed: false, ..Shape::default() }).await.unwrap();
     prepare(&cluster, "master-1").await;
     assert!(operate(&cluster, &["access", "close"]).contains("make a new backup"));
@@ -137,23 +137,23 @@ async fn cluster_without_strangers_closes_without_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_in_use_outlive_the_renewal_of_the_authority() {
+async fn tokens_in_use_outlive_the_rotation_of_the_ca() {
     let mut cluster = Cluster::start(Shape { masters: 3, ..closed() }).await.unwrap();
     let ann = Person::with_token(&cluster, "ann", &["--admin"]);
     let away = Person::with_token(&cluster, "away", &["--admin"]);
     printed(&ann.run_with_input(&["put", "-", "/kept"], "kept"));
-    let authorities = |person: &Person| Token::parse(&person.token()).unwrap().authorities;
-    let old = authorities(&ann);
+    let cas = |person: &Person| Token::parse(&person.token()).unwrap().authorities;
+    let old = cas(&ann);
 
     operate(&cluster, &["access", "renew-ca"]);
     assert_eq!(operate(&cluster, &["access", "ca"]).matches("BEGIN CERTIFICATE").count(), 2);
     assert_eq!(printed(&ann.run(&["cat", "/kept"])), "kept");
-    assert_eq!(authorities(&ann).len(), 2);
+    assert_eq!(cas(&ann).len(), 2);
     let mut load = Load::start(cluster.connect().await.unwrap());
-    // The next leader knows who has confirmed the new authority.
+    // The next leader knows who has confirmed the new CA.
     let leader = cluster.leader().await.unwrap();
     cluster.restart_cleanly(&leader).await.unwrap();
-    wait_for_access(&cluster, "only the idle token lacks the new authority", |status| {
+    wait_for_access(&cluster, "only the idle token lacks the new CA", |status| {
         status["renewing"] == true && are_servers_ready(status) && status["outdated_users"] == json!(["away"])
     })
     .await;
@@ -167,12 +167,12 @@ async fn tokens_in_use_outlive_the_renewal_of_the_authority() {
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
     assert_eq!(printed(&ann.run(&["cat", "/kept"])), "kept");
-    assert!(authorities(&ann).len() == 1 && authorities(&ann) != old);
+    assert!(cas(&ann).len() == 1 && cas(&ann) != old);
     assert_refused(&away.run(&["ls", "/"]), "ask the administrator for a new one");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_missed_a_renewal_need_one_invitation() {
+async fn servers_that_missed_a_ca_rotation_need_one_invitation() {
     let mut cluster = Cluster::start(Shape { masters: 3, chunkservers: 1, ..closed() }).await.unwrap();
     let late = [("master-3", "master"), ("chunkserver-1", "chunkserver")];
     let file = |cluster: &Cluster, role: &str| cluster.directory().join(format!("new-{role}"));
@@ -227,7 +227,7 @@ pub(crate) async fn start_relay(target: String) -> (String, Arc<Mutex<Vec<u8>>>)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn key_of_a_closed_cluster_never_travels_in_clear() {
+async fn key_of_a_secured_cluster_never_travels_in_clear() {
     let mut cluster =
         Cluster::start(Shape { chunkservers: 0, closed: false, ..Shape::default() }).await.unwrap();
     let shadow = cluster.prepare_server(Role::Shadow).unwrap();
@@ -242,12 +242,12 @@ async fn key_of_a_closed_cluster_never_travels_in_clear() {
     prepare(&cluster, "master-1").await;
     printed(&cluster.run_gfs(&["access", "close", "--lock-out-clients"]).unwrap());
 
-    // In the log, an authority's certificate stands next to its key.
-    let authorities = cluster.connect().await.unwrap().identity().await.unwrap().authorities;
+    // In the log, a CA's certificate stands next to its key.
+    let cas = cluster.connect().await.unwrap().identity().await.unwrap().authorities;
     let seen = seen.lock().unwrap();
     let has_passed = |part: &[u8]| seen.windows(part.len()).any(|window| window == part);
-    assert!(has_passed(b"gfs authority"), "the relay has not seen the temporary authority");
-    assert!(authorities.len() == 1 && !has_passed(&authorities[0]));
+    assert!(has_passed(b"gfs authority"), "the relay has not seen the temporary CA");
+    assert!(cas.len() == 1 && !has_passed(&cas[0]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -295,7 +295,7 @@ fn restore(cluster: &mut Cluster, backup: &str, flags: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backups_from_before_and_after_the_closing_are_restored() {
+async fn backups_from_before_and_after_securing_are_restored() {
     let mut cluster = Cluster::start(Shape { closed: false, ..Shape::default() }).await.unwrap();
     cluster.connect().await.unwrap().write("/kept", "kept").await.unwrap();
     let [before, after] =
@@ -314,7 +314,7 @@ async fn backups_from_before_and_after_the_closing_are_restored() {
     assert_eq!(printed(&ann.run(&["cat", "/kept", "--timeout", "90s"])), "kept");
     assert_refused(&stranger.run(&["ls", "/", "--masters", &masters]), "this cluster is closed");
 
-    // After a renewal, the same backup needs what `gfs restore` says.
+    // After a rotation of the CA, the same backup needs what `gfs restore` says.
     let invitation = cluster.invitation_file(Role::Chunkserver);
     for name in cluster.names(Role::Chunkserver) {
         cluster.set_flag(&name, "--invited", invitation.to_str()).unwrap();

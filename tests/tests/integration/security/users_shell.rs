@@ -1,4 +1,4 @@
-//! The shell of a plain user on a closed cluster: modes of copies, quotas, closed directories, and what refusals say.
+//! The shell of a plain user on a secured cluster: modes of copies, quotas, forbidden directories, and what refusals say.
 
 use std::fs;
 use std::io::Write;
@@ -140,7 +140,7 @@ async fn quota_limits_what_its_user_keeps() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn closed_directory_is_reported_and_the_rest_is_done() {
+async fn forbidden_directory_is_reported_and_the_rest_is_done() {
     let homes = Homes::start().await;
     printed(&alice(&homes, "gfs touch /alice/notes; gfs chmod 700 /alice"));
     printed(&bob(

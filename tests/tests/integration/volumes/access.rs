@@ -1,4 +1,4 @@
-//! Users, keys and the mode are the root group's, and hold in every volume.
+//! Users, keys and the mode are the root group's, and hold in every metadata volume.
 
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ async fn removed_user_and_revoked_server_are_out_of_a_volume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn closing_and_renewal_count_the_masters_of_volumes() {
+async fn securing_and_ca_rotation_count_the_masters_of_volumes() {
     let mut cluster =
         Cluster::start(Shape { chunkservers: 1, closed: false, ..Shape::default() }).await.unwrap();
     cluster.add_volume("/v", 1).await.unwrap();
@@ -109,12 +109,9 @@ async fn closing_and_renewal_count_the_masters_of_volumes() {
     operate(&cluster, &["access", "close", "--lock-out-clients"]);
     let stranger: Arc<dyn Net> = Arc::new(TcpNet);
     assert!(is_shut_out(&look_up(&volume, &stranger).await));
-    let authorities = cluster.connect().await.unwrap().identity().await.unwrap().authorities;
+    let cas = cluster.connect().await.unwrap().identity().await.unwrap().authorities;
     let has_passed = |part: &[u8]| seen.lock().unwrap().windows(part.len()).any(|window| window == part);
-    assert!(
-        has_passed(b"gfs authority") && !has_passed(&authorities[0]),
-        "only the temporary key is in clear"
-    );
+    assert!(has_passed(b"gfs authority") && !has_passed(&cas[0]), "only the temporary key is in clear");
 
     cluster.kill_group("/v").unwrap();
     assert!(!cluster.run_gfs(&["access", "renew-ca", "--timeout", "8s"]).unwrap().status.success());
@@ -122,7 +119,7 @@ async fn closing_and_renewal_count_the_masters_of_volumes() {
     let refused = cluster.run_gfs(&[&finish[..], &["--timeout", "8s"]].concat()).unwrap();
     assert!(complaint(&refused).contains("--anyway"));
     cluster.restart_group("/v").unwrap();
-    wait_for_access(&cluster, "the volume has the new authority", are_servers_ready).await;
+    wait_for_access(&cluster, "the volume has the new CA", are_servers_ready).await;
     operate(&cluster, &finish);
     until_answer("a new token works", &volume, &net_of_new_user(&cluster, "ann"), Result::is_ok).await;
 }

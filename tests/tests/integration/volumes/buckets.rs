@@ -1,4 +1,4 @@
-//! The S3 gateway on a tree with volumes.
+//! The S3 gateway on a tree with metadata volumes.
 
 use gfs_client::fs::Changes;
 use gfs_tests::{Cluster, Shape};

@@ -1,4 +1,4 @@
-//! `gfs volume fill`.
+//! `gfs metadata volume fill`.
 
 use std::collections::BTreeMap;
 use std::process::{Child, Stdio};

@@ -1,4 +1,4 @@
-//! The masters of a volume are a group of their own.
+//! The masters of a metadata volume are a group of their own.
 
 use gfs_tests::{Cluster, ROOT_GROUP, Shape, compare_states};
 

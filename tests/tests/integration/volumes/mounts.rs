@@ -1,4 +1,4 @@
-//! Mounts of a tree with volumes.
+//! Mounts of a tree with metadata volumes.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ use crate::mount::locks::program::{Program, wait_until};
 use crate::printed;
 use crate::security::authentication::{Person, closed, operate};
 
-/// Longer than a story takes: a call that waits for a silent group is still waiting at its end.
+/// Longer than a test takes: a call that waits for a silent group is still waiting at its end.
 const WAITS: [&str; 2] = ["--timeout", "10m"];
 
 fn shell(directory: &Path, script: &str) -> String {

@@ -1,4 +1,4 @@
-//! The operators' commands cover all groups, and never take a silent volume for a healthy one.
+//! The operators' commands cover all groups, and never take a silent metadata volume for a healthy one.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -251,7 +251,7 @@ fn restore_line(cluster: &Cluster, backup: &str, master: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_group_of_a_closed_cluster_is_restored_alone() {
+async fn each_group_of_a_secured_cluster_is_restored_alone() {
     let mut cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
     let master = cluster.add_volume(PHOTOS, 1).await.unwrap().remove(0);
     let fs = cluster.connect().await.unwrap();

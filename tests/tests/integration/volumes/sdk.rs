@@ -1,4 +1,4 @@
-//! The SDK sees one tree: inside a volume, across its border, and while volumes fail, come and go.
+//! The SDK sees one tree: inside a metadata volume, across its border, and while volumes fail, come and go.
 
 use std::fmt::Debug;
 use std::io::Cursor;
@@ -48,7 +48,7 @@ async fn all_calls_see_one_tree() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plain_user_of_a_closed_cluster_sees_one_tree() {
+async fn plain_user_of_a_secured_cluster_sees_one_tree() {
     let mut cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
     let admin = cluster.connect().await.unwrap();
     for path in ["/home", "/home/a", "/home/b"] {

@@ -1,4 +1,4 @@
-//! The file commands at the border of a volume, also those of earlier releases.
+//! The file commands at the border of a metadata volume, also those of earlier releases.
 
 use std::process::{Command, Output};
 

@@ -1,4 +1,4 @@
-//! The settings of buckets and the versions of files on the page.
+//! The settings of buckets and the versions of files on the web UI.
 
 use gfs_client::fs::{Changes, ObjectLock};
 use gfs_tests::{Cluster, gfs_binary};
@@ -7,18 +7,18 @@ use super::visitor::Visitor;
 use crate::security::authentication::{Person, closed, json_of};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn page_sets_a_bucket_and_restores_a_version() {
+async fn web_ui_sets_a_bucket_and_restores_a_version() {
     let cluster = Cluster::start(closed()).await.unwrap();
     let fs = cluster.connect().await.unwrap();
-    let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
+    let ui = Visitor::enter(cluster.gfs(&["page"]).unwrap());
     fs.create_dir("/site").changes(Changes::new().owner(1501)).await.unwrap();
     let ann = Person::with_token(&cluster, "ann", &["--uid", "1501"]);
     let typed = "versions=on&public=read&expire=30d";
-    assert!(page.act("do=set&path=/site", typed).unwrap_err().contains("Read the warning"));
-    page.act("do=set&path=/site", &format!("{typed}&accepted=on")).unwrap();
+    assert!(ui.act("do=set&path=/site", typed).unwrap_err().contains("Read the warning"));
+    ui.act("do=set&path=/site", &format!("{typed}&accepted=on")).unwrap();
     let bucket = &json_of(&cluster, &["set", "/site"])["bucket"];
     assert!(bucket["public"] == "read" && bucket["expire_days"] == 30, "{bucket}");
-    let shown = page.get("buckets?bucket=site").body;
+    let shown = ui.get("buckets?bucket=site").body;
     for part in [">versions<", ">public<", "objects expire after 30 days", "none yet"] {
         assert!(shown.contains(part), "{part}: {shown}");
     }
@@ -39,6 +39,6 @@ async fn page_sets_a_bucket_and_restores_a_version() {
     fs.create_dir("/vault").await.unwrap();
     fs.set_object_lock("/vault", ObjectLock::new()).await.unwrap();
     fs.write("/vault/a", "").changes(Changes::new().legal_hold(true)).await.unwrap();
-    assert!(page.get("buckets").body.contains(">locked<"));
-    assert!(page.get("files?path=/vault&file=a").body.contains("Legal hold"));
+    assert!(ui.get("buckets").body.contains(">locked<"));
+    assert!(ui.get("files?path=/vault&file=a").body.contains("Legal hold"));
 }

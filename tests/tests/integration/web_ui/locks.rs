@@ -12,10 +12,10 @@ async fn users_see_their_locks_and_administrators_end_them() {
     let cluster = Cluster::start(closed()).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     let admin = Visitor::enter(cluster.gfs(&["page"]).unwrap());
-    let page_of = |name, flags| {
+    let ui_of = |name, flags| {
         Visitor::enter(Person::with_token(&cluster, name, flags).command(&gfs_binary().unwrap(), &["page"]))
     };
-    let (user, monitor) = (page_of("ann", &["--uid", "2001"]), page_of("screen", &["--monitor"]));
+    let (user, monitor) = (ui_of("ann", &["--uid", "2001"]), ui_of("screen", &["--monitor"]));
     assert!(admin.get("locks").body.contains("No file is locked"));
 
     let (path, shown) = ("/<img src=x>\u{202e}", r"/&lt;img src=x&gt;\u{202e}");
@@ -48,7 +48,7 @@ async fn users_see_their_locks_and_administrators_end_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_of_masters_name_no_locked_file() {
+async fn web_ui_of_masters_names_no_locked_file() {
     let cluster = Cluster::start(Shape { closed: false, ..Shape::default() }).await.unwrap();
     let _held = cluster.connect().await.unwrap().lock("/merger-plans").await.unwrap();
     for (path, is_served) in [("/", true), ("/servers", true), ("/locks", false)] {

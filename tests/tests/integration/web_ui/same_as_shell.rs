@@ -1,4 +1,4 @@
-//! Each action of the page leaves the same state and the same audit lines as its command, for each kind of token.
+//! Each action of the web UI leaves the same state and the same audit lines as its command, for each kind of token.
 
 use anyhow::Context;
 use gfs_client::fs::Gfs;
@@ -98,7 +98,7 @@ async fn audit_lines(cluster: &Cluster, user: &str, run: &str) -> Vec<String> {
     };
     let log = eventually("the audit log is written", TIMEOUT, read).await.unwrap();
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    // Each command has a session and drafts of its own, while the page keeps them.
+    // Each command has a session and drafts of its own, while the web UI keeps them.
     let is_action = |line: &Value| {
         !["Session", "Drafts/Begin"].iter().any(|call| line["call"].as_str().unwrap().contains(call))
     };
@@ -131,13 +131,8 @@ fn without_ids(line: &str) -> String {
     line.split_inclusive(|letter: char| !letter.is_ascii_alphanumeric()).map(replace).collect()
 }
 
-/// Does all actions, in the shell or on the page. Returns whether each has succeeded and the state after it.
-async fn do_all(
-    cluster: &Cluster,
-    person: &Person,
-    page: Option<&Visitor>,
-    run: &str,
-) -> Vec<(bool, String)> {
+/// Does all actions, in the shell or on the web UI. Returns whether each has succeeded and the state after it.
+async fn do_all(cluster: &Cluster, person: &Person, ui: Option<&Visitor>, run: &str) -> Vec<(bool, String)> {
     let fs = cluster.connect().await.unwrap();
     for directory in [format!("/{run}"), format!("/{run}/tree"), format!("/{run}-empty")] {
         fs.create_dir(directory).changes(gfs_client::fs::Changes::new().owner(1001)).await.unwrap();
@@ -152,18 +147,18 @@ async fn do_all(
     operate(cluster, &["key", "create", "--read", "/other"]);
     // Looking around causes no refusals, which would be audit lines.
     for screen in ["", "files", &format!("files?path=/{run}&file=file"), "buckets", "trash"] {
-        let shown = page.map(|page| page.get(screen).body).unwrap_or_default();
+        let shown = ui.map(|ui| ui.get(screen).body).unwrap_or_default();
         assert!(!shown.contains("be shown"), "{run}: {shown}");
     }
     let mut results = Vec::new();
     for (command, link, typed) in ACTIONS {
-        let is_done = match page {
+        let is_done = match ui {
             None => person
                 .run_with_input(&fill_in(&fs, command, run).await.split(' ').collect::<Vec<_>>(), "content")
                 .status
                 .success(),
-            Some(page) if link == "upload" => page.upload(&typed.replace('@', run), b"content").is_ok(),
-            Some(page) => page.act(&fill_in(&fs, link, run).await, &fill_in(&fs, typed, run).await).is_ok(),
+            Some(ui) if link == "upload" => ui.upload(&typed.replace('@', run), b"content").is_ok(),
+            Some(ui) => ui.act(&fill_in(&fs, link, run).await, &fill_in(&fs, typed, run).await).is_ok(),
         };
         results.push((is_done, state(&fs, run).await));
     }
@@ -186,18 +181,18 @@ async fn actions_leave_the_state_and_audit_lines_of_their_commands() {
     ];
     for (kind, flags, allowed) in kinds {
         let person = Person::with_token(&cluster, kind, flags);
-        let page = Visitor::enter(person.command(&gfs_binary().unwrap(), &["page"]));
+        let ui = Visitor::enter(person.command(&gfs_binary().unwrap(), &["page"]));
         let runs = [format!("shell-{kind}"), format!("page-{kind}")];
         let in_shell = do_all(&cluster, &person, None, &runs[0]).await;
-        let on_page = do_all(&cluster, &person, Some(&page), &runs[1]).await;
-        for ((in_shell, on_page), (command, ..)) in in_shell.iter().zip(&on_page).zip(ACTIONS) {
-            assert_eq!(in_shell, on_page, "{kind}: {command}");
+        let in_ui = do_all(&cluster, &person, Some(&ui), &runs[1]).await;
+        for ((in_shell, in_ui), (command, ..)) in in_shell.iter().zip(&in_ui).zip(ACTIONS) {
+            assert_eq!(in_shell, in_ui, "{kind}: {command}");
         }
-        assert_eq!(on_page.iter().filter(|(is_done, _)| *is_done).count(), allowed, "{kind}");
-        let (in_shell, on_page) =
+        assert_eq!(in_ui.iter().filter(|(is_done, _)| *is_done).count(), allowed, "{kind}");
+        let (in_shell, in_ui) =
             (audit_lines(&cluster, kind, &runs[0]).await, audit_lines(&cluster, kind, &runs[1]).await);
         assert!(in_shell.len() >= 15, "{in_shell:#?}");
-        // The page of a monitor refuses by itself, and asks no master.
-        assert_eq!(on_page, if kind == "monitor" { Vec::new() } else { in_shell }, "{kind}");
+        // The web UI of a monitor refuses by itself, and asks no master.
+        assert_eq!(in_ui, if kind == "monitor" { Vec::new() } else { in_shell }, "{kind}");
     }
 }

@@ -1,4 +1,4 @@
-//! Uses the page as a browser does, with plain HTTP.
+//! Uses the web UI as a browser does, with plain HTTP.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -64,7 +64,7 @@ pub(crate) fn get(address: &str, path: &str) -> Answer {
     request(address, &format!("GET {path}"), &[], b"")
 }
 
-/// A running `gfs page`, and the browser that has opened its link.
+/// A running `gfs ui`, and the browser that has opened its link.
 pub(crate) struct Visitor {
     process: Child,
     pub(super) address: String,
@@ -76,8 +76,8 @@ pub(crate) struct Visitor {
 }
 
 impl Visitor {
-    pub(crate) fn enter(mut gfs_page: Command) -> Self {
-        let mut process = gfs_page.arg("--json").stdout(Stdio::piped()).spawn().unwrap();
+    pub(crate) fn enter(mut gfs_ui: Command) -> Self {
+        let mut process = gfs_ui.arg("--json").stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(process.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         let printed: serde_json::Value = serde_json::from_str(&line).unwrap();

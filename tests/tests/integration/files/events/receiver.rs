@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 /// Longer than the duty of a killed sender and the longest pause of the next one.
 pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
-/// What the stories need of a message. A hundred thousand whole ones would take a gigabyte.
+/// What the tests need of a message. A hundred thousand whole ones would take a gigabyte.
 #[derive(Clone, Debug)]
 pub(super) struct Message {
     /// The last part of the event's name, such as `Put`.
@@ -70,14 +70,14 @@ impl Receiver {
     }
 
     /// All messages so far, once one about this key has come.
-    pub(super) async fn messages_until(&self, key: &str, patience: Duration) -> Vec<Message> {
+    pub(super) async fn messages_until(&self, key: &str, timeout: Duration) -> Vec<Message> {
         let has_come = async || {
             let messages = self.shared.messages.lock().unwrap();
             let is_there = messages.iter().rev().take(1000).any(|message| message.key == key);
             ensure!(is_there, "{} messages, the last is {:?}", messages.len(), messages.last());
             Ok(messages.clone())
         };
-        eventually(key, patience, has_come).await.unwrap()
+        eventually(key, timeout, has_come).await.unwrap()
     }
 }
 

@@ -8,7 +8,7 @@ use gfs_client::fs::{Changes, Gfs, Versioning};
 use gfs_tests::{Cluster, Shape, eventually, gfs_has_faults};
 
 use super::receiver::{DELIVERY_TIMEOUT, Message, Receiver};
-use crate::monitoring::health_checks::seen::{see, see_no_more, until_finding};
+use crate::monitoring::health_checks::seen::{see, see_no_more, until_check_fails};
 use crate::s3::keys::{Gateway, Key};
 use crate::security::authentication::{closed, json_of, operate};
 use crate::{complaint, until_printed};
@@ -53,7 +53,7 @@ fn between<'a>(answer: &'a str, start: &str, end: char) -> &'a str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn webhook_hears_of_changes_through_each_door_of_a_volume() {
+async fn webhook_hears_of_changes_through_each_interface_of_a_volume() {
     let mut cluster = Cluster::start(Shape { chunkservers: 2, ..closed() }).await.unwrap();
     cluster.add_volume("/photos", 1).await.unwrap();
     let s3 = Gateway::start(&cluster).await;
@@ -210,7 +210,7 @@ async fn sender_makes_up_for_events_that_had_no_room() {
     for number in 0..60 {
         fs.write(format!("/box/{number}"), "").await.unwrap();
     }
-    until_finding(&cluster, "webhook", |finding| finding["color"] == "red").await;
+    until_check_fails(&cluster, "webhook", |check| check["color"] == "red").await;
     receiver.set_dead(false);
     until_printed(&cluster, "webhook list", &["all sent", "the changed objects were sent"]).await;
     let keys: BTreeSet<String> =

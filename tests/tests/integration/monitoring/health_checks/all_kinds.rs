@@ -1,4 +1,4 @@
-//! No kind of finding and no alert lacks a story.
+//! Each health check and each alert has an integration test.
 
 use gfs_proto::overview::Light;
 
@@ -12,7 +12,7 @@ fn sources(path: &std::path::Path) -> Vec<String> {
     std::fs::read_dir(path).unwrap().flat_map(|entry| sources(&entry.unwrap().path())).collect()
 }
 
-/// The arguments of the calls by which stories see a fault, without spaces. A call counts only if the same function later
+/// The arguments of the calls by which tests see a fault, without spaces. A call counts only if the same function later
 /// sees the fault gone.
 fn sightings() -> Vec<String> {
     let mut found = Vec::new();
@@ -31,9 +31,9 @@ fn sightings() -> Vec<String> {
 }
 
 #[test]
-fn each_finding_and_each_alert_has_a_story() {
+fn each_health_check_and_each_alert_has_a_test() {
     let seen = sightings().concat();
-    let all = Light::ALL.iter().map(|light| light.name().to_owned()).chain(names_of_alerts());
+    let all = Light::ALL.iter().map(|kind| kind.name().to_owned()).chain(names_of_alerts());
     let missing: Vec<String> = all.filter(|name| !seen.contains(&format!("\"{name}\""))).collect();
-    assert_eq!(missing, [""; 0], "cause each fault in a story, `see` it, mend it, and `see_green`");
+    assert_eq!(missing, [""; 0], "cause each fault in a test, `see` it, mend it, and `see_green`");
 }

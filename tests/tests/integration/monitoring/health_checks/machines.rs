@@ -1,4 +1,4 @@
-//! Findings about the machines of servers: their disks, clocks and releases.
+//! Health checks of the machines of servers: their disks, clocks and releases.
 
 use std::process::Command;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use gfs_tests::{Cluster, Need, Release, Role, Shape, eventually, require};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::seen::{REPORT_TIMEOUT, see, see_green, see_no_more, until_finding};
-use super::{open, operate, store};
+use super::seen::{REPORT_TIMEOUT, see, see_green, see_no_more, until_check_fails};
+use super::{operate, store, unsecured};
 use crate::monitoring::slow_requests::{slow_disk_flag, start_with_slow_disks};
 use crate::printed;
 
@@ -15,7 +15,7 @@ use crate::printed;
 async fn full_and_failed_disks_are_found() {
     require!(Need::Disks);
     let mut cluster =
-        Cluster::start(open(Shape { disk_bytes: Some(2 << 30), ..Shape::default() })).await.unwrap();
+        Cluster::start(unsecured(Shape { disk_bytes: Some(2 << 30), ..Shape::default() })).await.unwrap();
     cluster.judge_elsewhere();
     store(&cluster, "/file", 100, 3).await;
     see_green(&cluster).await;
@@ -63,8 +63,10 @@ async fn wrong_clock_and_old_certificate_are_found() {
         cluster.set_variables_of(name, &shifted("+0d")).unwrap();
     }
     cluster.restart_all().unwrap();
-    until_finding(&cluster, "wrong_clock", |found| found["text"].as_str().unwrap().contains(" days behind"))
-        .await;
+    until_check_fails(&cluster, "wrong_clock", |found| {
+        found["text"].as_str().unwrap().contains(" days behind")
+    })
+    .await;
     see(&cluster, "wrong_clock", &["GfsFinding"]).await;
     see(&cluster, "certificate", &["GfsFinding"]).await;
     cluster.kill_all().unwrap();
@@ -103,7 +105,7 @@ async fn older_release_is_found() {
     let release = Release::with_cluster_version(8);
     require!(release);
     let old = release.program().unwrap();
-    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
     cluster.downgrade("chunkserver-1", old.path()).await.unwrap();
     see(&cluster, "older_release", &[]).await;
     cluster.upgrade("chunkserver-1").await.unwrap();
@@ -113,7 +115,7 @@ async fn older_release_is_found() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_chunkserver_is_found() {
     require!(Need::Program("cc"));
-    let cluster = start_with_slow_disks(open(Shape::default())).await;
+    let cluster = start_with_slow_disks(unsecured(Shape::default())).await;
     let fs = cluster.connect().await.unwrap();
     // Several chunks, so that each server is the primary of some.
     let writer = tokio::spawn(async move {
@@ -138,7 +140,7 @@ async fn slow_chunkserver_is_found() {
 async fn master_with_a_stalled_disk_is_found() {
     require!(Need::Program("cc"));
     // A shadow, because it can't become the leader meanwhile.
-    let cluster = start_with_slow_disks(open(Shape { shadows: 1, ..Shape::default() })).await;
+    let cluster = start_with_slow_disks(unsecured(Shape { shadows: 1, ..Shape::default() })).await;
     see_green(&cluster).await;
     let flag = slow_disk_flag(&cluster, "shadow-1").with_extension("stalled");
     std::fs::write(&flag, "").unwrap();

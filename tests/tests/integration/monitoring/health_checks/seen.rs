@@ -1,4 +1,4 @@
-//! Looks for a finding in all places where operators do.
+//! Looks for a failing health check in all places where operators do.
 
 use std::process::Command;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use gfs_tests::{Cluster, Need, Prerequisite, Role, eventually};
 use serde_json::{Value, json};
 
-use crate::monitoring::metrics::{alerts, page_at};
+use crate::monitoring::metrics::{alerts, http_get};
 use crate::web_ui::visitor::Visitor;
 
 /// Longer than the 150 s for which the leader remembers a gateway whose last report was lost.
@@ -26,23 +26,23 @@ fn parse_series(metrics: &str, instance: &str, starts: &[&str]) -> Result<Vec<Se
     metrics.lines().filter(|line| starts.iter().any(|start| line.starts_with(start))).map(parse).collect()
 }
 
-fn current_findings(cluster: &Cluster) -> Result<Vec<Value>> {
+fn failing_checks(cluster: &Cluster) -> Result<Vec<Value>> {
     let top: Value = serde_json::from_slice(&cluster.run_gfs(&["top", "--json", "--count", "1"])?.stdout)?;
-    top["findings"].as_array().cloned().context("no findings")
+    top["findings"].as_array().cloned().context("no health checks")
 }
 
-/// What the shell, the running masters' pages and their metrics show now.
+/// What the shell, the running masters' web UIs and their metrics show now.
 struct Views {
-    findings: Vec<Value>,
+    checks: Vec<Value>,
     status: String,
-    /// Of each running master; in a closed cluster, of `gfs page`.
+    /// Of each running master; in a secured cluster, of `gfs ui`.
     pages: Vec<String>,
     series: Vec<Series>,
 }
 
 impl Views {
     async fn of(cluster: &Cluster) -> Result<Self> {
-        let findings = current_findings(cluster)?;
+        let checks = failing_checks(cluster)?;
         let status = cluster.run_gfs(&["cluster", "status", "--timeout", "3s"])?;
         let status = String::from_utf8([status.stdout, status.stderr].concat())?;
         let (mut pages, mut series) = (Vec::new(), Vec::new());
@@ -51,9 +51,9 @@ impl Views {
             series.push((format!("up{{job=\"gfs\",instance=\"{name}\"}}"), f64::from(u8::from(is_up))));
             let Some(address) = cluster.address_of(&name).filter(|_| is_up) else { continue };
             if cluster.token_file().is_none() {
-                pages.push(page_at(&address, "/").await?.1);
+                pages.push(http_get(&address, "/").await?.1);
             }
-            let (_, metrics) = page_at(&address, "/metrics").await?;
+            let (_, metrics) = http_get(&address, "/metrics").await?;
             // What a former leader has measured stays for a minute, and not for the hours that the alerts get here.
             let leads = metrics.contains("\ngfs_master_leads 1");
             let lasting = if leads { &["gfs_"][..] } else { &["gfs_finding", "gfs_master_"] };
@@ -64,91 +64,94 @@ impl Views {
             pages.push(Visitor::enter(cluster.gfs(&["page"])?).get("").body);
         }
         ensure!(!pages.is_empty(), "no master runs");
-        Ok(Self { findings, status, pages, series })
+        Ok(Self { checks, status, pages, series })
     }
 
-    /// The lights that are not green in the metrics.
-    fn lights(&self) -> Vec<&str> {
+    /// The health checks that are not green in the metrics.
+    fn checks_in_metrics(&self) -> Vec<&str> {
         let lit =
             self.series.iter().filter(|(series, value)| series.starts_with("gfs_finding{") && *value > 0.0);
         lit.filter_map(|(series, _)| series.split("light=\"").nth(1)?.split('"').next()).collect()
     }
 
-    fn count_pages_with(&self, light: &str) -> usize {
-        self.pages.iter().filter(|page| page.contains(&format!("data-light=\"{light}\""))).count()
+    fn count_pages_with(&self, kind: &str) -> usize {
+        self.pages.iter().filter(|page| page.contains(&format!("data-light=\"{kind}\""))).count()
     }
 }
 
-/// Waits until the finding is everywhere, and these alerts would fire if it stayed.
-pub(crate) async fn see(cluster: &Cluster, light: &str, alerts: &[&str]) {
-    eventually(light, REPORT_TIMEOUT, async || try_to_see(cluster, light, alerts).await).await.unwrap();
+/// Waits until the health check fails everywhere, and these alerts would fire if that lasted.
+pub(crate) async fn see(cluster: &Cluster, kind: &str, alerts: &[&str]) {
+    eventually(kind, REPORT_TIMEOUT, async || try_to_see(cluster, kind, alerts).await).await.unwrap();
 }
 
 /// One look of [`see`].
-pub(super) async fn try_to_see(cluster: &Cluster, light: &str, alerts: &[&str]) -> Result<()> {
+pub(super) async fn try_to_see(cluster: &Cluster, kind: &str, alerts: &[&str]) -> Result<()> {
     let views = Views::of(cluster).await?;
-    let finding = views.findings.iter().find(|finding| finding["light"] == light);
-    let advice = finding.with_context(|| views.status.clone())?["advice"].as_str().unwrap();
+    let check = views.checks.iter().find(|check| check["light"] == kind);
+    let advice = check.with_context(|| views.status.clone())?["advice"].as_str().unwrap();
     // Without a leader, the status is an error that names the silent masters.
-    let shown = if light == "no_leader" { "masters answer" } else { advice };
+    let shown = if kind == "no_leader" { "masters answer" } else { advice };
     ensure!(views.status.contains(shown), "{}", views.status);
-    ensure!(views.count_pages_with(light) == views.pages.len(), "a page lacks the finding");
+    ensure!(views.count_pages_with(kind) == views.pages.len(), "a page lacks the health check");
     let words: String =
         advice.chars().take_while(|letter| letter.is_alphanumeric() || *letter == ' ').collect();
     ensure!(views.pages.iter().all(|page| page.contains(&words)), "a page lacks {words:?}");
-    ensure!(views.lights().contains(&light), "the metrics have {:?}", views.lights());
+    ensure!(views.checks_in_metrics().contains(&kind), "the metrics have {:?}", views.checks_in_metrics());
     check_alerts_fire(cluster, &views.series, alerts)
 }
 
 /// Waits until these alerts would fire if the gateway with this address for metrics went on as it has.
 pub(super) async fn see_at_gateway(cluster: &Cluster, address: &str, alerts: &[&str]) {
     let fire = async || {
-        let (_, metrics) = page_at(address, "/metrics").await?;
+        let (_, metrics) = http_get(address, "/metrics").await?;
         check_alerts_fire(cluster, &parse_series(&metrics, "gateway", &["gfs_"])?, alerts)
     };
     eventually("the alerts of the gateway fire", REPORT_TIMEOUT, fire).await.unwrap();
 }
 
-/// Waits for a finding of this kind that meets a condition, and returns it. A busy machine may cause others of the kind.
-pub(crate) async fn until_finding(cluster: &Cluster, light: &str, holds: impl Fn(&Value) -> bool) -> Value {
+/// Waits for a failing health check of this kind that meets a condition, and returns it. A busy machine may cause others of the kind.
+pub(crate) async fn until_check_fails(
+    cluster: &Cluster,
+    kind: &str,
+    holds: impl Fn(&Value) -> bool,
+) -> Value {
     let find = async || {
-        let findings = current_findings(cluster)?;
-        let found = findings.iter().find(|finding| finding["light"] == light && holds(finding));
-        found.cloned().with_context(|| format!("{findings:?}"))
+        let checks = failing_checks(cluster)?;
+        let found = checks.iter().find(|check| check["light"] == kind && holds(check));
+        found.cloned().with_context(|| format!("{checks:?}"))
     };
-    eventually(light, REPORT_TIMEOUT, find).await.unwrap()
+    eventually(kind, REPORT_TIMEOUT, find).await.unwrap()
 }
 
-/// Waits until the finding is nowhere.
-pub(crate) async fn see_no_more(cluster: &Cluster, light: &str) {
+/// Waits until the health check fails nowhere.
+pub(crate) async fn see_no_more(cluster: &Cluster, kind: &str) {
     let is_gone = async || {
         let views = Views::of(cluster).await?;
-        // These hide other findings.
-        for light in [light, "unmeasured", "no_leader"] {
-            ensure!(views.findings.iter().all(|finding| finding["light"] != light), "{}", views.status);
-            ensure!(views.count_pages_with(light) == 0, "a page has {light}");
-            ensure!(!views.lights().contains(&light), "the metrics have {light}");
+        // These hide other health checks.
+        for kind in [kind, "unmeasured", "no_leader"] {
+            ensure!(views.checks.iter().all(|check| check["light"] != kind), "{}", views.status);
+            ensure!(views.count_pages_with(kind) == 0, "a page has {kind}");
+            ensure!(!views.checks_in_metrics().contains(&kind), "the metrics have {kind}");
         }
         Ok(())
     };
-    eventually("the finding ends", REPORT_TIMEOUT, is_gone).await.unwrap();
+    eventually("the health check passes", REPORT_TIMEOUT, is_gone).await.unwrap();
 }
 
-/// Waits until all is well everywhere. If this machine's own disk is nearly full, that finding stays.
+/// Waits until all is well everywhere. If this machine's own disk is nearly full, that check keeps failing.
 pub(crate) async fn see_green(cluster: &Cluster) {
     let disk = rustix::fs::statvfs(cluster.directory()).unwrap();
-    let stays = |light: &str| {
-        light == "chunkservers_full" && disk.f_bavail < disk.f_blocks / 8 && !cluster.has_disks()
-    };
+    let stays =
+        |kind: &str| kind == "chunkservers_full" && disk.f_bavail < disk.f_blocks / 8 && !cluster.has_disks();
     let is_green = async || {
         let views = Views::of(cluster).await?;
+        ensure!(views.checks.iter().all(|check| stays(check["light"].as_str().unwrap())), "{}", views.status);
         ensure!(
-            views.findings.iter().all(|finding| stays(finding["light"].as_str().unwrap())),
-            "{}",
-            views.status
+            views.checks_in_metrics().into_iter().all(stays),
+            "the metrics have {:?}",
+            views.checks_in_metrics()
         );
-        ensure!(views.lights().into_iter().all(stays), "the metrics have {:?}", views.lights());
-        let headline = if views.findings.is_empty() { "Nothing to do." } else { "1 thing to do." };
+        let headline = if views.checks.is_empty() { "Nothing to do." } else { "1 thing to do." };
         ensure!(
             views.pages.iter().chain([&views.status]).all(|view| view.contains(headline)),
             "{}",

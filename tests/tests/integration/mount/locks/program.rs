@@ -1,6 +1,6 @@
-//! A process that makes calls on files when a story tells it to. `program.py` lists the calls.
+//! A process that makes calls on files when a test tells it to. `program.py` lists the calls.
 //!
-//! The stories keep no file of a mount open themselves. Each process that another story starts would close a copy of it, and so
+//! The tests keep no file of a mount open themselves. Each process that another test starts would close a copy of it, and so
 //! save the file, or wait for a frozen mount.
 
 use std::io::{BufRead, BufReader, Write};

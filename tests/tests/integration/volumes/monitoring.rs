@@ -1,15 +1,15 @@
-//! What operators see of volumes: in the overview, on the page, in the metrics and by alerts.
+//! What operators see of metadata volumes: in the overview, on the web UI, in the metrics and by alerts.
 
 use anyhow::{Context, Result, ensure};
 use gfs_tests::{Cluster, Shape, TIMEOUT, eventually};
 use serde_json::Value;
 
-use crate::monitoring::health_checks::seen::{see, see_green, until_finding};
-use crate::monitoring::metrics::page_at;
+use crate::monitoring::health_checks::seen::{see, see_green, until_check_fails};
+use crate::monitoring::metrics::http_get;
 use crate::web_ui::visitor::Visitor;
 use crate::{json_lines, printed, until_printed};
 
-fn open() -> Shape {
+fn unsecured() -> Shape {
     Shape { closed: false, ..Shape::default() }
 }
 
@@ -24,7 +24,7 @@ fn top(cluster: &Cluster) -> Result<Value> {
 /// Waits until a page of a server has all these parts, and returns it.
 async fn until_served(cluster: &Cluster, server: &str, path: &str, parts: &[&str]) -> String {
     let has_parts = async || {
-        let (_, text) = page_at(&cluster.address_of(server).unwrap(), path).await?;
+        let (_, text) = http_get(&cluster.address_of(server).unwrap(), path).await?;
         ensure!(parts.iter().all(|part| text.contains(part)), "{text}");
         Ok(text)
     };
@@ -42,7 +42,7 @@ async fn until_shown(visitor: &Visitor, screen: &str, parts: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn faults_and_silence_of_a_volume_are_found() {
-    let mut cluster = Cluster::start(open()).await.unwrap();
+    let mut cluster = Cluster::start(unsecured()).await.unwrap();
     cluster.add_volume("/data/photos", 3).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     fs.write("/outside", "text").await.unwrap();
@@ -74,14 +74,14 @@ async fn faults_and_silence_of_a_volume_are_found() {
     .await;
 
     cluster.kill(&leader).unwrap();
-    let lost = until_finding(&cluster, "master_silent", |found| found["volume"] == "/data/photos").await;
+    let lost = until_check_fails(&cluster, "master_silent", |found| found["volume"] == "/data/photos").await;
     assert!(lost["text"].as_str().unwrap().starts_with("In the volume /data/photos: "), "{lost}");
     assert!(lost["command"].as_str().unwrap().ends_with(" --volume /data/photos"), "{lost}");
 
     cluster.kill_group("/data/photos").unwrap();
     until_shown(&visitor, "files?path=/data", &[">volume does not answer<"]).await;
     until_shown(&visitor, "files?path=/data/photos", &["The volume /data/photos does not answer"]).await;
-    until_finding(&cluster, "volume_silent", |found| found["color"] == "red").await;
+    until_check_fails(&cluster, "volume_silent", |found| found["color"] == "red").await;
     see(&cluster, "volume_silent", &["GfsVolumeSilent"]).await;
     let silent = top(&cluster).unwrap();
     assert!(
@@ -89,7 +89,7 @@ async fn faults_and_silence_of_a_volume_are_found() {
         "{silent}"
     );
     // Silence has not mended the master.
-    until_finding(&cluster, "master_silent", |found| found["subject"] == lost["subject"]).await;
+    until_check_fails(&cluster, "master_silent", |found| found["subject"] == lost["subject"]).await;
     let report = printed(&cluster.run_gfs(&["notify", "--test"]).unwrap());
     assert!(report.contains("problem: The volume /data/photos has not answered"), "{report}");
 
@@ -104,7 +104,7 @@ async fn faults_and_silence_of_a_volume_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volume_that_a_restored_root_group_lacks_is_found() {
-    let mut cluster = Cluster::start(open()).await.unwrap();
+    let mut cluster = Cluster::start(unsecured()).await.unwrap();
     let backup = cluster.directory().join("before").display().to_string();
     printed(&cluster.run_gfs(&["backup", &backup]).unwrap());
     let master = cluster.add_volume("/photos", 1).await.unwrap().remove(0);
@@ -120,7 +120,7 @@ async fn volume_that_a_restored_root_group_lacks_is_found() {
     printed(&cluster.run_gfs(&restore).unwrap());
     cluster.restart("master-1").unwrap();
     see(&cluster, "volume_unlisted", &["GfsFinding"]).await;
-    let unlisted = until_finding(&cluster, "volume_unlisted", |found| found["volume"] == "/photos").await;
+    let unlisted = until_check_fails(&cluster, "volume_unlisted", |found| found["volume"] == "/photos").await;
     operate(&cluster, unlisted["command"].as_str().unwrap().strip_prefix("gfs ").unwrap());
     see_green(&cluster).await;
     until_served(&cluster, &master, "/readyz", &["ready\n"]).await;

@@ -1,16 +1,16 @@
-//! Findings that gateways and mounts report about themselves.
+//! Health checks of gateways and mounts.
 
 use std::io::Write;
 
 use gfs_tests::{Cluster, Mounted, Need, Shape, free_address, require};
 
 use super::seen::{see, see_at_gateway, see_green};
-use super::{open, operate, store};
+use super::{operate, store, unsecured};
 use crate::s3::keys::{Gateway, Key};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_of_a_gateway_are_found() {
-    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
     store(&cluster, "/bucket/key", 100, 3).await;
     let metrics = free_address().unwrap();
     let gateway = Gateway::start_with(&cluster, &["--metrics", &metrics]).await;
@@ -30,7 +30,7 @@ async fn errors_of_a_gateway_are_found() {
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_writes_of_a_mount_are_found() {
     require!(Need::Fuse);
-    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
     store(&cluster, "/home/full", 100, 3).await;
     let mount = Mounted::new(&cluster, "mount", &[]).unwrap();
     let mut file = std::fs::File::create(mount.point().join("home/lost")).unwrap();

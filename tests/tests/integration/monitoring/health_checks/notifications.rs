@@ -58,10 +58,10 @@ async fn notifier_outlives_the_cluster_and_a_broken_receiver() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn finding_that_ends_during_a_restart_is_reported() {
+async fn warning_that_ends_during_a_restart_is_reported() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let directory = cluster.directory();
-    // Runs a notifier until it has reported this, and its file has the finding or has lost it.
+    // Runs a notifier until it has reported this, and its file has the warning or has lost it.
     let notify_until = async |part: &str, is_kept: bool| {
         let mut command =
             cluster.gfs(&["notify", "--after", "0s", "--run", "echo \"$GFS_TEXT\" >> reports"])?;
@@ -73,11 +73,11 @@ async fn finding_that_ends_during_a_restart_is_reported() {
                 "{reports}"
             );
             let mut files = std::fs::read_dir(directory.join("gfs"))?.flatten();
-            let has_finding = |file: std::fs::DirEntry| {
+            let has_warning = |file: std::fs::DirEntry| {
                 file.file_name().to_string_lossy().starts_with("notify-")
                     && std::fs::read_to_string(file.path()).is_ok_and(|text| text.contains("old_backup"))
             };
-            ensure!(files.any(has_finding) == is_kept);
+            ensure!(files.any(has_warning) == is_kept);
             Ok(())
         })
         .await;
