@@ -25,7 +25,7 @@ const IDLE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> {
     if let Err(error) = Counters::start(&[std::process::id()]).and_then(Counters::stop) {
-        eprintln!("skipped: the counts, which need root and `perf` (Debian: linux-perf): {error:#}");
+        gfs_tests::skip(&format!("the counts, which need root and `perf` (Debian: linux-perf): {error:#}"));
         return Ok(());
     }
     for program in [Some(gfs_binary()?), arguments.beside.clone()].into_iter().flatten() {

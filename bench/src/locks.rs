@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::time::Instant;
 
 use anyhow::Result;
-use gfs_tests::{Cluster, Mounted};
+use gfs_tests::{Cluster, Mounted, Need, Prerequisite};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use tokio::task::block_in_place;
 
@@ -23,15 +23,18 @@ const KINDS: [(&str, LockCall); 2] =
 
 /// Beside another program, only the rows for one host are measured: its locks may not reach other hosts.
 pub(crate) async fn run(bench: &Bench, cluster: &Cluster, round: usize, table: &mut Table) -> Result<()> {
-    let mount = |name: &str, flags: &[&str]| Mounted::start(cluster, &format!("locks-{name}-{round}"), flags);
+    if !Need::Fuse.is_met() {
+        return Ok(());
+    }
+    let mount = |name: &str, flags: &[&str]| Mounted::new(cluster, &format!("locks-{name}-{round}"), flags);
     let open = |mounted: &Mounted, name: &str| {
         let path = mounted.point().join(format!("bench/lock-{name}-{round}"));
         let file = File::options().write(true).create(true).truncate(false).open(path)?;
         file.sync_all()?;
         anyhow::Ok(file)
     };
-    let Some(here) = mount("here", &[])? else { return Ok(()) };
-    let local = if bench.measures_limits { mount("local", &["--local-locks"])? } else { None };
+    let here = mount("here", &[])?;
+    let local = if bench.measures_limits { Some(mount("local", &["--local-locks"])?) } else { None };
     for (kind, call) in KINDS {
         let on = |mounted: &Mounted| lock_in_turns(bench, &[open(mounted, kind)?], call);
         let limit = local.as_ref().map(on).transpose()?.map_or(0.0, |rate| rate.per_second);
@@ -41,7 +44,7 @@ pub(crate) async fn run(bench: &Bench, cluster: &Cluster, round: usize, table: &
     let Some(local) = local else { return here.stop() };
     local.stop()?;
 
-    let Some(there) = mount("there", &[])? else { return here.stop() };
+    let there = mount("there", &[])?;
     let directory = here.point().join(format!("bench/created-{round}"));
     fs::create_dir(&directory)?;
     let created =

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use gfs_tests::{Cluster, Mounted};
+use gfs_tests::{Cluster, Mounted, Need, Prerequisite};
 use rustix::fs::{Advice, fadvise};
 use tokio::task::block_in_place;
 
@@ -34,9 +34,12 @@ struct TreeSpeeds {
 
 /// Measures the mount. With `bench.rivals`, also measures MooseFS, where it is installed.
 pub(crate) async fn run(bench: &Bench, cluster: &Cluster, round: usize, table: &mut Table) -> Result<()> {
+    if !Need::Fuse.is_met() {
+        return Ok(());
+    }
     // Each round has its own mount points and directories, because the files of earlier ones stay.
     let name = format!("mount-{round}");
-    let Some(mounted) = Mounted::start(cluster, &name, &[])? else { return Ok(()) };
+    let mounted = Mounted::new(cluster, &name, &[])?;
     let client = bench.client().await?;
     client.create_dir("/bench/stream").parents().await?;
     let bytes = bench.stream_bytes;
@@ -84,7 +87,7 @@ fn compare_with_moosefs(
     let tree = source.path();
     let ours = measure_tree(directory, tree)?;
     let fast_name = format!("fast-{round}");
-    let Some(fast) = Mounted::start(cluster, &fast_name, &["--fast-close"])? else { return Ok(()) };
+    let fast = Mounted::new(cluster, &fast_name, &["--fast-close"])?;
     let fast_copy = copy(tree, &fast.point().join("bench").join(fast_name))?;
     fast.stop()?;
     let Some(moosefs) = MooseFs::start(Syncs::No)? else { return Ok(()) };
@@ -192,7 +195,7 @@ impl MooseFs {
         }
         let status = up.status()?;
         if !status.success() {
-            eprintln!("skipped: the comparison with MooseFS, which does not run here");
+            gfs_tests::skip("the comparison with MooseFS, which does not run here");
             return Ok(None);
         }
         Ok(Some(moosefs))

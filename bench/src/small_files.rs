@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::Result;
-use gfs_tests::{Cluster, OldProgram, Shape, gfs_binary, write_noise};
+use gfs_tests::{Cluster, Prerequisite, Release, Shape, gfs_binary, write_noise};
 use tempfile::TempDir;
 
 use crate::machine::{Processors, used_by_ended_children};
@@ -18,7 +18,11 @@ const FILES_PER_DIRECTORY: u64 = 100;
 
 /// Stores the same files with the first release and with this one.
 pub(crate) async fn run(round: usize, table: &mut Table) -> Result<()> {
-    let Some(old) = OldProgram::find()? else { return Ok(()) };
+    let release = Release::with_cluster_version(0);
+    if !release.is_met() {
+        return Ok(());
+    }
+    let old = release.program()?;
     run_beside(old.path(), "release 5ff9131", round, table).await
 }
 

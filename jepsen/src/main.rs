@@ -9,10 +9,10 @@ use anyhow::{Context, Result, ensure};
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
 use clap::{Parser, Subcommand, ValueEnum};
 use gfs_jepsen::{
-    ACTIONS, Format, Ledger, Loss, Measured, Mixes, Placement, Plan, Promise, RepairPlan,
+    ACTIONS, Format, Ledger, Loss, Measured, Mixes, Needs, Placement, Plan, Promise, RepairPlan,
     STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict, WaitLimits, all_workloads, cells,
-    check_file, export, grow, measure, mixes, parse_time, power, repair, report, restore, rot, run, stop,
-    sweep, tally,
+    check_file, export, grow, measure, missing_prerequisites, mixes, parse_time, power, repair, report,
+    restore, rot, run, stop, sweep, tally,
 };
 use tokio::runtime::Runtime;
 
@@ -287,9 +287,27 @@ fn main() -> Result<ExitCode> {
     if let Some(why_not) = why_not {
         print_line(&why_not)?;
     }
+    record_skips(&command, &site, placement)?;
     // The runtime's threads inherit the network namespace that `Site::open` has put this thread in.
     let good = Runtime::new()?.block_on(obey(command, &site, ledger.as_ref()))?;
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Counts the workloads and faults that this machine can't run as skipped, which fails in CI.
+fn record_skips(command: &Command, site: &Site, placement: Placement) -> Result<()> {
+    // With `--hosts loopback` the user has chosen to do without network faults.
+    let has = |needs| site.has(needs) || (placement == Placement::Loopback && needs != Needs::Disks);
+    let missing = if let Command::Run { workload, nemesis, .. } = command {
+        missing_prerequisites(std::slice::from_ref(workload), nemesis, has)
+    } else if let Command::Matrix { workload, nemesis, .. } = command {
+        missing_prerequisites(workload, nemesis, has)
+    } else {
+        return Ok(());
+    };
+    // A skip gets the name of its thread.
+    let thread = std::thread::Builder::new().name("gfs-jepsen".into());
+    let recording = thread.spawn(move || missing.iter().for_each(|reason| gfs_tests::skip(reason)))?;
+    recording.join().ok().context("this machine lacks a prerequisite")
 }
 
 async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<bool> {

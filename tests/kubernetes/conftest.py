@@ -4,6 +4,7 @@ import contextlib
 import os
 import time
 from collections.abc import Generator, Iterator
+from pathlib import Path
 
 import pytest
 
@@ -87,6 +88,11 @@ def shared(shared_namespace: Namespace) -> Release:
     return shared_namespace.install()
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Declares the setting that `run` passes."""
+    parser.addini("skips_file", "gets a line for each skipped test", default=os.devnull)
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skips the proofs that need more nodes."""
     if (mark := item.get_closest_marker("nodes")) and len(nodes()) < mark.args[0]:
@@ -94,9 +100,12 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Adds pods, Events and logs to the report of a failure, and saves it among the cluster's logs."""
     report = yield
+    if report.skipped and isinstance(report.longrepr, tuple):
+        with Path(item.config.getini("skips_file")).open("a") as skips:
+            skips.write(f"{report.nodeid}\t{report.longrepr[2].removeprefix('Skipped: ')}\n")
     if report.failed:
         report.sections += [(f"namespace {namespace.name}", namespace.report()) for namespace in in_use]
         # pytest shows a failure only at the end, which may be an hour away.

@@ -585,7 +585,8 @@ def settings():
     assert 'gfs_s3_request_seconds_count{operation="PutObject",status="200"} 1\n' in health("/metrics")
 
     held = [socket.create_connection(("127.0.0.1", 21200)) for _ in range(9)]
-    held[-1].settimeout(5)
+    # The gateway keeps the other connections for a minute, so the answer has not waited for one of them.
+    held[-1].settimeout(30)
     assert held[-1].recv(100).startswith(b"HTTP/1.1 503 "), "connections above the limit are refused at once"
     [one.close() for one in held]
     gateway.terminate()

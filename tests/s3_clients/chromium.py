@@ -6,7 +6,6 @@ import os
 import queue
 import shutil
 import subprocess
-import sys
 import threading
 from pathlib import Path
 
@@ -14,10 +13,6 @@ import boto3
 from botocore.config import Config
 
 BROWSER = shutil.which(os.environ.get("CHROMIUM", "chromium"))
-if not BROWSER:
-    print("skipped: chromium: it is not installed (apt install chromium)")
-    sys.exit()
-
 APP = "http://127.0.0.1:21300"
 PATIENCE_SECONDS = 300
 # The browser reaches only loopback: it resolves no name, and does nothing in the background.

@@ -75,7 +75,7 @@ fn three_free_addresses() -> Result<Vec<String>> {
 fn is_installed(program: &str, argument: &str) -> bool {
     let is_installed = Command::new(program).arg(argument).output().is_ok();
     if !is_installed {
-        eprintln!("skipped: the comparison with `{program}`, which is not installed");
+        gfs_tests::skip(&format!("the comparison with `{program}`, which is not installed"));
     }
     is_installed
 }

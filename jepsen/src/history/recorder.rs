@@ -41,6 +41,7 @@ struct Lines {
     /// Time of the last line. Simulated hosts run one after the other through the same time step, so the
     /// clock may go back.
     last_ns: u64,
+    count: u64,
 }
 
 /// A logical process. It has at most one open operation. After an operation of unknown outcome it gets a new
@@ -61,7 +62,7 @@ impl Recorder {
         let shared = Shared {
             started: clock.moment(),
             clock,
-            file: Mutex::new(Lines { file: BufWriter::new(File::create_new(path)?), last_ns: 0 }),
+            file: Mutex::new(Lines { file: BufWriter::new(File::create_new(path)?), last_ns: 0, count: 0 }),
             next_process: AtomicU64::new(0),
             think,
             turn: RwLock::default(),
@@ -87,6 +88,10 @@ impl Recorder {
         self.shared.turn.write().await
     }
 
+    pub(crate) fn event_count(&self) -> u64 {
+        self.shared.file.lock().count
+    }
+
     pub(crate) fn finish(&self) -> Result<()> {
         let mut lines = self.shared.file.lock();
         lines.file.flush()?;
@@ -102,6 +107,7 @@ impl Recorder {
         let elapsed = self.shared.clock.moment().since(self.shared.started);
         let at_ns = u64::try_from(elapsed.as_nanos())?.max(lines.last_ns);
         lines.last_ns = at_ns;
+        lines.count += 1;
         serde_json::to_writer(&mut lines.file, &Tagged { part: self.part, event: event(at_ns) })?;
         lines.file.write_all(b"\n")?;
         // Flushed per line, so that the history survives a crash of the runner.

@@ -12,7 +12,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use gfs_tests::{Cluster, eventually};
+use gfs_tests::{Cluster, Need, Prerequisite, eventually};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
@@ -37,11 +37,11 @@ const LARGE_BYTES: u64 = 1_200_000;
 const LARGE_ONE_IN: u64 = 101;
 
 /// Why nothing can be mounted here, if that is so.
-pub(crate) fn obstacle() -> Option<&'static str> {
+pub(crate) fn obstacle() -> Option<String> {
     if !geteuid().is_root() {
-        return Some("its mounts need root");
+        return Some("its mounts need root".into());
     }
-    File::options().read(true).write(true).open("/dev/fuse").err().map(|_| "its mounts need /dev/fuse")
+    Need::Fuse.obstacle().map(|why| format!("each mount {why}"))
 }
 
 /// The content of the file with this tag.

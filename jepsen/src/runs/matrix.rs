@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 
 use crate::history::verdict::Verdict;
 use crate::hosts::Needs;
+use crate::interfaces;
 use crate::nemesis::{FAULTS, STRUCK};
 use crate::runs::runner::Plan;
 use crate::workload::{Workload, all_workloads};
@@ -121,6 +122,32 @@ pub fn mixes(asked: &[String], has: impl Fn(Needs) -> bool) -> Result<Mixes> {
     Ok(mixes)
 }
 
+/// Says which of these workloads and mixes of faults this machine can't run in full, and why. An empty list stands for all.
+/// Faults that need another build or another workload don't count: other runs cover them.
+pub fn missing_prerequisites(
+    workloads: &[String],
+    mixes: &[String],
+    has: impl Fn(Needs) -> bool,
+) -> Vec<String> {
+    let is_in = |list: &[String], name: &str| {
+        list.is_empty() || list.iter().flat_map(|mix| mix.split('+')).any(|asked| asked == name)
+    };
+    let mut missing = Vec::new();
+    for needs in [Needs::Network, Needs::Disks, Needs::Holders] {
+        let faults = FAULTS.iter().filter(|fault| fault.needs == needs && is_in(mixes, fault.name));
+        let names: Vec<_> = faults.map(|fault| fault.name).collect();
+        if !names.is_empty() && !has(needs) {
+            missing.push(format!("the faults {}: {}", names.join(", "), needs.missing()));
+        }
+    }
+    for Workload { name, uses_doors, takes_locks, .. } in all_workloads() {
+        if (*uses_doors || *takes_locks) && is_in(workloads, name) {
+            missing.extend(interfaces::obstacle().map(|why| format!("the workload {name}: {why}")));
+        }
+    }
+    missing
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -128,6 +155,13 @@ mod tests {
 
     fn asked(mixes: &[&str]) -> Vec<String> {
         mixes.iter().map(|mix| (*mix).to_owned()).collect()
+    }
+
+    #[test]
+    fn only_requested_faults_can_lack_a_prerequisite() {
+        let missing = |mix, has| missing_prerequisites(&asked(&["append"]), &asked(&[mix]), |_| has);
+        assert!(missing("kill+cut", false)[0].starts_with("the faults cut: "));
+        assert!(missing("kill+cut", true).is_empty() && missing("kill", false).is_empty());
     }
 
     #[test]

@@ -38,6 +38,9 @@ const CLIENTS_PATIENCE: Duration = Duration::from_secs(60);
 const STRIKE_PATIENCE: Duration = Duration::from_secs(70);
 /// If the first fault takes effect after the planned time, clients continue for this long.
 const LATE_STRIKE_TIME: Duration = Duration::from_secs(2);
+/// How long [`run_at_least`] may prolong a run, and in which steps.
+const OVERTIME_MAX: Duration = Duration::from_secs(60);
+const OVERTIME_STEP: Duration = Duration::from_millis(100);
 
 /// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.
 pub(crate) const DISK_BYTES: u64 = 3 << 30;
@@ -213,6 +216,14 @@ pub fn check_file(file: &Path, workload: Option<&str>) -> Result<Verdict> {
 /// # Errors
 /// The plan is invalid, or the test itself fails, which says nothing about the product.
 pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
+    run_at_least(plan, site, 0).await
+}
+
+/// Like [`run`], but on a slow machine the clients work overtime until the history has this many calls and returns.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(PathBuf, Verdict)> {
     let (workload, (faults, impossible)) = (plan.workload()?, plan.faults(site)?);
     let disks = faults.iter().any(|fault| fault.needs == Needs::Disks);
     let disk_bytes = disks.then_some(DISK_BYTES);
@@ -267,7 +278,7 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
         corruptions: Vec::new(),
         unusable: None,
     };
-    let mut outcome = drive(plan, &faults, site, &scene, &mut nemesis).await;
+    let mut outcome = drive(plan, events_min, &faults, site, &scene, &mut nemesis).await;
     let mut end = Verdict::new();
     let Nemesis { fault_counts, findings, corruptions, inside: _inside, .. } = nemesis;
     if !fault_counts.idle().is_empty() {
@@ -366,6 +377,7 @@ fn check_leases(cluster: &Cluster, wrote: bool, verdict: &mut Verdict) -> Result
 
 async fn drive(
     plan: &Plan,
+    events_min: u64,
     faults: &[&Fault],
     site: &Site,
     scene: &Arc<Scene>,
@@ -377,11 +389,18 @@ async fn drive(
         clients.spawn_on(spread.client(scene, number), &site.clients());
     }
     let struck = nemesis.fault_counts.struck.clone();
+    let enough = async {
+        time_is_over(Duration::from_millis(plan.time_ms), &struck, !faults.is_empty()).await;
+        let overtime = Instant::now();
+        while scene.recorder.event_count() < events_min && overtime.elapsed() < OVERTIME_MAX {
+            tokio::time::sleep(OVERTIME_STEP).await;
+        }
+    };
     // If a fault is active when the clients end, healing repairs the damage.
     let faults_ended = tokio::select! {
         faults_ended = nemesis.strike_repeatedly(faults) => faults_ended,
         ended = all_end(&mut clients) => ended,
-        () = time_is_over(Duration::from_millis(plan.time_ms), &struck, !faults.is_empty()) => Ok(()),
+        () = enough => Ok(()),
     };
     scene.stop.store(true, Ordering::Relaxed);
     nemesis.heal()?;

@@ -1,29 +1,30 @@
-//! Tests the S3 gateway with existing S3 programs. `make doors` runs all of them, and these tests run only boto3.
+//! Tests the S3 gateway with existing S3 programs. `make test-s3-clients` runs all of them, and these tests run only boto3.
 
+use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
 use gfs_client::fs::Changes;
-use gfs_tests::{Cluster, Shape, gfs_binary};
+use gfs_tests::{Cluster, Shape, gfs_binary, test_name};
 
 #[test]
 fn python_uses_the_cluster_through_s3() {
-    run_door("boto", "1");
+    run_client("boto", Access::Unsecured);
 }
 
 #[test]
 fn keys_of_two_users_work_over_https() {
-    run_door("users", "0");
+    run_client("users", Access::Secured);
 }
 
 #[test]
 fn websites_use_presigned_urls_forms_and_cors() {
-    run_door("websites", "0");
+    run_client("websites", Access::Secured);
 }
 
 #[test]
 fn buckets_keep_versions_and_locks() {
-    run_door("versions", "0");
+    run_client("versions", Access::Secured);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,13 +48,30 @@ async fn records_of_objects_end_although_the_time_is_kept() {
     }
 }
 
-fn run_door(name: &str, open: &str) {
+enum Access {
+    Secured,
+    Unsecured,
+}
+
+/// The script itself records a skip if a prerequisite is missing.
+fn run_client(name: &str, access: Access) {
+    let open = match access {
+        Access::Secured => "0",
+        Access::Unsecured => "1",
+    };
     let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("s3_clients/run");
-    let output =
-        Command::new(run).arg(name).env("OPEN", open).env("GFS_BIN", gfs_binary().unwrap()).output().unwrap();
+    let output = Command::new(run)
+        .arg(name)
+        .env("OPEN", open)
+        .env("GFS_TEST", test_name())
+        .env("GFS_BIN", gfs_binary().unwrap())
+        .output()
+        .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}{errors}");
-    // If the script skips the test, for example without Python, its output says why.
-    eprint!("{text}");
+    // `cargo test` hides the output of `eprintln!`, but not this.
+    for line in text.lines().filter(|line| line.starts_with("skipped: ")) {
+        writeln!(std::io::stderr().lock(), "{line}").unwrap();
+    }
 }

@@ -9,9 +9,9 @@ use std::process::{Child, Command, Stdio};
 use anyhow::ensure;
 use gfs_client::fs::Changes;
 use gfs_tests::s3::{self, Authentication, Client, Request};
-use gfs_tests::{Cluster, Hosts, Loopback, Shape, eventually};
+use gfs_tests::{Cluster, Hosts, Loopback, Shape, TIMEOUT, eventually};
 
-use crate::security::authentication::{PATIENCE, Person, closed, json_of, operate};
+use crate::security::authentication::{Person, closed, json_of, operate};
 use crate::{complaint, json_lines};
 
 const DENIED: &str = "<Code>AccessDenied</Code>";
@@ -60,7 +60,7 @@ impl Gateway {
         prepare(&mut command);
         let gateway = Self { process: command.stdout(Stdio::null()).spawn().unwrap(), address };
         let listens = async || Ok(std::net::TcpStream::connect(&gateway.address)?);
-        eventually("the gateway listens", PATIENCE, listens).await.unwrap();
+        eventually("the gateway listens", TIMEOUT, listens).await.unwrap();
         gateway
     }
 
@@ -222,7 +222,7 @@ async fn rights_end_when_the_key_user_or_group_is_removed() {
         ensure!(objects.contains("</ListBucketResult>") && !objects.contains(">plan<"), "{objects}");
         Ok(())
     };
-    eventually("the gateway has noticed", PATIENCE / 3, have_ended).await.unwrap();
+    eventually("the gateway has noticed", TIMEOUT / 2, have_ended).await.unwrap();
     s3.refuses(&of_ann, "GET /work/plan", DENIED);
     // This key was cached before the others, and not used since.
     s3.refuses(&idle, "GET /work/plan", NO_KEY);

@@ -10,8 +10,10 @@ use serde_json::Value;
 
 use crate::complaint;
 use crate::s3::keys::{Gateway, Key};
-use crate::security::authentication::{PATIENCE, Person, closed, json_of, operate};
+use crate::security::authentication::{Person, closed, json_of, operate};
 
+/// Some runs are slowed down to half a minute.
+const RUN_TIMEOUT: Duration = Duration::from_secs(90);
 const AT_ONCE: &str = "<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>";
 
 struct Scene {
@@ -70,7 +72,7 @@ impl Scene {
             ensure!(run.is_object() && is_wanted(&run), "{run}");
             Ok(run)
         };
-        eventually("the run is shown", PATIENCE, shown).await.unwrap()
+        eventually("the run is shown", RUN_TIMEOUT, shown).await.unwrap()
     }
 
     /// Waits for the end of a run that begins so many seconds from now, or later.
@@ -85,7 +87,7 @@ impl Scene {
             ensure!(!self.fs.exists(path).await?);
             Ok(())
         };
-        eventually(&format!("{path} expires"), PATIENCE, is_gone).await.unwrap();
+        eventually(&format!("{path} expires"), RUN_TIMEOUT, is_gone).await.unwrap();
     }
 }
 
@@ -261,7 +263,7 @@ async fn settings_belong_to_the_directory_not_to_its_name() {
         ensure!(fs.list("/.gfs/buckets").await?.is_empty() && fs.list("/.gfs/runs").await?.is_empty());
         Ok(())
     };
-    eventually("nothing is left of the rules", PATIENCE, is_tidy).await.unwrap();
+    eventually("nothing is left of the rules", RUN_TIMEOUT, is_tidy).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,6 +4,7 @@ mod image;
 mod instance;
 
 use std::process::Child;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use gfs_tests::s3::Request;
@@ -11,7 +12,7 @@ use gfs_tests::{Hosts, Loopback, eventually};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use self::instance::{Instance, Login, PATIENCE, ROOT, children_of, signal};
+use self::instance::{Instance, Login, ROOT, STEP_TIMEOUT, children_of, signal};
 use crate::{complaint, json_lines, printed};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,6 +54,17 @@ async fn variables_of_minio_give_a_key_and_buckets_in_a_closed_cluster() {
     single.stop().await;
     assert!(!single.log().contains("killing"), "{}", single.log());
     assert_eq!(single.health().status.code(), Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_stop_ends_before_docker_kills() {
+    let mut single = Instance::new();
+    single.start(&[&ROOT.variables()[..], &[("GFS_S3_BUCKETS", "work")]].concat(), &[]).await;
+    single.put(ROOT, "/work/kept", "kept");
+    let began = Instant::now();
+    single.stop().await;
+    assert!(began.elapsed() < Duration::from_secs(10), "{}", single.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,7 +159,7 @@ async fn dead_server_is_restarted_until_that_is_pointless() {
             ensure!(single.health().status.code() == Some(1));
             Ok(())
         };
-        eventually("the checks fail", PATIENCE, is_noticed).await.unwrap();
+        eventually("the checks fail", STEP_TIMEOUT, is_noticed).await.unwrap();
         signal(server, Signal::KILL);
         single.wait_until_healthy().await;
         assert!(single.ask(ROOT, "GET /work/kept", "").ends_with("kept"));
@@ -229,14 +241,14 @@ async fn one_container_grows_into_a_cluster_that_survives_it() {
         ensure!(count("chunkservers", "alive", true.into()) == 3, "{status}");
         Ok(())
     };
-    eventually("all servers have joined", PATIENCE, has_grown).await.unwrap();
+    eventually("all servers have joined", STEP_TIMEOUT, has_grown).await.unwrap();
     printed(&single.run(&["set", "-R", "/", "replication=3"]));
     single.put(ROOT, "/work/new", "new");
     let is_copied = async || {
         ensure!(single.run(&["fsck"]).status.success());
         Ok(())
     };
-    eventually("all files have three replicas", 2 * PATIENCE, is_copied).await.unwrap();
+    eventually("all files have three replicas", 2 * STEP_TIMEOUT, is_copied).await.unwrap();
 
     single.stop().await;
     assert_eq!(printed(&single.run(&["cat", "/work/old", "/work/new"])), "oldnew");

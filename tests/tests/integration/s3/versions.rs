@@ -1,6 +1,6 @@
 //! Versions and object lock through S3, on clusters that `tests/s3_clients/versions.py` can't have.
 
-use gfs_tests::{Cluster, OldProgram};
+use gfs_tests::{Cluster, Release, require};
 
 use crate::s3::keys::{Gateway, Key};
 use crate::security::authentication::{closed, operate};
@@ -16,7 +16,9 @@ fn assert_answer(answer: &str, status: u16, part: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn versions_get_501_from_older_masters() {
-    let Some(old) = OldProgram::find_last().unwrap() else { return };
+    let release = Release::with_cluster_version(4);
+    require!(release);
+    let old = release.program().unwrap();
     let cluster = start_old(&old).await;
     let s3 = Gateway::start(&cluster).await;
     let key = Key::new(&cluster, &[]);

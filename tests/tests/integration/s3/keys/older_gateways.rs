@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::ensure;
-use gfs_tests::{Cluster, OldProgram, Shape, eventually};
+use gfs_tests::{Cluster, OldProgram, Release, Shape, TIMEOUT, eventually, require};
 
 use super::policies::{assert_status, start, statement, upload_id};
 use super::{DENIED, Gateway, Key, NO_KEY};
-use crate::security::authentication::{PATIENCE, operate};
+use crate::security::authentication::operate;
 
 fn command_of(program: &OldProgram, cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = Command::new(program.path());
@@ -30,7 +30,9 @@ fn etag_of(answer: &str) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_of_an_older_gateway_read_as_before() {
-    let Some(program) = OldProgram::find_version_8().unwrap() else { return };
+    let release = Release::with_cluster_version(8);
+    require!(release);
+    let program = release.program().unwrap();
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     cluster.connect().await.unwrap().write("/work/of-the-shell.txt", "text").parents().await.unwrap();
     let s3 = Gateway::start(&cluster).await;
@@ -64,7 +66,9 @@ async fn objects_of_an_older_gateway_read_as_before() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn older_gateway_cannot_get_around_a_lock() {
-    let Some(program) = OldProgram::find_version_8().unwrap() else { return };
+    let release = Release::with_cluster_version(8);
+    require!(release);
+    let program = release.program().unwrap();
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let s3 = Gateway::start(&cluster).await;
     let older = Gateway::start_by(command_of(&program, &cluster, &["gateway"])).await;
@@ -88,7 +92,9 @@ async fn older_gateway_cannot_get_around_a_lock() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn older_gateway_cannot_get_around_a_deny() {
-    let Some(program) = OldProgram::find_version_8().unwrap() else { return };
+    let release = Release::with_cluster_version(8);
+    require!(release);
+    let program = release.program().unwrap();
     let cluster = start(Shape::default(), &["/work/secret"]).await;
     let s3 = Gateway::start(&cluster).await;
     let old = |arguments: &[&str]| command_of(&program, &cluster, arguments);
@@ -108,7 +114,7 @@ async fn older_gateway_cannot_get_around_a_deny() {
         ensure!(answer.contains(NO_KEY), "{answer}");
         Ok(())
     };
-    eventually("the older gateway has lost the key", PATIENCE / 6, has_no_key).await.unwrap();
+    eventually("the older gateway has lost the key", TIMEOUT / 4, has_no_key).await.unwrap();
     // It says that it has failed: it would otherwise leave a key valid that an administrator has removed.
     for command in [&["key", "create"][..], &["key", "remove", &key.id]] {
         assert!(!old(command).output().unwrap().status.success(), "{command:?}");

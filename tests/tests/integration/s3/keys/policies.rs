@@ -4,12 +4,12 @@ use std::process::{Command, Stdio};
 
 use anyhow::ensure;
 use gfs_client::fs::Changes;
-use gfs_tests::{Cluster, Hosts, Loopback, Shape, eventually};
+use gfs_tests::{Cluster, Hosts, Loopback, Shape, TIMEOUT, eventually};
 use serde_json::{Value, json};
 
 use super::{DENIED, Gateway, Key};
 use crate::complaint;
-use crate::security::authentication::{PATIENCE, closed, json_of, operate};
+use crate::security::authentication::{closed, json_of, operate};
 
 pub(super) fn statement(effect: &str, principal: &str, action: &str, resources: &[&str]) -> Value {
     let resources: Vec<String> = resources.iter().map(|name| format!("arn:aws:s3:::{name}")).collect();
@@ -38,7 +38,7 @@ impl Gateway {
             address,
         };
         let listens = async || Ok(std::net::TcpStream::connect(&gateway.address)?);
-        eventually("the gateway listens", PATIENCE, listens).await.unwrap();
+        eventually("the gateway listens", TIMEOUT, listens).await.unwrap();
         gateway
     }
 
@@ -196,7 +196,7 @@ async fn deny_holds_on_every_way_to_an_object() {
         ensure!(answer.contains(DENIED), "{answer}");
         Ok(())
     };
-    eventually("the second gateway has noticed", PATIENCE / 6, is_bound).await.unwrap();
+    eventually("the second gateway has noticed", TIMEOUT / 4, is_bound).await.unwrap();
     second.refuses(&key, "GET /moved/secret/plan", DENIED);
     assert!(second.allows(&key, "GET /moved?policy=").contains("arn:aws:s3:::moved/secret/*"));
 }

@@ -4,12 +4,11 @@
 use std::process::{Command, Output};
 
 use anyhow::ensure;
-use gfs_tests::{eventually, gfs_binary};
+use gfs_tests::{Need, Prerequisite, eventually, gfs_binary, require, workspace};
 use rustix::process::Signal;
 
-use super::instance::{Instance, PATIENCE, ROOT, children_of, signal};
+use super::instance::{Instance, ROOT, STEP_TIMEOUT, children_of, signal};
 use crate::printed;
-use gfs_tests::workspace;
 
 /// No account has this id, so it has no home either.
 const USER: &str = "54321";
@@ -79,12 +78,20 @@ impl Drop for KillOnPanic {
     }
 }
 
+/// Even root may lack them in a container.
+struct Namespaces;
+
+impl Prerequisite for Namespaces {
+    fn obstacle(&self) -> Option<String> {
+        let probe = Command::new("unshare").args(["--mount", "--uts", "--pid", "--fork", "true"]).output();
+        (!probe.is_ok_and(|said| said.status.success()))
+            .then(|| "needs mount, UTS and PID namespaces".to_owned())
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn image_runs_as_process_one_for_any_user_and_host_name() {
-    let probe = Command::new("unshare").args(["--mount", "--uts", "--pid", "--fork", "true"]).output();
-    if !probe.is_ok_and(|said| said.status.success()) {
-        return eprintln!("skipped: namespaces need root");
-    }
+    require!(Need::Root, Namespaces);
     let mut single = Instance::new();
     let first = start_container(&mut single, "/data", "first", &instruction("CMD")).await;
     let guard = KillOnPanic(first);
@@ -100,7 +107,7 @@ async fn image_runs_as_process_one_for_any_user_and_host_name() {
         ensure!(children_of(first) == servers);
         Ok(())
     };
-    eventually("the orphan is reaped", PATIENCE, is_reaped).await.unwrap();
+    eventually("the orphan is reaped", STEP_TIMEOUT, is_reaped).await.unwrap();
     single.stop_process(first).await;
     drop(guard);
 

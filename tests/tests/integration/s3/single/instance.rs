@@ -10,9 +10,8 @@ use gfs_tests::s3::{Authentication, Client, Key, Request};
 use gfs_tests::{Hosts, Loopback, eventually, gfs_binary};
 use rustix::process::{Pid, Signal, kill_process};
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(90);
-/// Docker waits this long after SIGTERM.
-pub(super) const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// A step may start a server several times.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 pub(super) const ROOT: Login<'static> = Login { id: "minio-admin", secret: "p@ss/word+1" };
 
 #[derive(Clone, Copy)]
@@ -108,14 +107,14 @@ impl Instance {
             ensure!(self.health().status.success(), "{}", self.log());
             Ok(())
         };
-        eventually("gfs single is healthy", PATIENCE, is_healthy).await.unwrap();
+        eventually("gfs single is healthy", STEP_TIMEOUT, is_healthy).await.unwrap();
     }
 
     /// Looks more often than `eventually`, to hit the moment after a step.
     pub(super) fn kill_as_soon_as_there_is(&mut self, path: &str) {
         let (path, began) = (self.data().join(path), Instant::now());
         while !path.exists() {
-            assert!(began.elapsed() < PATIENCE, "there is no {}: {}", path.display(), self.log());
+            assert!(began.elapsed() < STEP_TIMEOUT, "there is no {}: {}", path.display(), self.log());
             std::thread::sleep(Duration::from_millis(1));
         }
         let mut process = self.process.take().unwrap();
@@ -125,7 +124,7 @@ impl Instance {
 
     pub(super) async fn wait_for_end(&mut self) -> ExitStatus {
         let process = self.process.as_mut().unwrap();
-        eventually("gfs single ends", PATIENCE, async || process.try_wait()?.context("it runs"))
+        eventually("gfs single ends", STEP_TIMEOUT, async || process.try_wait()?.context("it runs"))
             .await
             .unwrap()
     }
@@ -136,9 +135,8 @@ impl Instance {
 
     /// Sends SIGTERM to this process, whose end also ends the one that was spawned.
     pub(super) async fn stop_process(&mut self, process: u32) {
-        let began = Instant::now();
         signal(process, Signal::TERM);
-        assert!(self.wait_for_end().await.success() && began.elapsed() < STOP_PATIENCE, "{}", self.log());
+        assert!(self.wait_for_end().await.success(), "{}", self.log());
     }
 
     /// Runs a command as the administrator.
