@@ -85,7 +85,7 @@ struct Arguments {
     #[arg(long)]
     rivals: bool,
     /// Compares with another gfs program, such as an earlier release. The column "bare limit" then shows that program's
-    /// speed. The workloads sdk, logs and closed are skipped.
+    /// speed. The workloads sdk, logs and secured are skipped.
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["masters", "rivals"])]
     beside: Option<PathBuf>,
     /// Makes each round trip on the network this many milliseconds longer. Needs root.
@@ -148,15 +148,16 @@ enum Workload {
     Locks,
     /// Stores and reads objects of 64 MiB through the S3 gateway.
     Objects,
-    /// Stores and reads objects of 4 and 64 KiB through the S3 gateway. With --rivals, also with a closed cluster and
+    /// Stores and reads objects of 4 and 64 KiB through the S3 gateway. With --rivals, also with a secured cluster and
     /// other systems.
     SmallObjects,
     /// The same with objects of 1 and 16 MiB.
     MediumObjects,
     /// Compares the calls of the SDK with those of older releases: streams, small files, records.
     Sdk,
-    /// Compares an open cluster with closed ones, with TLS and with plain data.
-    Closed,
+    /// Compares an unsecured cluster with secured ones, with TLS and with plain data.
+    #[value(alias = "closed")]
+    Secured,
     /// Appends many records with one call, and wakes a waiting reader. With --rivals, also appends to NATS and etcd.
     Logs,
     /// Counts messages, system calls, context switches and syncs for each operation. Needs root and perf.
@@ -301,7 +302,7 @@ async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -
     if arguments.wants(Workload::Names) {
         many_files::run(arguments.files, bench.duration, rounds, table).await?;
     }
-    if arguments.wants(Workload::Closed) {
+    if arguments.wants(Workload::Secured) {
         secured_cluster::run(arguments, table).await?;
     }
     Ok(())

@@ -13,7 +13,7 @@ use crate::{Bench, run_command};
 
 pub(crate) const BUCKET: &str = "bench-objects";
 /// How long a server may take to start.
-pub(crate) const START_PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// A gateway closes a connection that is idle for a minute.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
@@ -134,6 +134,6 @@ pub(crate) async fn start_gateway_with(gfs: impl Fn() -> Result<Command>) -> Res
     let key = run_command(gfs()?.args(["--json", "key", "create"]))?;
     let key = serde_json::from_slice(&key).context("`gfs key create` printed an incomplete key")?;
     let endpoint = Endpoint::new(&address, key);
-    eventually("the gateway answers", START_PATIENCE, async || endpoint.connect().await).await?;
+    eventually("the gateway answers", START_TIMEOUT, async || endpoint.connect().await).await?;
     Ok((process, endpoint))
 }

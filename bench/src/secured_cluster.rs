@@ -1,5 +1,5 @@
-//! Measures an open cluster beside closed ones, with TLS and with plain data. They take turns for each workload. A
-//! prepared cluster runs with them, to tell the cost of tokens and passes from that of TLS between servers.
+//! Measures an unsecured cluster beside secured ones, with TLS and with plain data. They take turns for each workload. A
+//! prepared cluster runs with them, to tell the cost of tokens from that of TLS between servers.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Shape, eventually};
 
 use crate::machine::used_by_ended_children;
-use crate::s3::START_PATIENCE;
+use crate::s3::START_TIMEOUT;
 use crate::table::{Round, Table};
 use crate::timing::{Rate, TURN, closed_loop, count_turns_for, in_turns, median, range_of_median, rate};
 use crate::{Arguments, Bench, announce_round, baselines, run_command, stream};
@@ -47,24 +47,24 @@ const WORKS: [(Work, &str, &str); 7] = [
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
-    Open,
-    /// Servers use TLS among themselves and keep an audit log. The client has no token, and gets no passes.
+    Unsecured,
+    /// Servers use TLS among themselves and keep an audit log. The client has no token, and gets no chunk access tokens.
     Prepared,
-    Closed,
+    Secured,
     PlainData,
 }
 
-const KINDS: [Kind; 4] = [Kind::Open, Kind::Prepared, Kind::Closed, Kind::PlainData];
+const KINDS: [Kind; 4] = [Kind::Unsecured, Kind::Prepared, Kind::Secured, Kind::PlainData];
 /// The processor time of the first kind is shown beside that of the second.
 const COMPARED: [(Kind, Kind); 3] =
-    [(Kind::Closed, Kind::Open), (Kind::PlainData, Kind::Open), (Kind::PlainData, Kind::Prepared)];
+    [(Kind::Secured, Kind::Unsecured), (Kind::PlainData, Kind::Unsecured), (Kind::PlainData, Kind::Prepared)];
 
 impl Kind {
     fn name(self) -> &'static str {
         match self {
-            Self::Open => "open",
+            Self::Unsecured => "open",
             Self::Prepared => "prepared",
-            Self::Closed => "closed",
+            Self::Secured => "closed",
             Self::PlainData => "closed, plain data",
         }
     }
@@ -94,7 +94,7 @@ pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
             for turn in 0..if is_stream { 1 } else { count_turns_for(arguments.duration()) } {
                 let results = in_turns(&all, round + turn, async |one| one.measure(work, turn).await).await?;
                 costs[number].push(results.iter().map(|result| result.cost).collect());
-                let open_speed = results[Kind::Open as usize].ours;
+                let open_speed = results[Kind::Unsecured as usize].ours;
                 for (kind, result) in KINDS.iter().zip(results) {
                     let result = Round { limit: open_speed, ..result };
                     table.add(format!("{name}: {}", kind.name()), unit, "the open cluster", result);
@@ -126,14 +126,14 @@ fn format_as_percent_change(ratios: &[f64]) -> String {
     format!("{} %{}", percent(median(ratios)), range.unwrap_or_default())
 }
 
-/// Runs `gfs access prepare` on an open cluster, and waits until all its servers have certificates.
+/// Runs `gfs access prepare` on an unsecured cluster, and waits until all its servers have certificates.
 async fn run_access_prepare(cluster: &Cluster) -> Result<()> {
     // Not `Cluster::token_file`: the measured client would use that token, and it must have none.
     let token = cluster.directory().join("operator-token");
     let mut prepare = cluster.gfs(&["access", "prepare", "--yes", "--data"])?;
     prepare.arg(cluster.data_of("master-1")).arg("--token-file").arg(&token);
-    eventually("the cluster is prepared", START_PATIENCE, async || run_command(&mut prepare)).await?;
-    eventually("all servers have certificates", START_PATIENCE, async || {
+    eventually("the cluster is prepared", START_TIMEOUT, async || run_command(&mut prepare)).await?;
+    eventually("all servers have certificates", START_TIMEOUT, async || {
         let status =
             run_command(cluster.gfs(&["--json", "access", "status"])?.env("GFS_TOKEN_FILE", &token))?;
         let status: serde_json::Value = serde_json::from_slice(&status)?;
@@ -146,10 +146,10 @@ async fn run_access_prepare(cluster: &Cluster) -> Result<()> {
 
 impl Contender {
     async fn start(kind: Kind, arguments: &Arguments) -> Result<Self> {
-        let closed = matches!(kind, Kind::Closed | Kind::PlainData);
+        let closed = matches!(kind, Kind::Secured | Kind::PlainData);
         let cluster = Cluster::start(Shape { closed, ..arguments.shape() }).await?;
         match kind {
-            Kind::Open | Kind::Closed => {}
+            Kind::Unsecured | Kind::Secured => {}
             Kind::Prepared => run_access_prepare(&cluster).await?,
             Kind::PlainData => drop(run_command(&mut cluster.gfs(&["access", "data", "plain"])?)?),
         }

@@ -1,4 +1,4 @@
-//! Measures PUT and GET of small objects through S3, with the processor time of each role. With `--rivals`, a closed
+//! Measures PUT and GET of small objects through S3, with the processor time of each role. With `--rivals`, a secured
 //! cluster and other systems take turns with gfs. With `--beside`, another program does.
 
 use std::sync::Arc;
@@ -47,10 +47,10 @@ pub(crate) async fn run(
 ) -> Result<()> {
     let rounds = arguments.rounds.max(1);
     let mut all = vec![Contender::start_gateway("gfs", cluster).await?];
-    let closed;
+    let secured;
     if bench.rivals {
-        closed = Cluster::start(Shape { closed: true, ..arguments.shape() }).await?;
-        all.push(Contender::start_gateway("a closed gfs", &closed).await?);
+        secured = Cluster::start(Shape { closed: true, ..arguments.shape() }).await?;
+        all.push(Contender::start_gateway("a closed gfs", &secured).await?);
     }
     table.note("A PUT to gfs: three copies and the name on two of three masters, all synced.".to_owned());
     let rivals = if bench.rivals { rivals::start_object_stores().await? } else { Vec::new() };

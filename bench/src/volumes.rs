@@ -20,7 +20,7 @@ use crate::machine::{self, Processors};
 use crate::table::{Round, Table};
 use crate::timing::{Calls, in_turns, median};
 
-/// The root group and three volumes.
+/// The root group and three metadata volumes.
 const GROUPS: [&str; 4] = [ROOT_GROUP, "/vol1", "/vol2", "/vol3"];
 const MASTERS: usize = 3;
 /// Number of callers that share a connection.

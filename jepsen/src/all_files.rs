@@ -15,10 +15,10 @@ pub(crate) async fn client(cluster: &Cluster) -> Result<Gfs> {
 pub(crate) async fn wait_for_each_group(
     cluster: &Cluster,
     what: &str,
-    patience: Duration,
+    timeout: Duration,
     holds: impl Fn(&ClusterStatusReply) -> bool,
 ) -> Result<Vec<ClusterStatusReply>> {
-    eventually(what, patience, async || {
+    eventually(what, timeout, async || {
         let mut all = Vec::new();
         for group in cluster.groups() {
             let status = cluster.status_of(&group).await?;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
+use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
 use clap::{Parser, Subcommand, ValueEnum};
 use gfs_jepsen::{
     ACTIONS, Format, Ledger, Loss, Measured, Mixes, Needs, Placement, Plan, Promise, RepairPlan,
@@ -19,6 +19,8 @@ use tokio::runtime::Runtime;
 /// How long clients work by default, and the time limit if `--operations` is given.
 const TIME: Duration = Duration::from_secs(30);
 const COUNTED_TIME: Duration = Duration::from_secs(3600);
+/// An alias of the workload `doors`.
+const INTERFACES: &str = "interfaces";
 
 #[derive(Parser)]
 #[command(about = "Tests a real gfs cluster under faults, and judges what its clients were told.")]
@@ -55,7 +57,7 @@ enum Command {
         /// Number of clients.
         #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..))]
         clients: u64,
-        /// Number of volumes beside the root group. The workload runs in each group.
+        /// Number of metadata volumes beside the root group. The workload runs in each group.
         #[arg(long, default_value_t = 0, value_parser = volume_counts())]
         volumes: usize,
         /// Keep the directory even if the run is good.
@@ -73,7 +75,7 @@ enum Command {
         /// Run only these mixes of faults. The faults of a mix are joined by +.
         #[arg(long, value_delimiter = ',')]
         nemesis: Vec<String>,
-        /// Number of volumes beside the root group. The workload runs in each group.
+        /// Number of metadata volumes beside the root group. The workload runs in each group.
         #[arg(long, default_value_t = 0, value_parser = volume_counts())]
         volumes: usize,
         /// Seed of the first run; each later run adds one [default: random].
@@ -241,9 +243,15 @@ enum Promised {
     Replicated,
 }
 
-/// The names of all workloads.
-fn workload_names() -> PossibleValuesParser {
-    PossibleValuesParser::new(all_workloads().map(|workload| workload.name))
+/// The names of all workloads, and their aliases.
+fn workload_names() -> impl TypedValueParser<Value = String> {
+    let names = all_workloads().map(|workload| workload.name).chain([INTERFACES]);
+    PossibleValuesParser::new(names).map(resolve_alias)
+}
+
+/// The name by which plans and ledgers know a workload.
+fn resolve_alias(name: String) -> String {
+    if name == INTERFACES { "doors".into() } else { name }
 }
 
 fn volume_counts() -> RangedU64ValueParser<usize> {
@@ -325,7 +333,7 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             run_matrix(&workload, &nemesis, &runs).await
         }
         Command::Check { file, workload } => {
-            let verdict = check_file(&file, workload.as_deref())?;
+            let verdict = check_file(&file, workload.map(resolve_alias).as_deref())?;
             print_line(&serde_json::to_string_pretty(&verdict)?)?;
             Ok(verdict.is_good())
         }
@@ -368,7 +376,7 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             Ok(plan.allows(&stalls))
         }
         Command::Measure { subject, by, limits, rounds, holds } => {
-            print_findings(&run_measure(subject, holds, by, rounds, site).await?.excesses(limits), None, "")
+            print_violations(&run_measure(subject, holds, by, rounds, site).await?.excesses(limits), None, "")
         }
         Command::Faults { points, actions, batch, strikes, seed } => {
             run_sweep(&Sweep { points, actions, batch, strikes, seed: seed.unwrap_or_else(draw) }).await
@@ -410,23 +418,23 @@ async fn run_power(rounds: u32, promise: Promise, seed: u64) -> Result<bool> {
     }
     let report = power(rounds, promise, seed, print_line).await?;
     let note = format!("mount the disks, which are files, with -o loop; seed {seed}");
-    print_findings(&report.findings, report.kept.as_deref(), &note)
+    print_violations(&report.findings, report.kept.as_deref(), &note)
 }
 
 async fn run_rot(corruptions: u64, seed: u64) -> Result<bool> {
     let report = rot(corruptions, seed, print_line).await?;
-    print_findings(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
+    print_violations(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
 }
 
 async fn run_restore(rounds: u32, seed: u64) -> Result<bool> {
     let report = restore(rounds, seed, print_line).await?;
-    print_findings(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
+    print_violations(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
 }
 
-/// Prints the findings, and where the cluster's directory is kept. Returns whether there are no findings.
-fn print_findings(findings: &[String], kept: Option<&Path>, note: &str) -> Result<bool> {
-    for finding in findings.iter().take(20) {
-        print_line(&format!("  finding: {finding}"))?;
+/// Prints the violations, and where the cluster's directory is kept. Returns whether there are no violations.
+fn print_violations(findings: &[String], kept: Option<&Path>, note: &str) -> Result<bool> {
+    for violation in findings.iter().take(20) {
+        print_line(&format!("  finding: {violation}"))?;
     }
     if let Some(kept) = kept {
         print_line(&format!("  kept: {}; {note}", kept.display()))?;
@@ -513,7 +521,7 @@ async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -
 async fn run_sweep(plan: &Sweep) -> Result<bool> {
     let cells = sweep(plan, |cell| {
         print_line(&cell.to_string())?;
-        cell.findings.iter().try_for_each(|finding| print_line(&format!("  {finding}")))
+        cell.findings.iter().try_for_each(|violation| print_line(&format!("  {violation}")))
     })
     .await?;
     let bad = cells.iter().filter(|cell| !cell.findings.is_empty()).count();

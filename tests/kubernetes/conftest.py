@@ -1,4 +1,4 @@
-"""Gives each proof a namespace of its own, and describes it after a failure."""
+"""Gives each test a namespace of its own, and describes it after a failure."""
 
 import contextlib
 import os
@@ -10,16 +10,16 @@ import pytest
 
 from frame import Namespace, Release, items, kubectl, nodes, recycle_disks
 from frame.commands import RUN
-from frame.namespaces import namespaces_of_proofs
+from frame.namespaces import namespaces_of_tests
 
-# The namespaces that the running proof can use.
+# The namespaces that the running test can use.
 in_use: list[Namespace] = []
 # Those that outlast it.
 shared_namespaces: set[Namespace] = set()
 
 
 def uncordon_all() -> None:
-    """Undoes the drains of a proof."""
+    """Undoes the drains of a test."""
     if cordoned := [node["metadata"]["name"] for node in items("nodes") if node["spec"].get("unschedulable")]:
         kubectl("uncordon", *cordoned)
 
@@ -46,7 +46,7 @@ def clean_cluster() -> None:
     if os.environ.get("BESIDE"):
         return
     uncordon_all()
-    left = namespaces_of_proofs()
+    left = namespaces_of_tests()
     for namespace in left:
         namespace.remove_users()
     for namespace in left:
@@ -76,7 +76,7 @@ def release(namespace: Namespace) -> Release:
 
 @pytest.fixture(scope="module")
 def shared_namespace() -> Iterator[Namespace]:
-    """One namespace for all proofs of a file."""
+    """One namespace for all tests of a file."""
     with new_namespace() as namespace:
         shared_namespaces.add(namespace)
         yield namespace
@@ -84,7 +84,7 @@ def shared_namespace() -> Iterator[Namespace]:
 
 @pytest.fixture(scope="module")
 def shared(shared_namespace: Namespace) -> Release:
-    """One installation for all proofs of a file."""
+    """One installation for all tests of a file."""
     return shared_namespace.install()
 
 
@@ -94,7 +94,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Skips the proofs that need more nodes."""
+    """Skips the tests that need more nodes."""
     if (mark := item.get_closest_marker("nodes")) and len(nodes()) < mark.args[0]:
         pytest.skip(f"it needs NODES={mark.args[0]}")
 

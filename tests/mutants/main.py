@@ -2,7 +2,7 @@
 
 All changes (mutants) are built into one copy of the programs, behind a switch. Each test runs once without a
 mutant, which shows the mutants that it reaches. Then each mutant gets the tests that reach it: unit tests
-before stories, and the quickest first. The exit code is 1 if a mutant survives.
+before integration tests, and the quickest first. The exit code is 1 if a mutant survives.
 """
 
 import argparse
@@ -23,7 +23,7 @@ from functools import partial
 from itertools import accumulate
 from pathlib import Path
 
-from trials import STORIES, Bench, Test, Trial, list_tests
+from trials import INTEGRATION, Bench, Test, Trial, list_tests
 from weave import ROOT, Mutant, build, find_mutants, git
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
@@ -56,12 +56,18 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("files", nargs="*", help="files or folders of the checkout; without any, the lines since BASE")
     add("--base", default="main~1", help="a commit")
-    add("--stories", nargs="*", default=[], help="also run the stories whose names contain one of these")
+    add("--integration", "--stories", nargs="*", default=[], help="parts of the names of integration tests")
     add("--again", action="store_true", help="give the survivors of the last run the tests that are new")
     add("--only", default="", help="try only the mutants whose names match this regular expression")
     add("--tests", default="", help="run only the tests whose names match this regular expression")
     add("--unit-seconds", type=float, default=10, help="time for the unit tests of one mutant (10)")
-    add("--story-count", type=int, default=3, help="stories for one mutant (3)")
+    add(
+        "--integration-count",
+        "--story-count",
+        type=int,
+        default=3,
+        help="integration tests for one mutant (3)",
+    )
     add("--jobs", type=int, default=2 * (os.cpu_count() or 1), help="tests at a time (two per processor)")
     return parser.parse_args()
 
@@ -93,8 +99,8 @@ def load_results(mutants: list[Mutant], again: bool) -> Results:
     return results
 
 
-def build_tests(mutants: list[Mutant], results: Results, stories: list[str]) -> tuple[Path, list[Test]]:
-    """Returns the program `gfs`, the unit tests of the crates that have mutants, and the named stories."""
+def build_tests(mutants: list[Mutant], results: Results, integration: list[str]) -> tuple[Path, list[Test]]:
+    """Returns the program `gfs`, the unit tests of the crates that have mutants, and the named integration tests."""
     copy = FOLDER / "checkout"
     if not copy.exists() and (TARGET / "release").exists():
         # The dependencies need not be compiled again.
@@ -103,7 +109,7 @@ def build_tests(mutants: list[Mutant], results: Results, stories: list[str]) -> 
     [gfs] = build(copy, mutants, results.refused, ["build", "--keep-going", "--bin=gfs"])
     # With the program among the packages, the dependencies keep their features.
     arguments = ["test", "--no-run", "--lib", "--package=gfs"] + (
-        ["--package=gfs-tests", f"--test={STORIES}"] if stories else []
+        ["--package=gfs-tests", f"--test={INTEGRATION}"] if integration else []
     )
     for crate in sorted({mutant.file.split("/")[0] for mutant in mutants}):
         arguments.append(
@@ -115,7 +121,9 @@ def build_tests(mutants: list[Mutant], results: Results, stories: list[str]) -> 
         if built["profile"]["test"] and suite != "gfs_tests":
             listed = list_tests(suite, Path(built["executable"]), Path(built["manifest_path"]).parent)
             tests += [
-                one for one in listed if suite != STORIES or any(part in one.function for part in stories)
+                one
+                for one in listed
+                if suite != INTEGRATION or any(part in one.function for part in integration)
             ]
     return Path(gfs["executable"]), sorted(tests, key=lambda test: test.name)
 
@@ -136,7 +144,7 @@ class Hunt:
         baselines = self._results.baselines
 
         def record(test: Test) -> None:
-            limit = TEST_SECONDS_MAX if test.suite == STORIES else UNIT_PROCESSOR_SECONDS_MAX
+            limit = TEST_SECONDS_MAX if test.suite == INTEGRATION else UNIT_PROCESSOR_SECONDS_MAX
             baselines[test.name] = self._bench.run(test, None, TEST_SECONDS_MAX, limit)
 
         new = [test for test in tests if test.name not in baselines or not baselines[test.name].passed]
@@ -157,12 +165,14 @@ class Hunt:
     def _tests_for(self, mutant: Mutant) -> list[Test]:
         catchers = self._catchers[mutant.file, mutant.function]
         tests = sorted(self._tests_of_site[mutant.site], key=lambda test: test not in catchers)
-        units = [test for test in tests if test.suite != STORIES]
+        units = [test for test in tests if test.suite != INTEGRATION]
         spent = accumulate(map(self._cost, units))
         units = [
             test for test, total in zip(units, spent, strict=True) if total <= self._options.unit_seconds
         ]
-        return units + [test for test in tests if test.suite == STORIES][: self._options.story_count]
+        return (
+            units + [test for test in tests if test.suite == INTEGRATION][: self._options.integration_count]
+        )
 
     def _try_mutant(self, mutant: Mutant) -> None:
         survived = self._results.survived[mutant.name]
@@ -233,7 +243,7 @@ def main() -> int:
     wanted = [mutant for mutant in mutants if re.search(options.only, mutant.name)]
     try:
         print(f"building {len(mutants)} mutants", flush=True)
-        gfs, tests = build_tests(mutants, results, options.stories)
+        gfs, tests = build_tests(mutants, results, options.integration)
         with tempfile.TemporaryDirectory(prefix="gfs-", ignore_cleanup_errors=True) as folder:
             hunt = Hunt(Bench(Path(folder), [gfs, *{test.program for test in tests}]), results, options)
             hunt.record_baselines([test for test in tests if re.search(options.tests, test.name)])

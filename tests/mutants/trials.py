@@ -9,14 +9,14 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-STORIES = "integration"
+INTEGRATION = "integration"
 
 
 @dataclass(frozen=True)
 class Test:
     """One test of a test program."""
 
-    # The crate, or `STORIES`.
+    # The crate, or `INTEGRATION`.
     suite: str
     function: str
     program: Path
@@ -50,7 +50,7 @@ def list_tests(suite: str, program: Path, folder: Path) -> list[Test]:
 
 
 class Bench:
-    """Holds the programs in the temporary folder, where the other users of a story can reach them."""
+    """Holds the programs in the temporary folder, where the other users of an integration test can reach them."""
 
     def __init__(self, folder: Path, programs: list[Path]) -> None:
         self._folder = folder

@@ -14,7 +14,7 @@ from botocore.config import Config
 
 BROWSER = shutil.which(os.environ.get("CHROMIUM", "chromium"))
 APP = "http://127.0.0.1:21300"
-PATIENCE_SECONDS = 300
+TIMEOUT_SECONDS = 300
 # The browser reaches only loopback: it resolves no name, and does nothing in the background.
 FLAGS = [
     "--headless",
@@ -66,7 +66,7 @@ threading.Thread(target=server.serve_forever, daemon=True).start()
 with open("chromium.log", "w") as log:
     browser = subprocess.Popen([BROWSER, *FLAGS, APP], stdout=log, stderr=log)
 try:
-    report = reports.get(timeout=PATIENCE_SECONDS)
+    report = reports.get(timeout=TIMEOUT_SECONDS)
 except queue.Empty:
     report = f"the page has not reported: {Path('chromium.log').read_text()}"
 finally:

@@ -23,7 +23,7 @@ def kill_leader():
     time.sleep(2)
     status = subprocess.run([os.environ["GFS_BIN"], "cluster", "status", "--json"], check=True, capture_output=True).stdout
     leader = json.loads(status.splitlines()[0])["leader"]
-    processes = json.loads(Path(os.environ["GFS_DOOR_DIR"], "cluster.json").read_text())["processes"]
+    processes = json.loads(Path(os.environ["GFS_S3_TEST_DIR"], "cluster.json").read_text())["processes"]
     [victim] = [process["pid"] for process in processes if process["addr"] == leader]
     os.kill(victim, signal.SIGKILL)
     print("killed the leader", leader, flush=True)

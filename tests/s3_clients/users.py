@@ -1,5 +1,5 @@
 # needs: boto3
-"""Tests HTTPS, and the keys of two users: owners and modes hold through S3. Needs a closed cluster."""
+"""Tests HTTPS, and the keys of two users: owners and modes hold through S3. Needs a secured cluster."""
 import hashlib
 import http.client
 import io
@@ -57,7 +57,7 @@ def listens(port):
 def start_gateway(port, *flags):
     command = [os.environ["GFS_BIN"], "gateway", "--s3", f"127.0.0.1:{port}", *flags]
     with open(f"logs/gateway-{port}.log", "w") as log:
-        gateways.append(subprocess.Popen(command, stderr=log, env={**os.environ, "GFS_TOKEN_FILE": "door.token"}))
+        gateways.append(subprocess.Popen(command, stderr=log, env={**os.environ, "GFS_TOKEN_FILE": "gateway.token"}))
     wait_for("a gateway listens", lambda: listens(port) or gateways[-1].poll() is not None)
     assert gateways[-1].poll() is None, Path(f"logs/gateway-{port}.log").read_text()
 
@@ -312,10 +312,10 @@ def only_gateways_speak_tls_1_2():
     wait_for("a warning", lambda: "--tls-min" in Path("logs/gateway-21447.log").read_text())
 
 
-def certificate_follows_the_authority_at_once():
+def certificate_follows_the_ca_at_once():
     gfs("access", "renew-ca")
     start_gateway(21446, "--tls-names", "localhost")
-    assert page(21446, "/", "localhost", trusted="ca.pem")[0] == 403, "clients with the old authority go on"
+    assert page(21446, "/", "localhost", trusted="ca.pem")[0] == 403, "clients with the old CA go on"
     finish = [os.environ["GFS_BIN"], "access", "renew-ca", "--finish", "--anyway"]
     wait_for("the renewal is finished", lambda: subprocess.run(finish, capture_output=True).returncode == 0)
     Path("ca.pem").write_text(gfs("access", "ca"))
@@ -323,7 +323,7 @@ def certificate_follows_the_authority_at_once():
 
 
 run("ip", "address", "add", FAR, "dev", "lo")
-add_user("door", "--gateway")
+add_user("gateway", "--gateway")
 gfs("mkdir", "-p", "/team/ann", "/team/bob", "/team/shared")
 for name, uid in [("ann", "2001"), ("bob", "2002")]:
     add_user(name, "--uid", uid, "--gid", uid, "--groups", "3000")
@@ -331,8 +331,8 @@ for name, uid in [("ann", "2001"), ("bob", "2002")]:
     gfs("chmod", "700", f"/team/{name}")
 gfs("chown", "0:3000", "/team/shared")
 gfs("chmod", "2770", "/team/shared")
-with open("ca.pem", "w") as authority:
-    authority.write(gfs("access", "ca"))
+with open("ca.pem", "w") as ca:
+    ca.write(gfs("access", "ca"))
 try:
     start_gateway(21443, "--tls-names", f"localhost,{FAR}", "--metrics", "0.0.0.0:21444")
     ann, bob, everything = client(make_key("--user", "ann")), client(make_key("--user", "bob")), client(make_key())
@@ -348,7 +348,7 @@ try:
     strangers_learn_only_the_health()
     certificates_of_the_operator_are_replaced()
     only_gateways_speak_tls_1_2()
-    certificate_follows_the_authority_at_once()
+    certificate_follows_the_ca_at_once()
 finally:
     for gateway in gateways:
         gateway.terminate()

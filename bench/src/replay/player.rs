@@ -23,7 +23,7 @@ use super::script::{
     Action, FileAction, Step, at_path, attributes_of, found_in_listing, found_in_search, found_itself,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// An id that no entry has.
 const UNKNOWN_ID: u64 = 1 << 62;
 /// How many of the existing entries are made at a time, and the size of the writes that fill them.
@@ -75,7 +75,7 @@ macro_rules! call {
             let request = Clone::clone(&request);
             async move { Ok($service(master).$method(request).await?.into_inner()) }
         };
-        Box::pin($player.masters.call(PATIENCE, send)).await
+        Box::pin($player.masters.call(TIMEOUT, send)).await
     }};
 }
 
@@ -294,7 +294,7 @@ impl Player {
             let (first, others) = servers.split_first().context("a draft has no servers")?;
             let payload = Payload::new(0, self.data(logged.length));
             self.links
-                .store_draft(first, others, ChunkHandle::from_raw(draft.handle), &payload, PATIENCE)
+                .store_draft(first, others, ChunkHandle::from_raw(draft.handle), &payload, TIMEOUT)
                 .await?;
             (publish.handle, publish.servers) =
                 (draft.handle, draft.servers.iter().map(|server| server.server).collect());

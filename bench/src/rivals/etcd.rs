@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
 use super::{LogRival, command, three_free_addresses};
-use crate::s3::{Process, START_PATIENCE};
+use crate::s3::{Process, START_TIMEOUT};
 
 const QUOTA_BYTES: u64 = 8 << 30;
 
@@ -39,21 +39,21 @@ struct ReplyHeader {
 
 pub(super) async fn start() -> Result<LogRival> {
     let directory = tempfile::tempdir()?;
-    let (peers, doors) = (three_free_addresses()?, three_free_addresses()?);
+    let (peers, endpoints) = (three_free_addresses()?, three_free_addresses()?);
     let members: Vec<_> =
         peers.iter().enumerate().map(|(name, peer)| format!("{name}=http://{peer}")).collect();
     let mut processes = Vec::new();
-    for (name, (peer, door)) in peers.iter().zip(&doors).enumerate() {
+    for (name, (peer, endpoint)) in peers.iter().zip(&endpoints).enumerate() {
         let line = format!(
             "etcd --name {name} --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer} \
-             --listen-client-urls http://{door} --advertise-client-urls http://{door} --log-level error \
+             --listen-client-urls http://{endpoint} --advertise-client-urls http://{endpoint} --log-level error \
              --quota-backend-bytes {QUOTA_BYTES} --initial-cluster {}",
             members.join(",")
         );
         processes.push(Process(command(&directory, &line).spawn()?));
     }
     let leader =
-        eventually("etcd has a leader", START_PATIENCE, async || connect_to_leader(&doors).await).await?;
+        eventually("etcd has a leader", START_TIMEOUT, async || connect_to_leader(&endpoints).await).await?;
     let keys = AtomicU64::new(0);
     let append = Box::new(move |value| {
         let key = keys.fetch_add(1, Ordering::Relaxed).to_be_bytes().into();
@@ -66,7 +66,7 @@ pub(super) async fn start() -> Result<LogRival> {
 async fn connect_to_leader(addresses: &[String]) -> Result<Channel> {
     for address in addresses {
         let member =
-            Endpoint::from_shared(format!("http://{address}"))?.timeout(START_PATIENCE).connect().await?;
+            Endpoint::from_shared(format!("http://{address}"))?.timeout(START_TIMEOUT).connect().await?;
         let status: StatusReply = call(member.clone(), "/etcdserverpb.Maintenance/Status", ()).await?;
         if status.leader == status.header.member {
             return Ok(member);

@@ -17,7 +17,7 @@ use gfs_tests::s3::Key;
 use gfs_tests::{Hosts, Loopback, eventually};
 use tempfile::TempDir;
 
-use crate::s3::{Endpoint, Process, START_PATIENCE};
+use crate::s3::{Endpoint, Process, START_TIMEOUT};
 
 /// Garage takes only keys and secrets of this form.
 const KEY: &str = "GK0123456789abcdef01234567";
@@ -142,9 +142,9 @@ async fn start_minio() -> Result<Rival> {
 
 async fn make_bucket(address: &str) -> Result<Endpoint> {
     let endpoint = Endpoint::new(address, Key { id: KEY.into(), secret: SECRET.into() });
-    eventually("a bucket is made", START_PATIENCE, async || endpoint.connect().await?.create_bucket().await)
+    eventually("a bucket is made", START_TIMEOUT, async || endpoint.connect().await?.create_bucket().await)
         .await?;
     let put = async || endpoint.connect().await?.put("first", b"first", 1).await;
-    eventually("an object is stored", START_PATIENCE, put).await?;
+    eventually("an object is stored", START_TIMEOUT, put).await?;
     Ok(endpoint)
 }

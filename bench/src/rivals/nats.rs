@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{LogRival, command, three_free_addresses};
-use crate::s3::{Process, START_PATIENCE};
+use crate::s3::{Process, START_TIMEOUT};
 
 const STREAM: &str = r#"{"name": "log", "subjects": ["log"], "storage": "file", "num_replicas": 3}"#;
 /// Requests that wait to be sent. They share one write, as in the clients of NATS.
@@ -22,10 +22,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn start() -> Result<LogRival> {
     let directory = tempfile::tempdir()?;
-    let (peers, doors) = (three_free_addresses()?, three_free_addresses()?);
+    let (peers, endpoints) = (three_free_addresses()?, three_free_addresses()?);
     let mut processes = Vec::new();
-    for (peer, door) in peers.iter().zip(&doors) {
-        let (host, port) = door.rsplit_once(':').context("an address has no port")?;
+    for (peer, endpoint) in peers.iter().zip(&endpoints) {
+        let (host, port) = endpoint.rsplit_once(':').context("an address has no port")?;
         let line = format!(
             "nats-server --addr {host} --port {port} --name {port} --jetstream --store_dir {port} --cluster_name bench \
              --cluster nats://{peer} --routes nats://{}",
@@ -34,13 +34,15 @@ pub(super) async fn start() -> Result<LogRival> {
         processes.push(Process(command(&directory, &line).spawn()?));
     }
     let connect_to_leader = async || {
-        let made =
-            Connection::open(&doors[0]).await?.request("$JS.API.STREAM.CREATE.log", STREAM.into()).await?;
+        let made = Connection::open(&endpoints[0])
+            .await?
+            .request("$JS.API.STREAM.CREATE.log", STREAM.into())
+            .await?;
         let made: serde_json::Value = serde_json::from_str(&made)?;
         let port = made["cluster"]["leader"].as_str().context("the stream has no leader")?;
         Connection::open(&format!("127.0.0.1:{port}")).await
     };
-    let leader = eventually("NATS has a stream", START_PATIENCE, connect_to_leader).await?;
+    let leader = eventually("NATS has a stream", START_TIMEOUT, connect_to_leader).await?;
     let append =
         Box::new(move |record| leader.clone().request("log", record).map(|answer| answer.map(drop)).boxed());
     let promise = "two of three copies, not synced";

@@ -114,21 +114,21 @@ pub(super) fn check_log<C, R: Debug>(
                 if offset_of(value) == Some(*offset) && there == record => {}
             (Outcome::Ok { value }, None) if offset_of(value).is_some_and(is_unread) => {}
             (Outcome::Ok { value }, _) => {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "lost: {record:?} was acknowledged with {value:?}, but the file has {place:?}"
                 ));
             }
             (Outcome::Fail { reason, .. }, Some(_)) => {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "undead: the append of {record:?} was refused ({reason}), but the file has {place:?}"
                 ));
             }
             // The file exists and the record isn't too long, so nothing justifies a refusal.
             (Outcome::Fail { reason, .. }, None) => {
-                verdict.finding(format!("refused: the append of {record:?}: {reason}"));
+                verdict.violation(format!("refused: the append of {record:?}: {reason}"));
             }
             (Outcome::Info { .. }, Some((_, there))) if there != record => {
-                verdict.finding(format!("damaged: {record:?} was read as {there:?}"));
+                verdict.violation(format!("damaged: {record:?} was read as {there:?}"));
             }
             (Outcome::Info { .. }, _) => {}
         }
@@ -138,7 +138,7 @@ pub(super) fn check_log<C, R: Debug>(
     }
     let asked: BTreeSet<_> = appends.iter().map(|(record, _)| (record.producer, record.sequence)).collect();
     for (id, place) in places.iter().filter(|(id, _)| !asked.contains(*id)) {
-        verdict.finding(format!("phantom: record {id:?} at {place:?} was never appended"));
+        verdict.violation(format!("phantom: record {id:?} at {place:?} was never appended"));
     }
     check_order("append at", &moments, verdict);
 }
@@ -173,7 +173,7 @@ fn one_content(operations: &[Operation<Call, Reply>], verdict: &mut Verdict) -> 
                 None => first = Some((*server, scan)),
                 Some((_, other)) if other == *scan => {}
                 Some((other, _)) => {
-                    verdict.finding(format!(
+                    verdict.violation(format!(
                         "different: the replicas of chunk {chunk} on servers {other} and {server}"
                     ));
                 }
@@ -181,7 +181,7 @@ fn one_content(operations: &[Operation<Call, Reply>], verdict: &mut Verdict) -> 
         }
         let Some((server, scan)) = first else {
             if servers.is_empty() {
-                verdict.finding(format!("chunk {chunk} has no replica"));
+                verdict.violation(format!("chunk {chunk} has no replica"));
             } else {
                 let start = u64::from(chunk).saturating_mul(chunk_bytes);
                 found.unread.push(start..start.saturating_add(chunk_bytes));
@@ -198,18 +198,20 @@ fn one_content(operations: &[Operation<Call, Reply>], verdict: &mut Verdict) -> 
 /// Checks that a replica holds only records, and zeros only after the last record.
 fn check_scan(chunk: u32, server: u64, scan: &Scan, chunk_bytes: u64, verdict: &mut Verdict) {
     for at in &scan.damage {
-        verdict.finding(format!("damage: chunk {chunk} on server {server}, at offset {at}"));
+        verdict.violation(format!("damage: chunk {chunk} on server {server}, at offset {at}"));
     }
     for (at, length) in &scan.gaps {
-        verdict
-            .finding(format!("gap: {length} zeros at offset {at}, inside chunk {chunk} on server {server}"));
+        verdict.violation(format!(
+            "gap: {length} zeros at offset {at}, inside chunk {chunk} on server {server}"
+        ));
     }
     let start = u64::from(chunk).saturating_mul(chunk_bytes);
     for (offset, record) in &scan.records {
         let end = offset.saturating_add(record.length.into());
         if *offset < start || end > start.saturating_add(chunk_bytes) {
-            verdict
-                .finding(format!("across chunks: {record:?} at offset {offset} is not within chunk {chunk}"));
+            verdict.violation(format!(
+                "across chunks: {record:?} at offset {offset} is not within chunk {chunk}"
+            ));
         }
     }
 }
@@ -219,7 +221,7 @@ fn places(found: &[(u64, Record)], verdict: &mut Verdict) -> BTreeMap<(u64, u64)
     let mut places: BTreeMap<(u64, u64), (u64, Record)> = BTreeMap::new();
     for (offset, record) in found {
         if let Some((first, _)) = places.insert((record.producer, record.sequence), (*offset, *record)) {
-            verdict.finding(format!("twice: {record:?} is at {first} and at {offset}"));
+            verdict.violation(format!("twice: {record:?} is at {first} and at {offset}"));
         }
     }
     places
@@ -240,7 +242,7 @@ pub(super) fn check_order(what: &str, moments: &[(u64, Option<u64>, u64)], verdi
             highest = highest.max(Some(earlier));
         }
         if let Some(before) = highest.filter(|before| *before > offset) {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "order: {what} {offset} began after {what} {before} had returned, so {offset} should be higher"
             ));
         }
@@ -316,7 +318,7 @@ mod tests {
     }
 
     fn first_word(verdict: &Verdict) -> &str {
-        verdict.findings.first().map_or("", |finding| finding.split(':').next().unwrap())
+        verdict.findings.first().map_or("", |violation| violation.split(':').next().unwrap())
     }
 
     #[test]
@@ -393,7 +395,7 @@ mod tests {
         assert_eq!(cut_short.findings, ["chunk 1 has no replica"], "{cut_short:?}");
         assert_eq!(cut_short.doubts, ["chunk 2 was not read from server 0"]);
         let lost = check(&format!("{history}\n{}", layout("[]"))).unwrap();
-        assert!(lost.findings.iter().any(|finding| finding.starts_with("lost")), "{lost:?}");
+        assert!(lost.findings.iter().any(|violation| violation.starts_with("lost")), "{lost:?}");
     }
 
     #[test]

@@ -43,7 +43,7 @@ fn check_books(operations: &[Op], verdict: &mut Verdict) {
         let names: BTreeSet<&str> = value.entries.iter().map(|entry: &Entry| entry.name.as_str()).collect();
         let ids: BTreeSet<u64> = value.entries.iter().map(|entry| entry.id).collect();
         if names.len() < value.entries.len() || ids.len() < value.entries.len() {
-            verdict.finding(format!("forged: a token is in {path} twice: {:?}", value.entries));
+            verdict.violation(format!("forged: a token is in {path} twice: {:?}", value.entries));
         }
         if !parent.contains("/audit-") {
             continue;
@@ -57,7 +57,7 @@ fn check_books(operations: &[Op], verdict: &mut Verdict) {
         let total: usize = sides.values().map(BTreeSet::len).sum();
         let all: BTreeSet<&str> = sides.values().flatten().copied().collect();
         if total != TOKENS || all.len() != TOKENS {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "torn: the snapshot {parent} has {total} tokens, {} of them different, instead of {TOKENS}: {sides:?}",
                 all.len()
             ));

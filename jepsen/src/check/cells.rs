@@ -84,7 +84,7 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
         if let (Call::Write { .. } | Call::Read { .. }, Outcome::Fail { reason, .. }) =
             (&operation.call, &operation.outcome)
         {
-            verdict.finding(format!("refused: {:?}: {reason}", operation.call));
+            verdict.violation(format!("refused: {:?}: {reason}", operation.call));
         }
     }
     let contents = check_replicas(&operations, &mut verdict);
@@ -183,7 +183,7 @@ fn note_reads(operation: &Op, per_chunk: Option<u64>, cells: &mut Cells, verdict
         let run = next..next + count;
         next = run.end;
         if *tag == TORN {
-            verdict.finding(format!("torn: {count} cells from {} on, in a read at {called} ns", run.start));
+            verdict.violation(format!("torn: {count} cells from {} on, in a read at {called} ns", run.start));
             continue;
         }
         for cell in run {
@@ -202,7 +202,7 @@ fn note_reads(operation: &Op, per_chunk: Option<u64>, cells: &mut Cells, verdict
                     value.certain = true;
                 }
                 found => {
-                    verdict.finding(format!("phantom: a read at {called} ns returned tag {tag} in cell {cell}, before any write of this tag: {found:?}"))
+                    verdict.violation(format!("phantom: a read at {called} ns returned tag {tag} in cell {cell}, before any write of this tag: {found:?}"))
                 }
             }
         }
@@ -222,7 +222,7 @@ fn check_cell(cell: u64, values: &BTreeMap<u64, Value>, verdict: &mut Verdict) {
         if let [(from, until, tag), (next, _, other)] = pair
             && next < until
         {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "stale: cell {cell} held {tag} from {from} to {until} ns and also {other} from {next} ns on"
             ));
         }
@@ -232,7 +232,7 @@ fn check_cell(cell: u64, values: &BTreeMap<u64, Value>, verdict: &mut Verdict) {
         if let Some((from, until, other)) = before.checked_sub(1).and_then(|index| stays.get(index))
             && value.first_end < *until
         {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "lost: {tag} was written to cell {cell} from {} to {} ns, but the cell held {other} from {from} to {until} ns",
                 value.last_start, value.first_end
             ));
@@ -278,7 +278,7 @@ fn check_replicas(operations: &[Op], verdict: &mut Verdict) -> Option<Contents> 
                 continue;
             };
             if *first.get_or_insert(runs) != *runs {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "different: the replicas of chunk {chunk} on server {server} and on another server"
                 ));
             }
@@ -289,7 +289,7 @@ fn check_replicas(operations: &[Op], verdict: &mut Verdict) -> Option<Contents> 
             }
         }
         if servers.is_empty() {
-            verdict.finding(format!("chunk {chunk} has no replica"));
+            verdict.violation(format!("chunk {chunk} has no replica"));
         } else if first.is_none() {
             unread.insert(chunk);
         }
@@ -327,7 +327,7 @@ fn check_whole(operations: &[Op], contents: &Contents, verdict: &mut Verdict) {
     for ((chunk, tag), others) in &later {
         for other in others {
             if *other == HOLE || later.get(&(*chunk, *other)).is_some_and(|after| after.contains(tag)) {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "parted: in chunk {chunk}, writes {tag} and {other} have each overwritten a part of the other"
                 ));
             }
@@ -376,7 +376,7 @@ mod tests {
         (called, returned, Call::Read { first: 0, count: 2 }, Reply::Cells(vec![(2, tag)]))
     }
     fn first_word(verdict: &Verdict) -> &str {
-        verdict.findings.first().map_or("", |finding| finding.split(':').next().unwrap())
+        verdict.findings.first().map_or("", |violation| violation.split(':').next().unwrap())
     }
 
     #[test]
@@ -461,7 +461,10 @@ mod tests {
         let nobody = verdict("[[0],[]]", "[[2,5]]");
         assert_eq!(nobody.findings[0], "chunk 1 has no replica");
         let read = verdict("[[0],[0]]", "[[1,5],[1,0]]");
-        assert!(read.findings.iter().any(|finding| finding.starts_with("parted: in chunk 0")), "{read:?}");
+        assert!(
+            read.findings.iter().any(|violation| violation.starts_with("parted: in chunk 0")),
+            "{read:?}"
+        );
         // A history with numbers that no client writes is refused.
         for (from, to) in [
             ("\"cells_per_chunk\":2", "\"cells_per_chunk\":0"),

@@ -16,7 +16,7 @@ use crate::history::verdict::Verdict;
 const LIMITS: Limits = Limits { steps: 1_000_000, remembered: 300_000 };
 /// Maximum number of steps for all directories together.
 const STEPS_MAX: u64 = 20_000_000;
-/// Maximum number of operations named in a finding.
+/// Maximum number of operations named in a violation.
 const NAMED: usize = 4;
 /// Of this many new files, some must have been made in a group.
 const NEW_FILES_WITH_GROUP: usize = 500;
@@ -291,7 +291,7 @@ fn judge(operations: &[Op], verdict: &mut Verdict) {
                     let Op { call, called_at_ns, outcome, .. } = items[*index].call;
                     format!("{:?} called at {called_at_ns} -> {outcome:?}", call.action)
                 };
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "not linearizable: in directory {directory}, {} of {} operations can be ordered; none of these can be next: {}",
                     prefix.len(),
                     items.len(),

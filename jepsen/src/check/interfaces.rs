@@ -27,13 +27,13 @@ pub(crate) const JOBS: &str = "new";
 pub(crate) const TAKEN: &str = "taken";
 /// Part of the name under which a program writes a file before it renames it.
 pub(crate) const TEMPORARY: &str = ".tmp-";
-/// Maximum number of names in a finding.
+/// Maximum number of names in a violation.
 const NAMED: usize = 3;
 
 /// The way in which a client uses the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Door {
+pub(crate) enum Interface {
     FirstMount,
     SecondMount,
     S3,
@@ -41,7 +41,8 @@ pub(crate) enum Door {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Call {
-    pub(crate) door: Door,
+    #[serde(rename = "door")]
+    pub(crate) interface: Interface,
     #[serde(flatten)]
     pub(crate) action: Action,
 }
@@ -96,7 +97,7 @@ impl Span {
     }
     /// The time whose states an operation may show.
     fn shown_by(operation: &Op) -> Self {
-        let late_ns = if operation.call.door == Door::S3 { 0 } else { SECOND_NS };
+        let late_ns = if operation.call.interface == Interface::S3 { 0 } else { SECOND_NS };
         Self { from: operation.called_at_ns.saturating_sub(late_ns), ..Self::of(operation) }
     }
 }
@@ -144,11 +145,11 @@ impl Paths {
         Self(paths)
     }
 
-    /// Judges the answer to one operation. Returns a finding.
+    /// Judges the answer to one operation. Returns a violation.
     fn judge(&self, operation: &Op) -> Option<String> {
-        let Op { call: Call { door, action }, outcome, called_at_ns, .. } = operation;
+        let Op { call: Call { interface, action }, outcome, called_at_ns, .. } = operation;
         let changes = self.0.get(&path_of(action))?;
-        let what = || format!("{action:?} through {door:?} at {called_at_ns}");
+        let what = || format!("{action:?} through {interface:?} at {called_at_ns}");
         match outcome {
             Outcome::Fail { reason, refusal } => {
                 let is_true = match (action, refusal) {
@@ -190,7 +191,7 @@ impl Paths {
         let (mut missing, mut repeated, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         for (path, changes) in self.0.range(prefix.clone()..) {
             let Some(name) = path.strip_prefix(&prefix) else { break };
-            let is_shown = operation.call.door == Door::S3 || !name.contains('/');
+            let is_shown = operation.call.interface == Interface::S3 || !name.contains('/');
             match listed.remove(name) {
                 None if is_shown && changes.exists_throughout(span) => missing.push(name),
                 Some(2..) if changes.exists_throughout(span) => repeated.push(name),
@@ -227,9 +228,9 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
     check_without_faults(&events, &mut verdict);
     let History { operations, healed_ns } = pair(events)?;
     count(&mut verdict, &operations, healed_ns);
-    for door in [Door::FirstMount, Door::SecondMount, Door::S3] {
-        let through = operations.iter().filter(|operation| operation.call.door == door);
-        doubt_without(&mut verdict, &format!("call through {door:?}"), through, healed_ns);
+    for interface in [Interface::FirstMount, Interface::SecondMount, Interface::S3] {
+        let through = operations.iter().filter(|operation| operation.call.interface == interface);
+        doubt_without(&mut verdict, &format!("call through {interface:?}"), through, healed_ns);
     }
     judge(&operations, &mut verdict);
     Ok(verdict)
@@ -243,7 +244,7 @@ fn check_without_faults(events: &[Event<Call, Reply>], verdict: &mut Verdict) {
             Event::Nemesis { what, .. } if what.starts_with("begin ") => return,
             Event::Call { process, call, .. } => drop(open.insert(process, call)),
             Event::Return { process, at_ns, outcome: Outcome::Info { reason } } => {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "failed: {:?} at {at_ns}, without any fault: {reason}",
                     open.get(process)
                 ));
@@ -258,14 +259,16 @@ fn judge(operations: &[Op], verdict: &mut Verdict) {
     let mut winners = BTreeMap::new();
     let (mut listings, mut lost_races) = (0, 0);
     for operation in operations {
-        if let Some(finding) = paths.judge(operation) {
-            verdict.finding(finding);
+        if let Some(violation) = paths.judge(operation) {
+            verdict.violation(violation);
         }
         match (&operation.call.action, &operation.outcome) {
             (Action::Take { job }, Outcome::Ok { .. }) => {
-                let door = operation.call.door;
-                if let Some(other) = winners.insert(job, door) {
-                    verdict.finding(format!("twice: the job {job} was taken through {other:?} and {door:?}"));
+                let interface = operation.call.interface;
+                if let Some(other) = winners.insert(job, interface) {
+                    verdict.violation(format!(
+                        "twice: the job {job} was taken through {other:?} and {interface:?}"
+                    ));
                 }
             }
             (Action::Take { .. }, Outcome::Fail { .. }) => lost_races += 1,
@@ -280,7 +283,7 @@ fn judge(operations: &[Op], verdict: &mut Verdict) {
 mod tests {
     use super::*;
 
-    /// The first words of the findings about lines of `CALLED RETURNED DOOR CALL PATH [TAG] -> ANSWER`. Times are in
+    /// The first words of the violations about lines of `CALLED RETURNED INTERFACE CALL PATH [TAG] -> ANSWER`. Times are in
     /// tenths of a second. An answer is `ok`, `no`, `stale`, `?`, a tag, or names.
     fn findings(script: &str) -> Vec<String> {
         let operation = |line: &str| {
@@ -305,14 +308,20 @@ mod tests {
                 "?" => Outcome::Info { reason: String::new() },
                 _ => Outcome::Ok { value },
             };
-            let door = if words[2] == "s3" { Door::S3 } else { Door::FirstMount };
+            let interface = if words[2] == "s3" { Interface::S3 } else { Interface::FirstMount };
             let returned_at_ns = (answer.trim() != "?").then(|| time(1));
-            Op { process: 0, call: Call { door, action }, called_at_ns: time(0), returned_at_ns, outcome }
+            Op {
+                process: 0,
+                call: Call { interface, action },
+                called_at_ns: time(0),
+                returned_at_ns,
+                outcome,
+            }
         };
         let script = format!("1 2 s3 put d/a 1 -> ok; 1 2 s3 put new/j 2 -> ok; {script}");
         let mut verdict = Verdict::new();
         judge(&script.split(';').map(operation).collect::<Vec<_>>(), &mut verdict);
-        verdict.findings.iter().map(|finding| finding.split(':').next().unwrap().to_owned()).collect()
+        verdict.findings.iter().map(|violation| violation.split(':').next().unwrap().to_owned()).collect()
     }
 
     #[test]
@@ -332,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn each_violation_of_the_doors_is_found() {
+    fn each_violation_of_the_interfaces_is_found() {
         for (word, script) in [
             ("listing", "20 29 s3 put d/a 3 -> ok; 21 22 mount list d ->"),
             ("listing", "20 21 mount list d -> a a"),

@@ -18,7 +18,7 @@ use crate::history::verdict::Verdict;
 
 /// The log target of the trace.
 const TARGET: &str = " gfs::lease: ";
-/// Maximum number of findings of each kind: one broken promise can cause many findings.
+/// Maximum number of violations of each kind: one broken promise can cause many violations.
 const REPORTED_MAX: usize = 5;
 
 /// A line of the trace.
@@ -76,18 +76,18 @@ struct Version {
 type Life = (usize, usize);
 type Chunks = BTreeMap<u64, BTreeMap<u64, Version>>;
 
-/// Limits findings by kind, so that one kind doesn't hide the others.
-struct Findings<'a> {
+/// Limits violations by kind, so that one kind doesn't hide the others.
+struct Violations<'a> {
     verdict: &'a mut Verdict,
     counts: BTreeMap<&'static str, usize>,
 }
 
-impl Findings<'_> {
+impl Violations<'_> {
     fn add(&mut self, kind: &'static str, what: impl FnOnce() -> String) {
         let count = self.counts.entry(kind).or_default();
         *count += 1;
         if *count <= REPORTED_MAX {
-            self.verdict.finding(format!("{kind}: {}", what()));
+            self.verdict.violation(format!("{kind}: {}", what()));
         }
     }
 }
@@ -96,10 +96,10 @@ impl Findings<'_> {
 /// contain acknowledged mutations.
 pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>, wrote: bool, verdict: &mut Verdict) {
     let mut chunks = Chunks::new();
-    let mut findings = Findings { verdict, counts: BTreeMap::new() };
+    let mut violations = Violations { verdict, counts: BTreeMap::new() };
     let mut names = Vec::new();
     for (name, text) in logs {
-        read_log(names.len(), name, text, &mut chunks, &mut findings);
+        read_log(names.len(), name, text, &mut chunks, &mut violations);
         names.push(name);
     }
     let mut reigns = 0;
@@ -112,27 +112,27 @@ pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>, wrote: bool
             if version.primaries.len() > 1 {
                 let who: Vec<&str> =
                     version.primaries.keys().filter_map(|(log, _)| names.get(*log).copied()).collect();
-                findings.add("two primaries", || {
+                violations.add("two primaries", || {
                     format!("version {number} of chunk {handle} has the primaries {who:?}")
                 });
             }
             unknown += usize::from(version.members == 0 && !version.acknowledged.is_empty());
-            check_members(*handle, *number, version, &mut findings);
+            check_members(*handle, *number, version, &mut violations);
         }
-        check_reigns(*handle, versions, &mut findings);
+        check_reigns(*handle, versions, &mut violations);
     }
     let count = chunks.len();
     let note = format!("leases: {reigns} primaries of {count} chunks, {acknowledged} mutations acknowledged");
-    findings.verdict.note(note);
+    violations.verdict.note(note);
     if wrote && acknowledged == 0 {
-        findings
+        violations
             .verdict
             .doubt("leases: clients' writes were acknowledged, but the chunkservers' logs mention none");
     }
     // Every member logs the list of members, and a kill destroys this line in at most one server's log. So
     // the members are normally known.
     if unknown > 0 {
-        findings.verdict.doubt(format!("leases: the members of {unknown} versions are unknown"));
+        violations.verdict.doubt(format!("leases: the members of {unknown} versions are unknown"));
     }
 }
 
@@ -148,7 +148,7 @@ struct Here {
 }
 
 /// Reads the log of one server, which is ordered by time.
-fn read_log(log: usize, name: &str, text: &str, chunks: &mut Chunks, findings: &mut Findings<'_>) {
+fn read_log(log: usize, name: &str, text: &str, chunks: &mut Chunks, violations: &mut Violations<'_>) {
     let mut here: BTreeMap<u64, Here> = BTreeMap::new();
     let mut starts = 0;
     let mut read = 0;
@@ -174,7 +174,7 @@ fn read_log(log: usize, name: &str, text: &str, chunks: &mut Chunks, findings: &
         match what {
             What::Stored(members) => {
                 if version < *newest {
-                    findings.add("back", || {
+                    violations.add("back", || {
                         format!("{name} stored version {version} of chunk {handle} after version {newest}")
                     });
                 }
@@ -185,7 +185,7 @@ fn read_log(log: usize, name: &str, text: &str, chunks: &mut Chunks, findings: &
             }
             What::Primary => {
                 if version < *newest {
-                    findings.add("back", || {
+                    violations.add("back", || {
                         format!("{name} became primary of version {version} of chunk {handle} after storing version {newest}")
                     });
                 }
@@ -193,13 +193,13 @@ fn read_log(log: usize, name: &str, text: &str, chunks: &mut Chunks, findings: &
             }
             What::Applied(serial) => {
                 if version < *newest {
-                    findings.add("back", || {
+                    violations.add("back", || {
                         format!("{name} applied serial {serial} of version {version} to chunk {handle} after storing version {newest}")
                     });
                     continue;
                 }
                 if Some(serial) != last.unwrap_or(0).checked_add(1) && !(*restarted && last.is_none()) {
-                    findings.add("gap", || {
+                    violations.add("gap", || {
                         format!(
                             "{name} applied serial {serial} of version {version} to chunk {handle} after serial {last:?}"
                         )
@@ -219,18 +219,18 @@ fn read_log(log: usize, name: &str, text: &str, chunks: &mut Chunks, findings: &
         }
     }
     if ours > 0 && read == 0 {
-        findings.verdict.doubt(format!("leases: none of the {ours} trace lines of {name} can be parsed"));
+        violations.verdict.doubt(format!("leases: none of the {ours} trace lines of {name} can be parsed"));
     }
 }
 
 /// Checks that every member had applied a mutation before it was acknowledged.
-fn check_members(handle: u64, number: u64, version: &Version, findings: &mut Findings<'_>) {
+fn check_members(handle: u64, number: u64, version: &Version, violations: &mut Violations<'_>) {
     for (serial, at) in &version.acknowledged {
         let applied = version.applied.get(serial).into_iter().flat_map(BTreeMap::values);
         let before = applied.filter(|applied| *applied <= at).count();
         if before < version.members {
             let members = version.members;
-            findings.add("too few", || {
+            violations.add("too few", || {
                 format!("serial {serial} of version {number} of chunk {handle} was acknowledged after {before} of {members} members had applied it")
             });
         }
@@ -242,7 +242,7 @@ fn check_members(handle: u64, number: u64, version: &Version, findings: &mut Fin
 /// Some server is a member of both versions. It applied every mutation that was acknowledged under the older
 /// version, and only then stored the newer version. So each of these mutations had been applied by at least
 /// one server before the newer primary began.
-fn check_reigns(handle: u64, versions: &BTreeMap<u64, Version>, findings: &mut Findings<'_>) {
+fn check_reigns(handle: u64, versions: &BTreeMap<u64, Version>, violations: &mut Violations<'_>) {
     // Goes from the newest version to the oldest, and remembers the earliest start of a newer primary.
     let mut newer: Option<(u64, u64)> = None;
     for (number, version) in versions.iter().rev() {
@@ -251,7 +251,7 @@ fn check_reigns(handle: u64, versions: &BTreeMap<u64, Version>, findings: &mut F
                 |serial: &u64| version.applied.get(serial).and_then(|applied| applied.values().min());
             let last = version.acknowledged.keys().filter_map(first_of).max();
             if let Some(last) = last.filter(|last| **last > began) {
-                findings.add("two primaries", || {
+                violations.add("two primaries", || {
                     format!("chunk {handle}: version {number} was still written at {last} ns, but the primary of version {later} had begun at {began} ns")
                 });
             }
@@ -303,7 +303,7 @@ mod tests {
         verdict
     }
     fn first(verdict: &Verdict) -> &str {
-        verdict.findings.first().map_or("", |finding| finding.split(':').next().unwrap())
+        verdict.findings.first().map_or("", |violation| violation.split(':').next().unwrap())
     }
 
     #[test]

@@ -182,25 +182,25 @@ impl File {
         let (least, most) = self.limits();
         let is_possible = |length: u64| (least..=most).contains(&length);
         if (is_noted || reported.settled) && !reported.length.is_some_and(is_possible) {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "wrong: {path} has {least} to {most} bytes, the masters report {reported:?}"
             ));
         }
         let is_same = |other: &&Reported| other.id == reported.id;
         if let Some(seen) = self.seen.as_ref().filter(is_same) {
             if reported.change < seen.change {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "back: the change counter of {path} fell from {seen:?} to {reported:?}"
                 ));
             } else if reported.change == seen.change && reported.length != seen.length {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "equal: the length of {path} changed, but its change counter did not: {seen:?}, {reported:?}"
                 ));
             }
         }
         let before = self.before.as_ref().filter(is_same);
         if let Some(before) = before.filter(|before| is_noted && reported.change <= before.change) {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "unnoticed: {path} was changed, but its change counter did not grow: {before:?}, {reported:?}"
             ));
         }
@@ -290,7 +290,7 @@ fn apply<'a>(
             let (least, most) = file.limits();
             if !(least..=most).contains(length) {
                 verdict
-                    .finding(format!("wrong: {path} has {least} to {most} bytes, a reader found {length}"));
+                    .violation(format!("wrong: {path} has {least} to {most} bytes, a reader found {length}"));
             }
         }
         (Call::Look { .. } | Call::Measure { .. } | Call::Rest { .. } | Call::Sums { .. }, _) => {}
@@ -305,7 +305,7 @@ fn check_refusal(call: &Call, outcome: &Outcome<Reply>, file: &File, verdict: &m
     let Some(refusal) = outcome.refusal() else { return };
     let is_missing = file.exists != Some(true) && !matches!(call, Call::Put { .. });
     if refusal != Refusal::NotFound || !is_missing {
-        verdict.finding(format!("refused: {call:?} for no valid reason: {outcome:?}"));
+        verdict.violation(format!("refused: {call:?} for no valid reason: {outcome:?}"));
     }
 }
 
@@ -327,12 +327,12 @@ fn check_rest<'a>(
                 let new = if is_unfinished(name) { File::open(None) } else { File::none() };
                 let file = files.entry(path).or_insert(new);
                 if file.exists == Some(false) {
-                    verdict.finding(format!("undead: {path} was deleted, but still exists: {reported:?}"));
+                    verdict.violation(format!("undead: {path} was deleted, but still exists: {reported:?}"));
                 }
                 file.check(path, reported, has_right_clocks, verdict);
                 let held = length_of(path, chunks, *chunk_bytes, verdict);
                 if reported.length != Some(held) || !reported.settled {
-                    verdict.finding(format!(
+                    verdict.violation(format!(
                         "wrong: the chunks of {path} hold {held} bytes, the masters report {reported:?}"
                     ));
                 }
@@ -355,7 +355,7 @@ fn check_rest<'a>(
             (files + 1, bytes.saturating_add(*length))
         });
         if held != *reported {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "sums: {path} has {held:?} files and bytes, the masters report {reported:?}"
             ));
         }
@@ -363,7 +363,7 @@ fn check_rest<'a>(
     for (path, _) in
         files.iter().filter(|(path, file)| file.exists == Some(true) && !lengths.contains_key(*path))
     {
-        verdict.finding(format!("lost: {path} is missing at the end"));
+        verdict.violation(format!("lost: {path} is missing at the end"));
     }
     verdict.note(format!("final lengths of {} files and {} directories checked", lengths.len(), sums.len()));
 }
@@ -378,7 +378,8 @@ fn length_of(path: &str, chunks: &[Vec<u64>], chunk_bytes: u64, verdict: &mut Ve
     for (index, replicas) in (0_u64..).zip(chunks) {
         let length = replicas.first().copied().unwrap_or(0);
         if replicas.is_empty() || replicas.iter().any(|other| *other != length) {
-            verdict.finding(format!("replicas: chunk {index} of {path} has replicas of {replicas:?} bytes"));
+            verdict
+                .violation(format!("replicas: chunk {index} of {path} has replicas of {replicas:?} bytes"));
         }
         if length > 0 {
             end = index.saturating_mul(chunk_bytes).saturating_add(length);

@@ -154,7 +154,7 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
     }
     for Op { call, outcome, called_at_ns, .. } in operations.iter().filter(|_| bands.is_empty()) {
         if let Outcome::Fail { reason, .. } | Outcome::Info { reason } = outcome {
-            verdict.finding(format!("failed without a fault: {call:?} at {called_at_ns} ns: {reason}"));
+            verdict.violation(format!("failed without a fault: {call:?} at {called_at_ns} ns: {reason}"));
         }
     }
     Ok(verdict)
@@ -204,7 +204,7 @@ fn check_exclusion(turns: &[Turn<'_>], verdict: &mut Verdict) {
         // A grant that reaches its client late may be lost already. Only a confirmed write shows that it was not.
         if turn.held_until_ns.is_some() {
             if let Some(last) = last.filter(|last| last.held_until_ns > Some(turn.granted_ns)) {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "two holders: {} wrote after the grant of {}",
                     last.name(),
                     turn.name()
@@ -229,9 +229,9 @@ fn check_tokens(turns: &[Turn<'_>], verdict: &mut Verdict) {
         let since_ns = if turn.held_until_ns.is_some() { turn.granted_ns } else { turn.lock.called_at_ns };
         let earlier = &highest[..highest.partition_point(|(granted_ns, _)| *granted_ns < since_ns)];
         if !seen.insert(token) {
-            verdict.finding(format!("token: {} got {token}, as another turn did", turn.name()));
+            verdict.violation(format!("token: {} got {token}, as another turn did", turn.name()));
         } else if let Some((_, before)) = earlier.last().filter(|(_, before)| *before > token) {
-            verdict.finding(format!("token: {} got {token}, after {before} was given out", turn.name()));
+            verdict.violation(format!("token: {} got {token}, after {before} was given out", turn.name()));
         }
         highest.push((turn.granted_ns, highest.last().map_or(token, |(_, before)| token.max(*before))));
     }
@@ -244,7 +244,7 @@ fn check_progress(kind: Kind, turns: &[Turn<'_>], bands: &[Band], verdict: &mut 
     for band in bands.iter().filter(|band| band.name.starts_with(HOLDER_FAULTS)).filter(is_long) {
         let late = band.from_ns.saturating_add(HOLDER_SILENCE.as_secs() * SECOND_NS)..band.until_ns;
         if !turns.iter().filter_map(|turn| turn.held_until_ns).any(|at_ns| late.contains(&at_ns)) {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "stuck: nobody used the {kind:?} lock from {late:?} ns, during {}",
                 band.name
             ));
@@ -266,7 +266,8 @@ fn check_counter(operations: &[&Op], name: &str, place: Place, healed_ns: u64, v
             (Action::Read { place: read }, Outcome::Ok { value: Reply::Value(value) }) if read == place => {
                 last = value.filter(|_| operation.called_at_ns > healed_ns);
                 if value.is_none() {
-                    verdict.finding(format!("torn: turn {} read no counter in {name}", operation.call.turn));
+                    verdict
+                        .violation(format!("torn: turn {} read no counter in {name}", operation.call.turn));
                 }
             }
             _ => {}
@@ -280,13 +281,14 @@ fn check_counter(operations: &[&Op], name: &str, place: Place, healed_ns: u64, v
         let made =
             raises.remove(&value.tag).filter(|(_, from)| from.count.checked_add(1) == Some(value.count));
         let Some((raise, from)) = made else {
-            return verdict.finding(format!("forged: {name} had {value:?}, which no increment has written"));
+            return verdict
+                .violation(format!("forged: {name} had {value:?}, which no increment has written"));
         };
         match &raise.outcome {
             Outcome::Ok { .. } => {}
             Outcome::Info { .. } => unconfirmed += 1,
             Outcome::Fail { reason, .. } => {
-                verdict.finding(format!("refused but counted: turn {} in {name}: {reason}", value.tag));
+                verdict.violation(format!("refused but counted: turn {} in {name}: {reason}", value.tag));
             }
         }
         value = from;
@@ -295,7 +297,7 @@ fn check_counter(operations: &[&Op], name: &str, place: Place, healed_ns: u64, v
         raises.values().map(|(raise, _)| *raise).filter(|raise| is_confirmed(raise)).collect();
     if let Some(Op { call, called_at_ns, .. }) = lost.iter().min_by_key(|raise| raise.called_at_ns) {
         let count = lost.len();
-        verdict.finding(format!(
+        verdict.violation(format!(
             "lost: {name} lacks {count} confirmed increments, first {call:?} at {called_at_ns} ns"
         ));
     }

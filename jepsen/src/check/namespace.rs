@@ -100,7 +100,7 @@ fn check_once(decided: &[Decided<'_>], verdict: &mut Verdict) {
         if let Some(other) = last.filter(|other| other.rev == one.rev) {
             let first = &other.operation.call;
             let second = &one.operation.call;
-            verdict.finding(format!("twice: log index {} belongs to {first:?} and to {second:?}", one.rev));
+            verdict.violation(format!("twice: log index {} belongs to {first:?} and to {second:?}", one.rev));
         }
         last = Some(one);
         // An undeleted file keeps its id.
@@ -110,7 +110,7 @@ fn check_once(decided: &[Decided<'_>], verdict: &mut Verdict) {
         if let Some(made) = one.reply.entries.first()
             && let Some(other) = ids.insert(made.id, &one.operation.call)
         {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "reused: id {} was given to {other:?} and to {:?}",
                 made.id, one.operation.call
             ));
@@ -189,19 +189,19 @@ fn check_real_time(decided: &[Decided<'_>], indices: &SeenIndices, verdict: &mut
         let floor = indices.floor(one.operation);
         match call.stale() {
             Some(stale) if rev < stale.floor => {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "back: {call:?} was answered at index {rev}, but its session had already seen index {}",
                     stale.floor
                 ));
             }
             Some(_) if rev < floor => {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "old: {call:?} was answered at index {rev}, but its staleness bound requires index {floor} or later"
                 ));
             }
             Some(_) => {}
             None if rev < floor || (call.changes() && rev == floor) => {
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "past: {call:?} was decided at index {rev}, but an earlier call had already returned index {floor}"
                 ));
             }
@@ -310,7 +310,7 @@ impl<'a> Replay<'a, '_> {
         );
     }
 
-    /// Reports a contradiction as a finding, or as a doubt if a change of unknown outcome in the same tree
+    /// Reports a contradiction as a violation, or as a doubt if a change of unknown outcome in the same tree
     /// may explain it.
     fn complain(&mut self, operation: &Op, what: String) {
         let ours = namespace_search::tops(&operation.call);
@@ -320,7 +320,7 @@ impl<'a> Replay<'a, '_> {
                 && (namespace_search::tops(&unknown.call).iter().any(|top| ours.contains(top))
                     || ours.contains(&""))
         });
-        if doubtful { self.verdict.doubt(what) } else { self.verdict.finding(what) }
+        if doubtful { self.verdict.doubt(what) } else { self.verdict.violation(what) }
     }
 
     fn step(&mut self, one: &Decided<'a>) {
@@ -525,7 +525,7 @@ mod tests {
             ("refused", "1 2 create /x -> 10 1\n3 4 delete /x -> no\n5 6 delete /x -> 11"),
         ] {
             let verdict = judge(script);
-            let first = verdict.findings.first().map_or("", |finding| finding.split(':').next().unwrap());
+            let first = verdict.findings.first().map_or("", |violation| violation.split(':').next().unwrap());
             assert_eq!((first, verdict.validity), (word, Validity::Bad), "{script} {verdict:?}");
         }
     }

@@ -25,7 +25,7 @@ const STEPS_MAX: u64 = 2_000_000;
 /// tree.
 const TRIED_JUDGED_ONE_IN: usize = 2;
 const JUDGED_ONE_IN: usize = 4;
-/// Maximum number of operations named in a finding.
+/// Maximum number of operations named in a violation.
 const NAMED: usize = 6;
 
 /// The namespace as a model for the search.
@@ -135,7 +135,7 @@ pub(crate) fn opinion(operations: &[Op], verdict: &mut Verdict) {
         }
     }
     let agreed = illegal.is_empty();
-    illegal.into_iter().for_each(|what| verdict.finding(what));
+    illegal.into_iter().for_each(|what| verdict.violation(what));
     let all_searched = operations.iter().all(is_searched);
     if agreed && all_searched && gave_up + too_large + left_over == 0 {
         // The search has explained every answer in every tree, so the doubts of the replay are resolved.

@@ -111,7 +111,7 @@ mod tests {
             ("inexplicable", history(2000, 0, 10, "")),
         ] {
             let verdict = check(&bad).unwrap();
-            let first = verdict.findings.first().map_or("", |finding| finding.split(':').next().unwrap());
+            let first = verdict.findings.first().map_or("", |violation| violation.split(':').next().unwrap());
             assert_eq!(first, word, "{bad} {verdict:?}");
         }
     }

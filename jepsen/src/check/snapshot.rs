@@ -58,14 +58,16 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
         match &operation.outcome {
             Outcome::Ok { value: Reply::Content { records, damage } } => {
                 for at in damage {
-                    verdict.finding(format!("damage: {whose} at offset {at}"));
+                    verdict.violation(format!("damage: {whose} at offset {at}"));
                 }
                 if contents.insert(*copy, records.iter().copied().collect()).is_none() && copy.is_none() {
                     let found = Found { records: records.clone(), unread: Vec::new() };
                     check_log(&appends(&operations), offset_of, &found, &mut verdict);
                 }
             }
-            Outcome::Fail { reason, .. } => verdict.finding(format!("lost: {whose} can't be read: {reason}")),
+            Outcome::Fail { reason, .. } => {
+                verdict.violation(format!("lost: {whose} can't be read: {reason}"))
+            }
             Outcome::Ok { .. } | Outcome::Info { .. } => {
                 verdict.doubt(format!("{whose} could not be read: {:?}", operation.outcome));
                 unread.extend(*copy);
@@ -88,15 +90,15 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
             }
             (Outcome::Ok { .. }, None) if unread.contains(&copy) => {}
             (Outcome::Ok { .. }, None) => {
-                verdict.finding(format!("lost: copy {copy} was acknowledged, but is missing at the end"));
+                verdict.violation(format!("lost: copy {copy} was acknowledged, but is missing at the end"));
             }
             (Outcome::Fail { reason, .. }, Some(_)) => {
                 verdict
-                    .finding(format!("undead: copy {copy} exists, but its snapshot was refused: {reason}"));
+                    .violation(format!("undead: copy {copy} exists, but its snapshot was refused: {reason}"));
             }
             // The name of the copy is unique and the file exists, so nothing justifies a refusal.
             (Outcome::Fail { reason, .. }, None) => {
-                verdict.finding(format!("refused: the snapshot for copy {copy}: {reason}"))
+                verdict.violation(format!("refused: the snapshot for copy {copy}: {reason}"))
             }
             (Outcome::Info { .. }, None) => {}
         }
@@ -142,7 +144,7 @@ fn check_copy(
     // The copy must be a prefix of the final file.
     let beginning: BTreeMap<u64, Record> = last.range(..end).map(|(at, record)| (*at, *record)).collect();
     if *content != beginning {
-        verdict.finding(format!(
+        verdict.violation(format!(
             "torn: copy {copy} differs from the file up to offset {end}: {} records in the copy, {} in the file",
             content.len(),
             beginning.len()
@@ -155,13 +157,13 @@ fn check_copy(
             && operation.returned_at_ns.is_some_and(|returned| returned < snapshot.called_at_ns)
             && content.get(&at) != Some(&record)
         {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "lost: copy {copy} lacks {record:?} at {at}, which was acknowledged before the copy began"
             ));
         }
         let later = snapshot.returned_at_ns.is_some_and(|returned| operation.called_at_ns > returned);
         if later && there.contains(&(record.producer, record.sequence)) {
-            verdict.finding(format!(
+            verdict.violation(format!(
                 "future: copy {copy} has {record:?}, whose append began after the copy was made"
             ));
         }
@@ -240,7 +242,10 @@ mod tests {
             ("phantom", &[1], &[1, 2, 3, 9]),
         ] {
             let verdict = judge(&appends, copy, last);
-            assert!(verdict.findings.iter().any(|finding| finding.starts_with(kind)), "{kind}: {verdict:?}");
+            assert!(
+                verdict.findings.iter().any(|violation| violation.starts_with(kind)),
+                "{kind}: {verdict:?}"
+            );
         }
     }
 
@@ -260,7 +265,10 @@ mod tests {
             ("damage", made(), Some(content(&[1])), damaged.clone()),
         ] {
             let verdict = judge_with(&appends, made, copy, last);
-            assert!(verdict.findings.iter().any(|finding| finding.starts_with(kind)), "{kind}: {verdict:?}");
+            assert!(
+                verdict.findings.iter().any(|violation| violation.starts_with(kind)),
+                "{kind}: {verdict:?}"
+            );
         }
         let never = judge_with(&appends, unknown(), None, content(&[1]));
         assert_eq!((never.validity, never.findings.len()), (Validity::Unknown, 0), "{never:?}");

@@ -115,14 +115,14 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
             }
             Call::Copy { source, target } => {
                 if happened == Some(false) && matches!(holds(source), Known::Holds(_)) {
-                    verdict.finding(wrongly_refused(operation));
+                    verdict.violation(wrongly_refused(operation));
                 }
                 let after = by_outcome(holds(source), holds(target));
                 known.insert(target, after);
             }
             Call::Remove { path } => {
                 if happened == Some(false) && matches!(holds(path), Known::Holds(_)) {
-                    verdict.finding(wrongly_refused(operation));
+                    verdict.violation(wrongly_refused(operation));
                 }
                 let after = removed(operation, happened, holds(path));
                 known.insert(path, after);
@@ -150,7 +150,7 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
     Ok(verdict)
 }
 
-/// The finding about an operation that was refused although its file exists.
+/// The violation about an operation that was refused although its file exists.
 fn wrongly_refused(operation: &Operation<Call, Reply>) -> String {
     let Operation { call, outcome, .. } = operation;
     format!("lost: {call:?} was refused, although the file exists: {outcome:?}")
@@ -161,7 +161,7 @@ fn wrongly_refused(operation: &Operation<Call, Reply>) -> String {
 fn check_reason(operation: &Operation<Call, Reply>, verdict: &mut Verdict) {
     let refusal = operation.outcome.refusal().filter(|refusal| *refusal != Refusal::NotFound);
     if let (Some(refusal), false) = (refusal, matches!(operation.call, Call::Put { .. })) {
-        verdict.finding(format!("refused: {:?} for a wrong reason, {refusal:?}", operation.call));
+        verdict.violation(format!("refused: {:?} for a wrong reason, {refusal:?}", operation.call));
     }
 }
 
@@ -182,7 +182,7 @@ fn doubt_unanswered(
 /// Reports a refused create. Each file has a unique name, so nothing justifies a refusal.
 fn check_put(path: &str, outcome: &Outcome<Reply>, verdict: &mut Verdict) {
     if let Outcome::Fail { reason, .. } = outcome {
-        verdict.finding(format!("refused: {path} can't be created: {reason}"));
+        verdict.violation(format!("refused: {path} can't be created: {reason}"));
     }
 }
 
@@ -206,13 +206,13 @@ fn removed(operation: &Operation<Call, Reply>, happened: Option<bool>, before: K
 fn check_read(path: &str, outcome: &Outcome<Reply>, known: Known, listed: bool, verdict: &mut Verdict) {
     match (outcome, known) {
         (Outcome::Ok { value }, Known::Gone(_)) => {
-            verdict.finding(format!("undead: {path} was deleted, but a read returned {value:?}"));
+            verdict.violation(format!("undead: {path} was deleted, but a read returned {value:?}"));
         }
         (Outcome::Ok { value }, Known::Holds(tag)) if *value != Reply::Tag(Some(tag)) => {
-            verdict.finding(format!("wrong: {path} holds tag {tag}, but a read returned {value:?}"));
+            verdict.violation(format!("wrong: {path} holds tag {tag}, but a read returned {value:?}"));
         }
         (Outcome::Fail { reason, .. }, Known::Holds(tag)) => {
-            verdict.finding(format!("lost: {path} holds tag {tag}, but can't be read: {reason}"));
+            verdict.violation(format!("lost: {path} holds tag {tag}, but can't be read: {reason}"));
         }
         (Outcome::Info { reason }, Known::Holds(_)) if listed => {
             verdict.doubt(format!("{path} could not be read after the faults: {reason}"));
@@ -227,14 +227,16 @@ fn undeleted(operation: &Operation<Call, Reply>, before: Known, dated: bool, ver
         (Outcome::Info { .. }, _) | (_, Known::Nothing) => Known::Nothing,
         (Outcome::Ok { .. }, Known::Gone(Some(deleted))) => {
             if dated && deleted.surely_is_past_at(operation.called_at_ns) {
-                verdict
-                    .finding(format!("late: {:?} restored {deleted:?} after it had expired", operation.call));
+                verdict.violation(format!(
+                    "late: {:?} restored {deleted:?} after it had expired",
+                    operation.call
+                ));
             }
             Known::Holds(deleted.tag)
         }
         (Outcome::Ok { .. }, Known::Gone(None) | Known::Holds(_)) => {
             verdict
-                .finding(format!("undead: {:?} restored a file that was not in the trash", operation.call));
+                .violation(format!("undead: {:?} restored a file that was not in the trash", operation.call));
             Known::Nothing
         }
         // The file may have expired by the clock of one master, but not by the clock of the next leader.
@@ -242,7 +244,8 @@ fn undeleted(operation: &Operation<Call, Reply>, before: Known, dated: bool, ver
         (Outcome::Fail { reason, .. }, Known::Gone(deleted)) => {
             let returned = operation.returned_at_ns.unwrap_or(u64::MAX);
             if let Some(deleted) = deleted.filter(|deleted| deleted.surely_stays_until(returned)) {
-                verdict.finding(format!("lost: {:?} did not restore {deleted:?}: {reason}", operation.call));
+                verdict
+                    .violation(format!("lost: {:?} did not restore {deleted:?}: {reason}", operation.call));
             }
             // The file has expired, so no later undelete may restore it.
             Known::Gone(None)
@@ -256,7 +259,7 @@ fn check_names(outcome: &Outcome<Reply>, known: &BTreeMap<&str, Known>, verdict:
     let names = match outcome {
         Outcome::Ok { value: Reply::Names(names) } => names,
         Outcome::Fail { reason, .. } => {
-            verdict.finding(format!("lost: the directory of all files can't be listed: {reason}"));
+            verdict.violation(format!("lost: the directory of all files can't be listed: {reason}"));
             return false;
         }
         Outcome::Ok { .. } | Outcome::Info { .. } => return false,
@@ -264,10 +267,10 @@ fn check_names(outcome: &Outcome<Reply>, known: &BTreeMap<&str, Known>, verdict:
     for (path, known) in known {
         match (known, names.iter().any(|name| name == path)) {
             (Known::Holds(tag), false) => {
-                verdict.finding(format!("lost: {path} holds tag {tag}, but is not listed"))
+                verdict.violation(format!("lost: {path} holds tag {tag}, but is not listed"))
             }
             (Known::Gone(_), true) => {
-                verdict.finding(format!("undead: {path} was deleted, but is still listed"))
+                verdict.violation(format!("undead: {path} was deleted, but is still listed"))
             }
             _ => {}
         }
@@ -409,7 +412,7 @@ mod tests {
         ] {
             let verdict = judge(script);
             assert!(
-                verdict.findings.first().is_some_and(|finding| finding.starts_with(kind)),
+                verdict.findings.first().is_some_and(|violation| violation.starts_with(kind)),
                 "{script} {verdict:?}"
             );
         }

@@ -25,7 +25,7 @@ pub(crate) const SPOT: &str = "/near/a/b";
 
 /// Limits for the search of one round.
 const LIMITS: Limits = Limits { steps: 1_000_000, remembered: 300_000 };
-/// Maximum number of operations named in a finding.
+/// Maximum number of operations named in a violation.
 const NAMED: usize = 6;
 
 /// An operation on the tree of one round.
@@ -199,7 +199,7 @@ fn judge(operations: &[Op], verdict: &mut Verdict) {
             Judgement::GaveUp => given_up += 1,
             Judgement::Illegal { prefix, blocking } => {
                 let named: Vec<_> = blocking.iter().take(NAMED).map(|at| describe(items[*at].call)).collect();
-                verdict.finding(format!(
+                verdict.violation(format!(
                     "not linearizable: in round {round}, {} of {} operations can be ordered; none of these can be next: {}",
                     prefix.len(),
                     items.len(),

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 /// Name of the counter of acknowledged writes and appends. If this counter isn't 0, the chunkservers' traces
 /// must contain mutations.
 pub(crate) const WRITES: &str = "writes";
-/// Maximum number of findings that a verdict lists; more are only counted.
-const FINDINGS_MAX: usize = 50;
+/// Maximum number of violations that a verdict lists; more are only counted.
+const VIOLATIONS_MAX: usize = 50;
 
 /// Whether the history keeps the promises.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub struct Verdict {
     pub unknown: u64,
     /// Broken promises, as sentences.
     pub findings: Vec<String>,
-    /// Number of findings beyond the listed ones.
+    /// Number of violations beyond the listed ones.
     pub findings_left_off: u64,
     /// Why the run can't be judged.
     pub doubts: Vec<String>,
@@ -75,9 +75,9 @@ impl Verdict {
     }
 
     /// Reports a broken promise.
-    pub(crate) fn finding(&mut self, what: impl Into<String>) {
+    pub(crate) fn violation(&mut self, what: impl Into<String>) {
         self.validity = Validity::Bad;
-        if self.findings.len() < FINDINGS_MAX {
+        if self.findings.len() < VIOLATIONS_MAX {
             self.findings.push(what.into());
         } else {
             self.findings_left_off += 1;
@@ -98,7 +98,7 @@ impl Verdict {
         self.failed += other.failed;
         self.unknown += other.unknown;
         self.findings_left_off += other.findings_left_off;
-        other.findings.into_iter().for_each(|finding| self.finding(format!("{part}: {finding}")));
+        other.findings.into_iter().for_each(|violation| self.violation(format!("{part}: {violation}")));
         other.doubts.into_iter().for_each(|doubt| self.doubt(format!("{part}: {doubt}")));
         self.notes.extend(other.notes.into_iter().map(|note| format!("{part}: {note}")));
         other.counts.into_iter().for_each(|(what, count)| self.count(&what, count));
@@ -109,7 +109,7 @@ impl Verdict {
         *self.counts.entry(what.to_owned()).or_default() += times;
     }
 
-    /// Turns doubts into notes once another check has resolved them. Findings stay.
+    /// Turns doubts into notes once another check has resolved them. Violations stay.
     pub(crate) fn resolve_doubts(&mut self, how: &str) {
         if self.validity == Validity::Unknown {
             self.validity = Validity::Good;
@@ -132,7 +132,7 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{:?}: {} ok, {} failed, {} unknown; {} findings, {} doubts",
+            "{:?}: {} ok, {} failed, {} unknown; {} violations, {} doubts",
             self.validity,
             self.ok,
             self.failed,

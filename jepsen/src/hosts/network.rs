@@ -217,8 +217,8 @@ impl Shared {
     /// Waits until a host has sent something or a packet is due; returns the numbers of the sending hosts.
     fn wait(&self, devices: &[Arc<SyncDevice>]) -> Vec<usize> {
         let due = self.switch.lock().next_due();
-        let patience = due.map_or(IDLE, |due| due.saturating_sub(self.started.elapsed()).min(IDLE));
-        let timeout = Timespec { tv_sec: 0, tv_nsec: i64::from(patience.subsec_nanos()) };
+        let timeout = due.map_or(IDLE, |due| due.saturating_sub(self.started.elapsed()).min(IDLE));
+        let timeout = Timespec { tv_sec: 0, tv_nsec: i64::from(timeout.subsec_nanos()) };
         let mut polls: Vec<_> =
             devices.iter().map(|device| PollFd::new(device.as_ref(), PollFlags::IN)).collect();
         // An interrupted call counts as a timeout.

@@ -16,7 +16,7 @@ use gfs_tests::{Cluster, Need, Prerequisite, eventually};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-use crate::check::interfaces::{Action, Door};
+use crate::check::interfaces::{Action, Interface};
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::Outcome;
 use crate::history::verdict::Verdict;
@@ -28,7 +28,7 @@ use s3::Gateway;
 /// The bucket, and the directory of the cluster that is mounted.
 pub(crate) const ROOT: &str = "/doors";
 /// How long a mount or a gateway may take to start, and to stop.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of the calls of a mount: short enough that some outcomes stay unknown.
 const MOUNT_TIMEOUT: &str = "10s";
 /// Most files are small. Some are too large to be stored in one step.
@@ -57,14 +57,14 @@ fn tag_of(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Access to the mounts and the gateway.
-pub(crate) struct Doors {
+pub(crate) struct Interfaces {
     first: PathBuf,
     second: PathBuf,
     threads: Threads,
     gateway: Gateway,
 }
 
-impl Doors {
+impl Interfaces {
     /// Makes [`ROOT`], and starts the mounts and the gateway for this many clients.
     pub(crate) async fn start(
         cluster: &Cluster,
@@ -81,15 +81,15 @@ impl Doors {
         let key = cluster.run_gfs(&["--json", "key", "create"])?;
         ensure!(key.status.success(), "{}", String::from_utf8_lossy(&key.stderr));
         let gateway = Gateway::new(&address, &key.stdout)?;
-        eventually("the gateway answers", PATIENCE, async || gateway.check().await).await?;
+        eventually("the gateway answers", TIMEOUT, async || gateway.check().await).await?;
         Ok(Self { first, second, threads: Threads::start(clients)?, gateway })
     }
 
-    pub(crate) async fn perform(&self, door: Door, action: Action) -> Outcome<Reply> {
-        match door {
-            Door::FirstMount => self.threads.perform(self.first.clone(), action).await,
-            Door::SecondMount => self.threads.perform(self.second.clone(), action).await,
-            Door::S3 => self.gateway.perform(&action).await,
+    pub(crate) async fn perform(&self, interface: Interface, action: Action) -> Outcome<Reply> {
+        match interface {
+            Interface::FirstMount => self.threads.perform(self.first.clone(), action).await,
+            Interface::SecondMount => self.threads.perform(self.second.clone(), action).await,
+            Interface::S3 => self.gateway.perform(&action).await,
         }
     }
 }
@@ -149,7 +149,7 @@ impl Processes {
         std::fs::create_dir(&point)?;
         let arguments = ["mount", "--timeout", MOUNT_TIMEOUT, directory];
         let log = self.start(cluster, site, placed, &arguments, Some(point.clone()))?;
-        eventually("the cluster is mounted", PATIENCE, async || {
+        eventually("the cluster is mounted", TIMEOUT, async || {
             let said = std::fs::read_to_string(&log)?;
             ensure!(said.contains("is mounted at"), "{name} says {said:?}");
             Ok(())
@@ -163,17 +163,17 @@ impl Processes {
         for mut process in self.0 {
             let Process { name, child, log, .. } = &mut process;
             if let Some(status) = child.try_wait()? {
-                verdict.finding(format!("ended: {name} with {status}"));
+                verdict.violation(format!("ended: {name} with {status}"));
             } else {
                 kill_process(Pid::from_child(child), Signal::TERM)?;
-                let stopped = eventually("it stops", PATIENCE, async || child.try_wait()?.context("it runs"));
+                let stopped = eventually("it stops", TIMEOUT, async || child.try_wait()?.context("it runs"));
                 if let Err(error) = stopped.await {
-                    verdict.finding(format!("hangs: {name}: {error:#}"));
+                    verdict.violation(format!("hangs: {name}: {error:#}"));
                 }
             }
             for line in String::from_utf8_lossy(&std::fs::read(log)?).lines() {
                 if line.contains("panicked at") {
-                    verdict.finding(format!("panic: {name}: {line}"));
+                    verdict.violation(format!("panic: {name}: {line}"));
                 }
             }
         }

@@ -11,7 +11,7 @@ use crate::check::tagged_files::Reply;
 use crate::history::outcome::{Outcome, Refusal};
 
 /// Timeout of an operation.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Number of keys in a page: a list takes several.
 const PAGE_KEYS: &str = "50";
 
@@ -43,7 +43,7 @@ impl Gateway {
     }
 
     pub(super) async fn perform(&self, action: &Action) -> Outcome<Reply> {
-        match tokio::time::timeout(PATIENCE, self.try_perform(action)).await {
+        match tokio::time::timeout(TIMEOUT, self.try_perform(action)).await {
             Ok(Ok(value)) => Outcome::Ok { value },
             Ok(Err(error)) if error.is::<NotFound>() => {
                 Outcome::Fail { reason: error.to_string(), refusal: Some(Refusal::NotFound) }

@@ -45,9 +45,9 @@ const FILE_AGE_MAX: Duration = Duration::from_secs(45);
 /// Pause of the client that reads and writes while the leader is lost.
 const DATA_PAUSE: Duration = Duration::from_millis(5);
 /// How long the masters may take to notice a missing server.
-const NOTICE_PATIENCE: Duration = Duration::from_secs(30);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long repair may take.
-const REPAIR_PATIENCE: Duration = Duration::from_secs(1200);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(1200);
 
 /// The server that is taken away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -423,9 +423,9 @@ fn fullest(cluster: &Cluster, chunks: &[Chunk]) -> Result<String> {
 /// Waits until the masters notice missing replicas, and then until all are restored.
 async fn wait_until_replaced(cluster: &Cluster) -> Result<()> {
     let missed = |status: &ClusterStatusReply| status.counted && status.chunks_below_goal > 0;
-    cluster.wait_for_status("replicas are missing", NOTICE_PATIENCE, missed).await?;
+    cluster.wait_for_status("replicas are missing", NOTICE_TIMEOUT, missed).await?;
     let replaced = |status: &ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
-    cluster.wait_for_status("all replicas are restored", REPAIR_PATIENCE, replaced).await?;
+    cluster.wait_for_status("all replicas are restored", REPAIR_TIMEOUT, replaced).await?;
     Ok(())
 }
 

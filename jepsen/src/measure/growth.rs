@@ -21,8 +21,8 @@ const FILE_BYTES: usize = 1 << 20;
 /// How long reads are counted before the new chunkserver starts.
 const USUAL_TIME: Duration = Duration::from_secs(10);
 /// How long the masters may take to begin moving replicas, and how long all moves may take.
-const NOTICE_PATIENCE: Duration = Duration::from_secs(60);
-const MOVE_PATIENCE: Duration = Duration::from_secs(1800);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The replicas that a new chunkserver has taken over, and how fast clients read meanwhile.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +89,7 @@ pub async fn grow(files: usize, mut progress: impl FnMut(&str) -> Result<()>) ->
     for _ in 0..READERS {
         readers.spawn(read(cluster.connect().await?, files, count.clone(), stop.clone()));
     }
-    eventually("the clients read", NOTICE_PATIENCE, async || {
+    eventually("the clients read", NOTICE_TIMEOUT, async || {
         ensure!(count.load(Ordering::Relaxed) > 0, "no read has ended");
         Ok(())
     })
@@ -104,18 +104,18 @@ pub async fn grow(files: usize, mut progress: impl FnMut(&str) -> Result<()>) ->
     let usual = per_second(begun);
     let name = cluster.join(Role::Chunkserver)?;
     let address = cluster.address_of(&name).unwrap_or_default();
-    let wait = async |what: &str, patience, is_uneven: bool| {
-        eventually(what, patience, async || {
+    let wait = async |what: &str, timeout, is_uneven: bool| {
+        eventually(what, timeout, async || {
             let uneven = client.admin().cluster_details().await?.uneven;
             ensure!(uneven.is_some() == is_uneven, "data that still has to move: {uneven:?}");
             Ok(())
         })
         .await
     };
-    wait("replicas begin to move", NOTICE_PATIENCE, true).await?;
+    wait("replicas begin to move", NOTICE_TIMEOUT, true).await?;
     let begun = now();
     progress(&format!("replicas begin to move; {usual:.0} reads per second before"))?;
-    wait("the chunkservers are equally full", MOVE_PATIENCE, false).await?;
+    wait("the chunkservers are equally full", MOVE_TIMEOUT, false).await?;
     let took = begun.1.elapsed();
     let meanwhile = per_second(begun);
     stop.store(true, Ordering::Relaxed);

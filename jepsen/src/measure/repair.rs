@@ -14,11 +14,11 @@ const GOAL: usize = 3;
 /// How many clients store files at one time.
 const PUTS_MAX: usize = 16;
 /// How long a busy machine may take to store a file.
-const PUT_PATIENCE: Duration = Duration::from_secs(300);
+const PUT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long the masters may take to begin with the repair.
-const NOTICE_PATIENCE: Duration = Duration::from_secs(60);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a repair may take.
-const REPAIR_PATIENCE: Duration = Duration::from_secs(1800);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(1800);
 /// What the leader logs, as a detail, when it has added a replica to a chunk.
 const REPAIRED: &str = "chunk repaired handle=";
 
@@ -139,12 +139,12 @@ pub async fn repair(plan: RepairPlan, mut progress: impl FnMut(&str) -> Result<(
     let mut cluster = Cluster::start(shape).await?;
     // The loss makes servers log errors, which don't matter here.
     cluster.judge_elsewhere();
-    let client = Gfs::connect(cluster.masters()).patience(PUT_PATIENCE).await?;
+    let client = Gfs::connect(cluster.masters()).patience(PUT_TIMEOUT).await?;
     client.admin().set_repair_rate(plan.rate_mb * 1_000_000).await?;
     let files = plan.chunks * plan.chunkservers / GOAL;
     put_files(&client, files, usize::try_from(plan.chunk_kib << 10)?).await?;
     cluster
-        .wait_for_status("each chunk has its replicas", REPAIR_PATIENCE, |status| {
+        .wait_for_status("each chunk has its replicas", REPAIR_TIMEOUT, |status| {
             status.counted && status.chunks_below_goal == 0
         })
         .await?;
@@ -155,7 +155,7 @@ pub async fn repair(plan: RepairPlan, mut progress: impl FnMut(&str) -> Result<(
         cluster.kill(name)?;
     }
     let killed = Instant::now();
-    eventually("the repair begins", NOTICE_PATIENCE, async || {
+    eventually("the repair begins", NOTICE_TIMEOUT, async || {
         ensure!(cluster.logged(REPAIRED).len() > before, "no replica was made");
         Ok(())
     })
@@ -164,7 +164,7 @@ pub async fn repair(plan: RepairPlan, mut progress: impl FnMut(&str) -> Result<(
     let processors = processor_time(&cluster);
     progress(&format!("the repair began after {:.1} s", killed.elapsed().as_secs_f64()))?;
     cluster
-        .wait_for_status("each chunk has its replicas again", REPAIR_PATIENCE, |status| {
+        .wait_for_status("each chunk has its replicas again", REPAIR_TIMEOUT, |status| {
             status.counted && status.chunks_below_goal == 0
         })
         .await?;

@@ -1,4 +1,4 @@
-//! An operator opens and closes the cluster under load. A run with this fault starts closed.
+//! An operator turns authentication off and on under load. A run with this fault starts with a secured cluster.
 
 use anyhow::Result;
 use gfs_proto::leader::Master;
@@ -7,7 +7,7 @@ use gfs_proto::pb::{ChangeAccessRequest, CloseAccess};
 use gfs_tests::ROOT_GROUP;
 use rand::Rng;
 
-use super::{Nemesis, WHOLE_PATIENCE};
+use super::{Nemesis, WHOLE_TIMEOUT};
 
 /// How long clients work between two changes.
 const BETWEEN_MS: std::ops::Range<u64> = 100..800;
@@ -25,7 +25,7 @@ impl Nemesis<'_> {
             self.recorder.nemesis(&format!("change access: {change:?}"))?;
             let request = ChangeAccessRequest { change: Some(change), anyway: true, ..Default::default() };
             let call = |master: Master| async move { Ok(master.access().change(request).await?) };
-            masters.call(WHOLE_PATIENCE, call).await?;
+            masters.call(WHOLE_TIMEOUT, call).await?;
             self.struck();
             self.wait(BETWEEN_MS).await;
         }

@@ -7,7 +7,7 @@ use gfs_tests::{Role, eventually};
 use rand::Rng;
 use rand::seq::{IteratorRandom, SliceRandom};
 
-use super::{Nemesis, WHOLE_PATIENCE};
+use super::{Nemesis, WHOLE_TIMEOUT};
 use crate::all_files::read_files;
 
 /// How long a server stays away after it lost its directory.
@@ -19,9 +19,9 @@ const REFUSAL: &str = "emptied: it has an identity and nothing else";
 /// How long two servers reboot while a third one serves alone: long enough for the masters to notice.
 const REBOOT: Duration = Duration::from_secs(5);
 /// How long reading all files may take while two servers reboot.
-const READING_PATIENCE: Duration = Duration::from_secs(5);
+const READING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the masters may take to refuse a server with a copied identity.
-const CLONE_PATIENCE: Duration = Duration::from_secs(20);
+const CLONE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Nemesis<'_> {
     /// A chunkserver loses its directory and joins as a new server, and the cluster restores its replicas. If
@@ -55,7 +55,7 @@ impl Nemesis<'_> {
         let before = self.id_of(&name).await?;
         self.cluster.restart(&name)?;
         // The masters list the old server until it misses heartbeats or the new server registers.
-        eventually("the server without chunks has a new id", WHOLE_PATIENCE, async || {
+        eventually("the server without chunks has a new id", WHOLE_TIMEOUT, async || {
             let after = self.id_of(&name).await?;
             ensure!(before != after, "{name} lost its directory, but still has the id {after:?}");
             Ok(())
@@ -81,7 +81,7 @@ impl Nemesis<'_> {
             self.cluster.restart(one)?;
             self.cluster.restart(other)?;
             self.cluster.wait_until_up().await?;
-            eventually("each server has the id in its directory", WHOLE_PATIENCE, async || {
+            eventually("each server has the id in its directory", WHOLE_TIMEOUT, async || {
                 let after = (self.id_of(other).await?, self.id_of(one).await?);
                 ensure!(before == after, "the swapped directories had the ids {before:?}, and now {after:?}");
                 Ok(())
@@ -109,7 +109,7 @@ impl Nemesis<'_> {
         rebooted.iter().try_for_each(|name| self.cluster.kill(name))?;
         // Reads make the masters grant chunks to the remaining server. Some chunks may have to wait for the
         // other servers.
-        tokio::time::timeout(READING_PATIENCE, read_files(self.cluster)).await.ok();
+        tokio::time::timeout(READING_TIMEOUT, read_files(self.cluster)).await.ok();
         tokio::time::sleep(REBOOT).await;
         self.recorder.nemesis(&format!("kill -9 {last}, losing its directory; start the others"))?;
         self.cluster.kill(last)?;
@@ -139,14 +139,13 @@ impl Nemesis<'_> {
         self.recorder.nemesis(&format!("start {clone} on another copy of the directory of {name}"))?;
         self.cluster.restore_data(&clone, &copy)?;
         self.cluster.restart_to_refuse(&clone)?;
-        let refused =
-            eventually("the server with a copied identity is refused", CLONE_PATIENCE, async || {
-                let now = self.id_of(&name).await?;
-                ensure!(now == id, "{clone} has taken the place of {name}, which now has the id {now:?}");
-                let log = self.cluster.log_of(&clone);
-                ensure!(log.contains(" ERROR ") || log.contains("gfs: "), "{clone} has reported no error");
-                Ok(())
-            });
+        let refused = eventually("the server with a copied identity is refused", CLONE_TIMEOUT, async || {
+            let now = self.id_of(&name).await?;
+            ensure!(now == id, "{clone} has taken the place of {name}, which now has the id {now:?}");
+            let log = self.cluster.log_of(&clone);
+            ensure!(log.contains(" ERROR ") || log.contains("gfs: "), "{clone} has reported no error");
+            Ok(())
+        });
         refused.await?;
         self.cluster.retire(&clone)?;
         self.cluster.wait_until_up().await?;

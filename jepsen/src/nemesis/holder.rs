@@ -13,7 +13,7 @@ pub(super) const SHORT_SILENCE: Duration = Duration::from_secs(10);
 /// The holder loses its locks, and others use them before it is back.
 pub(super) const LONG_SILENCE: Duration = Duration::from_secs(60);
 /// How long a fault waits for a client of its host to get a lock. After a cut, TCP may take this long to send again.
-const CATCH_PATIENCE: Duration = Duration::from_secs(25);
+const CATCH_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A stopped process. It continues when this value is dropped, also at the end of the run.
 struct Frozen(Pid);
@@ -61,7 +61,7 @@ impl Nemesis<'_> {
         let mut hosts = holders.hosts.iter().filter(|host| fits(host)).cycle();
         let host = hosts.nth(self.holder_faults).context("the fault needs mounts")?;
         self.holder_faults += 1;
-        let caught = tokio::time::timeout(CATCH_PATIENCE, holders.catch(host.way)).await;
+        let caught = tokio::time::timeout(CATCH_TIMEOUT, holders.catch(host.way)).await;
         Ok(caught.ok().and_then(Result::ok).map(|caught| (host.clone(), caught)))
     }
 }

@@ -153,7 +153,7 @@ pub const FAULTS: &[Fault] = &[
 
 const NO_INSIDE: &str = "the fault needs servers built with the feature `faults`";
 /// How long the cluster may take to restore every replica while no fault is active.
-const WHOLE_PATIENCE: Duration = Duration::from_secs(60);
+const WHOLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time between two faults.
 const QUIET_MS: std::ops::Range<u64> = 500..4000;
@@ -227,7 +227,7 @@ impl Nemesis<'_> {
         let whole = |status: &gfs_client::ClusterStatusReply| {
             status.counted && status.chunks_below_goal == 0 && status.chunks_without_replica == 0
         };
-        wait_for_each_group(self.cluster, "every chunk has its replicas", WHOLE_PATIENCE, whole)
+        wait_for_each_group(self.cluster, "every chunk has its replicas", WHOLE_TIMEOUT, whole)
             .await
             .map(drop)
     }

@@ -20,7 +20,7 @@ const CLIENTS: u64 = 16;
 const RECORD_BYTES: usize = 200_000;
 /// How long the clients append, and how long their last append may take.
 const OVERLOADED: Duration = Duration::from_secs(4);
-const LAST_APPEND_PATIENCE: Duration = Duration::from_secs(60);
+const LAST_APPEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bandwidth of a server's network device. Sending one record of every client takes 4 s.
 const LINK_BYTES_PER_SECOND: u32 = 800_000;
 /// How long each write and sync of a chunkserver's disk takes.
@@ -87,7 +87,7 @@ impl Nemesis<'_> {
         }
         tokio::time::sleep(OVERLOADED).await;
         stop.store(true, Ordering::Relaxed);
-        let ended = tokio::time::timeout(LAST_APPEND_PATIENCE, clients.join_all()).await;
+        let ended = tokio::time::timeout(LAST_APPEND_TIMEOUT, clients.join_all()).await;
         let appended = ended.context("an append under overload takes more than a minute")?;
         let records: u64 = appended.iter().map(|one| one.records).sum();
         let errors: Vec<&String> = appended.iter().flat_map(|one| &one.errors).collect();

@@ -86,7 +86,7 @@ fn write_verdict(html: &mut String, verdict: &Verdict) -> Result<()> {
     let class = format!("{:?}", verdict.validity).to_lowercase();
     write!(html, "<p class=\"{class}\"><b>{}</b></p>", escape(&verdict.to_string()))?;
     for (title, list) in
-        [("Findings", &verdict.findings), ("Doubts", &verdict.doubts), ("Notes", &verdict.notes)]
+        [("Violations", &verdict.findings), ("Doubts", &verdict.doubts), ("Notes", &verdict.notes)]
     {
         if list.is_empty() {
             continue;
@@ -123,7 +123,7 @@ mod tests {
 {"event":"nemesis","at_ns":1500000000,"what":"end kill"}
 {"event":"nemesis","at_ns":3000000000,"what":"heal"}"#;
         let mut verdict = Verdict::new();
-        verdict.finding("lost: <record>");
+        verdict.violation("lost: <record>");
         let page = page(&timeline::read(text).unwrap(), r#"{"workload":"append"}"#, Some(&verdict)).unwrap();
         assert_eq!(page.matches("<svg").count(), 3);
         assert_eq!(page.matches("</svg>").count(), 3);

@@ -17,10 +17,10 @@ use crate::history::verdict::Verdict;
 use crate::nemesis::{Corruption, Fate};
 
 /// How long each check may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long superfluous replicas may be kept. The masters wait a minute for a client that has stored a small
 /// file but not published it. They also keep the end of a truncated file for a minute.
-const GARBAGE_PATIENCE: Duration = Duration::from_secs(120);
+const GARBAGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of times that the masters' states are compared.
 const COMPARISONS: usize = 2;
 
@@ -37,7 +37,7 @@ pub(crate) async fn check(
 ) -> Result<()> {
     let started = Instant::now();
     if empties(trash, &verdict.counts) {
-        let emptied = eventually("the trash is empty", GARBAGE_PATIENCE, async || {
+        let emptied = eventually("the trash is empty", GARBAGE_TIMEOUT, async || {
             for group in cluster.groups() {
                 let chunks = cluster.status_of(&group).await?.chunks;
                 let wanted = goals(cluster, &group).await?;
@@ -47,15 +47,15 @@ pub(crate) async fn check(
             Ok(())
         });
         if let Err(error) = emptied.await {
-            verdict.finding(format!("trash not emptied: {error:#}"));
+            verdict.violation(format!("trash not emptied: {error:#}"));
         }
     }
     match compare_chunks(cluster, verdict).await {
         Ok(sound) => count_corruptions(corruptions, &sound, verdict)?,
-        Err(error) => verdict.finding(format!("replicas not restored: {error:#}")),
+        Err(error) => verdict.violation(format!("replicas not restored: {error:#}")),
     }
     release_orphans(cluster, verdict).await?;
-    let holding = eventually("the servers hold exactly the wanted replicas", GARBAGE_PATIENCE, async || {
+    let holding = eventually("the servers hold exactly the wanted replicas", GARBAGE_TIMEOUT, async || {
         for group in cluster.groups() {
             let status = cluster.status_of(&group).await?;
             let wanted = goals(cluster, &group).await?;
@@ -68,19 +68,19 @@ pub(crate) async fn check(
         Ok(())
     });
     if let Err(error) = holding.await {
-        verdict.finding(format!("chunks leaked or lost: {error:#}"));
+        verdict.violation(format!("chunks leaked or lost: {error:#}"));
     }
     if !cluster.volumes().is_empty()
         && let Err(error) = check_fsck(cluster).await
     {
-        verdict.finding(format!("fsck fails: {error:#}"));
+        verdict.violation(format!("fsck fails: {error:#}"));
     }
     if let Err(error) = check_no_alarm(cluster).await {
-        verdict.finding(format!("the masters' own check fails: {error:#}"));
+        verdict.violation(format!("the masters' own check fails: {error:#}"));
     }
     for _ in 0..COMPARISONS {
         if let Err(error) = compare_states(cluster).await {
-            verdict.finding(format!("masters differ: {error:#}"));
+            verdict.violation(format!("masters differ: {error:#}"));
         }
     }
     verdict
@@ -90,7 +90,7 @@ pub(crate) async fn check(
 
 /// Runs the operator's check, which has to find all groups by itself.
 async fn check_fsck(cluster: &Cluster) -> Result<()> {
-    eventually("fsck finds nothing", PATIENCE, async || {
+    eventually("fsck finds nothing", TIMEOUT, async || {
         let output = cluster.run_gfs(&["fsck"])?;
         ensure!(output.status.success(), "{output:?}");
         Ok(())
@@ -102,7 +102,7 @@ async fn check_fsck(cluster: &Cluster) -> Result<()> {
 /// later.
 fn empties(trash: Duration, counts: &BTreeMap<String, u64>) -> bool {
     let wrong_clocks = ["clock-jumps", "clock-rates"].iter().any(|what| counts.contains_key(*what));
-    trash < PATIENCE / 2 && !wrong_clocks
+    trash < TIMEOUT / 2 && !wrong_clocks
 }
 
 /// Number of chunks that belong to no file.
@@ -171,7 +171,7 @@ async fn release_orphans(cluster: &Cluster, verdict: &mut Verdict) -> Result<()>
 /// # Errors
 /// The cluster does not answer, or damage is not repaired in time.
 pub(crate) async fn read_everything(cluster: &Cluster) -> Result<()> {
-    eventually("no replica is damaged", PATIENCE, async || {
+    eventually("no replica is damaged", TIMEOUT, async || {
         let client = client(cluster).await?;
         let mut damaged = Vec::new();
         for file in files(&client).await? {
@@ -201,7 +201,7 @@ fn count_corruptions(corruptions: &[Corruption], sound: &BTreeSet<u64>, verdict:
                 verdict.count(then, 1);
             }
             Fate::Gone => verdict.count("corruptions.gone", 1),
-            Fate::Hidden if is_sound => verdict.finding(format!("unnoticed damage: {corruption}")),
+            Fate::Hidden if is_sound => verdict.violation(format!("unnoticed damage: {corruption}")),
             // The file with the damaged chunk was deleted, so no client reads it.
             Fate::Hidden => verdict.count("corruptions.gone", 1),
         }
@@ -228,7 +228,7 @@ async fn compare_chunks(cluster: &Cluster, verdict: &mut Verdict) -> Result<BTre
     for file in files(&client).await? {
         for index in 0..client.admin().chunks(&file).await?.len() {
             let index = ChunkIndex::from_raw(u32::try_from(index)?);
-            let compared = eventually("all replicas answer", PATIENCE, async || {
+            let compared = eventually("all replicas answer", TIMEOUT, async || {
                 let compared = client.admin().compare_replicas(&file, index).await?;
                 all_there(&compared)?;
                 Ok(compared)
@@ -243,7 +243,7 @@ async fn compare_chunks(cluster: &Cluster, verdict: &mut Verdict) -> Result<BTre
 }
 
 /// Succeeds if as many replicas as wanted can be read. Also succeeds if replicas are corrupt: then
-/// [`judge_chunk`] reports a finding at once.
+/// [`judge_chunk`] reports a violation at once.
 fn all_there(compared: &Comparison) -> Result<()> {
     let there = compared.replicas.len();
     let goal = compared.chunk.goal;
@@ -255,7 +255,7 @@ fn all_there(compared: &Comparison) -> Result<()> {
 /// Reports a chunk whose replicas differ; adds any other chunk to `sound`.
 fn judge_chunk(path: &str, compared: &Comparison, sound: &mut BTreeSet<u64>, verdict: &mut Verdict) {
     if compared.is_corrupt() {
-        verdict.finding(format!("replicas differ: chunk {} of {path}: {compared:?}", compared.chunk.index));
+        verdict.violation(format!("replicas differ: chunk {} of {path}: {compared:?}", compared.chunk.index));
     } else {
         sound.insert(compared.chunk.handle.raw());
     }
@@ -312,7 +312,9 @@ mod tests {
             all_there(&compared).unwrap();
             judge_chunk("/f", &compared, &mut sound, &mut verdict);
             assert_eq!((verdict.findings.len(), sound.len()), (findings, 1 - findings), "{blocks:?}");
-            assert!(verdict.findings.iter().all(|finding| finding.starts_with("replicas differ: chunk ")));
+            assert!(
+                verdict.findings.iter().all(|violation| violation.starts_with("replicas differ: chunk "))
+            );
         }
     }
 

@@ -36,9 +36,9 @@ pub struct Ledger {
 /// Totals of the runs in some ledgers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Sum {
-    /// Number of runs without findings and doubts.
+    /// Number of runs without violations and doubts.
     pub good: u64,
-    /// Number of runs with findings.
+    /// Number of runs with violations.
     pub bad: u64,
     /// Number of runs that could not be judged.
     pub undecided: u64,
@@ -130,7 +130,7 @@ impl fmt::Display for Sum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} runs good, {} bad, {} undecided; {} s under faults; {} acknowledged, {} failed, {} unknown; {} findings",
+            "{} runs good, {} bad, {} undecided; {} s under faults; {} acknowledged, {} failed, {} unknown; {} violations",
             self.good,
             self.bad,
             self.undecided,
@@ -168,7 +168,7 @@ mod tests {
             verdict.count("faults.kill", 3);
             ledger.add(&plan, &verdict).unwrap();
             if found {
-                verdict.finding("lost");
+                verdict.violation("lost");
                 verdict.count("corruptions.put", 2);
             }
             ledger.add(&plan, &verdict).unwrap();

@@ -140,8 +140,8 @@ pub fn missing_prerequisites(
             missing.push(format!("the faults {}: {}", names.join(", "), needs.missing()));
         }
     }
-    for Workload { name, uses_doors, takes_locks, .. } in all_workloads() {
-        if (*uses_doors || *takes_locks) && is_in(workloads, name) {
+    for Workload { name, uses_interfaces, takes_locks, .. } in all_workloads() {
+        if (*uses_interfaces || *takes_locks) && is_in(workloads, name) {
             missing.extend(interfaces::obstacle().map(|why| format!("the workload {name}: {why}")));
         }
     }

@@ -23,19 +23,19 @@ use crate::history::verdict::Verdict;
 use crate::hosts::injected_faults::Inside;
 use crate::hosts::{Needs, Site};
 use crate::interfaces::holders::Holders;
-use crate::interfaces::{self, Doors};
+use crate::interfaces::{self, Interfaces};
 use crate::nemesis::{CHUNKSERVERS, FAULTS, Fault, FaultCounts, Nemesis, STRUCK};
 use crate::report::report;
 use crate::runs::converge;
 use crate::workload::{Home, Rounds, STANDING_VOLUMES_MAX, Scene, Spread, Workload, all_workloads};
 
 /// How long the cluster may take to restore everything after the last fault.
-const HEALING_PATIENCE: Duration = Duration::from_secs(60);
+const HEALING_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long clients may take to end after the time is over: longer than the timeout of their calls.
-const CLIENTS_PATIENCE: Duration = Duration::from_secs(60);
+const CLIENTS_TIMEOUT: Duration = Duration::from_secs(60);
 /// How much longer a run may take until the first fault has had an effect: some faults first wait for all
 /// replicas, and an overload lasts until its last append has succeeded.
-const STRIKE_PATIENCE: Duration = Duration::from_secs(70);
+const STRIKE_TIMEOUT: Duration = Duration::from_secs(70);
 /// If the first fault takes effect after the planned time, clients continue for this long.
 const LATE_STRIKE_TIME: Duration = Duration::from_secs(2);
 /// How long [`run_at_least`] may prolong a run, and in which steps.
@@ -87,7 +87,7 @@ impl Plan {
     /// The requested faults: those that are possible here, and those that are not.
     fn faults(&self, site: &Site) -> Result<(Vec<&'static Fault>, Vec<&'static Fault>)> {
         let workload = self.workload()?;
-        if let Some(obstacle) = interfaces::obstacle().filter(|_| workload.uses_doors) {
+        if let Some(obstacle) = interfaces::obstacle().filter(|_| workload.uses_interfaces) {
             bail!("the workload {} is impossible here: {obstacle}", workload.name);
         }
         let find = |name: &String| {
@@ -245,13 +245,15 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
     // With the default lifetime, deleted files stay in the trash for days.
     let trash_expires = shape.trash < Shape::default().trash;
     // Declared after the cluster, so that the mounts end first.
-    let mut door_processes = interfaces::Processes::default();
-    let interfaces = match workload.uses_doors {
-        true => Some(Arc::new(Doors::start(&cluster, site, plan.clients, &mut door_processes).await?)),
+    let mut interface_processes = interfaces::Processes::default();
+    let interfaces = match workload.uses_interfaces {
+        true => {
+            Some(Arc::new(Interfaces::start(&cluster, site, plan.clients, &mut interface_processes).await?))
+        }
         false => None,
     };
     let holders = match workload.takes_locks {
-        true => Some(Arc::new(Holders::start(&cluster, site, &mut door_processes).await?)),
+        true => Some(Arc::new(Holders::start(&cluster, site, &mut interface_processes).await?)),
         false => None,
     };
     let scene = Arc::new(Scene {
@@ -285,8 +287,8 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
         end.note(format!("faults that began and had no effect: {}", fault_counts.idle().join(", ")));
     }
     end.counts = fault_counts.counts;
-    findings.into_iter().for_each(|finding| end.finding(finding));
-    door_processes.stop_and_judge(&mut end).await?;
+    findings.into_iter().for_each(|violation| end.violation(violation));
+    interface_processes.stop_and_judge(&mut end).await?;
     if outcome.is_ok() {
         outcome = converge::check(&cluster, &corruptions, shape.trash, &mut end).await;
     }
@@ -338,9 +340,9 @@ async fn add_volumes(
 fn judge_servers(cluster: &mut Cluster, verdict: &mut Verdict) -> Result<()> {
     for line in cluster.unexpected_errors() {
         if line.contains("panicked at") {
-            verdict.finding(format!("panic: {line}"));
+            verdict.violation(format!("panic: {line}"));
         } else if line.contains(gfs_tests::ALARM_LINE) {
-            verdict.finding(format!("alarm: {line}"));
+            verdict.violation(format!("alarm: {line}"));
         } else {
             verdict.note(format!("logged: {line}"));
         }
@@ -354,7 +356,7 @@ fn judge_end(end: &End, verdict: &mut Verdict) {
     if end.from_outside {
         verdict.doubt(format!("killed from outside, perhaps for lack of memory: {}", end.what));
     } else {
-        verdict.finding(format!("ended: {}", end.what));
+        verdict.violation(format!("ended: {}", end.what));
     }
 }
 
@@ -405,7 +407,7 @@ async fn drive(
     scene.stop.store(true, Ordering::Relaxed);
     nemesis.heal()?;
     faults_ended?;
-    tokio::time::timeout(CLIENTS_PATIENCE, all_end(&mut clients))
+    tokio::time::timeout(CLIENTS_TIMEOUT, all_end(&mut clients))
         .await
         .context("a client did not end in time")??;
     let started = Instant::now();
@@ -424,7 +426,7 @@ async fn time_is_over(time: Duration, struck: &Notify, expects_fault: bool) {
     if !expects_fault || struck.notified().now_or_never().is_some() {
         return;
     }
-    if tokio::time::timeout(STRIKE_PATIENCE, struck.notified()).await.is_ok() {
+    if tokio::time::timeout(STRIKE_TIMEOUT, struck.notified()).await.is_ok() {
         tokio::time::sleep(LATE_STRIKE_TIME).await;
     }
 }
@@ -449,7 +451,7 @@ async fn all_end(clients: &mut JoinSet<Result<()>>) -> Result<()> {
 /// Waits until every server is up and every chunk has all its replicas.
 pub(crate) async fn wait_until_whole(cluster: &mut Cluster) -> Result<()> {
     cluster.wait_for_all_groups().await?;
-    let groups = wait_for_each_group(cluster, "every chunk has its replicas", HEALING_PATIENCE, |status| {
+    let groups = wait_for_each_group(cluster, "every chunk has its replicas", HEALING_TIMEOUT, |status| {
         status.counted && status.chunks_below_goal == 0
     })
     .await?;
@@ -464,7 +466,7 @@ mod tests {
     use crate::history::verdict::Validity;
 
     #[test]
-    fn a_server_that_ends_by_itself_is_a_finding() {
+    fn a_server_that_ends_by_itself_is_a_violation() {
         for (from_outside, validity) in [(false, Validity::Bad), (true, Validity::Unknown)] {
             let mut verdict = Verdict::new();
             judge_end(&End { what: "chunkserver-3".into(), from_outside }, &mut verdict);
@@ -507,7 +509,7 @@ mod tests {
         };
         assert_eq!(ended_after(Some(3), true).await, 7);
         assert_eq!(ended_after(Some(10), true).await, 12, "clients must experience the fault");
-        assert_eq!(ended_after(None, true).await, (time + STRIKE_PATIENCE).as_secs());
+        assert_eq!(ended_after(None, true).await, (time + STRIKE_TIMEOUT).as_secs());
         assert_eq!(ended_after(None, false).await, 7);
     }
 

@@ -32,9 +32,9 @@ const FILE_BYTES_MAX: usize = 3 << 20;
 /// Number of files read or written concurrently.
 const AT_ONCE: usize = 4;
 /// How long the repair of all replicas may take.
-const REPAIR_PATIENCE: Duration = Duration::from_secs(120);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a server may take to log damage, or to delete the file of a replica that was excluded.
-const NOTICE_PATIENCE: Duration = Duration::from_secs(60);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest percentage of damaged replicas whose damage may vanish before a server notices it. This is rare
 /// here: no client overwrites the damage.
 const GONE_PERCENT_MAX: u64 = 5;
@@ -61,7 +61,7 @@ pub struct RotReport {
     pub repairs: Vec<Duration>,
     /// Broken promises, as sentences.
     pub findings: Vec<String>,
-    /// The cluster's directory, which is kept if there are findings.
+    /// The cluster's directory, which is kept if there are violations.
     pub kept: Option<PathBuf>,
 }
 
@@ -71,7 +71,7 @@ impl fmt::Display for RotReport {
         write!(
             f,
             "{} rounds: {} replicas damaged, {} found and repaired ({} refused by the replica itself), {} vanished unnoticed; \
-             {} MiB read correctly; {} findings; all replicas repaired after p50 {repair} ms, max {repair_max} ms",
+             {} MiB read correctly; {} violations; all replicas repaired after p50 {repair} ms, max {repair_max} ms",
             self.rounds,
             self.put,
             self.found,
@@ -104,7 +104,7 @@ enum Asked {
     Refused,
     /// The replica was excluded from its chunk or repaired already.
     Out,
-    /// The server returned wrong bytes: a finding.
+    /// The server returned wrong bytes: a violation.
     Served(String),
 }
 
@@ -188,13 +188,13 @@ async fn round(
         match answer {
             Asked::Refused => report.refused += 1,
             Asked::Out => {}
-            Asked::Served(finding) => report.findings.push(finding),
+            Asked::Served(violation) => report.findings.push(violation),
         }
     }
     if !readers_first {
         read_all(cluster, files, report).await?;
     }
-    let left = || REPAIR_PATIENCE.saturating_sub(started.elapsed());
+    let left = || REPAIR_TIMEOUT.saturating_sub(started.elapsed());
     all(files.iter().map(|written| written.wait_until_sound(left()))).await?;
     report.repairs.push(started.elapsed());
     for Damaged { corruption, .. } in damaged {
@@ -203,7 +203,7 @@ async fn round(
             ensure!(fate != Fate::Hidden, "unnoticed damage: {corruption}");
             Ok(fate)
         };
-        match eventually("a server notices the damage", NOTICE_PATIENCE, noticed).await? {
+        match eventually("a server notices the damage", NOTICE_TIMEOUT, noticed).await? {
             Fate::Found => report.found += 1,
             Fate::Gone | Fate::Hidden => report.gone += 1,
         }
@@ -219,7 +219,7 @@ async fn read_all(cluster: &Cluster, files: &[Written], report: &mut RotReport) 
     for bytes in all(files.iter().map(|written| written.read(&reader))).await? {
         match bytes {
             Ok(bytes) => report.bytes += bytes,
-            Err(finding) => report.findings.push(finding),
+            Err(violation) => report.findings.push(violation),
         }
     }
     Ok(())
@@ -285,9 +285,9 @@ impl Written {
     }
 
     /// Waits until every chunk has all its replicas with the expected content.
-    async fn wait_until_sound(&self, patience: Duration) -> Result<()> {
+    async fn wait_until_sound(&self, timeout: Duration) -> Result<()> {
         let what = format!("every replica of {} is correct", self.file.path());
-        eventually(&what, patience, async || {
+        eventually(&what, timeout, async || {
             for chunk in self.admin.chunks(&self.file).await? {
                 let there = chunk.replicas.len();
                 let goal = chunk.goal as usize;

@@ -30,7 +30,7 @@ const CLIENTS_EACH: u64 = 3;
 /// How long a fail point is armed on one server only. Afterwards it is armed on all servers of the same role.
 const ALONE: Duration = Duration::from_millis(1200);
 /// How long a fail point stays armed if it doesn't trigger.
-const PATIENCE: Duration = Duration::from_millis(6000);
+const TIMEOUT: Duration = Duration::from_millis(6000);
 /// How long an action that doesn't end the process stays armed after it has triggered.
 const GOES_ON: Duration = Duration::from_millis(600);
 /// Pause between two tests.
@@ -42,7 +42,7 @@ const THINK: Duration = Duration::from_millis(25);
 /// Time between two reads of the fail points' counts.
 const LOOK: Duration = Duration::from_millis(20);
 /// How long clients may take to end.
-const CLIENTS_PATIENCE: Duration = Duration::from_secs(60);
+const CLIENTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The parameters of a sweep.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ pub struct Cell {
     pub action: String,
     /// How often the fail point was passed and triggered during the test.
     pub count: Count,
-    /// Findings about the cluster that this test shared with other tests; empty if all is good.
+    /// Violations about the cluster that this test shared with other tests; empty if all is good.
     pub findings: Vec<String>,
 }
 
@@ -133,7 +133,7 @@ pub async fn sweep(plan: &Sweep, mut progress: impl FnMut(&Cell) -> Result<()>) 
     Ok(done)
 }
 
-/// Runs several tests on one cluster; returns its directory and the findings.
+/// Runs several tests on one cluster; returns its directory and the violations.
 async fn run_batch(cells: &mut [Cell], plan: &Sweep, seed: u64) -> Result<(PathBuf, Vec<String>)> {
     let mut stage = Stage::start().await?;
     let directory = stage.directory();
@@ -216,7 +216,7 @@ async fn run_round(
     let mut away = stage.provoke(cell.point, &victim, &line).await?;
     let mut alone = true;
     let mut struck_at = None;
-    while started.elapsed() < PATIENCE {
+    while started.elapsed() < TIMEOUT {
         tokio::time::sleep(LOOK).await;
         if let Some((name, _)) = away.take_if(|(_, absence)| started.elapsed() > *absence) {
             stage.bring_back(&name)?;
@@ -261,7 +261,7 @@ async fn end(
         scene.stop()?;
     }
     stage.revive()?;
-    let ended = tokio::time::timeout(CLIENTS_PATIENCE, async {
+    let ended = tokio::time::timeout(CLIENTS_TIMEOUT, async {
         while let Some(client) = clients.join_next().await {
             client??;
         }
@@ -277,7 +277,7 @@ async fn end(
     Ok(())
 }
 
-/// Findings and doubts of the workloads' checkers.
+/// Violations and doubts of the workloads' checkers.
 fn judge(directory: &std::path::Path, scenes: &[(&Workload, Arc<Scene>)]) -> Result<Vec<String>> {
     let mut findings = Vec::new();
     for (workload, scene) in scenes {

@@ -29,11 +29,11 @@ use judge::Kept;
 use load::Answers;
 
 /// Timeout of a client's call: longer than a power cut and the recovery after it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a client's call if the requested data may be lost.
-const PATIENCE_REPLICATED: Duration = Duration::from_secs(15);
+const TIMEOUT_REPLICATED: Duration = Duration::from_secs(15);
 /// How long clients may take to end.
-const CLIENTS_PATIENCE: Duration = Duration::from_secs(90);
+const CLIENTS_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long the clients work before the power cut.
 const LOAD_MS: std::ops::Range<u64> = 300..1500;
 /// One in this many power cuts is followed by a second one during the recovery.
@@ -45,7 +45,7 @@ const WAITS_ONE_IN: u32 = 8;
 /// A round with fewer acknowledged appends before the cut proves nothing.
 const ACKNOWLEDGED_MIN: u64 = 10;
 /// How long a busy machine may take for `ACKNOWLEDGED_MIN` appends.
-const LOAD_PATIENCE: Duration = Duration::from_secs(30);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The promise under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub struct PowerReport {
     pub times: Vec<Duration>,
     /// Broken promises, as sentences.
     pub findings: Vec<String>,
-    /// The cluster's directory, which is kept if there are findings.
+    /// The cluster's directory, which is kept if there are violations.
     pub kept: Option<PathBuf>,
 }
 
@@ -91,7 +91,7 @@ impl fmt::Display for PowerReport {
         write!(
             f,
             "{} rounds, {} power cuts of all servers: {} acknowledged, {} unknown, {} replicas compared, {} chunks unreadable, {} of them decided; \
-             {} findings; restored after p50 {recovery} ms, max {recovery_max} ms; a round p50 {round} ms, max {round_max} ms",
+             {} violations; restored after p50 {recovery} ms, max {recovery_max} ms; a round p50 {round} ms, max {round_max} ms",
             self.rounds,
             self.cuts,
             self.acknowledged,
@@ -128,11 +128,11 @@ impl Round {
         format!("{}/{name}", self.directory)
     }
     async fn connect(&self) -> Result<Gfs> {
-        let (durability, patience) = match self.promise {
-            Promise::Synced => (Durability::Synced, PATIENCE),
-            Promise::Replicated => (Durability::Replicated, PATIENCE_REPLICATED),
+        let (durability, timeout) = match self.promise {
+            Promise::Synced => (Durability::Synced, TIMEOUT),
+            Promise::Replicated => (Durability::Replicated, TIMEOUT_REPLICATED),
         };
-        Ok(Gfs::connect(&self.masters).durability(durability).patience(patience).await?)
+        Ok(Gfs::connect(&self.masters).durability(durability).patience(timeout).await?)
     }
 }
 
@@ -203,7 +203,7 @@ impl Trial {
             );
             Ok(())
         };
-        eventually("enough appends are acknowledged", LOAD_PATIENCE, enough).await?;
+        eventually("enough appends are acknowledged", LOAD_TIMEOUT, enough).await?;
         self.cut()?;
         round.stop.store(true, Ordering::Relaxed);
         let started = Instant::now();
@@ -213,7 +213,7 @@ impl Trial {
             self.cut()?;
             self.cluster.restart_all()?;
         }
-        let answers = tokio::time::timeout(CLIENTS_PATIENCE, collect(&mut clients));
+        let answers = tokio::time::timeout(CLIENTS_TIMEOUT, collect(&mut clients));
         let answers = answers.await.context("a client did not end in time")??;
         self.cluster.wait_until_up().await?;
         let judged = judge::judge(&round, &answers, &self.cluster).await?;

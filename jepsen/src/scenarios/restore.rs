@@ -27,9 +27,9 @@ use crate::nemesis::chunk_file;
 const FILES: usize = 8;
 const FILE_BYTES_MAX: usize = 3 << 20;
 /// Timeout of a client's call.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long it may take until a file can be read after the masters were restored.
-const READ_PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait before checking that the restored masters deleted no chunks that they don't know. By then
 /// they have searched for such chunks.
 const SWEEP: Duration = Duration::from_secs(15);
@@ -45,7 +45,7 @@ pub struct RestoreReport {
     pub refused: u64,
     /// Broken promises, as sentences.
     pub findings: Vec<String>,
-    /// The cluster's directory, which is kept if there are findings.
+    /// The cluster's directory, which is kept if there are violations.
     pub kept: Option<PathBuf>,
 }
 
@@ -134,7 +134,7 @@ async fn round(
 
 /// Connects a new client, with a new session.
 async fn connect(cluster: &Cluster) -> Result<Gfs> {
-    Ok(Gfs::connect(cluster.masters()).patience(PATIENCE).await?)
+    Ok(Gfs::connect(cluster.masters()).patience(TIMEOUT).await?)
 }
 
 fn content(dice: &mut StdRng) -> Bytes {
@@ -195,7 +195,7 @@ async fn check_contents(cluster: &Cluster, files: &Files, report: &mut RestoreRe
     let client = connect(cluster).await?;
     for (path, content) in files {
         let what = format!("{path} can be read");
-        let read = eventually(&what, READ_PATIENCE, async || {
+        let read = eventually(&what, READ_TIMEOUT, async || {
             let file = client.open(path).await?;
             Ok(file.read_at(0, file.len().await?).await?)
         });

@@ -12,7 +12,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{
-    LAST_PATIENCE, LAYOUTS_MAX, Minimum, PATIENCE, Scene, Workload, demand, despite_faults, layout,
+    LAST_TIMEOUT, LAYOUTS_MAX, Minimum, Scene, TIMEOUT, Workload, demand, despite_faults, layout,
     read_replica,
 };
 pub(crate) use crate::check::append::Scan;
@@ -43,7 +43,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 pub(super) async fn prepare(scene: Arc<Scene>, path: &str) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create(scene.path(path)).await?;
+    scene.connect(LAST_TIMEOUT).await?.create(scene.path(path)).await?;
     Ok(())
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn client(
 ) -> Result<()> {
     let path = &scene.path(path);
     let mut dice = scene.dice(number);
-    let connected = scene.connect_over(&environment, PATIENCE).await?;
+    let connected = scene.connect_over(&environment, TIMEOUT).await?;
     let file = despite_faults(|| connected.open(path)).await?;
     let mut process = scene.recorder.process();
     let mut sequence = 0;
@@ -87,7 +87,7 @@ fn payload(dice: &mut StdRng) -> Vec<u8> {
 
 pub(super) async fn finish(scene: Arc<Scene>, path: &str) -> Result<()> {
     let path = &scene.path(path);
-    let client = scene.connect(LAST_PATIENCE).await?;
+    let client = scene.connect(LAST_TIMEOUT).await?;
     let chunk_bytes = client.chunk_bytes().raw();
     let (admin, file) = (client.admin(), client.open(path).await?);
     let mut process = scene.recorder.process();

@@ -11,7 +11,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{
-    LAST_PATIENCE, LAYOUTS_MAX, Minimum, PATIENCE, Scene, TAGS_PER_CLIENT, Workload, demand, despite_faults,
+    LAST_TIMEOUT, LAYOUTS_MAX, Minimum, Scene, TAGS_PER_CLIENT, TIMEOUT, Workload, demand, despite_faults,
     layout, read_replica,
 };
 use crate::check::cells::{Call, HOLE, Reply, TORN, check};
@@ -54,7 +54,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 pub(super) async fn prepare(scene: Arc<Scene>, path: &str) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create(scene.path(path)).await?;
+    scene.connect(LAST_TIMEOUT).await?.create(scene.path(path)).await?;
     Ok(())
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn client(
 ) -> Result<()> {
     let path = &scene.path(path);
     let mut dice = scene.dice(number);
-    let connected = scene.connect_over(&environment, PATIENCE).await?;
+    let connected = scene.connect_over(&environment, TIMEOUT).await?;
     let per_chunk = u64::from(connected.chunk_bytes().raw()) / CELL_BYTES as u64;
     let file = despite_faults(|| connected.open(path)).await?;
     let mut process = scene.recorder.process();
@@ -139,7 +139,7 @@ fn tag_of(piece: &[u8], cell: u64) -> u64 {
 
 pub(super) async fn finish(scene: Arc<Scene>, path: &str) -> Result<()> {
     let path = &scene.path(path);
-    let client = scene.connect(LAST_PATIENCE).await?;
+    let client = scene.connect(LAST_TIMEOUT).await?;
     let chunk_bytes = client.chunk_bytes().raw();
     let cells_per_chunk = u64::from(chunk_bytes) / CELL_BYTES as u64;
     let (admin, file) = (client.admin(), client.open(path).await?);

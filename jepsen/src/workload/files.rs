@@ -15,7 +15,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{
-    AGAIN, LAST_PATIENCE, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand, patiently, unavailable,
+    AGAIN, LAST_TIMEOUT, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand, unavailable, with_retries,
 };
 use crate::check::files::{Action, Call, Expected, Reply, Seen, check};
 use crate::history::outcome::Outcome;
@@ -31,7 +31,7 @@ const BURST_FILES: u64 = 6;
 const BURST_PERCENT: u32 = 6;
 const LENGTHS: std::ops::Range<u64> = 8..3000;
 /// Timeout of a call. It outlasts most faults, because each unknown outcome doubles the work of the search.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The content of a refused write is collected after a minute, and the run waits for that. So only with one seed in
 /// this many do writes have content that may be refused.
 const WASTEFUL_ONE_IN: u64 = 4;
@@ -62,7 +62,7 @@ async fn create_directories(fs: &Gfs, root: &str, first: u64) -> fs::Result<()> 
 
 pub(super) async fn prepare(scene: Arc<Scene>, root: &str) -> Result<()> {
     let root = &scene.path(root);
-    let fs = scene.connect(LAST_PATIENCE).await?;
+    let fs = scene.connect(LAST_TIMEOUT).await?;
     create_directories(&fs, root, 0).await?;
     fs.symlink(root, link_to(root)).await?;
     Ok(())
@@ -74,7 +74,7 @@ pub(super) async fn client(
     root: &str,
     environment: Environment,
 ) -> Result<()> {
-    let fs = scene.connect_over(&environment, PATIENCE).await?;
+    let fs = scene.connect_over(&environment, TIMEOUT).await?;
     let root = if number.is_multiple_of(2) { scene.path(root) } else { link_to(&scene.path(root)) };
     let mut chooser = Chooser {
         dice: scene.dice(number),
@@ -259,13 +259,13 @@ fn seen(Attributes { name, id, change, links, length, .. }: Attributes) -> Seen 
 /// Lists every directory, and reads every file.
 pub(super) async fn finish(scene: Arc<Scene>, root: &str) -> Result<()> {
     let root = &scene.path(root);
-    let fs = scene.connect(LAST_PATIENCE).await?;
+    let fs = scene.connect(LAST_TIMEOUT).await?;
     let mut process = scene.recorder.process();
-    for directory in patiently(async || fs.list(root).await).await? {
+    for directory in with_retries(async || fs.list(root).await).await? {
         let directory = directory.name.parse()?;
         let mut calls = vec![Call { directory, action: Action::List {} }];
         while let Some(call) = calls.pop() {
-            let look = patiently(async || perform(&fs, root, &call).await).map(Outcome::as_reported);
+            let look = with_retries(async || perform(&fs, root, &call).await).map(Outcome::as_reported);
             let outcome = process.perform(&call, look.boxed_local()).await?;
             demand(&outcome, &format!("{call:?}"))?;
             if let (Action::List {}, Outcome::Ok { value }) = (call.action, outcome) {

@@ -10,14 +10,14 @@ use futures::future::{BoxFuture, try_join_all};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{AGAIN, LAST_PATIENCE, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand};
-use crate::check::interfaces::{Action, Call, Door, JOBS, SHELF, TAKEN, check, is_temporary};
+use super::{AGAIN, LAST_TIMEOUT, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand};
+use crate::check::interfaces::{Action, Call, Interface, JOBS, SHELF, TAKEN, check, is_temporary};
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::Outcome;
 use crate::history::recorder::Process;
 use crate::interfaces::ROOT;
 
-const DOORS: [Door; 3] = [Door::FirstMount, Door::SecondMount, Door::S3];
+const INTERFACES: [Interface; 3] = [Interface::FirstMount, Interface::SecondMount, Interface::S3];
 /// The shelf has this many places. Each has a file that always exists, and the first ones have names that come and go.
 const PLACES: u64 = 48;
 const CHANGING_PLACES: u64 = 12;
@@ -41,7 +41,7 @@ pub(super) const WORKLOAD: Workload = Workload {
     client: |scene, number| -> BoxFuture<'static, Result<()>> { client(scene, number).boxed() },
     finish: |scene| finish(scene).boxed_local(),
     check,
-    uses_doors: true,
+    uses_interfaces: true,
     ..Workload::PLAIN
 };
 
@@ -53,12 +53,12 @@ fn lasting(place: u64) -> String {
 async fn perform(
     scene: &Scene,
     process: &mut Process<'_>,
-    door: Door,
+    interface: Interface,
     action: Action,
 ) -> Result<Outcome<Reply>> {
     let interfaces = scene.interfaces.as_ref().context("the run has no mounts")?;
-    let call = Call { door, action: action.clone() };
-    let outcome = process.perform(call, interfaces.perform(door, action).boxed()).await?;
+    let call = Call { interface, action: action.clone() };
+    let outcome = process.perform(call, interfaces.perform(interface, action).boxed()).await?;
     if matches!(outcome, Outcome::Info { .. }) {
         tokio::time::sleep(AGAIN).await;
     }
@@ -66,22 +66,22 @@ async fn perform(
 }
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    let fs = scene.connect(LAST_PATIENCE).await?;
+    let fs = scene.connect(LAST_TIMEOUT).await?;
     for directory in [SHELF, JOBS, TAKEN] {
         fs.create_dir(format!("{ROOT}/{directory}")).await?;
     }
     // All at once, because the time of these calls counts in the check of the load. The checker judges their outcomes.
     let put = async |place: u64| {
         let put = Action::Put { path: lasting(place), tag: place + 1, is_empty: false };
-        perform(&scene, &mut scene.recorder.process(), Door::S3, put).await
+        perform(&scene, &mut scene.recorder.process(), Interface::S3, put).await
     };
     try_join_all((0..PLACES).map(&put)).await.map(drop)
 }
 
 async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
-    let door = DOORS[usize::try_from(number)? % DOORS.len()];
+    let interface = INTERFACES[usize::try_from(number)? % INTERFACES.len()];
     let tag = (number + 1) * TAGS_PER_CLIENT;
-    let mut chooser = Chooser { dice: scene.dice(number), number, door, tag, made: BTreeSet::new() };
+    let mut chooser = Chooser { dice: scene.dice(number), number, interface, tag, made: BTreeSet::new() };
     let mut process = scene.recorder.process();
     let mut actions = Vec::new();
     while scene.goes_on_after(process.performed()) {
@@ -91,7 +91,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
         };
         let looks_for_jobs = matches!(&action, Action::List { directory } if directory == JOBS);
         if let Outcome::Ok { value: Reply::Names(names) } =
-            perform(&scene, &mut process, door, action).await?
+            perform(&scene, &mut process, interface, action).await?
             && looks_for_jobs
         {
             let jobs = names.into_iter().filter(|name| !is_temporary(name)).take(TAKEN_MAX);
@@ -105,7 +105,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
 struct Chooser {
     dice: StdRng,
     number: u64,
-    door: Door,
+    interface: Interface,
     tag: u64,
     /// The places at which the client has made a name of its own.
     made: BTreeSet<u64>,
@@ -116,7 +116,7 @@ impl Chooser {
     fn next_actions(&mut self) -> Vec<Action> {
         let place = self.dice.random_range(0..PLACES);
         let replaced = lasting(place - place % REPLACED_ONE_IN);
-        let is_mount = self.door != Door::S3;
+        let is_mount = self.interface != Interface::S3;
         let action = match self.dice.random_range(0..100) {
             0..20 => return self.make_or_delete_run((place - place % RUN_PLACES) % CHANGING_PLACES),
             20..30 => self.put(replaced),
@@ -139,7 +139,7 @@ impl Chooser {
     /// Makes the client's own names from this place on, or deletes them if they exist.
     fn make_or_delete_run(&mut self, first: u64) -> Vec<Action> {
         // Each object of an S3 client has a directory, which comes and goes with it.
-        let below = if self.door == Door::S3 { "/object" } else { "" };
+        let below = if self.interface == Interface::S3 { "/object" } else { "" };
         let toggle = |place| {
             let path = format!("{SHELF}/{place:02}-of-{}-{PADDING}{below}", self.number);
             if self.made.remove(&place) {
@@ -152,24 +152,24 @@ impl Chooser {
     }
 }
 
-/// Replaces a file through each door. Then lists and reads the shelf through each.
+/// Replaces a file through each interface. Then lists and reads the shelf through each.
 async fn finish(scene: Arc<Scene>) -> Result<()> {
     let mut process = scene.recorder.process();
     let mut tag = PLACES;
-    let put = |door| (door, Action::Put { path: lasting(0), tag: 0, is_empty: false });
+    let put = |interface| (interface, Action::Put { path: lasting(0), tag: 0, is_empty: false });
     let reads = (0..PLACES).map(|place| Action::Read { path: lasting(place) });
     let looks = reads.chain([Action::List { directory: SHELF.into() }]);
-    let looks = looks.flat_map(|action| DOORS.map(|door| (door, action.clone())));
-    for (door, mut action) in DOORS.map(put).into_iter().chain(looks) {
+    let looks = looks.flat_map(|action| INTERFACES.map(|interface| (interface, action.clone())));
+    for (interface, mut action) in INTERFACES.map(put).into_iter().chain(looks) {
         // A call may still fail on a connection from before the faults.
         for attempt in 1..=LAST_ATTEMPTS {
             if let Action::Put { tag: new, .. } = &mut action {
                 tag += 1;
                 *new = tag;
             }
-            let outcome = perform(&scene, &mut process, door, action.clone()).await?;
+            let outcome = perform(&scene, &mut process, interface, action.clone()).await?;
             if !matches!(outcome, Outcome::Info { .. }) || attempt == LAST_ATTEMPTS {
-                demand(&outcome, &format!("{action:?} through {door:?}"))?;
+                demand(&outcome, &format!("{action:?} through {interface:?}"))?;
                 break;
             }
         }

@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    AGAIN, LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, despite_faults, patiently, unavailable,
+    AGAIN, LAST_TIMEOUT, Minimum, Scene, TIMEOUT, Workload, despite_faults, unavailable, with_retries,
 };
 use crate::check::lengths::{Call, Reply, Reported, check};
 use crate::history::outcome::Outcome;
@@ -43,7 +43,7 @@ const LEASES_END: Duration = Duration::from_secs(65);
 /// How long the masters may take to notice what was written under a lease that has ended.
 const NOTED: Duration = Duration::from_secs(5);
 /// How much longer the masters may take to notice writes after their clocks were wrong.
-const REST_PATIENCE: Duration = Duration::from_secs(300);
+const REST_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) const WORKLOAD: Workload = Workload {
     name: "lengths",
@@ -56,11 +56,11 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    let client = scene.connect(LAST_PATIENCE).await?;
+    let client = scene.connect(LAST_TIMEOUT).await?;
     let (root, shared) = (&scene.path(ROOT), scene.path(SHARED));
     client.create_dir(root).parents().await?;
     // Wait until the masters keep the lengths of files. They begin when all masters are known to support it.
-    patiently(async || match client.usage(root).await?.complete {
+    with_retries(async || match client.usage(root).await?.complete {
         true => Ok(()),
         false => Err(unavailable("the masters don't keep lengths yet")),
     })
@@ -95,8 +95,8 @@ struct Files {
 
 async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut dice = scene.dice(number);
-    let writer = scene.connect(PATIENCE).await?;
-    let reader = scene.connect(PATIENCE).await?;
+    let writer = scene.connect(TIMEOUT).await?;
+    let reader = scene.connect(TIMEOUT).await?;
     let home = format!("{}/{number}", scene.path(ROOT));
     despite_faults(|| writer.create_dir(&home).parents()).await?;
     let shared = despite_faults(|| writer.open(scene.path(SHARED))).await?;
@@ -298,7 +298,7 @@ impl From<&Attributes> for Reported {
 
 /// Asks masters and replicas for all lengths after all leases have ended.
 async fn finish(scene: Arc<Scene>) -> Result<()> {
-    let client = scene.connect(LAST_PATIENCE).await?;
+    let client = scene.connect(LAST_TIMEOUT).await?;
     let root = &scene.path(ROOT);
     // Half of the runs wait until the leases expire. In the others a snapshot ends the leases at once.
     if scene.seed.is_multiple_of(2) {
@@ -307,19 +307,19 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
         sleep(LEASES_END).await;
     }
     sleep(NOTED).await;
-    let until = Instant::now() + REST_PATIENCE;
+    let until = Instant::now() + REST_TIMEOUT;
     let files = async || client.find(root).kind(Kind::File).await;
     let mut process = scene.recorder.process();
-    for found in patiently(files).await? {
+    for found in with_retries(files).await? {
         let path = format!("{root}{}", found.path);
         let look = async { Outcome::of_read(rest(&client, &path, until).await) };
         process.perform(Call::Rest { path: path.clone() }, look).await?;
     }
     let homes = async || client.list(root).await;
-    let homes = patiently(homes).await?.into_iter().filter(|entry| entry.is_directory());
+    let homes = with_retries(homes).await?.into_iter().filter(|entry| entry.is_directory());
     for path in homes.map(|entry| format!("{root}/{}", entry.name)).chain([root.clone()]) {
         let look = async {
-            let usage = patiently(async || client.usage(&path).await).await;
+            let usage = with_retries(async || client.usage(&path).await).await;
             Outcome::of_read(usage.map(|usage| Reply::Sums { files: usage.files, bytes: usage.bytes }))
         };
         process.perform(Call::Sums { path: path.clone() }, look).await?;
@@ -331,14 +331,14 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
 /// replicas.
 async fn rest(client: &Gfs, path: &str, until: Instant) -> fs::Result<Reply> {
     let attributes = loop {
-        let attributes = patiently(async || client.attributes(path).await).await?;
+        let attributes = with_retries(async || client.attributes(path).await).await?;
         if attributes.settled || Instant::now() > until {
             break attributes;
         }
         sleep(AGAIN).await;
     };
     let file = client.file_from_attributes(&attributes)?;
-    let chunks = patiently(async || replica_lengths(&client.admin(), &file).await).await?;
+    let chunks = with_retries(async || replica_lengths(&client.admin(), &file).await).await?;
     let chunk_bytes = file.chunk_bytes().raw().into();
     Ok(Reply::Rest { reported: Reported::from(&attributes), chunk_bytes, chunks })
 }

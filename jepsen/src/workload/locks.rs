@@ -8,14 +8,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use rand::Rng;
 
-use super::{AGAIN, LAST_PATIENCE, Minimum, PATIENCE, Scene, TAGS_PER_CLIENT, Workload};
+use super::{AGAIN, LAST_TIMEOUT, Minimum, Scene, TAGS_PER_CLIENT, TIMEOUT, Workload};
 use crate::check::locks::{Action, Call, Counter, Kind, Place, Reply, Way, check};
 use crate::history::outcome::Outcome;
 use crate::history::recorder::Process;
 use crate::interfaces::holders::{Holders, Host, Program, ROOT, Task, encode, file_name};
 
 /// One call in this many does not wait for its lock.
-const IMPATIENT_ONE_IN: u32 = 4;
+const NO_WAIT_ONE_IN: u32 = 4;
 /// How often the last reads are tried after the faults.
 const LAST_ATTEMPTS: u32 = 5;
 
@@ -49,7 +49,7 @@ impl<'a> Client<'a> {
     async fn start(scene: &'a Scene, host: &Host, turn: u64) -> Result<Self> {
         let caller = match &host.mount {
             Some(mount) => Caller::Program(Program::start(mount.point.clone())?),
-            None => Caller::Task(Box::new(Task::new(scene.connect(PATIENCE).await?, PATIENCE))),
+            None => Caller::Task(Box::new(Task::new(scene.connect(TIMEOUT).await?, TIMEOUT))),
         };
         Ok(Self { holders: holders(scene)?, process: scene.recorder.process(), caller, way: host.way, turn })
     }
@@ -120,7 +120,7 @@ fn holders(scene: &Scene) -> Result<&Holders> {
 }
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    let fs = scene.connect(LAST_PATIENCE).await?;
+    let fs = scene.connect(LAST_TIMEOUT).await?;
     for (kind, place) in Kind::ALL.into_iter().flat_map(|kind| Place::ALL.map(|place| (kind, place))) {
         fs.write(format!("{ROOT}/{}", file_name(kind, place)), encode(Counter::default())).await?;
     }
@@ -134,7 +134,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut dice = scene.dice(number);
     while scene.goes_on_after(client.process.performed()) {
         let kind = if dice.random() { Kind::Flock } else { Kind::Fcntl };
-        if client.lock(kind, !dice.random_ratio(1, IMPATIENT_ONE_IN)).await? {
+        if client.lock(kind, !dice.random_ratio(1, NO_WAIT_ONE_IN)).await? {
             client.raise_counters(kind).await?;
             client.perform(kind, Action::Unlock {}).await?;
         }

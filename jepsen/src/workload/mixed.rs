@@ -83,7 +83,7 @@ mod tests {
         ]
         .join("\n");
         let ok = check(&text).unwrap();
-        // There are no findings, but the other parts have no operations, so the verdict is unknown.
+        // There are no violations, but the other parts have no operations, so the verdict is unknown.
         assert_eq!((ok.ok, ok.findings.len(), ok.validity), (2, 0, Validity::Unknown));
         text.push_str(&format!(
             "\n{}\n{}",

@@ -44,17 +44,17 @@ use crate::history::timeline::Minimum;
 use crate::history::verdict::Verdict;
 use crate::hosts::Needs;
 use crate::interfaces::holders::{self, Holders};
-use crate::interfaces::{self as mounts, Doors};
+use crate::interfaces::{self as mounts, Interfaces};
 
 pub(crate) use groups::{Home, Spread};
 pub(crate) use volumes::Rounds;
 
 /// Timeout of a call: short enough that some outcomes stay unknown.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a call after the faults.
-const LAST_PATIENCE: Duration = Duration::from_secs(60);
+const LAST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for reading the layout of all chunks of a file.
-const LAYOUT_PATIENCE: Duration = Duration::from_secs(180);
+const LAYOUT_TIMEOUT: Duration = Duration::from_secs(180);
 /// Number of chunks that are read at a time for the layout. After restarts most need a grant, which waits for a heartbeat.
 const LAYOUT_READS: usize = 16;
 /// How often the layout is read. A replica may move to another server before it is read.
@@ -88,7 +88,7 @@ pub struct Workload {
     /// Whether the files of the workload have chunks, which can then be damaged.
     pub(crate) writes_chunks: bool,
     /// Whether the clients go through mounts and a gateway.
-    pub(crate) uses_doors: bool,
+    pub(crate) uses_interfaces: bool,
     /// Whether the clients take locks, through mounts too where that is possible.
     pub(crate) takes_locks: bool,
     /// Whether the clients create and remove volumes. The cluster then has a volume from the start, too.
@@ -107,7 +107,7 @@ impl Workload {
 
     /// The directory that the workload mounts.
     fn mounted_directory(&self) -> Option<&'static str> {
-        self.uses_doors.then_some(mounts::ROOT).or(self.takes_locks.then_some(holders::ROOT))
+        self.uses_interfaces.then_some(mounts::ROOT).or(self.takes_locks.then_some(holders::ROOT))
     }
 
     /// Defaults of most workloads.
@@ -120,7 +120,7 @@ impl Workload {
         check: |_| Ok(Verdict::new()),
         tune: |_| (),
         writes_chunks: true,
-        uses_doors: false,
+        uses_interfaces: false,
         takes_locks: false,
         makes_volumes: false,
     };
@@ -178,7 +178,7 @@ pub struct Scene {
     /// For the workload `volumes`, if the cluster has volumes.
     pub(crate) rounds: Option<Arc<Rounds>>,
     /// Mounts and a gateway, if the workload uses them.
-    pub(crate) interfaces: Option<Arc<Doors>>,
+    pub(crate) interfaces: Option<Arc<Interfaces>>,
     /// The hosts of the clients, if the workload takes locks.
     pub(crate) holders: Option<Arc<Holders>>,
     pub(crate) recorder: Recorder,
@@ -335,13 +335,13 @@ impl Scene {
         StdRng::seed_from_u64(self.seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ client)
     }
 
-    async fn connect(&self, patience: Duration) -> Result<Gfs> {
-        self.connect_over(&self.environment, patience).await
+    async fn connect(&self, timeout: Duration) -> Result<Gfs> {
+        self.connect_over(&self.environment, timeout).await
     }
 
-    /// Connects over a given network. A fault that outlasts the patience only delays the client.
-    async fn connect_over(&self, environment: &Environment, patience: Duration) -> Result<Gfs> {
-        let connect = || Gfs::connect(&self.masters).environment(environment).patience(patience);
+    /// Connects over a given network. A fault that outlasts the timeout only delays the client.
+    async fn connect_over(&self, environment: &Environment, timeout: Duration) -> Result<Gfs> {
+        let connect = || Gfs::connect(&self.masters).environment(environment).patience(timeout);
         despite_faults(connect).await.context("a client can't connect")
     }
 }
@@ -351,7 +351,7 @@ async fn despite_faults<T, F>(mut call: impl FnMut() -> F) -> fs::Result<T>
 where
     F: IntoFuture<Output = fs::Result<T>>,
 {
-    let until = Instant::now() + LAST_PATIENCE;
+    let until = Instant::now() + LAST_TIMEOUT;
     loop {
         match call().await {
             Err(error) if error.is_timeout() && Instant::now() < until => {}
@@ -372,7 +372,7 @@ fn demand<T>(outcome: &Outcome<T>, what: &str) -> Result<()> {
 
 /// Reads a whole replica. Repeats failed reads, because a new member may not be validated yet.
 async fn read_replica(admin: &Admin, file: &File, index: u64, server: u64) -> fs::Result<Vec<u8>> {
-    patiently(async || {
+    with_retries(async || {
         let chunks = admin.chunks(file).await?;
         let chunk = chunks.iter().find(|chunk| u64::from(chunk.index.raw()) == index);
         let chunk = chunk.ok_or_else(|| unavailable(format!("chunk {index} is gone")))?;
@@ -411,10 +411,10 @@ fn unavailable(why: impl std::fmt::Display) -> fs::Error {
 /// The reads find hidden damage, which is then repaired. Each chunk has its own timeout: if a killed primary
 /// has left mutations undecided, a read of the chunk waits until they are decided.
 async fn layout(admin: &Admin, file: &File) -> fs::Result<Vec<Vec<u64>>> {
-    let until = Instant::now() + LAYOUT_PATIENCE;
-    let count = patiently(async || admin.chunks(file).await).await?.len();
+    let until = Instant::now() + LAYOUT_TIMEOUT;
+    let count = with_retries(async || admin.chunks(file).await).await?.len();
     let read_chunk = async |at: usize| {
-        let left = until.saturating_duration_since(Instant::now()).min(LAST_PATIENCE);
+        let left = until.saturating_duration_since(Instant::now()).min(LAST_TIMEOUT);
         let read_it = async || match admin.chunks(file).await?.get(at) {
             Some(chunk) => read_all_replicas(admin, file, chunk).await,
             None => Err(unavailable(format!("chunk {at} of {count} is gone"))),
@@ -425,7 +425,7 @@ async fn layout(admin: &Admin, file: &File) -> fs::Result<Vec<Vec<u64>>> {
         futures::future::try_join_all((first..count.min(first + LAYOUT_READS)).map(&read_chunk)).await?;
     }
     // Reads all chunks once more in one pass, because chunks may have changed or been added in the meantime.
-    patiently(async || {
+    with_retries(async || {
         let mut layout = Vec::new();
         for chunk in admin.chunks(file).await? {
             layout.push(read_all_replicas(admin, file, &chunk).await?);
@@ -448,13 +448,13 @@ async fn read_all_replicas(admin: &Admin, file: &File, chunk: &Chunk) -> fs::Res
 }
 
 /// Repeats an attempt until it succeeds or times out, because faults have after-effects.
-async fn patiently<T>(attempt: impl AsyncFnMut() -> fs::Result<T>) -> fs::Result<T> {
-    within(LAST_PATIENCE, attempt).await
+async fn with_retries<T>(attempt: impl AsyncFnMut() -> fs::Result<T>) -> fs::Result<T> {
+    within(LAST_TIMEOUT, attempt).await
 }
 
-/// Like [`patiently`], with another timeout.
-async fn within<T>(patience: Duration, mut attempt: impl AsyncFnMut() -> fs::Result<T>) -> fs::Result<T> {
-    let until = Instant::now() + patience;
+/// Like [`with_retries`], with another timeout.
+async fn within<T>(timeout: Duration, mut attempt: impl AsyncFnMut() -> fs::Result<T>) -> fs::Result<T> {
+    let until = Instant::now() + timeout;
     loop {
         match attempt().await {
             Err(_) if Instant::now() < until => tokio::time::sleep(AGAIN).await,

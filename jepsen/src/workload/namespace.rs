@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
 use super::raw_client::{RawClient, Requests, make_root};
-use super::{LAST_PATIENCE, Minimum, Scene, Workload, demand};
+use super::{LAST_TIMEOUT, Minimum, Scene, Workload, demand};
 use crate::check::namespace::check;
 use crate::check::namespace_model::{Call, Reply};
 use crate::history::outcome::Outcome;
@@ -218,7 +218,7 @@ pub(super) async fn read_trees(scene: &Scene, root: &'static str, trees: Vec<Str
             let call = Call::List { path: path.clone(), stale: None };
             let request = raw_client.next_request();
             let look = async {
-                Outcome::<Reply>::of_mutation(raw_client.ask(first, &call, request, LAST_PATIENCE).await)
+                Outcome::<Reply>::of_mutation(raw_client.ask(first, &call, request, LAST_TIMEOUT).await)
             };
             match process.perform(call.clone(), look).await? {
                 Outcome::Ok { value } => {

@@ -11,7 +11,7 @@ use gfs_proto::{Environment, Error, pb};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{LAST_PATIENCE, PATIENCE, Scene};
+use super::{LAST_TIMEOUT, Scene, TIMEOUT};
 use crate::check::namespace_model::{Call, Entry, Reply};
 use crate::history::outcome::Outcome;
 
@@ -71,15 +71,15 @@ impl RawClient {
         let nonce = u128::from_be_bytes(dice.random());
         let root = scene.path(root);
         let mut raw_client = Self { channels, nonce, client: 0, sequence: 0, root, requests };
-        raw_client.open_session(LAST_PATIENCE).await?;
+        raw_client.open_session(LAST_TIMEOUT).await?;
         Ok(raw_client)
     }
 
-    async fn open_session(&mut self, patience: Duration) -> Result<()> {
+    async fn open_session(&mut self, timeout: Duration) -> Result<()> {
         let nonce = bytes::Bytes::copy_from_slice(&self.nonce.to_be_bytes());
         let channel = self.channels.first().context("the cluster has no master")?;
         let opened = channel
-            .call(patience, |mut master: Master| {
+            .call(timeout, |mut master: Master| {
                 let request = pb::OpenSessionRequest { nonce: nonce.clone() };
                 async move { Ok(master.open_session(request).await?.into_inner()) }
             })
@@ -100,7 +100,7 @@ impl RawClient {
         first: usize,
         call: &Call,
         request: pb::RequestId,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Reply, Error> {
         let channel = &self.channels[first % self.channels.len()];
         let (root, requests) = (self.root.as_str(), self.requests);
@@ -108,7 +108,7 @@ impl RawClient {
             Requests::Current => ask(master, call.clone(), request, root).boxed(),
             Requests::Older => ask_master_service(master, call.clone(), request, root).boxed(),
         };
-        channel.call(patience, send).await
+        channel.call(timeout, send).await
     }
 
     /// Performs one operation. Repeats the request under its id until the outcome is known; the masters apply
@@ -119,16 +119,16 @@ impl RawClient {
         call: &Call,
         request: pb::RequestId,
     ) -> Outcome<Reply> {
-        let mut answer = self.ask(first, call, request, PATIENCE).await;
+        let mut answer = self.ask(first, call, request, TIMEOUT).await;
         let mut repeats = 0;
         while matches!(answer, Err(Error::DeadlineExceeded { .. })) && repeats < REPEATS_MAX {
             repeats += 1;
-            answer = self.ask(first + repeats, call, request, PATIENCE).await;
+            answer = self.ask(first + repeats, call, request, TIMEOUT).await;
         }
         if matches!(answer, Err(Error::SessionExpired { .. })) {
             self.nonce = self.nonce.wrapping_add(1);
             // If no session can be opened, the next request will get the same error and try again.
-            self.open_session(PATIENCE).await.ok();
+            self.open_session(TIMEOUT).await.ok();
         }
         // Lookups need `of_mutation` as well: without a master's decision, their outcome is unknown.
         Outcome::of_mutation(answer)
@@ -137,7 +137,7 @@ impl RawClient {
 
 /// Creates the directory of a workload.
 pub(super) async fn make_root(scene: &Scene, root: &str) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create_dir(scene.path(root)).parents().await?;
+    scene.connect(LAST_TIMEOUT).await?.create_dir(scene.path(root)).parents().await?;
     Ok(())
 }
 

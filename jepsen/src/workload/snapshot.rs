@@ -11,7 +11,7 @@ use rand::Rng;
 use tokio::time::Instant;
 
 use super::append::{LAST, LAST_PRODUCER, record, scan_chunks};
-use super::{LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, demand, despite_faults, patiently};
+use super::{LAST_TIMEOUT, Minimum, Scene, TIMEOUT, Workload, demand, despite_faults, with_retries};
 use crate::check::snapshot::{Call, Reply, check};
 use crate::history::outcome::Outcome;
 
@@ -41,7 +41,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    let client = scene.connect(LAST_PATIENCE).await?;
+    let client = scene.connect(LAST_TIMEOUT).await?;
     client.create_dir(scene.path(ROOT)).parents().await?;
     client.create(scene.path(PATH)).await?;
     Ok(())
@@ -49,7 +49,7 @@ async fn prepare(scene: Arc<Scene>) -> Result<()> {
 
 async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut dice = scene.dice(number);
-    let client = scene.connect(PATIENCE).await?;
+    let client = scene.connect(TIMEOUT).await?;
     let file = despite_faults(|| client.open(scene.path(PATH))).await?;
     let mut process = scene.recorder.process();
     let copies = if number.is_multiple_of(COPIERS) { COPIES_MAX } else { 0 };
@@ -80,7 +80,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
 }
 
 async fn finish(scene: Arc<Scene>) -> Result<()> {
-    let client = scene.connect(LAST_PATIENCE).await?;
+    let client = scene.connect(LAST_TIMEOUT).await?;
     let file = client.open(scene.path(PATH)).await?;
     let mut process = scene.recorder.process();
     // A chunk looks healthy even if its primary accepts no more mutations, perhaps after a snapshot. So
@@ -88,12 +88,12 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
     let (last, bytes) = record(LAST_PRODUCER, 1, b"after the faults")?;
     let append = async { Outcome::of_mutation(file.append_padded(bytes).await.map(Reply::At)) };
     let appended = process.perform(Call::Append(last), append).await?;
-    let entries = patiently(async || client.list(scene.path(ROOT)).await).await?;
+    let entries = with_retries(async || client.list(scene.path(ROOT)).await).await?;
     for entry in entries {
         let copy = entry.name.parse().ok();
         let read = async {
             let path = scene.path(&format!("{ROOT}/{}", entry.name));
-            let content = patiently(async || content(&client, &path).await).await;
+            let content = with_retries(async || content(&client, &path).await).await;
             Outcome::of_mutation(content)
         };
         process.perform(Call::Content { copy }, read).await?;

@@ -12,7 +12,7 @@ use gfs_client::is_unfinished;
 use rand::Rng;
 use rand::seq::IteratorRandom;
 
-use super::{LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, patiently, unavailable};
+use super::{LAST_TIMEOUT, Minimum, Scene, TIMEOUT, Workload, unavailable, with_retries};
 use crate::check::tagged_files::Reply;
 use crate::check::trash::{Call, TRASH, check};
 use crate::history::outcome::Outcome;
@@ -35,13 +35,13 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create_dir(scene.path(ROOT)).parents().await?;
+    scene.connect(LAST_TIMEOUT).await?.create_dir(scene.path(ROOT)).parents().await?;
     Ok(())
 }
 
 async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut dice = scene.dice(number);
-    let client = scene.connect(PATIENCE).await?;
+    let client = scene.connect(TIMEOUT).await?;
     let mut process = scene.recorder.process();
     let mut next = 0;
     // Files that certainly exist.
@@ -115,10 +115,10 @@ async fn read(client: &Gfs, path: &str) -> fs::Result<Option<u64>> {
 
 /// Reads every listed file.
 async fn finish(scene: Arc<Scene>) -> Result<()> {
-    let client = scene.connect(LAST_PATIENCE).await?;
+    let client = scene.connect(LAST_TIMEOUT).await?;
     let mut process = scene.recorder.process();
     let look = async {
-        let entries = patiently(async || client.list(scene.path(ROOT)).await).await;
+        let entries = with_retries(async || client.list(scene.path(ROOT)).await).await;
         let names = entries.map(|all| {
             all.into_iter()
                 .filter(|entry| !is_unfinished(&entry.name))
@@ -132,7 +132,7 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
     };
     for path in names {
         let look = async {
-            Outcome::of_mutation(patiently(async || read(&client, &path).await).await.map(Reply::Tag))
+            Outcome::of_mutation(with_retries(async || read(&client, &path).await).await.map(Reply::Tag))
         };
         process.perform(Call::Read { path: path.clone() }, look).await?;
     }

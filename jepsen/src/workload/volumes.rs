@@ -22,7 +22,7 @@ use rand::seq::IndexedRandom;
 use tokio::time::sleep;
 
 use super::{
-    AGAIN, LAST_PATIENCE, Minimum, PATIENCE, STANDING_VOLUMES_MAX, Scene, Workload, demand, patiently,
+    AGAIN, LAST_TIMEOUT, Minimum, STANDING_VOLUMES_MAX, Scene, TIMEOUT, Workload, demand, with_retries,
 };
 use crate::check::namespace_model::{Call as Names, Entry, Reply};
 use crate::check::volumes::{Action, Call, FAR, NEAR, SPOT, check};
@@ -34,7 +34,7 @@ const ROOT: &str = "/volumes";
 /// Few names, so that clients conflict.
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// Longer than most faults, because each unknown outcome doubles the search.
-const CALL_PATIENCE: Duration = Duration::from_secs(25);
+const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 /// Pause after each operation, so that a round stays small enough for the search.
 const THINK_MS: std::ops::Range<u64> = 0..30;
 /// A round that has this many operations waits for a fault to end. Its clients then pause for longer.
@@ -43,7 +43,7 @@ const LONG_THINK_MS: std::ops::Range<u64> = 100..400;
 /// How many operations the clients do before a volume is created, while it exists, and after its removal.
 const STAGE_OPERATIONS: std::ops::Range<u64> = 30..200;
 /// Time limit for creating or removing a volume, with all attempts.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(120);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Numbers of volumes are never reused. Later rounds have no volume of their own.
 const ROUNDS_WITH_VOLUME: u64 = VOLUMES_MAX as u64 - STANDING_VOLUMES_MAX as u64;
 
@@ -87,10 +87,10 @@ struct Client {
 }
 
 impl Client {
-    async fn connect(scene: &Scene, patience: Duration) -> Result<Self> {
+    async fn connect(scene: &Scene, timeout: Duration) -> Result<Self> {
         let home = scene.homes.first().context("the workload needs a volume")?;
         Ok(Self {
-            fs: scene.connect(patience).await?,
+            fs: scene.connect(timeout).await?,
             rounds: scene.rounds.clone().context("the workload needs to start masters")?,
             far_root: format!("{}{ROOT}", home.volume.path),
         })
@@ -158,7 +158,7 @@ fn direct(round: u64, names: Names) -> Call {
 }
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    let Client { fs, far_root, .. } = Client::connect(&scene, LAST_PATIENCE).await?;
+    let Client { fs, far_root, .. } = Client::connect(&scene, LAST_TIMEOUT).await?;
     fs.create_dir(format!("{ROOT}/near")).parents().await?;
     fs.create_dir(format!("{far_root}/far")).parents().await?;
     fs.symlink("near", format!("{ROOT}/link-near")).await?;
@@ -170,7 +170,7 @@ async fn prepare(scene: Arc<Scene>) -> Result<()> {
 
 async fn change_names(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut dice = scene.dice(number);
-    let mut client = Client::connect(&scene, CALL_PATIENCE).await?;
+    let mut client = Client::connect(&scene, CALL_TIMEOUT).await?;
     let rounds = client.rounds.clone();
     let mut process = scene.recorder.process();
     let mut entered = None;
@@ -184,7 +184,7 @@ async fn change_names(scene: Arc<Scene>, number: u64) -> Result<()> {
         // New connections have the present list of volumes, and old ones an outdated one.
         if number == 1
             && dice.random_ratio(1, 20)
-            && let Ok(new) = Client::connect(&scene, CALL_PATIENCE).await
+            && let Ok(new) = Client::connect(&scene, CALL_TIMEOUT).await
         {
             client = new;
         }
@@ -235,7 +235,7 @@ fn draw(dice: &mut StdRng, makes_room: bool) -> Names {
 /// Creates and removes one volume after the other. A volume that exists when the time is over is still removed.
 async fn change_volumes(scene: Arc<Scene>) -> Result<()> {
     let mut dice = scene.dice(0);
-    let client = Client::connect(&scene, CALL_PATIENCE).await?;
+    let client = Client::connect(&scene, CALL_TIMEOUT).await?;
     let rounds = client.rounds.clone();
     let operator =
         Operator { scene: &scene, client, root: MasterChannel::new(&scene.environment, &scene.masters)? };
@@ -263,7 +263,7 @@ impl Operator<'_> {
     async fn let_clients_work(&self, dice: &mut StdRng) {
         let done = || self.client.rounds.operations.load(Ordering::Relaxed);
         let wanted = done() + dice.random_range(STAGE_OPERATIONS);
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while done() < wanted && self.scene.goes_on() && Instant::now() < until {
             sleep(AGAIN).await;
         }
@@ -312,7 +312,7 @@ impl Operator<'_> {
     ) -> Result<Reply> {
         let makes_room = &self.client.rounds.makes_room;
         makes_room.store(true, Ordering::Relaxed);
-        let until = Instant::now() + CHANGE_PATIENCE;
+        let until = Instant::now() + CHANGE_TIMEOUT;
         let mut last = String::new();
         while Instant::now() < until {
             master.keep_running()?;
@@ -326,14 +326,14 @@ impl Operator<'_> {
             }
             sleep(AGAIN).await;
         }
-        bail!("{path} is not {} after {CHANGE_PATIENCE:?}: {last}", wanted.name())
+        bail!("{path} is not {} after {CHANGE_TIMEOUT:?}: {last}", wanted.name())
     }
 
     async fn try_change(&self, round: u64, path: &str, wanted: VolumeState) -> Result<Group> {
         let list = |master: Master| async move {
             Ok(master.volumes().list(pb::ListVolumesRequest {}).await?.into_inner())
         };
-        let volumes = self.root.call(PATIENCE, list).await?.volumes;
+        let volumes = self.root.call(TIMEOUT, list).await?.volumes;
         let Some(listed) = volumes.into_iter().find(|volume| volume.path == path) else {
             self.make_room(round).await?;
             bail!("it is not listed");
@@ -346,7 +346,7 @@ impl Operator<'_> {
         self.make_room(round).await?;
         let request = pb::RemoveVolumeRequest { volume: listed.number, lost: false };
         let remove = |master: Master| async move { Ok(master.volumes().remove(request).await?) };
-        self.root.call(PATIENCE, remove).await?;
+        self.root.call(TIMEOUT, remove).await?;
         Ok(group)
     }
 
@@ -372,8 +372,8 @@ impl Operator<'_> {
 
 /// Lists all trees with a new connection.
 async fn finish(scene: Arc<Scene>) -> Result<()> {
-    let client = Client::connect(&scene, LAST_PATIENCE).await?;
-    patiently(async || client.fs.list(&client.far_root).await).await?;
+    let client = Client::connect(&scene, LAST_TIMEOUT).await?;
+    with_retries(async || client.fs.list(&client.far_root).await).await?;
     let mut process = scene.recorder.process();
     for round in 0..=client.rounds.current.load(Ordering::Relaxed) {
         let mut directories = vec![NEAR.to_owned(), FAR.to_owned()];

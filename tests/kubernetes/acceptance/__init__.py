@@ -1,1 +1,1 @@
-"""The proofs, one topic in each file. `make kubernetes` runs them."""
+"""The acceptance tests, one topic in each file. `make kubernetes` runs them."""

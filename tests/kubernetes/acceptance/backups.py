@@ -69,7 +69,7 @@ def test_backups_are_made_expire_and_are_missed(namespace: Namespace) -> None:
     assert listing.code == 7, "the token of the backups reaches files"
 
     release.upgrade({"backup": {"lateAfter": "1s"}})
-    until("a late backup is a finding", lambda: is_backup_late(release))
+    until("a late backup fails its health check", lambda: is_backup_late(release))
 
     stranger = first.with_name("notes.txt")
     stranger.touch()
@@ -78,7 +78,7 @@ def test_backups_are_made_expire_and_are_missed(namespace: Namespace) -> None:
     release.upgrade({"backup": {"lateAfter": "3h", "schedule": "* * * * *"}})
     until("the schedule has replaced the old backup", lambda: backups(namespace) and not first.exists())
     assert stranger.exists()
-    until("the finding has ended", lambda: not is_backup_late(release))
+    until("the health check passes", lambda: not is_backup_late(release))
 
     release.uninstall()
     claim = namespace.get("persistentvolumeclaim", "gfs-backups")

@@ -230,14 +230,14 @@ def test_tokens_are_renewed_and_replaced(shared: Release, namespace: Namespace) 
     pod = running.start_pod("node1")
     wait_for_traces(shared, {idle.volume: WHOLE, lost.volume: WHOLE})
     shared.gfs("access", "renew-ca")
-    until("no token lacks the new authority", lambda: not shared.json("access", "status")["outdated_users"])
+    until("no token lacks the new CA", lambda: not shared.json("access", "status")["outdated_users"])
     until("the renewal ends", lambda: shared.gfs("access", "renew-ca", "--finish"))
     pod.sh("echo written >/mnt/file")
     idle.start_pod("node2").sh("echo written >/mnt/file")
 
     def end_token(*words: str) -> None:
         before = shared.namespace.secret(lost.volume)
-        until("the client has the new authority", lambda: shared.gfs("whoami"))
+        until("the client has the new CA", lambda: shared.gfs("whoami"))
         shared.gfs("user", *words, lost.volume)
         until("the Secret has a new token", lambda: shared.namespace.secret(lost.volume) != before)
 

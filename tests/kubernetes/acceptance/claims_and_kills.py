@@ -1,6 +1,6 @@
 """Wherever the controller is killed, each claim gets one directory and one token, and a deleted one none.
 
-A kubelet waits ever longer before it restarts a container. So the proofs stop the controller of the only
+A kubelet waits ever longer before it restarts a container. So the tests stop the controller of the only
 master, and run others in its container. Their `gfs` is a script that kills its caller at a chosen command.
 """
 

@@ -12,7 +12,7 @@ TOKENS = ("admin", "gateway", "monitor", "backup")
 
 @pytest.fixture(scope="module")
 def shared(shared_namespace: Namespace) -> Release:
-    """Without the driver, which these proofs don't need."""
+    """Without the driver, which these tests don't need."""
     return shared_namespace.install({"volumes": {"enabled": False}})
 
 
@@ -92,23 +92,23 @@ def test_next_leader_takes_over_without_new_tokens(shared: Release) -> None:
     assert [pod.restarts("controller") for pod in shared.pods("master")] == [0, 0, 0]
 
 
-def test_pods_start_after_a_new_authority(shared: Release) -> None:
+def test_pods_start_after_a_new_ca(shared: Release) -> None:
     labels = {"app.kubernetes.io/name": "gfs", "app.kubernetes.io/instance": "gfs", "gfs/token": "true"}
     token = shared.json("user", "add", "idle", "--monitor")["token"]
     metadata = {"name": "idle", "labels": labels}
     shared.namespace.apply(
         {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {"token": token}}
     )
-    authority = shared.namespace.secret("gfs-monitor")["ca.crt"]
+    old_ca = shared.namespace.secret("gfs-monitor")["ca.crt"]
 
     shared.gfs("access", "renew-ca")
-    until("no user lacks the new authority", lambda: not shared.json("access", "status")["outdated_users"])
+    until("no user lacks the new CA", lambda: not shared.json("access", "status")["outdated_users"])
     until("the renewal can be finished", lambda: shared.gfs("access", "renew-ca", "--finish"))
     restart_with_secrets(shared)
     assert works(shared, "idle")
     until(
-        "Prometheus trusts only the new authority",
-        lambda: authority not in shared.namespace.secret("gfs-monitor")["ca.crt"],
+        "Prometheus trusts only the new CA",
+        lambda: old_ca not in shared.namespace.secret("gfs-monitor")["ca.crt"],
     )
     shared.gfs("user", "remove", "idle")
 

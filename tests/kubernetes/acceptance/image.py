@@ -8,7 +8,7 @@ import pytest
 
 from frame import Json, Namespace, Pod, until
 
-# Without the watcher's report, writes wait for the fence of 3.3 s.
+# Without the crash reporter, writes wait for the fence of 3.3 s.
 WAIT_MS_MAX = 1000
 
 # Appends records to a file until it is told to stop, and notes how long each took.

@@ -1,4 +1,4 @@
-"""One command makes a closed cluster, which outlives its pods."""
+"""One command makes a secured cluster, which outlives its pods."""
 
 import shutil
 from pathlib import Path
@@ -28,7 +28,7 @@ def installed(shared_namespace: Namespace) -> Release:
     return release
 
 
-def test_one_command_makes_a_closed_cluster(installed: Release) -> None:
+def test_one_command_makes_a_secured_cluster(installed: Release) -> None:
     status = installed.json("cluster", "status")
     assert status["access"] == "closed"
     assert (len(status["masters"]), len(status["chunkservers"])) == (3, 3)

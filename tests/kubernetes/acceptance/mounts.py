@@ -30,13 +30,13 @@ OK, INVALID, NOT_FOUND, EXISTS, TOO_EARLY, INTERNAL = 0, 3, 5, 6, 9, 13
 
 @pytest.fixture(scope="module")
 def shared(shared_namespace: Namespace) -> Release:
-    """With a class of its own, so that these proofs can run beside those of claims."""
+    """With a class of its own, so that these tests can run beside those of claims."""
     return shared_namespace.install({"storageClass": {"name": shared_namespace.name}})
 
 
 @pytest.fixture(autouse=True)
 def without_pods_of_volumes(shared: Release) -> Iterator[None]:
-    """After each proof, no mount of the release may be left on a node."""
+    """After each test, no mount of the release may be left on a node."""
     yield
     names = [pod.name for pod in shared.namespace.pods() if pod.name.startswith("hand-")]
     if names:

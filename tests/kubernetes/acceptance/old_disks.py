@@ -10,7 +10,7 @@ from frame.namespaces import LABEL
 
 @pytest.fixture(scope="module")
 def shared(shared_namespace: Namespace) -> Release:
-    """Without the driver, which these proofs don't need."""
+    """Without the driver, which these tests don't need."""
     return shared_namespace.install({"volumes": {"enabled": False}})
 
 

@@ -120,7 +120,7 @@ def test_masters_go_from_3_to_5_to_1_to_3(shared: Release) -> None:
 
 
 def test_larger_size_is_asked_of_each_claim(shared: Release) -> None:
-    """No program enlarges these local disks, so the proof reports their new size itself."""
+    """No program enlarges these local disks, so the test reports their new size itself."""
     pods = [pod.uid() for pod in shared.pods("chunkserver")]
     shared.upgrade({"chunkserver": {"disk": {"size": "2Ti"}}})
     expect_event(shared, "DiskSizeWaits", "has not grown to 2Ti")

@@ -1,4 +1,4 @@
-"""What proofs use to install gfs on the test cluster, and to look at it."""
+"""What tests use to install gfs on the test cluster, and to look at it."""
 
 from frame.commands import CHART, PROJECT, Json, Result, apply, get, helm, items, kubectl, run, stays, until
 from frame.disks import recycle_disks

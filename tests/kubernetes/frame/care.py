@@ -1,4 +1,4 @@
-"""What the proofs of drains, upgrades and scaling share."""
+"""What the tests of drains, upgrades and scaling share."""
 
 import contextlib
 import json
@@ -9,7 +9,7 @@ from frame.releases import Release
 
 # Replacing six pods one after the other takes two minutes on an idle machine.
 SETTLE_SECONDS = 900
-# Small chunks spread a little data over all chunkservers. No proof here needs the driver.
+# Small chunks spread a little data over all chunkservers. No test here needs the driver.
 VALUES: Json = {"cluster": {"chunkSize": "1MiB"}, "volumes": {"enabled": False}}
 # It ends by itself after an hour.
 WATCH = """

@@ -18,9 +18,9 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypeVar
 
-# Proofs drain nodes and delete namespaces, so they must never reach another Kubernetes.
+# Tests drain nodes and delete namespaces, so they must never reach another Kubernetes.
 if "RUN" not in os.environ or os.environ.get("KUBECONFIG") != f"{os.environ['RUN']}/admin.conf":
-    sys.exit("error: proofs run only in the test cluster: use `make kubernetes`")
+    sys.exit("error: tests run only in the test cluster: use `make kubernetes`")
 
 RUN = Path(os.environ["RUN"])
 PROJECT = Path(__file__).resolve().parents[3]
@@ -29,7 +29,7 @@ CHART = PROJECT / "deploy/chart"
 SECONDS = 300
 # A look that starts a program takes processor time from the cluster, so a long pause follows a slow look.
 PAUSE_FACTOR, PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 8, 0.5, 2
-# The groups of the API whose objects proofs read often.
+# The groups of the API whose objects tests read often.
 GROUPS = ("/api/v1", "/apis/apps/v1", "/apis/policy/v1")
 
 Json = Any
@@ -85,7 +85,7 @@ def _read(path: str) -> Json:
     [(server, token)] = re.findall(r'server: "(.*?)".*token: "(.*?)"', (RUN / "admin.conf").read_text(), re.S)
     request = urllib.request.Request(server + path, headers={"Authorization": f"Bearer {token}"})
     trust = ssl.create_default_context(cafile=RUN / "api.crt")
-    # Python 3.13 would demand extensions that the cluster's authority lacks.
+    # Python 3.13 would demand extensions that the cluster's CA lacks.
     trust.verify_flags &= ~ssl.VERIFY_X509_STRICT
     try:
         with urllib.request.urlopen(request, context=trust, timeout=SECONDS) as answer:

@@ -1,4 +1,4 @@
-"""Calls to gfs that go on while a proof disturbs the cluster."""
+"""Calls to gfs that go on while a test disturbs the cluster."""
 
 import secrets
 

@@ -1,4 +1,4 @@
-"""A namespace for one proof, and its removal."""
+"""A namespace for one test, and its removal."""
 
 import base64
 import json
@@ -11,7 +11,7 @@ from frame.commands import Json, Result, as_list, get, helm, items, kubectl, mer
 from frame.pods import IMAGE, Pod
 from frame.releases import Release
 
-# On each namespace and pod that a proof has made.
+# On each namespace and pod that a test has made.
 LABEL = "proofs/made"
 # How much the report of a failure shows of the Events, and of each container's log.
 EVENTS_MAX = 40
@@ -158,7 +158,7 @@ class Namespace:
         return "\n".join(parts)
 
     def remove_users(self) -> None:
-        """Removes the pods of the proof. Those with a volume of gfs can end only while its driver runs."""
+        """Removes the pods of the test. Those with a volume of gfs can end only while its driver runs."""
         if self.pods(LABEL):
             self.kubectl("delete", "pods", f"--selector={LABEL}", "--grace-period=1")
 
@@ -180,7 +180,7 @@ class Namespace:
         disks.recycle_disks(self.name)
 
 
-def namespaces_of_proofs() -> list[Namespace]:
+def namespaces_of_tests() -> list[Namespace]:
     """Those that are not being removed."""
     found = items("namespaces", LABEL)
     return [Namespace(one["metadata"]["name"]) for one in found if one["status"]["phase"] == "Active"]

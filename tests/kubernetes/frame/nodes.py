@@ -23,7 +23,7 @@ class Node:
         return run("nsenter", "--target", self._pid(), "--mount", "--net", "--uts", *words, check=check)
 
     def path(self, path: str) -> Path:
-        """Where a proof finds a file of this node."""
+        """Where a test finds a file of this node."""
         return Path(f"/proc/{self._pid()}/root{path}")
 
     def mounts(self) -> list[str]:

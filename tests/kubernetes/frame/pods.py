@@ -104,7 +104,7 @@ class Pod:
         return Node(name)
 
     def ip(self) -> str:
-        """Proofs reach this address, but not those of Services."""
+        """Tests reach this address, but not those of Services."""
         address = self._existing()["status"].get("podIP")
         assert address, f"{self.name} has no address"
         return str(address)
@@ -140,7 +140,7 @@ class Pod:
             raise AssertionError(f"{status['name']} of {self.name} has just ended") from None
 
     def processes(self, container: str | None = None) -> dict[int, str]:
-        """The command lines of the container's processes, by the ids that they have for the proof."""
+        """The command lines of the container's processes, by the ids that they have for the test."""
         mounts = os.readlink(f"/proc/{self._first_process(container)}/ns/mnt")
         found = {}
         for process in Path("/proc").glob("[0-9]*"):

@@ -1,19 +1,22 @@
-//! A small model of claimed directories (docs/develop/protocol.md): a client that has claimed a directory, another client that
+//! A small model of directory delegations (docs/develop/protocol.md): a client that holds a delegation, another client that
 //! wants to use the same name there, changing leaders, and a clock of a few ticks. No two clients may make the same name.
 
 use crate::small;
 
-/// How long an answer keeps a claim valid.
+/// How long an answer keeps a delegation valid.
 const VALID: u8 = 2;
 const END: u8 = 5;
 pub(crate) const BUGS: &[(&str, &str)] = &[
-    ("from_receipt", "a claim is valid from the receipt of an answer, not from the sending of the question"),
-    ("no_lapse_check", "a claim that was not valid for a moment is valid again after the next answer"),
+    (
+        "from_receipt",
+        "a delegation is valid from the receipt of an answer, not from the sending of the question",
+    ),
+    ("no_lapse_check", "a delegation that was not valid for a moment is valid again after the next answer"),
     ("no_term_start", "a new leader does not count from the start of its term"),
     ("deposed_answers", "a deposed leader answers without asking a quorum"),
     ("answers_do_not_count", "the leader counts from the moment when another client wants the directory"),
     ("returned_too_early", "the client gives the directory back before the masters know its new files"),
-    ("claimed_while_returned", "the client claims a directory again before the masters have it back"),
+    ("claimed_while_returned", "the client takes a delegation again before the masters have it back"),
     ("slow_clock", "the client's clock runs slower than the margin allows"),
 ];
 
@@ -21,10 +24,10 @@ pub(crate) const BUGS: &[(&str, &str)] = &[
 struct State {
     now: u8,
     // the masters' log: whether the client has the directory, and who has made the name
-    claimed: bool,
+    delegated: bool,
     ours: bool,
     theirs: bool,
-    // the client: whether it has the claim, until when, and whether it knows that another client wants the directory
+    // the client: whether it has the delegation, until when, and whether it knows that another client wants the directory
     holds: bool,
     ends: u8,
     knows_of_other: bool,
@@ -63,7 +66,7 @@ fn successors(s: &State, bug: &str) -> Vec<(String, State)> {
     if s.now < END {
         go("a tick".into(), &|t| {
             t.now += 1;
-            // Messages that are older than a claim's life have no effect any more.
+            // Messages that are older than a delegation's life have no effect any more.
             let old = t.now.saturating_sub(length - 1);
             t.questions = t.questions >> old << old;
             t.answers = if bug == "from_receipt" { t.answers } else { t.answers >> (2 * old) << (2 * old) };
@@ -71,18 +74,18 @@ fn successors(s: &State, bug: &str) -> Vec<(String, State)> {
     }
     if s.holds && !is_valid && bug != "no_lapse_check" {
         // The client then knows that it may lose the name, and tells the program.
-        go("the claim runs out".into(), &|t| (t.holds, t.promised) = (false, false));
+        go("the delegation runs out".into(), &|t| (t.holds, t.promised) = (false, false));
     }
-    let may_claim = !s.holds && !s.promised && (!s.returning || bug == "claimed_while_returned");
-    if may_claim && !s.claimed {
-        go("the client claims the directory".into(), &|t| {
-            (t.claimed, t.holds, t.knows_of_other, t.ends, t.heard) =
+    let may_delegate = !s.holds && !s.promised && (!s.returning || bug == "claimed_while_returned");
+    if may_delegate && !s.delegated {
+        go("the client takes the delegation".into(), &|t| {
+            (t.delegated, t.holds, t.knows_of_other, t.ends, t.heard) =
                 (true, true, false, s.now + length, s.now);
             t.used |= s.theirs;
         });
     }
     if s.holds {
-        go("the client asks for its claim".into(), &|t| t.questions |= 1 << s.now);
+        go("the client asks for its delegation".into(), &|t| t.questions |= 1 << s.now);
     }
     for sent in (0..=s.now).filter(|sent| s.questions & 1 << sent != 0) {
         go(format!("the leader answers the question of {sent}"), &|t| {
@@ -118,19 +121,19 @@ fn successors(s: &State, bug: &str) -> Vec<(String, State)> {
         go("the client gives the directory back".into(), &|t| (t.holds, t.returning) = (false, true));
     }
     if s.returning {
-        go("the masters have the directory back".into(), &|t| (t.claimed, t.returning) = (false, false));
+        go("the masters have the directory back".into(), &|t| (t.delegated, t.returning) = (false, false));
     }
     if !s.wanted {
         go("another client wants the directory".into(), &|t| (t.wanted, t.since) = (true, s.now));
     }
     let term = if bug == "no_term_start" { 0 } else { s.term_start };
     let last = if bug == "answers_do_not_count" { s.since } else { s.heard.max(term) };
-    if s.wanted && s.claimed && s.now >= last + VALID {
-        go("the leader ends the claim, because the client is silent".into(), &|t| t.claimed = false);
+    if s.wanted && s.delegated && s.now >= last + VALID {
+        go("the leader ends the delegation, because the client is silent".into(), &|t| t.delegated = false);
     }
-    if s.wanted && !s.claimed && !s.ours && !s.theirs {
+    if s.wanted && !s.delegated && !s.ours && !s.theirs {
         go("the other client makes the name".into(), &|t| {
-            // If the claim has run out, the client knows that it may lose the name.
+            // If the delegation has run out, the client knows that it may lose the name.
             let is_promised = s.promised && (s.now < s.ends || !s.holds);
             (t.theirs, t.broken) = (true, is_promised);
         });

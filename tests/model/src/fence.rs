@@ -37,7 +37,7 @@ pub(crate) const BUGS: &[(&str, &str)] = &[
         "the announcement of a stop still counts after the server has registered again",
     ),
     ("left_ends_all_answers", "the announcement of a stop also ends answers from before the registration"),
-    ("left_reported_early", "the watcher reports the end of a server that still runs"),
+    ("left_reported_early", "the crash reporter reports the end of a server that still runs"),
     (
         "left_once_ends_later_answers",
         "a registration keeps the old fence although the epoch before it has not ended",
@@ -176,7 +176,7 @@ fn leaving(s: &State, bug: &str, go: &mut Go<'_>) {
         });
     }
     for epoch in 0..=s.epoch {
-        go(format!("the server is killed, and its watcher reports epoch {epoch}"), &|t| {
+        go(format!("the server is killed, and its crash reporter reports epoch {epoch}"), &|t| {
             if bug != "left_reported_early" {
                 (t.validated, t.left) = (false, true);
             }

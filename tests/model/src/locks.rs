@@ -114,7 +114,7 @@ impl Steps<'_> {
         });
         self.add(s.holds, "it asks the leader", |t| t.question = Some(s.now));
         if let Some(sent) = s.answer {
-            // Unlike a claim, a lock is valid again after a gap: the answer proves that the session has not ended.
+            // Unlike a delegation, a lock is valid again after a gap: the answer proves that the session has not ended.
             self.add(s.holds, "the answer arrives", |t| {
                 t.ends = s.ends.max(if bug == "from_receipt" { s.now } else { sent } + length);
                 t.answer = None;

@@ -9,7 +9,7 @@
 //! bug NAME                 one seeded bug, with its shortest trace
 //! variants                 changed rules that must be as safe as the protocol
 //! fence                    the fence, in a small model of its own with a clock
-//! claims                   claimed directories, in a similar model
+//! delegations, claims      directory delegations, in a similar model
 //! volumes                  the updates and the removal of a volume, likewise
 //! locks                    a lock that passes to another host, in a similar model
 //! lookups                  lookups that rely on a recent confirmation of the leader, likewise
@@ -131,10 +131,10 @@ fn judge(
     explore: impl Fn(&str) -> (usize, Option<Vec<String>>),
 ) -> bool {
     rules.iter().fold(true, |fine, &(name, text)| {
-        let (states, story) = explore(name);
-        let is_safe = story.is_none();
+        let (states, counterexample) = explore(name);
+        let is_safe = counterexample.is_none();
         println!("{name:<22} {} ({states} states): {text}", if is_safe { "safe" } else { "BROKEN" });
-        print_steps(&story.unwrap_or_default());
+        print_steps(&counterexample.unwrap_or_default());
         fine && is_safe == safe.contains(&name)
     })
 }
@@ -190,7 +190,7 @@ fn main() {
             })
         }
         Some("fence") => fences(),
-        Some("claims") => directory_delegations(),
+        Some("delegations" | "claims") => directory_delegations(),
         Some("volumes") => life_of_a_volume(),
         Some("locks") => host_locks(),
         Some("lookups") => lookups_without_a_round(),
@@ -204,7 +204,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | claims | volumes | locks | lookups | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | lookups | walk SECONDS [SEED]"
             );
             false
         }

@@ -21,16 +21,16 @@ pub(crate) fn explore<S: Copy + Eq + Hash>(
                 }
                 reached.insert(state, Some(from));
                 if is_bad(&state) {
-                    let mut story = Vec::new();
+                    let mut counterexample = Vec::new();
                     let mut at = state;
                     while let Some(before) = reached[&at] {
                         let how =
                             successors(&before).into_iter().find(|(_, s)| *s == at).map(|(name, _)| name);
-                        story.push(how.unwrap_or_default());
+                        counterexample.push(how.unwrap_or_default());
                         at = before;
                     }
-                    story.reverse();
-                    return (reached.len(), Some(story));
+                    counterexample.reverse();
+                    return (reached.len(), Some(counterexample));
                 }
                 later.push(state);
             }

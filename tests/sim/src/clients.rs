@@ -20,12 +20,12 @@ use crate::fail_points;
 use crate::hosts::{ROOT_GROUP, Servers};
 use crate::leases::Leases;
 use crate::passing_volumes::make_and_remove;
-use crate::startup::{ClientNet, LOOK, PATIENCE, bring_up, wait_until_whole};
+use crate::startup::{ClientNet, LOOK, TIMEOUT, bring_up, wait_until_whole};
 
 /// Workloads that always run, in addition to one that the seed may choose.
 const NAMES: [&str; 5] = ["append", "cells", "namespace", "files", "bank"];
 /// Time limit for the clients to end after the last fault, and then for the cluster to recover.
-const WHOLE_PATIENCE: Duration = Duration::from_secs(180);
+const WHOLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Number of snapshots kept at a time.
 const SNAPSHOTS: u64 = 3;
 
@@ -201,8 +201,7 @@ impl Stage {
 
     async fn make_snapshots(&self, number: &mut u64) -> Result<()> {
         let environment = self.net.environment();
-        let client =
-            Gfs::connect(self.servers.masters()).environment(&environment).patience(PATIENCE).await?;
+        let client = Gfs::connect(self.servers.masters()).environment(&environment).patience(TIMEOUT).await?;
         let sources = self.snapshot_sources();
         while tokio::time::timeout(self.servers.plan.snapshots, self.wait_for(Phase::Heal)).await.is_err() {
             *number += 1;
@@ -255,13 +254,13 @@ impl Stage {
         self.wait_for(Phase::Heal).await;
         let healed = Instant::now();
         while self.clients_at_work.get() > 0 {
-            if healed.elapsed() > WHOLE_PATIENCE {
+            if healed.elapsed() > WHOLE_TIMEOUT {
                 bail!("the clients of {} hosts did not end in time", self.clients_at_work.get());
             }
             sleep(LOOK).await;
         }
         self.phase.set(Phase::Look);
-        if let Err(error) = wait_until_whole(&client, servers, WHOLE_PATIENCE).await {
+        if let Err(error) = wait_until_whole(&client, servers, WHOLE_TIMEOUT).await {
             self.findings.borrow_mut().push(format!("the cluster did not recover in time: {error:#}"));
             return Ok(());
         }
@@ -304,7 +303,7 @@ impl Stage {
     async fn compare(&self, client: &Gfs, path: &str) -> Result<()> {
         let file = client.open(path).await?;
         for chunk in client.admin().chunks(&file).await? {
-            let until = Instant::now() + WHOLE_PATIENCE;
+            let until = Instant::now() + WHOLE_TIMEOUT;
             loop {
                 let comparison = client.admin().compare_replicas(&file, chunk.index).await?;
                 let all = comparison.replicas.len() >= chunk.goal as usize;

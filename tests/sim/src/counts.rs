@@ -22,7 +22,7 @@ use crate::environment::{self, messages_sent};
 use crate::hosts::{ROOT_GROUP, Role, Servers};
 use crate::plan::Plan;
 use crate::run::{data_directory, start_hosts};
-use crate::startup::{ClientNet, LOOK, PATIENCE, bring_up};
+use crate::startup::{ClientNet, LOOK, TIMEOUT, bring_up};
 
 /// Files that each client creates.
 const CREATES: u64 = 500;
@@ -122,7 +122,7 @@ async fn work(servers: &Servers, net: &Arc<ClientNet>, progress: &Progress, grou
     while !progress.is_up.get() {
         sleep(LOOK).await;
     }
-    let client = Gfs::connect(servers.masters()).environment(&net.environment()).patience(PATIENCE).await?;
+    let client = Gfs::connect(servers.masters()).environment(&net.environment()).patience(TIMEOUT).await?;
     let directory = format!("{}/files", servers.plan.prefix_of(group));
     client.create_dir(&directory).await?;
     client.create(format!("{directory}/first")).await?;

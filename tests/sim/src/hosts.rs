@@ -82,7 +82,7 @@ pub(crate) struct Servers {
     pub(crate) all: Rc<BTreeMap<String, Rc<Server>>>,
     /// The groups whose masters should run.
     wanted: Rc<RefCell<BTreeSet<usize>>>,
-    /// The file in which the first master of a closed cluster keeps the invitation for chunkservers.
+    /// The file in which the first master of a secured cluster keeps the invitation for chunkservers.
     invitations: PathBuf,
 }
 
@@ -179,7 +179,7 @@ impl Servers {
     /// Where a server finds its invitation.
     fn invitation_for(&self, role: Role) -> InvitationSource {
         match role {
-            _ if !self.plan.is_closed() => InvitationSource::None,
+            _ if !self.plan.is_secured() => InvitationSource::None,
             Role::Master | Role::Shadow => InvitationSource::File(self.invitations.with_extension("master")),
             Role::Chunkserver => InvitationSource::File(self.invitations.clone()),
         }
@@ -280,7 +280,7 @@ impl Server {
         let port = if moves && self.life.get() % 2 == 1 { MASTER_PORTS[1] } else { MASTER_PORTS[0] };
         let listener =
             environment.net.listen(&format!("0.0.0.0:{port}")).await.map_err(Error::unavailable)?;
-        let creates_closed_cluster = self.name == FIRST_MASTER && plan.is_closed();
+        let creates_secured_cluster = self.name == FIRST_MASTER && plan.is_secured();
         let config = NodeConfig {
             timers: Timers {
                 heartbeat: plan.heartbeat,
@@ -293,9 +293,9 @@ impl Server {
             // The machine's free space must not influence a run; fail points simulate full disks.
             headroom_bytes: None,
             access: AccessConfig {
-                closed: creates_closed_cluster,
+                closed: creates_secured_cluster,
                 invitation: servers.invitation_for(self.role),
-                invite_file: creates_closed_cluster.then(|| servers.invitations.clone()),
+                invite_file: creates_secured_cluster.then(|| servers.invitations.clone()),
             },
             ..NodeConfig::new(self.life_directory(), format!("{}:{port}", self.name))
         };
@@ -340,7 +340,7 @@ impl Server {
         let store = Store::open(&directories, options, files, &*environment.random)
             .map_err(|error| Error::unavailable(format!("store: {error}")))?;
         *self.store.borrow_mut() = Some(store.clone());
-        let directories = if plan.is_closed() {
+        let directories = if plan.is_secured() {
             // The store is open already. The server keeps only its credentials here, in real files.
             std::fs::create_dir_all(&self.directory).map_err(Error::internal)?;
             vec![self.directory.clone()]

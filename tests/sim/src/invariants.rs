@@ -18,8 +18,8 @@ use crate::kept_replicas::KeptReplicas;
 /// Largest difference between a master's clock and the common time of the masters (decision 0023), plus a
 /// second.
 const CLOCKS_APART: Duration = Duration::from_secs(6);
-/// Maximum number of findings.
-const FINDINGS_MAX: usize = 20;
+/// Maximum number of violations.
+const VIOLATIONS_MAX: usize = 20;
 
 /// The history of one group of masters.
 #[derive(Default)]
@@ -46,7 +46,7 @@ pub(crate) struct Probe {
 
 impl Probe {
     fn find(&mut self, what: String) {
-        if self.findings.len() < FINDINGS_MAX {
+        if self.findings.len() < VIOLATIONS_MAX {
             self.findings.push(what);
         }
     }
@@ -124,8 +124,8 @@ impl Probe {
             let number = servers.nodes(*group).next().map(|node| Group::of_id(node.id().raw()));
             views.extend(number.zip(view));
         }
-        for finding in self.kept_replicas.check(servers, &views) {
-            self.find(finding);
+        for violation in self.kept_replicas.check(servers, &views) {
+            self.find(violation);
         }
     }
 

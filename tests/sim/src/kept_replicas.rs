@@ -43,7 +43,7 @@ impl KeptReplicas {
         }
     }
 
-    /// Returns the findings. `views` has the newest state that was ever applied, of each group that shows it now.
+    /// Returns the violations. `views` has the newest state that was ever applied, of each group that shows it now.
     pub(crate) fn check(&mut self, servers: &Servers, views: &BTreeMap<Group, ReadView>) -> Vec<String> {
         for server in servers.of(Role::Chunkserver) {
             let store = server.store.borrow();
@@ -56,19 +56,20 @@ impl KeptReplicas {
                 );
             }
         }
-        let mut findings = Vec::new();
+        let mut violations = Vec::new();
         self.gone.retain(|(id, name, handle)| {
             let group = Group::of_id(handle.raw());
             let Some(view) = views.get(&group) else { return true };
             // The server may have got the chunk again since.
             let is_back = self.seen.get(name).is_some_and(|seen| seen.handles.contains(handle));
             if !is_back && read::chunk(view, *handle).is_ok_and(|chunk| chunk.members.contains(id)) {
-                findings.push(format!("{name} has deleted its replica of {handle}, which {group} counts on"));
+                violations
+                    .push(format!("{name} has deleted its replica of {handle}, which {group} counts on"));
             } else {
                 *self.deleted.entry(group).or_default() += 1;
             }
             false
         });
-        findings
+        violations
     }
 }

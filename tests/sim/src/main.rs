@@ -46,7 +46,7 @@ enum Command {
         /// Simulated time in which clients work under faults: 30s, 500ms, 2m.
         #[arg(long, default_value = "60s", value_parser = parse_time)]
         time: Duration,
-        /// Have two volumes, and make and remove others. Odd seeds have a closed cluster.
+        /// Have two metadata volumes, and make and remove others. Odd seeds have a secured cluster.
         #[arg(long)]
         volumes: bool,
         /// Keep the trace and the histories even if the run is good.

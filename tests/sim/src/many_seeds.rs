@@ -28,8 +28,8 @@ const REAL_TIME_MAX: Duration = Duration::from_secs(600);
 const REAL_TIMES_MAX: u32 = 30;
 /// Faults can keep a cluster down for all of a short run. Its seed then gets one run that is this many times as long.
 const PROLONGATION: u32 = 3;
-/// Maximum number of findings printed per seed.
-const FINDINGS_MAX: usize = 5;
+/// Maximum number of violations printed per seed.
+const VIOLATIONS_MAX: usize = 5;
 
 /// Parses `0..100`.
 pub(crate) fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
@@ -193,8 +193,8 @@ pub(crate) fn sweep(seeds: Range<u64>, how: &Sweep) -> Result<bool> {
             continue;
         }
         let time = prolonged.get(&seed).copied().unwrap_or(how.time);
-        // A run with a closed cluster does not repeat exactly.
-        if how.twice && report.good && !(how.has_volumes && plan::has_closed_cluster(seed)) {
+        // A run with a secured cluster does not repeat exactly.
+        if how.twice && report.good && !(how.has_volumes && plan::has_secured_cluster(seed)) {
             match hashes.remove(&seed) {
                 None => {
                     hashes.insert(seed, report.hash);
@@ -346,7 +346,7 @@ fn print_failure(report: &Report, time: Duration, how: &Sweep) -> Result<()> {
     print_line(&format!("seed {seed} FAILED: {}", plan::command(seed, time, how.has_volumes)))?;
     let groups = [("finding", &report.findings), ("doubt", &report.doubts), ("note", &report.notes)];
     for (kind, lines) in groups {
-        for line in lines.iter().take(FINDINGS_MAX) {
+        for line in lines.iter().take(VIOLATIONS_MAX) {
             print_line(&format!("  {kind}: {line}"))?;
         }
     }
@@ -366,16 +366,16 @@ mod tests {
 
     #[test]
     fn a_report_is_good_only_if_its_process_succeeds() {
-        let patience = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         let report = Report { good: true, notes: vec!["n".repeat(1000); 300], ..Report::default() };
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), serde_json::to_string(&report).unwrap()).unwrap();
         let print = format!("cat {path}; cat {path} >&2", path = file.path().display());
-        let good = report_of(&print, patience);
+        let good = report_of(&print, timeout);
         assert!(good.good && good.seed == 7 && good.notes.len() == 300);
-        let bad = report_of(&format!("{print}; exit 3"), patience);
+        let bad = report_of(&format!("{print}; exit 3"), timeout);
         assert!(!bad.good && bad.findings[0].contains("failed after its report"), "{:?}", bad.findings);
-        let none = report_of("echo oh >&2; exit 1", patience);
+        let none = report_of("echo oh >&2; exit 1", timeout);
         assert!(!none.good && none.findings[0].contains("without a report"), "{:?}", none.findings);
         assert_eq!(none.notes, ["oh"]);
     }

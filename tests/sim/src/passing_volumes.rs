@@ -8,10 +8,10 @@ use gfs_proto::Environment;
 use tokio::time::sleep;
 
 use crate::hosts::Servers;
-use crate::startup::{PATIENCE, persist_for};
+use crate::startup::{TIMEOUT, persist_for};
 
 /// How long a step may take after the last fault.
-const STEP_PATIENCE: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// One file is stored as a draft, and the other needs a grant.
 const FILE_BYTES: [usize; 2] = [1_000, 1_200_000];
 /// Longest time for which the master of a removed volume goes on deleting replicas.
@@ -24,30 +24,30 @@ pub(crate) async fn make_and_remove(
     group: usize,
 ) -> Result<()> {
     let path = &servers.plan.path_of(group);
-    let patience = servers.plan.time + STEP_PATIENCE;
+    let timeout = servers.plan.time + STEP_TIMEOUT;
     let connect =
-        async || Ok(Gfs::connect(servers.masters()).environment(environment).patience(PATIENCE).await?);
-    let client = persist_for(patience, connect).await.context("no connection")?;
+        async || Ok(Gfs::connect(servers.masters()).environment(environment).patience(TIMEOUT).await?);
+    let client = persist_for(timeout, connect).await.context("no connection")?;
     servers.set_wanted(group, true);
     let serving = async || {
         let volume = find_volume(&client, path).await?;
         volume.filter(|volume| volume.state == VolumeState::Serving).context("it is not listed as serving")
     };
-    let volume = persist_for(patience, serving).await.context("it does not start")?;
+    let volume = persist_for(timeout, serving).await.context("it does not start")?;
     for bytes in FILE_BYTES {
         let file = &format!("{path}/{bytes}");
         let mut content = volume.cluster.to_string().into_bytes().repeat(bytes / 32 + 1);
         content.truncate(bytes);
         let write = async || Ok(client.write(file, content.clone()).await?);
-        let written = persist_for(patience, write).await.context("it takes no file")?;
+        let written = persist_for(timeout, write).await.context("it takes no file")?;
         ensure!(written.volume() == volume.number, "{file} is in the group {}", written.volume());
-        let read = persist_for(patience, async || Ok(client.read(file).await?)).await;
+        let read = persist_for(timeout, async || Ok(client.read(file).await?)).await;
         ensure!(read.context("it has lost a file")?[..] == content[..], "{file} has changed");
     }
-    persist_for(patience, async || empty_and_remove(&client, path).await)
+    persist_for(timeout, async || empty_and_remove(&client, path).await)
         .await
         .context("it can't be removed")?;
-    let exists = persist_for(patience, async || Ok(client.exists(path).await?)).await;
+    let exists = persist_for(timeout, async || Ok(client.exists(path).await?)).await;
     ensure!(!exists.context("its path can't be looked up")?, "its directory outlives it");
     sleep(Duration::from_millis(environment.random.below(SWEEP_MS_MAX))).await;
     servers.set_wanted(group, false);

@@ -24,9 +24,9 @@ const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 
 /// Wall time at the start of a run: 2026.
 const EPOCH_MS: u64 = 1_767_225_600_000;
-/// The same in a closed cluster. Clients check certificates by the machine's clock, which starts at 1970 here, and a
+/// The same in a secured cluster. Clients check certificates by the machine's clock, which starts at 1970 here, and a
 /// certificate is valid from a day before it was signed.
-const CLOSED_EPOCH_MS: u64 = 12 * 3_600_000;
+const SECURED_EPOCH_MS: u64 = 12 * 3_600_000;
 
 /// The path of the volumes that are made and removed during a run, one after the other.
 const PASSING_PATH: &str = "/passing/volume";
@@ -40,7 +40,7 @@ pub(crate) struct Volumes {
     pub(crate) masters: usize,
     /// Maximum number of volumes that are made and removed while faults happen. Each has one master.
     pub(crate) passing: usize,
-    pub(crate) is_closed: bool,
+    pub(crate) is_secured: bool,
 }
 
 /// The parameters of one run.
@@ -180,8 +180,8 @@ fn segments(seed: u64, drawn: u32) -> u32 {
     if segment_bytes(seed, 1) < SEGMENT_OF_TWO_BYTES_MIN { drawn.max(SEGMENTS_SMALL_MIN) } else { drawn }
 }
 
-/// Whether the cluster is closed, if the seed runs with volumes.
-pub(crate) fn has_closed_cluster(seed: u64) -> bool {
+/// Whether the cluster is secured, if the seed runs with volumes.
+pub(crate) fn has_secured_cluster(seed: u64) -> bool {
     seed % 2 == 1
 }
 
@@ -246,17 +246,17 @@ impl Plan {
     /// The same plan with two lasting volumes and some passing ones.
     pub(crate) fn with_volumes(self) -> Self {
         let masters = if StdRng::seed_from_u64(self.seed ^ 0x7015).random_bool(0.25) { 1 } else { 3 };
-        let is_closed = has_closed_cluster(self.seed);
-        let volumes = Some(Volumes { lasting: 2, masters, passing: 4, is_closed });
+        let is_secured = has_secured_cluster(self.seed);
+        let volumes = Some(Volumes { lasting: 2, masters, passing: 4, is_secured });
         // A clock can't be a year slow in 1970.
-        let liar = self.liar.filter(|_| !is_closed);
+        let liar = self.liar.filter(|_| !is_secured);
         Self { volumes, liar, ..self }
     }
 
     /// A cluster without faults, in which each group has three masters, and all times are fixed.
     pub(crate) fn for_counts(groups: usize) -> Self {
         let millisecond = Duration::from_millis(1);
-        let volumes = Volumes { lasting: groups - 1, masters: 3, passing: 0, is_closed: false };
+        let volumes = Volumes { lasting: groups - 1, masters: 3, passing: 0, is_secured: false };
         Self {
             masters: 3,
             moves: false,
@@ -282,12 +282,12 @@ impl Plan {
         command(self.seed, self.time, self.volumes.is_some())
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
-        self.volumes.is_some_and(|volumes| volumes.is_closed)
+    pub(crate) fn is_secured(&self) -> bool {
+        self.volumes.is_some_and(|volumes| volumes.is_secured)
     }
 
     pub(crate) fn epoch_ms(&self) -> u64 {
-        if self.is_closed() { CLOSED_EPOCH_MS } else { EPOCH_MS }
+        if self.is_secured() { SECURED_EPOCH_MS } else { EPOCH_MS }
     }
 
     /// The root group and the lasting volumes.

@@ -37,7 +37,7 @@ const TCP_CAPACITY: usize = 65_536;
 /// The file system for the masters' databases, and the prefix of their directories.
 const MEMORY: &str = "/dev/shm";
 const DATA: &str = "gfs-sim-";
-/// Maximum length of each list in a report: findings, doubts and notes.
+/// Maximum length of each list in a report: violations, doubts and notes.
 const LINES_MAX: usize = 100;
 /// Stack of the thread that runs all hosts.
 const STACK_BYTES: usize = 64 << 20;
@@ -298,7 +298,7 @@ impl Run<'_> {
             report.unknown += verdict.unknown;
             let hash = serde_json::to_string(&verdict)?;
             trace.note(&format!("{name}: {hash}"));
-            report.findings.extend(verdict.findings.iter().map(|finding| format!("{name}: {finding}")));
+            report.findings.extend(verdict.findings.iter().map(|violation| format!("{name}: {violation}")));
             if ended || verdict.validity == Validity::Bad {
                 report.doubts.extend(verdict.doubts.iter().map(|doubt| format!("{name}: {doubt}")));
             }

@@ -17,13 +17,13 @@ use crate::hosts::{FIRST_MASTER, ROOT_GROUP, Servers};
 /// How often tasks check a condition.
 pub(crate) const LOOK: Duration = Duration::from_millis(20);
 /// Timeout of one call.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the cluster may take to start.
-const UP_PATIENCE: Duration = Duration::from_secs(60);
+const UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two attempts that ask the masters.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// The network of all clients. In a closed cluster it shows a token, once there is one.
+/// The network of all clients. In a secured cluster it shows a token, once there is one.
 pub(crate) struct ClientNet {
     plain: Environment,
     logged_in: OnceLock<Arc<dyn Net>>,
@@ -47,7 +47,7 @@ impl ClientNet {
         let master = servers.all.get(FIRST_MASTER).context("there is no master")?;
         let gate = Gate::open(&[master.life_directory()], &self.plain)?;
         let as_master = Environment { net: gate.net(self.plain.net.clone()), ..self.plain.clone() };
-        let client = Gfs::connect(servers.masters()).environment(&as_master).patience(PATIENCE).await?;
+        let client = Gfs::connect(servers.masters()).environment(&as_master).patience(TIMEOUT).await?;
         let token = client.admin().replace_user(&User::new("operator", UserKind::Admin, 0, 0)).await?;
         let net: Arc<dyn Net> = token_net(self.plain.net.clone(), vec![token], None)?;
         self.logged_in.get_or_init(|| net);
@@ -67,12 +67,12 @@ impl Net for ClientNet {
     }
 }
 
-/// Repeats an attempt until it succeeds. After `patience`, fails with its last error.
+/// Repeats an attempt until it succeeds. After `timeout`, fails with its last error.
 pub(crate) async fn persist_for<T>(
-    patience: Duration,
+    timeout: Duration,
     mut attempt: impl AsyncFnMut() -> Result<T>,
 ) -> Result<T> {
-    let until = Instant::now() + patience;
+    let until = Instant::now() + timeout;
     loop {
         match attempt().await {
             Err(_) if Instant::now() <= until => sleep(AGAIN).await,
@@ -83,12 +83,12 @@ pub(crate) async fn persist_for<T>(
 
 /// Waits for the root group, starts the lasting volumes, and returns a client.
 pub(crate) async fn bring_up(servers: &Servers, net: &Arc<ClientNet>) -> Result<Gfs> {
-    if servers.plan.is_closed() {
-        persist_for(UP_PATIENCE, async || net.log_in(servers).await).await.context("no login")?;
+    if servers.plan.is_secured() {
+        persist_for(UP_TIMEOUT, async || net.log_in(servers).await).await.context("no login")?;
     }
-    let until = Instant::now() + UP_PATIENCE;
+    let until = Instant::now() + UP_TIMEOUT;
     let client = loop {
-        match Gfs::connect(servers.masters()).environment(&net.environment()).patience(PATIENCE).await {
+        match Gfs::connect(servers.masters()).environment(&net.environment()).patience(TIMEOUT).await {
             Ok(client) => break client,
             Err(error) if Instant::now() > until => return Err(error).context("no leader"),
             Err(_) => sleep(LOOK).await,
@@ -96,16 +96,16 @@ pub(crate) async fn bring_up(servers: &Servers, net: &Arc<ClientNet>) -> Result<
     };
     for group in servers.plan.lasting_groups() {
         servers.set_wanted(group, true);
-        let whole = persist_for(UP_PATIENCE, async || check_is_whole(&client, servers, group).await);
+        let whole = persist_for(UP_TIMEOUT, async || check_is_whole(&client, servers, group).await);
         whole.await.with_context(|| format!("{} does not start", servers.plan.path_of(group)))?;
     }
     Ok(client)
 }
 
 /// Waits until all lasting groups have all their masters, chunkservers and replicas.
-pub(crate) async fn wait_until_whole(client: &Gfs, servers: &Servers, patience: Duration) -> Result<()> {
+pub(crate) async fn wait_until_whole(client: &Gfs, servers: &Servers, timeout: Duration) -> Result<()> {
     for group in servers.plan.lasting_groups() {
-        let whole = persist_for(patience, async || check_is_whole(client, servers, group).await);
+        let whole = persist_for(timeout, async || check_is_whole(client, servers, group).await);
         whole.await.with_context(|| servers.plan.path_of(group))?;
     }
     Ok(())

@@ -96,7 +96,7 @@ fn correct_histories_are_accepted() {
     ] {
         let verdict = judge(&format!("{script}; sums /d -> 0 0"));
         let others: Vec<_> =
-            verdict.findings.iter().filter(|finding| !finding.starts_with("lost: ")).collect();
+            verdict.findings.iter().filter(|violation| !violation.starts_with("lost: ")).collect();
         assert!(others.is_empty() && verdict.doubts.is_empty(), "{script} {verdict:?}");
     }
 }
@@ -123,13 +123,15 @@ fn final_lengths_must_match_the_chunks() {
     ] {
         assert!(good.contains(from), "{from}");
         let verdict = judge(&good.replace(from, to));
-        let is_found = verdict.findings.iter().any(|finding| finding.starts_with(kind));
+        let is_found = verdict.findings.iter().any(|violation| violation.starts_with(kind));
         assert!(is_found, "{kind}: {to}: {verdict:?}");
     }
     // The masters learn the last changes when the leases end. A wrong clock delays this, so the masters may
     // still report an old state.
     let late = good.replace("105@3", "105@1");
-    assert!(!judge(&format!("clock; {late}")).findings.iter().any(|finding| finding.contains("unnoticed")));
+    assert!(
+        !judge(&format!("clock; {late}")).findings.iter().any(|violation| violation.contains("unnoticed"))
+    );
 }
 
 #[test]
@@ -154,7 +156,7 @@ fn wrong_answers_during_the_run_are_found() {
         ("refused", "put /d/f 9 -> 9@1; sync /d/f -> no"),
     ] {
         let verdict = judge(script);
-        assert!(verdict.findings.iter().any(|finding| finding.starts_with(kind)), "{script} {verdict:?}");
+        assert!(verdict.findings.iter().any(|violation| violation.starts_with(kind)), "{script} {verdict:?}");
     }
 }
 

@@ -6,7 +6,7 @@ use crate::history::verdict::Validity;
 
 /// Writes a history in which each line comes a millisecond after the last.
 #[derive(Default)]
-struct Story {
+struct Script {
     lines: Vec<Event<Call, Reply>>,
     now_ns: u64,
 }
@@ -23,13 +23,13 @@ fn counter(count: u64, tag: u64) -> Counter {
     Counter { count, tag }
 }
 
-impl Story {
+impl Script {
     /// Turn 1 has raised both counters of the `flock` lock. Then a fault has begun.
     fn new() -> Self {
-        let mut story = Self::default();
-        story.lock(1, 10).raise(1, Place::Other, counter(0, 0)).raise(1, Place::Locked, counter(0, 0));
-        story.unlock(1).mark("begin cut");
-        story
+        let mut script = Self::default();
+        script.lock(1, 10).raise(1, Place::Other, counter(0, 0)).raise(1, Place::Locked, counter(0, 0));
+        script.unlock(1).mark("begin cut");
+        script
     }
 
     fn tick(&mut self) -> u64 {
@@ -104,13 +104,14 @@ const FIRST: Counter = Counter { count: 1, tag: 1 };
 
 #[track_caller]
 fn assert_finds(verdict: &Verdict, words: &[&str]) {
-    let found: Vec<&str> = verdict.findings.iter().filter_map(|finding| finding.split(':').next()).collect();
+    let found: Vec<&str> =
+        verdict.findings.iter().filter_map(|violation| violation.split(':').next()).collect();
     assert_eq!((&found[..], verdict.doubts.len()), (words, 0), "{verdict:?}");
 }
 
 #[test]
 fn holders_in_turn_are_good() {
-    let verdict = Story::new().lock(2, 11).raise(2, Place::Other, FIRST).unlock(2).end(counter(2, 2), FIRST);
+    let verdict = Script::new().lock(2, 11).raise(2, Place::Other, FIRST).unlock(2).end(counter(2, 2), FIRST);
     assert_finds(&verdict, &[]);
     assert_eq!(
         ["granted", "lost", "increments"].map(|what| verdict.counts[&format!("locks.{what}")]),
@@ -120,41 +121,42 @@ fn holders_in_turn_are_good() {
 
 #[test]
 fn write_after_the_next_grant_shows_two_holders() {
-    let mut story = Story::new();
-    story.lock(2, 11).lock(3, 12).raise(3, Place::Other, FIRST).raise(2, Place::Locked, FIRST);
-    assert_finds(&story.end(counter(2, 3), counter(2, 2)), &["two holders"]);
+    let mut script = Script::new();
+    script.lock(2, 11).lock(3, 12).raise(3, Place::Other, FIRST).raise(2, Place::Locked, FIRST);
+    assert_finds(&script.end(counter(2, 3), counter(2, 2)), &["two holders"]);
 }
 
 #[test]
 fn holder_that_lost_its_lock_may_try_to_write() {
-    let mut story = Story::new();
-    story.lock(2, 11).lock(3, 12).raise(3, Place::Other, FIRST).try_raise(2, Place::Other, FIRST, unknown());
-    let verdict = story.end(counter(2, 3), FIRST);
+    let mut script = Script::new();
+    script.lock(2, 11).lock(3, 12).raise(3, Place::Other, FIRST).try_raise(2, Place::Other, FIRST, unknown());
+    let verdict = script.end(counter(2, 3), FIRST);
     assert_finds(&verdict, &[]);
     assert_eq!(verdict.counts["locks.lost"], 1);
 }
 
 #[test]
 fn late_write_that_lands_loses_an_increment() {
-    let mut story = Story::new();
-    story.lock(2, 11).lock(3, 12).raise(3, Place::Other, FIRST).try_raise(2, Place::Other, FIRST, unknown());
-    assert_finds(&story.end(counter(2, 2), FIRST), &["lost"]);
+    let mut script = Script::new();
+    script.lock(2, 11).lock(3, 12).raise(3, Place::Other, FIRST).try_raise(2, Place::Other, FIRST, unknown());
+    assert_finds(&script.end(counter(2, 2), FIRST), &["lost"]);
 }
 
 #[test]
 fn stale_read_loses_an_increment_in_either_file() {
     for place in Place::ALL {
-        let mut story = Story::new();
-        story.lock(2, 11).raise(2, place, counter(0, 0)).unlock(2);
+        let mut script = Script::new();
+        script.lock(2, 11).raise(2, place, counter(0, 0)).unlock(2);
         let [other, locked] = Place::ALL.map(|at| if at == place { counter(1, 2) } else { FIRST });
-        assert_finds(&story.end(other, locked), &["lost"]);
+        assert_finds(&script.end(other, locked), &["lost"]);
     }
 }
 
 #[test]
 fn unknown_increment_may_count_and_a_refused_one_must_not() {
-    let judge =
-        |outcome, last| Story::new().lock(2, 11).try_raise(2, Place::Locked, FIRST, outcome).end(FIRST, last);
+    let judge = |outcome, last| {
+        Script::new().lock(2, 11).try_raise(2, Place::Locked, FIRST, outcome).end(FIRST, last)
+    };
     let refused = || Outcome::refused("the lock is lost".into());
     assert_finds(&judge(unknown(), FIRST), &[]);
     assert_finds(&judge(unknown(), counter(2, 2)), &[]);
@@ -167,16 +169,16 @@ fn unknown_increment_may_count_and_a_refused_one_must_not() {
 #[test]
 fn token_that_falls_or_repeats_is_found() {
     for (token, words) in [(9, &["token"][..]), (10, &["token"]), (11, &[])] {
-        assert_finds(&Story::new().lock(2, token).unlock(2).end(FIRST, FIRST), words);
+        assert_finds(&Script::new().lock(2, token).unlock(2).end(FIRST, FIRST), words);
     }
 }
 
 #[test]
 fn grant_that_arrives_late_is_good_unless_it_is_used() {
     let late = || {
-        let mut story = Story::new();
-        story.ask(2).lock(3, 12).raise(3, Place::Other, FIRST).unlock(3).grant(2, 11);
-        story
+        let mut script = Script::new();
+        script.ask(2).lock(3, 12).raise(3, Place::Other, FIRST).unlock(3).grant(2, 11);
+        script
     };
     assert_finds(&late().end(counter(2, 3), FIRST), &[]);
     assert_finds(&late().raise(2, Place::Locked, FIRST).end(counter(2, 3), counter(2, 2)), &["token"]);
@@ -185,14 +187,14 @@ fn grant_that_arrives_late_is_good_unless_it_is_used() {
 #[test]
 fn silent_holder_must_not_keep_its_lock_for_a_minute() {
     let judge = |fault: &str, passes_on: bool| {
-        let mut story = Story::new();
-        story.mark(&format!("begin {fault}")).lock(2, 11).now_ns += 40 * SECOND_NS;
+        let mut script = Script::new();
+        script.mark(&format!("begin {fault}")).lock(2, 11).now_ns += 40 * SECOND_NS;
         if passes_on {
-            story.lock(3, 12).raise(3, Place::Other, FIRST).unlock(3);
+            script.lock(3, 12).raise(3, Place::Other, FIRST).unlock(3);
         }
-        story.now_ns += 20 * SECOND_NS;
-        let verdict = story.end(if passes_on { counter(2, 3) } else { FIRST }, FIRST);
-        verdict.findings.iter().any(|finding| finding.starts_with("stuck") && finding.contains("Flock"))
+        script.now_ns += 20 * SECOND_NS;
+        let verdict = script.end(if passes_on { counter(2, 3) } else { FIRST }, FIRST);
+        verdict.findings.iter().any(|violation| violation.starts_with("stuck") && violation.contains("Flock"))
     };
     assert!(judge("holder-cut-60s", false));
     assert!(!judge("holder-cut-60s", true));
@@ -201,20 +203,20 @@ fn silent_holder_must_not_keep_its_lock_for_a_minute() {
 
 #[test]
 fn failure_without_a_fault_is_found() {
-    let mut story = Story::new();
-    story.lines.pop();
-    story.ask(2).answer(2, ok(Reply::InUse)).ask(3).answer(3, unknown());
-    assert_finds(&story.end(FIRST, FIRST), &["failed without a fault"]);
+    let mut script = Script::new();
+    script.lines.pop();
+    script.ask(2).answer(2, ok(Reply::InUse)).ask(3).answer(3, unknown());
+    assert_finds(&script.end(FIRST, FIRST), &["failed without a fault"]);
 }
 
 #[test]
 fn file_without_a_whole_counter_is_found() {
-    let mut story = Story::new();
-    story.call(Kind::Flock, 2, Action::Read { place: Place::Other }).answer(2, ok(Reply::Value(None)));
-    assert_finds(&story.end(FIRST, FIRST), &["torn"]);
+    let mut script = Script::new();
+    script.call(Kind::Flock, 2, Action::Read { place: Place::Other }).answer(2, ok(Reply::Value(None)));
+    assert_finds(&script.end(FIRST, FIRST), &["torn"]);
 }
 
 #[test]
 fn history_without_last_reads_is_inconclusive() {
-    assert_eq!(Story::new().mark("heal").verdict().validity, Validity::Unknown);
+    assert_eq!(Script::new().mark("heal").verdict().validity, Validity::Unknown);
 }

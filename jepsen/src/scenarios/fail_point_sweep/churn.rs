@@ -9,7 +9,7 @@ use bytes::Bytes;
 use gfs_client::fs::{Durability, Gfs};
 
 /// Timeout of a call.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(150);
 /// Size of a write that is pushed along the chain.
@@ -31,14 +31,14 @@ pub(super) async fn churn(masters: Vec<String>) {
 fn die(masters: &[String]) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let client = Gfs::connect(masters).patience(PATIENCE).await?;
+        let client = Gfs::connect(masters).patience(TIMEOUT).await?;
         client.create_dir("/churn").parents().await?;
         Ok(())
     })
 }
 
 async fn round(masters: &[String], number: u64, durability: Durability) -> Result<()> {
-    let client = Gfs::connect(masters).patience(PATIENCE).durability(durability).await?;
+    let client = Gfs::connect(masters).patience(TIMEOUT).durability(durability).await?;
     let path = format!("/churn-{number}");
     let copy = format!("/churn-{number}-copy");
     let file = client.create(&path).await?;

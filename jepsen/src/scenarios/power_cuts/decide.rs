@@ -9,7 +9,7 @@ use gfs_client::fs::{Admin, File, Gfs};
 use gfs_client::{CheckedChunk, CheckedReplica, ChunkHealth, Error};
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId};
 
-use super::judge::{AGAIN, PATIENCE, patiently, replica};
+use super::judge::{AGAIN, TIMEOUT, replica, with_retries};
 
 /// What became of a chunk that could not be read.
 pub(super) enum Decided {
@@ -64,7 +64,7 @@ pub(super) async fn decide(client: &Gfs, file: &File, path: &str, index: u32) ->
 
 /// The chunk if it waits for a decision; `None` if it can be read.
 async fn waiting(client: &Gfs, file: &File, index: u32) -> Result<Option<CheckedChunk>> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     let start = u64::from(index) * u64::from(file.chunk_bytes().raw());
     loop {
         let page = client.admin().check_chunks(file.id(), index).await?;
@@ -92,7 +92,7 @@ fn most(replica: &CheckedReplica, chunk: &CheckedChunk) -> Option<((u64, u64, u6
 
 /// Checks that the chunk has all its replicas, and that they are equal and have the decided length.
 async fn check(admin: &Admin, file: &File, index: u32, length: u32) -> gfs_client::Result<()> {
-    patiently(PATIENCE, async || {
+    with_retries(TIMEOUT, async || {
         let chunks = admin.chunks(file).await?;
         let chunk = chunks.iter().find(|chunk| chunk.index == ChunkIndex::from_raw(index));
         let chunk = chunk.ok_or_else(|| Error::unavailable("the chunk is gone"))?;

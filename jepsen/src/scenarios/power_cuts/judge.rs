@@ -17,10 +17,10 @@ use super::{Promise, Round};
 use crate::workload::append::{Scan, scan_chunks};
 
 /// How long to wait until every replica can be read.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait if a chunk may need an operator's decision. Such a chunk stays unreadable, so a longer
 /// wait is useless.
-const PATIENCE_WAITING: Duration = Duration::from_secs(8);
+const TIMEOUT_WAITING: Duration = Duration::from_secs(8);
 /// Pause between two attempts.
 pub(super) const AGAIN: Duration = Duration::from_millis(50);
 /// Bytes of one read of a replica.
@@ -87,7 +87,7 @@ pub(super) async fn look_again(round: &Round, kept: BTreeMap<String, Kept>) -> R
     let mut directories = std::collections::BTreeSet::new();
     for (path, before) in kept {
         let file = client.open(&path).await.with_context(|| format!("{path} is gone"))?;
-        let content = patiently(PATIENCE, async || {
+        let content = with_retries(TIMEOUT, async || {
             let length = file.len().await?;
             Ok(file.read_at(0, length).await?)
         });
@@ -114,11 +114,11 @@ pub(super) async fn look_again(round: &Round, kept: BTreeMap<String, Kept>) -> R
 
 /// Repeats an attempt until it succeeds or times out, because servers restart one after the other. An error
 /// about damage is returned at once.
-pub(super) async fn patiently<T>(
-    patience: Duration,
+pub(super) async fn with_retries<T>(
+    timeout: Duration,
     mut attempt: impl AsyncFnMut() -> gfs_client::Result<T>,
 ) -> gfs_client::Result<T> {
-    let until = Instant::now() + patience;
+    let until = Instant::now() + timeout;
     loop {
         match attempt().await {
             Err(error @ Error::Corrupt { .. }) => return Err(error),
@@ -144,11 +144,11 @@ impl Content {
 impl Judged {
     /// Reads a file from every current replica.
     async fn content(&mut self, admin: &Admin, file: &File, path: &str, round: &Round) -> Result<Content> {
-        let patience = match round.promise {
-            Promise::Synced => PATIENCE,
-            Promise::Replicated => PATIENCE_WAITING,
+        let timeout = match round.promise {
+            Promise::Synced => TIMEOUT,
+            Promise::Replicated => TIMEOUT_WAITING,
         };
-        let located = patiently(patience, async || {
+        let located = with_retries(timeout, async || {
             let chunks = admin.chunks(file).await?;
             // Waiting for all replicas in every round would take too long.
             let enough = |chunk: &Chunk| match (round.promise, round.waits_for_replicas) {
@@ -165,7 +165,7 @@ impl Judged {
         for chunk in located.await.with_context(|| format!("can't locate the replicas of {path}"))? {
             let start = u64::from(chunk.index.raw()) * u64::from(file.chunk_bytes().raw());
             content.bytes.resize(usize::try_from(start)?, 0);
-            match self.chunk(admin, file, &chunk, patience).await {
+            match self.chunk(admin, file, &chunk, timeout).await {
                 Ok(bytes) => content.bytes.extend_from_slice(&bytes),
                 Err(Error::Corrupt { .. }) => self.findings.push(format!("damage: {path}: {chunk:?}")),
                 Err(error) if round.promise == Promise::Synced => {
@@ -186,11 +186,12 @@ impl Judged {
         admin: &Admin,
         file: &File,
         chunk: &Chunk,
-        patience: Duration,
+        timeout: Duration,
     ) -> gfs_client::Result<Bytes> {
         let mut first: Option<Bytes> = None;
         for server in &chunk.replicas {
-            let bytes = patiently(patience, async || replica(admin, file, chunk.index, server).await).await?;
+            let bytes =
+                with_retries(timeout, async || replica(admin, file, chunk.index, server).await).await?;
             self.replicas += 1;
             match &first {
                 None => first = Some(bytes),
@@ -204,7 +205,7 @@ impl Judged {
     /// Checks that the masters report the unreadable chunks.
     async fn check_reports(&mut self, client: &Gfs) -> Result<()> {
         let waiting = self.waiting;
-        let reported = patiently(PATIENCE, async || {
+        let reported = with_retries(TIMEOUT, async || {
             let status = client.admin().cluster_status().await?;
             match status.chunks_without_replica {
                 reported if reported < waiting => {

@@ -16,7 +16,7 @@ use self::instance::{Instance, Login, ROOT, STEP_TIMEOUT, children_of, signal};
 use crate::{complaint, json_lines, printed};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn variables_of_minio_give_a_key_and_buckets_in_a_closed_cluster() {
+async fn variables_of_minio_give_a_key_and_buckets_in_a_secured_cluster() {
     let mut single = Instance::new();
     std::fs::create_dir_all(single.data().join("lost+found")).unwrap();
     let variables =
