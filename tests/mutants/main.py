@@ -100,7 +100,7 @@ def load_results(mutants: list[Mutant], again: bool) -> Results:
 
 
 def build_tests(mutants: list[Mutant], results: Results, integration: list[str]) -> tuple[Path, list[Test]]:
-    """Returns the program `gfs`, the unit tests of the crates that have mutants, and the named integration tests."""
+    """Returns `gfs`, the unit tests of the crates that have mutants, and the named integration tests."""
     copy = FOLDER / "checkout"
     if not copy.exists() and (TARGET / "release").exists():
         # The dependencies need not be compiled again.

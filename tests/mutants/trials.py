@@ -50,7 +50,7 @@ def list_tests(suite: str, program: Path, folder: Path) -> list[Test]:
 
 
 class Bench:
-    """Holds the programs in the temporary folder, where the other users of an integration test can reach them."""
+    """Holds the programs in the temporary folder, where the other users of a test can reach them."""
 
     def __init__(self, folder: Path, programs: list[Path]) -> None:
         self._folder = folder

@@ -48,7 +48,7 @@ async fn start_container(single: &mut Instance, place: &str, host: &str, command
     let mut unshare = Command::new("unshare");
     unshare.args(["--mount", "--uts", "--pid", "--fork", "--kill-child", "sh", "-ec", ENTER, "sh"]);
     unshare
-        .args([single.beside("scratch"), gfs_binary().unwrap(), workspace(), single.data()])
+        .args([single.beside("scratch"), gfs_binary().unwrap(), workspace().to_owned(), single.data()])
         .args([place, host]);
     unshare.args(as_user()).args(ROOT.variables().map(|(name, value)| format!("{name}={value}")));
     unshare
