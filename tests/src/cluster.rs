@@ -27,10 +27,12 @@ use crate::binary::gfs_binary;
 use crate::disks::Disks;
 use crate::hosts::{Hosts, Loopback};
 use crate::process::Process;
-use crate::wait::eventually;
+use crate::wait::{TIMEOUT, eventually, output_within};
 
-/// Time limit for a cluster to start, or to recover from a lost server.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a command may run. Some wait for the cluster, such as `gfs server drain`.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
+/// Timeout of one call to a group of masters.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a cluster consists of.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +52,7 @@ pub struct Shape {
     pub disk_bytes: Option<u64>,
     /// `RUST_LOG` of the servers; `None` keeps the value of this process.
     pub log: Option<&'static str>,
-    /// Whether the cluster is closed from its start. `GFS_CLOSED=1` makes that the default.
+    /// Whether the cluster is secured from its start. `GFS_SECURED=1` or `GFS_CLOSED=1` makes that the default.
     pub closed: bool,
 }
 
@@ -65,7 +67,10 @@ impl Default for Shape {
             trash: Duration::from_secs(3 * 24 * 3600),
             disk_bytes: None,
             log: None,
-            closed: std::env::var_os("GFS_CLOSED").is_some_and(|value| value == "1"),
+            closed: ["GFS_SECURED", "GFS_CLOSED"]
+                .into_iter()
+                .filter_map(std::env::var_os)
+                .any(|value| value == "1"),
         }
     }
 }
@@ -355,7 +360,7 @@ impl Cluster {
     pub async fn wait_for_end(&mut self, name: &str) -> Result<(Option<i32>, String)> {
         let server = self.server(name)?;
         let status =
-            eventually("the server exits", PATIENCE, async || server.ended()?.context("still running"))
+            eventually("the server exits", TIMEOUT, async || server.ended()?.context("still running"))
                 .await?;
         Ok((status.code(), server.log_tail()))
     }
@@ -379,7 +384,7 @@ impl Cluster {
         self.servers.get_mut(name).with_context(|| format!("no server {name}"))
     }
 
-    /// A client with the default settings.
+    /// A client of the deprecated SDK, for the tests of that SDK. Others use [`Cluster::connect`].
     ///
     /// # Errors
     /// No leader answers.
@@ -395,8 +400,7 @@ impl Cluster {
         if self.volumes_added > 0 {
             return self.ask_for_status(ROOT_GROUP).await;
         }
-        let options = Options { patience: Duration::from_secs(5), ..Options::default() };
-        Ok(self.client_with(&self.masters(), options).await?.cluster_status().await?)
+        Ok(self.connect().patience(CALL_TIMEOUT).await?.admin().cluster_status().await?)
     }
 
     /// The name of the leader.
@@ -404,7 +408,7 @@ impl Cluster {
     /// # Errors
     /// There is no leader within the time limit.
     pub async fn leader(&self) -> Result<String> {
-        eventually("a master leads", PATIENCE, async || {
+        eventually("a master leads", TIMEOUT, async || {
             let status = self.status().await?;
             self.name_at(&status.leader).with_context(|| format!("no server at {:?}", status.leader))
         })
@@ -417,7 +421,7 @@ impl Cluster {
     /// # Errors
     /// A server exited, or the cluster is not up in time. The error has the reason.
     pub async fn wait_until_up(&mut self) -> Result<()> {
-        eventually("the cluster is up", PATIENCE, async || {
+        eventually("the cluster is up", TIMEOUT, async || {
             // Don't wait for a server that has exited.
             if let Err(ended) = self.check_runs() {
                 return Ok(Err(ended));
@@ -459,14 +463,14 @@ impl Cluster {
     /// Waits until the status of the cluster meets a condition.
     ///
     /// # Errors
-    /// The condition is not met within `patience`.
+    /// The condition is not met within `timeout`.
     pub async fn wait_for_status(
         &self,
         what: &str,
-        patience: Duration,
+        timeout: Duration,
         holds: impl Fn(&ClusterStatusReply) -> bool,
     ) -> Result<ClusterStatusReply> {
-        eventually(what, patience, async || {
+        eventually(what, timeout, async || {
             let status = self.status().await?;
             if !holds(&status) {
                 bail!("{status:?}");
@@ -492,9 +496,9 @@ impl Cluster {
     /// Runs a `gfs` user command and returns its output.
     ///
     /// # Errors
-    /// The program is missing.
+    /// The program is missing, or the command hangs.
     pub fn run_gfs(&self, arguments: &[&str]) -> Result<Output> {
-        Ok(self.gfs(arguments)?.output()?)
+        output_within(&mut self.gfs(arguments)?, COMMAND_TIMEOUT)
     }
 
     /// Lines with this text in the logs of all servers.

@@ -66,7 +66,8 @@ impl Disks {
         if let Some(obstacle) = Self::obstacle() {
             bail!(obstacle);
         }
-        sweep()?;
+        // Ignore errors: another test may be removing the same disks.
+        sweep().ok();
         let home = directory.join(format!("{PREFIX}{}", std::process::id()));
         fs::create_dir(&home)?;
         let disks = Self { home, images: BTreeMap::new(), boots: 0, dead: BTreeSet::new() };
@@ -255,10 +256,7 @@ mod tests {
 
     #[test]
     fn power_cut_loses_only_unsynced_data() {
-        if let Some(obstacle) = Disks::obstacle() {
-            eprintln!("skipped: {obstacle}");
-            return;
-        }
+        crate::require!(crate::Need::Disks);
         let directory = tempfile::Builder::new().prefix("gfs-test-").tempdir().unwrap();
         let mut disks = Disks::new(directory.path()).unwrap();
         disks.add("one", 16 << 20).unwrap();

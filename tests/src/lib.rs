@@ -1,7 +1,4 @@
-//! The harness for whole-system tests ("stories"). It starts a cluster of real `gfs` processes and injects
-//! faults.
-
-#![allow(deprecated, reason = "these tests show that the older calls of the SDK still work")]
+//! The harness for integration tests. It starts a cluster of real `gfs` processes and injects faults.
 
 mod binary;
 mod cluster;
@@ -13,8 +10,10 @@ mod local_trees;
 mod master_states;
 mod mounted;
 mod needs;
+mod ports;
 mod process;
 mod release;
+pub mod s3;
 mod two_mounts;
 mod wait;
 
@@ -29,7 +28,10 @@ pub use local_trees::{Digest, Tree, digest_of, digest_of_file, write_noise};
 pub use master_states::{ALARM_LINE, check_no_alarm, compare_states};
 pub use mounted::Mounted;
 pub use needs::Need;
+pub use ports::{PortReservation, free_address, free_ports};
 pub use process::End;
-pub use release::{OldProgram, unpack_old_clusters, unpack_old_data, workspace};
+#[allow(deprecated, reason = "it keeps its public path")]
+pub use release::unpack_old_clusters;
+pub use release::{OldProgram, Release, StoredClusters, unpack_old_data, workspace};
 pub use two_mounts::TwoMounts;
-pub use wait::eventually;
+pub use wait::{TIMEOUT, eventually, output_within};

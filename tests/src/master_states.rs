@@ -7,10 +7,8 @@ use gfs_proto::pb::peer_client::PeerClient;
 use gfs_proto::{net, pb};
 
 use crate::cluster::Cluster;
-use crate::wait::eventually;
+use crate::wait::{TIMEOUT, eventually};
 
-/// How long to wait until all masters are at the same log index.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Timeout for a master's checksum.
 const HASH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -22,7 +20,7 @@ pub const ALARM_LINE: &str = "the masters' state is not sound";
 /// # Errors
 /// The cluster version is too low, a master does not answer, or the alarm is raised.
 pub async fn check_no_alarm(cluster: &Cluster) -> Result<()> {
-    let output = eventually("all masters take part in a comparison", PATIENCE, async || {
+    let output = eventually("all masters take part in a comparison", TIMEOUT, async || {
         let output = cluster.run_gfs(&["cluster", "compare"])?;
         ensure!(matches!(output.status.code(), Some(0 | 6)), "{output:?}");
         Ok(output)
@@ -46,7 +44,7 @@ pub async fn compare_states(cluster: &Cluster) -> Result<()> {
 
 async fn compare_states_of(cluster: &Cluster, group: &str) -> Result<()> {
     let environment = cluster.environment()?;
-    let status = eventually("the group has a leader", PATIENCE, async || cluster.status_of(group).await);
+    let status = eventually("the group has a leader", TIMEOUT, async || cluster.status_of(group).await);
     let cluster_id = status.await?.cluster;
     let names = cluster.masters_of(group);
     let mut peers = Vec::new();
@@ -55,7 +53,7 @@ async fn compare_states_of(cluster: &Cluster, group: &str) -> Result<()> {
         peers.push(PeerClient::new(net::channel(environment.net.clone(), &address, HASH_TIMEOUT)?));
     }
     // The log keeps growing, so ask until all checksums are for the same index.
-    let hashes = eventually("the masters are at the same index", PATIENCE, async || {
+    let hashes = eventually("the masters are at the same index", TIMEOUT, async || {
         let asked: Vec<_> = (peers.iter().cloned())
             .map(|mut peer| {
                 let cluster = cluster_id.clone();

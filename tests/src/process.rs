@@ -271,11 +271,11 @@ fn stands(id: u32) -> bool {
 }
 
 /// Reads a log that may have invalid UTF-8: a kill can cut a line within a character.
-fn read_log(path: &Path) -> String {
+pub(crate) fn read_log(path: &Path) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
 }
 
-fn log_tail(path: &Path) -> String {
+pub(crate) fn log_tail(path: &Path) -> String {
     let text = read_log(path);
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(25)..].join("\n")
@@ -331,7 +331,7 @@ mod tests {
     #[tokio::test]
     async fn expected_exits_are_not_reported() {
         let directory = tempfile::tempdir().unwrap();
-        let mut lives = server(directory.path(), "sleep 60");
+        let mut lives = server(directory.path(), "exec sleep 60");
         lives.start().unwrap();
         lives.kill().unwrap();
         lives.start().unwrap();
@@ -341,9 +341,12 @@ mod tests {
         lives.kill().unwrap();
         lives.check_runs().unwrap();
         assert_eq!(lives.take_ends().unwrap(), []);
-        let mut ends = server(directory.path(), "sleep 0.3; exit 3");
+        let go = directory.path().join("go");
+        let script = format!("until [ -e '{}' ]; do sleep 0.01; done; exit 3", go.display());
+        let mut ends = server(directory.path(), &script);
         ends.start().unwrap();
         ends.excuse().unwrap();
+        std::fs::write(go, "").unwrap();
         wait_for_end(&ends).await;
         ends.check_runs().unwrap();
         ends.start().unwrap();

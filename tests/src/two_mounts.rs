@@ -53,9 +53,18 @@ impl TwoMounts {
     /// # Errors
     /// What a program has seen against the rules, or an error of a call.
     pub fn run(&self, time: Duration) -> Result<u64> {
+        self.run_with_delay(time, Duration::ZERO)
+    }
+
+    /// Like [`TwoMounts::run`], but cached attributes and names may expire this much later. A cache's time begins when
+    /// the answer arrives, which can be late on a busy machine. The rules that name no time are the same.
+    ///
+    /// # Errors
+    /// Those of [`TwoMounts::run`].
+    pub fn run_with_delay(&self, time: Duration, delay: Duration) -> Result<u64> {
         let until = Instant::now() + time;
         let counts: Vec<Result<u64>> = std::thread::scope(|scope| {
-            let groups = (0..GROUPS).map(|group| scope.spawn(move || self.rounds(group, until)));
+            let groups = (0..GROUPS).map(|group| scope.spawn(move || self.rounds(group, until, delay)));
             let groups: Vec<_> = groups.collect();
             groups
                 .into_iter()
@@ -73,7 +82,7 @@ impl TwoMounts {
         Ok(counts.into_iter().flatten().sum())
     }
 
-    fn rounds(&self, group: u64, until: Instant) -> Result<u64> {
+    fn rounds(&self, group: u64, until: Instant, delay: Duration) -> Result<u64> {
         let mut calls = 0;
         for round in 0.. {
             if Instant::now() >= until {
@@ -83,9 +92,9 @@ impl TwoMounts {
             let seed = self.seed ^ (round * GROUPS + group + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let end = until.min(Instant::now() + ROUND);
             let played = match group % 3 {
-                0 => self.bytes(&name, seed, end),
-                1 => self.log(&name, seed, end),
-                _ => self.names(&name, seed, end),
+                0 => self.bytes(&name, seed, end, delay),
+                1 => self.log(&name, seed, end, delay),
+                _ => self.names(&name, seed, end, delay),
             };
             calls += played.with_context(|| name.clone())?;
             std::fs::remove_dir_all(self.points[0].join(&name)).with_context(|| name.clone())?;
@@ -98,32 +107,33 @@ impl TwoMounts {
         Ok(Place { paths, fast: self.fast })
     }
 
-    fn bytes(&self, name: &str, seed: u64, end: Instant) -> Result<u64> {
+    fn bytes(&self, name: &str, seed: u64, end: Instant, delay: Duration) -> Result<u64> {
         let place = self.place(name, "file")?;
         let file = bytes::Bytes::start(&place)?;
         play(seed, end, |number| {
             let (mount, file) = (number % 2, &file);
             let path = place.path(mount).to_owned();
-            let mut program = bytes::Program { file, mount, path, is_fast: self.fast[mount], kept: None };
+            let mut program =
+                bytes::Program { file, mount, path, delay, is_fast: self.fast[mount], kept: None };
             move |dice| program.step(dice)
         })
     }
-    fn log(&self, name: &str, seed: u64, end: Instant) -> Result<u64> {
+    fn log(&self, name: &str, seed: u64, end: Instant, delay: Duration) -> Result<u64> {
         let (place, records) = (self.place(name, "log")?, Mutex::default());
         play(seed, end, |number| {
             let (mount, records) = (number % 2, &records);
             let path = place.path(mount).to_owned();
-            let program = log::Program { records, number, mount, path, is_fast: self.fast[mount] };
+            let program = log::Program { records, number, mount, path, delay, is_fast: self.fast[mount] };
             move |dice| program.step(dice)
         })
     }
-    fn names(&self, name: &str, seed: u64, end: Instant) -> Result<u64> {
+    fn names(&self, name: &str, seed: u64, end: Instant, delay: Duration) -> Result<u64> {
         let place = self.place(name, "")?;
         let names: Vec<_> = (0..NAMES).map(|_| Default::default()).collect();
         play(seed, end, |number| {
             let (mount, names) = (number % 2, names.as_slice());
             let directory = place.path(mount).to_owned();
-            let program = names::Program { names, mount, directory, is_fast: self.fast[mount] };
+            let program = names::Program { names, mount, directory, delay, is_fast: self.fast[mount] };
             move |dice| program.step(dice)
         })
     }

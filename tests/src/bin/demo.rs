@@ -23,8 +23,8 @@ const LARGE_FILE_BYTES: u64 = 320 << 20;
 /// Candidates for the first port; the servers use the ports from there on.
 const PORTS: [u16; 8] = [17000, 17100, 17200, 17300, 17400, 17500, 17600, 17700];
 const SERVERS: u16 = 8;
-const START_PATIENCE: Duration = Duration::from_secs(150);
-const TRANSFER_PATIENCE: Duration = Duration::from_secs(1800);
+const START_TIMEOUT: Duration = Duration::from_secs(150);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1800);
 const POLL: Duration = Duration::from_millis(100);
 /// How often the progress of a transfer is printed.
 const REPORT: Duration = Duration::from_secs(5);
@@ -213,9 +213,9 @@ impl DevCluster {
                 println!("  {} of {files} files after {} s", done.min(files), started.elapsed().as_secs());
                 reported = Instant::now();
             }
-            if started.elapsed() > TRANSFER_PATIENCE {
+            if started.elapsed() > TRANSFER_TIMEOUT {
                 child.kill()?;
-                bail!("gfs {} took longer than {TRANSFER_PATIENCE:?}", arguments.join(" "));
+                bail!("gfs {} took longer than {TRANSFER_TIMEOUT:?}", arguments.join(" "));
             }
             std::thread::sleep(POLL);
         }
@@ -272,7 +272,7 @@ fn wait_for_file(child: &mut Child, path: &Path) -> Result<ClusterFile> {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => return Err(error.into()),
         }
-        ensure!(started.elapsed() < START_PATIENCE, "the cluster is not up after {START_PATIENCE:?}");
+        ensure!(started.elapsed() < START_TIMEOUT, "the cluster is not up after {START_TIMEOUT:?}");
         std::thread::sleep(POLL);
     }
 }

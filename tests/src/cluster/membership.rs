@@ -90,6 +90,13 @@ impl Cluster {
         self.servers.values_mut().for_each(|server| server.wrap(env_command(variables)));
     }
 
+    /// From their next start on, the servers don't inherit that this process ignores SIGHUP, as it does under `nohup`.
+    pub fn restore_hangup_signal(&mut self) {
+        for server in self.servers.values_mut() {
+            server.wrap(vec!["env".into(), "--default-signal=HUP".into()]);
+        }
+    }
+
     /// Sets variables for one server, from its next start on.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Closed clusters: the invitations of their servers, and clients with the token of an administrator.
+//! Secured clusters: the invitations of their servers, and clients with the token of an administrator.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use gfs_proto::Environment;
 use gfs_proto::access::{Token, token_net};
 
 use super::{Cluster, Role};
+use crate::wait::{TIMEOUT, output_within};
 
 impl Cluster {
     /// The file with the token of an administrator, `token` in the cluster's directory; `None` while there is none.
@@ -18,12 +19,12 @@ impl Cluster {
         Some(self.directory().join("token")).filter(|file| file.exists())
     }
 
-    /// The file in which the first master of a closed cluster keeps the invitation for this role.
+    /// The file in which the first master of a secured cluster keeps the invitation for this role.
     pub fn invitation_file(&self, role: Role) -> PathBuf {
         self.directory().join(if role == Role::Chunkserver { "invitation" } else { "invitation.master" })
     }
 
-    /// The further flags of a server of a closed cluster.
+    /// The further flags of a server of a secured cluster.
     pub(super) fn access_flags(&self, role: Role, is_first: bool) -> Vec<OsString> {
         match (self.shape.closed, is_first) {
             (false, _) => Vec::new(),
@@ -38,14 +39,14 @@ impl Cluster {
         }
     }
 
-    /// Makes the token of a closed cluster, if it has none yet.
+    /// Makes the token of a secured cluster, if it has none yet.
     pub(super) fn log_in(&self) -> Result<()> {
         if !self.shape.closed || self.token_file().is_some() {
             return Ok(());
         }
         let mut login = self.gfs(&["login", "--name", "tester", "--timeout", "5s"])?;
         login.arg("--data").arg(self.data_of(&Role::Master.name(0)));
-        let output = login.arg("--token-file").arg(self.directory().join("token")).output()?;
+        let output = output_within(login.arg("--token-file").arg(self.directory().join("token")), TIMEOUT)?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(())
     }
@@ -63,14 +64,20 @@ impl Cluster {
 
     /// A connection of the SDK, not made yet. It never takes the tokens of this machine, which are for other clusters.
     pub fn connect(&self) -> Connect {
-        let connect = Gfs::connect(self.masters()).environment(&Environment::real());
+        self.connect_to(&self.masters())
+    }
+
+    /// Like [`Cluster::connect`], to these masters or shadows.
+    pub fn connect_to(&self, masters: &[String]) -> Connect {
+        let connect = Gfs::connect(masters).environment(&Environment::real());
         self.token_file().into_iter().fold(connect, Connect::token_file)
     }
 
-    /// A client of these masters or shadows.
+    /// A client of the deprecated SDK for these masters or shadows.
     ///
     /// # Errors
     /// No master answers.
+    #[allow(deprecated, reason = "for the tests of the deprecated SDK")]
     pub async fn client_with(&self, masters: &[String], options: Options) -> Result<Client> {
         let Some(file) = self.token_file() else {
             return Ok(Client::connect_with(&Environment::real(), masters, options).await?);

@@ -5,8 +5,8 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
 
-use super::{Cluster, PATIENCE, Shape};
-use crate::wait::eventually;
+use super::{Cluster, Shape};
+use crate::wait::{TIMEOUT, eventually};
 
 /// Masters and chunkservers log this when they begin to serve requests.
 const STARTED: &str = " started ";
@@ -72,7 +72,7 @@ impl Cluster {
         let before = self.server(name)?.lines_with(STARTED).len();
         self.restart(name)?;
         let server = self.server(name)?;
-        eventually("the server works", PATIENCE, async || {
+        eventually("the server works", TIMEOUT, async || {
             if let Err(ended) = server.check_runs() {
                 return Ok(Err(ended));
             }

@@ -1,4 +1,4 @@
-//! Volumes: further groups of masters in a running cluster.
+//! Metadata volumes: further groups of masters in a running cluster.
 //!
 //! The masters of the first volume are `volume1-master-1` and so on. They are servers like all others, so
 //! [`Cluster::kill`], [`Cluster::data_of`] and the like take their names. [`Cluster::names`], [`Cluster::masters`],
@@ -6,7 +6,6 @@
 //! root group.
 
 use std::ffi::OsString;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::ClusterStatusReply;
@@ -14,13 +13,11 @@ use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::pb;
 use gfs_proto::volume::{Volume, VolumeState};
 
-use super::{Cluster, PATIENCE, Role};
-use crate::wait::eventually;
+use super::{CALL_TIMEOUT, Cluster, Role};
+use crate::wait::{TIMEOUT, eventually};
 
 /// The path that names the root group.
 pub const ROOT_GROUP: &str = "/";
-/// Time limit for one question to a group.
-const CALL_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A volume whose masters the cluster runs.
 #[derive(Debug)]
@@ -99,7 +96,7 @@ impl Cluster {
     /// # Errors
     /// A server exited, or the volume is not up in time. The error has the reason.
     pub async fn wait_for_volume(&mut self, path: &str) -> Result<()> {
-        eventually(&format!("the volume {path} is up"), PATIENCE, async || {
+        eventually(&format!("the volume {path} is up"), TIMEOUT, async || {
             if let Err(ended) = self.check_runs() {
                 return Ok(Err(ended));
             }
@@ -218,7 +215,7 @@ impl Cluster {
         let list = |master: Master| async move {
             Ok(master.volumes().list(pb::ListVolumesRequest {}).await?.into_inner())
         };
-        Ok(root.call(CALL_PATIENCE, list).await?)
+        Ok(root.call(CALL_TIMEOUT, list).await?)
     }
 
     /// The row of the volume that has this path.
@@ -266,7 +263,7 @@ impl Cluster {
         let status = |mut master: Master| async move {
             Ok(master.cluster_status(pb::ClusterStatusRequest {}).await?.into_inner())
         };
-        Ok(self.channel_to(path).await?.call(CALL_PATIENCE, status).await?)
+        Ok(self.channel_to(path).await?.call(CALL_TIMEOUT, status).await?)
     }
 
     /// The name of a group's leader.
@@ -274,7 +271,7 @@ impl Cluster {
     /// # Errors
     /// There is no leader within the time limit.
     pub async fn leader_of(&self, path: &str) -> Result<String> {
-        eventually(&format!("a master of {path} leads"), PATIENCE, async || {
+        eventually(&format!("a master of {path} leads"), TIMEOUT, async || {
             let status = self.status_of(path).await?;
             self.name_at(&status.leader).with_context(|| format!("no server at {:?}", status.leader))
         })

@@ -42,6 +42,8 @@ pub(crate) struct Program<'a> {
     pub(crate) path: PathBuf,
     /// Whether `close` does not wait until the data is stored.
     pub(crate) is_fast: bool,
+    /// See [`Look::delay`].
+    pub(crate) delay: Duration,
     /// A descriptor that stays open, and when it was opened.
     pub(crate) kept: Option<(File, Instant)>,
 }
@@ -63,7 +65,7 @@ impl Program<'_> {
     }
 
     fn seen(&self, opened: Option<Instant>, began: Instant) -> Look {
-        Look { mount: self.mount, opened, began, ended: Instant::now() }
+        Look { mount: self.mount, delay: self.delay, opened, began, ended: Instant::now() }
     }
     fn read_new(&self) -> Result<()> {
         let opened = Instant::now();

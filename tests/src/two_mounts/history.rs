@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Result, bail};
 
 /// After this time other hosts see what was stored, also through descriptors that stay open. Attributes are at most a second
-/// old; the rest is for a busy machine.
+/// old; the rest is for the call that fetches them.
 const SOON: Duration = Duration::from_millis(1500);
 /// Two changes with at least this pause between them have different times.
 const TICK: Duration = Duration::from_millis(40);
@@ -18,6 +18,8 @@ const LOOKS: usize = 50;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Look {
     pub(crate) mount: usize,
+    /// How much later than promised a cache may expire, because the machine is busy.
+    pub(crate) delay: Duration,
     /// When the call began that opened the descriptor; `None` for a call that names a path.
     pub(crate) opened: Option<Instant>,
     pub(crate) began: Instant,
@@ -43,7 +45,7 @@ impl Span {
     pub(crate) fn must_be_seen(&self, look: &Look) -> bool {
         let is_own = self.mount == look.mount && self.returned.is_some_and(|at| at <= look.began);
         let was_opened = look.opened.is_some_and(|opened| self.stored.is_some_and(|at| at <= opened));
-        is_own || was_opened || self.stored.is_some_and(|at| at + SOON <= look.began)
+        is_own || was_opened || self.stored.is_some_and(|at| at + SOON + look.delay <= look.began)
     }
     /// Whether a look can't show anything from before this change, nor anything that it does later.
     fn is_over(&self, look: &Look) -> bool {
@@ -258,7 +260,13 @@ mod tests {
         write(&mut history, start, [3000, 3010, 3020], 2);
         let sees = |mount, opened, began, byte: &[u8]| {
             let at = |millis| start + Duration::from_millis(millis);
-            let look = Look { mount, opened: Some(at(opened)), began: at(began), ended: at(began + 1) };
+            let look = Look {
+                mount,
+                delay: Duration::ZERO,
+                opened: Some(at(opened)),
+                began: at(began),
+                ended: at(began + 1),
+            };
             history.check_bytes(&look, 0, 1, byte).is_ok()
         };
         assert!(sees(1, 100, 200, &[1]) && !sees(1, 100, 200, &[2]) && !sees(1, 100, 200, &[]));
@@ -281,7 +289,13 @@ mod tests {
             let time = SystemTime::UNIX_EPOCH + Duration::from_millis(millis);
             Times { modified: time, changed: time }
         };
-        let look = |began| Look { mount: 0, opened: None, began: at(began), ended: at(began + 1) };
+        let look = |began| Look {
+            mount: 0,
+            delay: Duration::ZERO,
+            opened: None,
+            began: at(began),
+            ended: at(began + 1),
+        };
         history.check_times(&look(0), times(5)).unwrap();
         history.check_times(&look(10), times(5)).unwrap();
         assert!(history.check_times(&look(20), times(6)).is_err());

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use rand::Rng;
@@ -23,6 +23,8 @@ pub(crate) struct Program<'a> {
     pub(crate) mount: usize,
     pub(crate) path: PathBuf,
     pub(crate) is_fast: bool,
+    /// See [`Look::delay`].
+    pub(crate) delay: Duration,
 }
 
 impl Program<'_> {
@@ -74,21 +76,30 @@ impl Program<'_> {
     fn look(&self, call: &'static str, length: impl Fn() -> Result<u64>) -> Result<()> {
         let began = Instant::now();
         let length = usize::try_from(length()?)?;
-        let look = Look { mount: self.mount, opened: None, began, ended: Instant::now() };
+        let look = Look { mount: self.mount, delay: self.delay, opened: None, began, ended: Instant::now() };
         lock(self.records).check_length(&look, length).context(call)
     }
     fn read(&self) -> Result<()> {
         let opened = Instant::now();
         let mut file = match File::open(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                return lock(self.records)
-                    .check(&Look { mount: self.mount, opened: None, began: opened, ended: opened }, &[]);
+                return lock(self.records).check(
+                    &Look {
+                        mount: self.mount,
+                        delay: self.delay,
+                        opened: None,
+                        began: opened,
+                        ended: opened,
+                    },
+                    &[],
+                );
             }
             file => file?,
         };
         let (began, mut content) = (Instant::now(), Vec::new());
         file.read_to_end(&mut content)?;
-        let look = Look { mount: self.mount, opened: Some(opened), began, ended: Instant::now() };
+        let look =
+            Look { mount: self.mount, delay: self.delay, opened: Some(opened), began, ended: Instant::now() };
         lock(self.records).check(&look, &content).context("read")
     }
 }

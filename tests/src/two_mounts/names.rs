@@ -32,7 +32,7 @@ impl Name {
     fn check(&mut self, look: &Look, found: Option<&str>) -> Result<()> {
         // `look.opened` is the beginning of the look: stored names are found at once, removed ones stay for a moment.
         let must = |(span, text): &&(Span, Option<String>)| {
-            let was_missed = self.missed[look.mount].is_some_and(|at| at + MISSING > look.began);
+            let was_missed = self.missed[look.mount].is_some_and(|at| at + MISSING + look.delay > look.began);
             let is_at_once = text.is_some() && !was_missed;
             span.must_be_seen(&Look { opened: look.opened.filter(|_| is_at_once), ..*look })
         };
@@ -63,6 +63,8 @@ pub(crate) struct Program<'a> {
     pub(crate) mount: usize,
     pub(crate) directory: PathBuf,
     pub(crate) is_fast: bool,
+    /// See [`Look::delay`].
+    pub(crate) delay: Duration,
 }
 
 impl Program<'_> {
@@ -102,7 +104,8 @@ impl Program<'_> {
                 found => break Some(found?),
             }
         };
-        let look = Look { mount: self.mount, opened: Some(began), began, ended: Instant::now() };
+        let look =
+            Look { mount: self.mount, delay: self.delay, opened: Some(began), began, ended: Instant::now() };
         lock(name).check(&look, found.as_deref())
     }
     fn begin(&self, name: &Mutex<Name>, text: Option<String>) {

@@ -89,7 +89,13 @@ mod tests {
             })
             .collect();
         let now = Instant::now();
-        let look = |mount| Look { mount, opened: Some(now), began: now, ended: now };
+        let look = |mount| Look {
+            mount,
+            delay: std::time::Duration::ZERO,
+            opened: Some(now),
+            began: now,
+            ended: now,
+        };
         let check = |mount, order: &[usize]| {
             let content: String = order.iter().map(|index| texts[*index].as_str()).collect();
             records.check(&look(mount), content.as_bytes()).is_ok()
