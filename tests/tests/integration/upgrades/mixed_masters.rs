@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use gfs_client::{Changes, Client, Error, MoveOptions, New, PutOptions, RemoveOptions, Replace, Result};
-use gfs_tests::{Cluster, OldProgram, Role, Shape, compare_states};
+use gfs_client::fs::{Changes, Gfs, New, Result};
+use gfs_tests::{Cluster, OldProgram, Release, Role, Shape, TIMEOUT, compare_states, require};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::printed;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Number of random changes after each change of the group.
 const CHANGES: usize = 250;
 
@@ -24,15 +23,17 @@ pub(crate) async fn start_old(old: &OldProgram) -> Cluster {
     cluster
 }
 
-async fn store(client: &Client, path: &str, content: &str) {
-    client.put(content.as_bytes(), path, PutOptions::default(), |_| {}).await.unwrap();
+async fn store(client: &Gfs, path: &str, content: &str) {
+    client.upload(path, content.as_bytes()).only_new().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_return_to_release_5ff9131_while_the_version_is_held() {
-    let Some(old) = OldProgram::find().unwrap() else { return };
+    let release = Release::with_cluster_version(0);
+    require!(release);
+    let old = release.program().unwrap();
     let mut cluster = start_old(&old).await;
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     store(&client, "/before", "one\n").await;
     let mut names = cluster.names(Role::Master);
     names.push("chunkserver-1".to_owned());
@@ -45,7 +46,7 @@ async fn servers_return_to_release_5ff9131_while_the_version_is_held() {
     }
     store(&client, "/held", "two\n").await;
     let is_whole = |status: &gfs_client::ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
-    cluster.wait_for_status("all chunks have their replicas", PATIENCE, is_whole).await.unwrap();
+    cluster.wait_for_status("all chunks have their replicas", TIMEOUT, is_whole).await.unwrap();
     // The masters don't keep the sums yet.
     let checked = printed(&cluster.run_gfs(&["fsck"]).unwrap());
     assert!(checked.starts_with("2 files, 2 chunks"), "{checked}");
@@ -57,18 +58,26 @@ async fn servers_return_to_release_5ff9131_while_the_version_is_held() {
     }
     store(&client, "/after", "three\n").await;
     for (path, content) in [("/before", "one\n"), ("/held", "two\n"), ("/after", "three\n")] {
-        let mut found = Vec::new();
-        client.get(path, &mut found, |_| {}).await.unwrap();
-        assert_eq!(String::from_utf8(found).unwrap(), content, "{path}");
+        assert_eq!(client.read_to_string(path).await.unwrap(), content, "{path}");
     }
 }
 
 /// The masters apply the same log. Each of them leads once, so that both releases also make log entries.
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_of_two_releases_have_the_same_state() {
-    let Some(old) = OldProgram::find_last().unwrap() else { return };
+    compare_with_masters_of(Release::with_cluster_version(4)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masters_of_the_previous_release_have_the_same_state() {
+    compare_with_masters_of(Release::previous()).await;
+}
+
+async fn compare_with_masters_of(release: Release) {
+    require!(release);
+    let old = release.program().unwrap();
     let mut cluster = start_old(&old).await;
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     let mut random = SmallRng::seed_from_u64(1);
     let leader = cluster.leader().await.unwrap();
     for name in cluster.names(Role::Master).iter().filter(|name| **name != leader) {
@@ -85,12 +94,12 @@ async fn masters_of_two_releases_have_the_same_state() {
 }
 
 /// Makes random changes. Refusals are expected.
-async fn change_at_random(client: &Client, random: &mut SmallRng) {
+async fn change_at_random(client: &Gfs, random: &mut SmallRng) {
     let mut done = 0;
     for _ in 0..CHANGES {
         match change(client, random).await {
             Ok(()) => done += 1,
-            Err(error @ Error::DeadlineExceeded { .. }) => panic!("{error}"),
+            Err(error) if error.is_timeout() => panic!("{error}"),
             Err(_) => {}
         }
     }
@@ -102,7 +111,7 @@ fn some_path(random: &mut SmallRng) -> String {
     (0..depth).map(|_| ["/a", "/b", "/c"][random.random_range(0..3)]).collect()
 }
 
-async fn change(client: &Client, random: &mut SmallRng) -> Result<()> {
+async fn change(client: &Gfs, random: &mut SmallRng) -> Result<()> {
     let path = some_path(random);
     let other = some_path(random);
     let size = random.random_range(1..200_000_u64);
@@ -111,25 +120,21 @@ async fn change(client: &Client, random: &mut SmallRng) -> Result<()> {
         0 | 1 => client.make(&path, New::directory().changes(changes)).await.map(drop),
         2..=4 => {
             let content = vec![7; usize::try_from(size).unwrap_or_default()];
-            let options = PutOptions { replace: true, ..PutOptions::default() };
-            match client.put(&content[..], &path, options, |_| {}).await {
-                Err(gfs_client::TransferError::Gfs(error)) => Err(error),
-                _ => Ok(()),
-            }
+            client.upload(&path, &content[..]).await.map(drop)
         }
-        5 | 6 => client.open(&path).await?.append_unpadded("a line\n".into()).await.map(drop),
-        7 => client.truncate(&path, size / 2).await.map(drop),
-        8 => client.snapshot(&path, &other).await.map(drop),
-        9 => client.move_to(&path, &other, MoveOptions::new().replace(true)).await.map(drop),
-        10 => client.link(&path, &other).await.map(drop),
-        11 => client.remove(&path, RemoveOptions::new().recursive()).await,
-        12 => client.undelete(&path).await.map(drop),
-        13 => client.change(&path, &changes.replication(2)).await.map(drop),
-        14 => client.set_extended(&path, "user.a", "value", Replace::Allowed).await.map(drop),
+        5 | 6 => client.open(&path).await?.append("a line\n").await.map(drop),
+        7 => client.open(&path).await?.truncate(size / 2).await.map(drop),
+        8 => client.copy(&path, &other).await.map(drop),
+        9 => client.rename(&path, &other).replace().await.map(drop),
+        10 => client.hard_link(&path, &other).await.map(drop),
+        11 => client.remove(&path).recursive().await,
+        12 => client.restore(&path).await.map(drop),
+        13 => client.change(&path, changes.replication(2)).await.map(drop),
+        14 => client.set_extended(&path, "user.a", "value").await.map(drop),
         _ => {
             let held = client.open(&path).await?.hold().await?;
-            client.remove(&path, RemoveOptions::new()).await?;
-            held.write_at(0, "held".into()).await
+            client.remove(&path).await?;
+            held.write_at(0, "held").await
         }
     }
 }

@@ -3,3 +3,9 @@
 pub(crate) mod mixed_masters;
 pub(crate) mod rolling;
 pub(crate) mod stored_data;
+
+use gfs_tests::Release;
+
+fn release_at(commit: &str) -> Release {
+    Release::ALL.into_iter().find(|release| release.commit() == commit).unwrap()
+}

@@ -4,22 +4,25 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::Gfs;
 use gfs_client::{Client, ClusterStatusReply, PutOptions};
-use gfs_tests::{Cluster, OldProgram, Role, Shape, Tree, eventually, unpack_old_data};
+use gfs_tests::{Cluster, Release, Role, Shape, TIMEOUT, Tree, eventually, require, unpack_old_data};
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 
+use super::release_at;
 use crate::{complaint, json_lines, printed};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Size of a chunk in the stored data, as `tests/releases/5ff9131.sh` sets it.
 const CHUNK_BYTES: u64 = 256 << 10;
 /// The file to which all writers append.
 const LOG: &str = "/log";
+/// The releases before the previous one that have a test of their own.
+const OLDER: [&str; 3] = ["5e3f40ee", "bc98d5d7", "5ff9131"];
+/// Releases from this cluster version on are upgraded as secured clusters.
+const SECURED_FROM: u32 = 8;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_release_5ff9131_is_returned_whole() {
@@ -62,10 +65,10 @@ async fn data_of_release_5ff9131_is_returned_whole() {
     let log = "record 1\nrecord 2\nrecord 3\n";
     assert_eq!(printed(&run(&["cat", "/tree/log"])), format!("{log}after the snapshot\nnew\n"));
     assert_eq!(printed(&run(&["cat", "/snapshot/log"])), format!("{log}new\n"));
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     // Wait for repairs: if a chunk is read before all its servers have reported to the masters, its new
     // grant may have only one member.
-    cluster.wait_for_status("all chunks have their replicas", PATIENCE, is_whole).await.unwrap();
+    cluster.wait_for_status("all chunks have their replicas", TIMEOUT, is_whole).await.unwrap();
     printed(&run(&["fsck"]));
     gfs_tests::check_no_alarm(&cluster).await.unwrap();
     check_lengths(&client, "/snapshot", &Tree::read(&local("snapshot-copy")).unwrap(), &["log"])
@@ -79,8 +82,8 @@ fn is_whole(status: &ClusterStatusReply) -> bool {
 }
 
 /// Waits until the masters know the length of each file below a directory, except those that have changed.
-async fn check_lengths(client: &Client, directory: &str, tree: &Tree, changed: &[&str]) -> Result<()> {
-    eventually("the masters know all lengths", PATIENCE, async || {
+async fn check_lengths(client: &Gfs, directory: &str, tree: &Tree, changed: &[&str]) -> Result<()> {
+    eventually("the masters know all lengths", TIMEOUT, async || {
         for (name, file) in tree.files.iter().filter(|(name, _)| !changed.contains(&name.as_str())) {
             let attributes = client.attributes(&*format!("{directory}/{name}")).await?;
             ensure!(attributes.length == Some(file.bytes) && attributes.settled, "{name}: {attributes:?}");
@@ -95,7 +98,7 @@ async fn check_lengths(client: &Client, directory: &str, tree: &Tree, changed: &
 struct OldClient {
     program: PathBuf,
     masters: String,
-    /// Empty for an open cluster.
+    /// Empty for an unsecured cluster.
     token_file: PathBuf,
 }
 
@@ -134,7 +137,7 @@ impl Load {
     async fn goes_on(&self) {
         let count = || self.rounds.each_ref().map(|rounds| rounds.load(Ordering::Relaxed));
         let before = count();
-        eventually("the writers go on", PATIENCE, async || {
+        eventually("the writers go on", TIMEOUT, async || {
             // The current round may have begun before this call.
             let is_done = count().iter().zip(before).all(|(rounds, before)| *rounds >= before + 2);
             ensure!(is_done, "{before:?}, {:?}", count());
@@ -154,6 +157,7 @@ struct Stored {
     files: Vec<(String, Vec<u8>)>,
 }
 
+#[allow(deprecated, reason = "programs that use the deprecated SDK must work during an upgrade")]
 impl Writer {
     async fn append(&self, record: &[u8]) -> Result<u64> {
         match self {
@@ -174,7 +178,11 @@ impl Writer {
     async fn read(&self, path: &str) -> Result<Vec<u8>> {
         match self {
             Self::Old(client) => client.ok(&["cat", path], &[]).await,
-            Self::New(client) => read(client, path).await,
+            Self::New(client) => {
+                let mut content = Vec::new();
+                client.get(path, &mut content, |_| {}).await?;
+                Ok(content)
+            }
         }
     }
 
@@ -243,12 +251,6 @@ async fn use_fs(fs: Gfs, load: Arc<Load>) -> Result<Stored> {
     Ok(stored)
 }
 
-async fn read(client: &Client, path: &str) -> Result<Vec<u8>> {
-    let mut content = Vec::new();
-    client.get(path, &mut content, |_| {}).await?;
-    Ok(content)
-}
-
 /// Checks that a file has the acknowledged records, each once at its offset, and nothing else.
 fn check_log(log: &[u8], mut records: Vec<(u64, Vec<u8>)>) {
     records.sort();
@@ -267,63 +269,83 @@ fn check_log(log: &[u8], mut records: Vec<(u64, Vec<u8>)>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_call_fails_on_the_way_from_5ff9131_and_back() {
-    let Some(old) = OldProgram::find().unwrap() else { return };
-    upgrade_and_return_under_load(&old, Shape { closed: false, ..Shape::default() }).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_call_fails_on_the_way_from_bc98d5d7_and_back() {
-    let Some(old) = OldProgram::find_last().unwrap() else { return };
-    upgrade_and_return_under_load(&old, Shape { closed: false, ..Shape::default() }).await;
+async fn no_call_fails_from_the_previous_release_and_back() {
+    upgrade_and_return_under_load(Release::previous()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_call_fails_on_the_way_from_5e3f40ee_and_back() {
-    let Some(old) = OldProgram::find_version_8().unwrap() else { return };
-    upgrade_and_return_under_load(&old, Shape { closed: true, ..Shape::default() }).await;
+    upgrade_and_return_under_load(release_at(OLDER[0])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_call_fails_on_the_way_from_bc98d5d7_and_back() {
+    upgrade_and_return_under_load(release_at(OLDER[1])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_call_fails_on_the_way_from_5ff9131_and_back() {
+    upgrade_and_return_under_load(release_at(OLDER[2])).await;
+}
+
+#[test]
+fn each_default_release_has_an_upgrade_test() {
+    let older = Release::ALL.into_iter().skip(1).filter(|release| release.is_tested_by_default());
+    assert_eq!(older.map(Release::commit).collect::<Vec<_>>(), OLDER);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the programs of all releases; make test-releases runs it"]
+async fn no_call_fails_from_all_other_releases_and_back() {
+    for release in Release::ALL.into_iter().filter(|release| !release.is_tested_by_default()) {
+        eprintln!("upgrading from {release:?}");
+        upgrade_and_return_under_load(release).await;
+    }
 }
 
 /// Upgrades all servers with the version held, returns them to the old program, and upgrades them for good. Meanwhile
 /// the old program, [`Client`] and [`Gfs`] store and read files.
-async fn upgrade_and_return_under_load(release: &OldProgram, shape: Shape) {
+async fn upgrade_and_return_under_load(release: Release) {
+    require!(release);
+    let program = release.program().unwrap();
     let shape = Shape {
         masters: 3,
         chunkservers: 4,
         chunk_bytes: CHUNK_BYTES,
         // `Cluster::upgrade` waits for a log line of this level.
         log: Some("info"),
-        ..shape
+        closed: release.cluster_version() >= SECURED_FROM,
+        ..Shape::default()
     };
     let mut cluster = Cluster::prepare(shape).unwrap();
-    cluster.use_program(release.path());
+    cluster.use_program(program.path());
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
     let old = OldClient {
-        program: release.path().to_owned(),
+        program: program.path().to_owned(),
         masters: cluster.masters().join(","),
         token_file: cluster.token_file().unwrap_or_default(),
     };
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
 
     let source = cluster.directory().join("source");
     Tree::make(&source, 16, CHUNK_BYTES, 1).unwrap();
     old.ok(&["put", "-q", "-r", source.to_str().unwrap(), "/before"], &[]).await.unwrap();
-    client.create(LOG, 0).await.unwrap();
+    client.create(LOG).await.unwrap();
     let load = Arc::new(Load::default());
     let mut writers = JoinSet::new();
     for (name, writer) in
         [("old", Writer::Old(old.clone())), ("new", Writer::New(cluster.client().await.unwrap()))]
     {
-        client.mkdir(&format!("/{name}")).await.unwrap();
+        client.create_dir(format!("/{name}")).await.unwrap();
         writers.spawn(writer.write(name, load.clone()));
     }
-    writers.spawn(use_fs(cluster.client().await.unwrap().fs(), load.clone()));
+    writers.spawn(use_fs(cluster.connect().await.unwrap(), load.clone()));
     let there_and_back = async {
         load.goes_on().await;
-        upgrade_all(&mut cluster, &load, Version::Held).await;
+        upgrade_all(&mut cluster, &load, Version::Held(release.cluster_version())).await;
         for name in [cluster.names(Role::Chunkserver), cluster.names(Role::Master)].concat() {
-            cluster.downgrade(&name, release.path()).await.unwrap();
+            cluster.downgrade(&name, program.path()).await.unwrap();
             cluster.wait_until_up().await.unwrap();
             load.goes_on().await;
         }
@@ -342,15 +364,15 @@ async fn upgrade_and_return_under_load(release: &OldProgram, shape: Shape) {
         files.extend(stored.files);
     }
 
-    check_log(&read(&client, LOG).await.unwrap(), records);
+    check_log(&client.read(LOG).await.unwrap(), records);
     for (path, content) in files {
-        assert!(read(&client, &path).await.unwrap() == content, "{path}");
+        assert!(client.read(&path).await.unwrap() == content, "{path}");
     }
     check_old_client(&old, &cluster).await;
     // The old client has taken a snapshot of the directory. This ended the leases of writers, and the masters
     // then learned the lengths of the files.
     check_lengths(&client, "/before", &Tree::read(&source).unwrap(), &[]).await.unwrap();
-    cluster.wait_for_status("all chunks have their replicas", PATIENCE, is_whole).await.unwrap();
+    cluster.wait_for_status("all chunks have their replicas", TIMEOUT, is_whole).await.unwrap();
     printed(&cluster.run_gfs(&["fsck"]).unwrap());
     gfs_tests::check_no_alarm(&cluster).await.unwrap();
 }
@@ -358,7 +380,8 @@ async fn upgrade_and_return_under_load(release: &OldProgram, shape: Shape) {
 /// What the cluster version does during an upgrade.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Version {
-    Held,
+    /// It is held on a release that knows this version.
+    Held(u32),
     Rising,
 }
 
@@ -378,7 +401,7 @@ async fn upgrade_all(cluster: &mut Cluster, load: &Load, version: Version) {
         }
         cluster.upgrade(&name).await.unwrap();
         cluster.wait_until_up().await.unwrap();
-        if upgraded == 0 && version == Version::Held {
+        if upgraded == 0 && version != Version::Rising {
             printed(&cluster.run_gfs(&["cluster", "set", "--hold-version", "true"]).unwrap());
         }
         // Each master that was told to hold the version remembers it.
@@ -387,11 +410,14 @@ async fn upgrade_all(cluster: &mut Cluster, load: &Load, version: Version) {
         }
         load.goes_on().await;
     }
-    eventually("the cluster has the expected version", PATIENCE, async || {
+    eventually("the cluster has the expected version", TIMEOUT, async || {
         let status = json_lines(&cluster.run_gfs(&["--json", "cluster", "status"])?).remove(0);
         let is_newest = status["version"] == status["version_known"];
         match version {
-            Version::Held => ensure!(!is_newest && status["version_held"] == true, "{status}"),
+            Version::Held(old) => {
+                let could_rise = status["version_known"] != old;
+                ensure!(is_newest != could_rise && status["version_held"] == true, "{status}");
+            }
             Version::Rising => ensure!(is_newest && status["version"].as_u64() > Some(1), "{status}"),
         }
         Ok(())

@@ -1,17 +1,22 @@
 //! Data that earlier releases have stored is returned whole by this one.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use gfs_tests::{Cluster, Hosts, Loopback, Shape, unpack_old_clusters, unpack_old_data};
+use gfs_tests::{
+    Cluster, Hosts, Loopback, PortReservation, Shape, TIMEOUT, eventually, require, unpack_old_data,
+};
 
-use crate::{complaint, json_lines, printed};
+use super::release_at;
+use crate::s3::keys::{Gateway, Key};
+use crate::{complaint, json_lines, printed, run_once};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long another test may use the ports of a stored cluster.
+const PORTS_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What an earlier release printed about its files.
 struct Report {
@@ -95,7 +100,7 @@ async fn check_that_it_works(cluster: &Cluster) {
     printed(&cluster.run_gfs(&["put", "-q", new.to_str().unwrap(), "/a-new-file"]).unwrap());
     assert_eq!(printed(&cluster.run_gfs(&["cat", "/a-new-file"]).unwrap()), "new\n");
     let is_whole = |status: &gfs_client::ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
-    cluster.wait_for_status("all chunks have their replicas", PATIENCE, is_whole).await.unwrap();
+    cluster.wait_for_status("all chunks have their replicas", TIMEOUT, is_whole).await.unwrap();
     printed(&cluster.run_gfs(&["fsck"]).unwrap());
     gfs_tests::check_no_alarm(cluster).await.unwrap();
 }
@@ -142,6 +147,9 @@ async fn data_of_release_bc98d5d7_is_returned_whole() {
 #[derive(Debug)]
 struct SavedAddresses {
     first_port: u16,
+    /// Whether three masters of a metadata volume come before the chunkservers.
+    has_volume: bool,
+    _reserved: PortReservation,
 }
 
 impl Hosts for SavedAddresses {
@@ -150,6 +158,7 @@ impl Hosts for SavedAddresses {
         let before = match role {
             "master" => 0,
             "shadow" => 3,
+            "chunkserver" if self.has_volume => 7,
             _ => 4,
         };
         let address = format!("127.0.0.1:{}", self.first_port + before + number.parse::<u16>()? - 1);
@@ -164,23 +173,42 @@ impl Hosts for SavedAddresses {
 }
 
 /// Opens a cluster of three masters, a shadow and three chunkservers that `gfs dev` has made.
-async fn open(saved: &Path, state: &str) {
+async fn open(commit: &str, state: &str) {
+    let clusters = release_at(commit).stored_clusters();
+    require!(clusters);
+    let unpacked = tempfile::tempdir().unwrap();
+    let saved = unpacked.path();
+    clusters.unpack(&format!("{state}*"), saved).unwrap();
     let plan = std::fs::read(saved.join(state).join("dev.json")).unwrap();
     let plan: serde_json::Value = serde_json::from_slice(&plan).unwrap();
-    let addresses = SavedAddresses { first_port: plan["port"].as_u64().unwrap().try_into().unwrap() };
+    let first_port = plan["port"].as_u64().unwrap().try_into().unwrap();
+    let has_volume = plan["volumes"] == 1;
+    let reserved = eventually("the ports are free", PORTS_TIMEOUT, async || PortReservation::new(first_port));
+    let addresses = SavedAddresses { first_port, has_volume, _reserved: reserved.await.unwrap() };
     let shape = Shape { masters: 3, shadows: 1, ..Shape::default() };
-    let closed = plan["closed"] == true;
-    let mut cluster = Cluster::prepare_on(Shape { closed, ..shape }, Arc::new(addresses)).unwrap();
+    let secured = plan["closed"] == true;
+    let mut cluster = Cluster::prepare_on(Shape { closed: secured, ..shape }, Arc::new(addresses)).unwrap();
+    if has_volume {
+        cluster.prepare_volume("/vol1", 3).unwrap();
+    }
     for entry in std::fs::read_dir(saved.join(state)).unwrap().map(Result::unwrap) {
         if entry.path().is_dir() && entry.file_name() != "logs" || entry.file_name() == "token" {
-            std::fs::rename(entry.path(), cluster.directory().join(entry.file_name())).unwrap();
+            let name = entry.file_name().to_str().unwrap().replace("vol1-", "volume1-");
+            std::fs::rename(entry.path(), cluster.directory().join(name)).unwrap();
         }
     }
     cluster.restart_all().unwrap();
-    cluster.wait_until_up().await.unwrap();
+    cluster.wait_for_all_groups().await.unwrap();
     // This file was stored after the report, right before the kill.
-    Report { prefix: format!("{}/{state}.", saved.display()) }.check(&cluster, &[" /last"]);
-    if closed {
+    let report = Report { prefix: format!("{}/{state}.", saved.display()) };
+    report.check(&cluster, &[" /last"]);
+    // The releases that stored a metadata volume also stored these.
+    if has_volume {
+        check_versions_and_lock(&cluster, &report.text("versions").unwrap());
+        check_bucket_settings(&cluster).await;
+        run_once(&cluster, "put -q /proc/version /vol1/new", &[]);
+    }
+    if secured {
         let token = saved.join("closed.alice");
         let cat = |path| cluster.run_gfs(&["--token-file", token.to_str().unwrap(), "cat", path]).unwrap();
         assert_eq!(printed(&cat("/alice/file")).len(), 5);
@@ -191,25 +219,71 @@ async fn open(saved: &Path, state: &str) {
     check_that_it_works(&cluster).await;
 }
 
+fn check_versions_and_lock(cluster: &Cluster, stored: &str) {
+    let shown =
+        json_lines(&cluster.run_gfs(&["--json", "ls", "--versions", "-R", "/docs", "/vault"]).unwrap());
+    assert_eq!(shown.len(), stored.lines().count(), "{shown:?}");
+    for (shown, line) in shown.iter().zip(stored.lines()) {
+        let stored: serde_json::Map<_, _> = serde_json::from_str(line).unwrap();
+        stored.iter().for_each(|(name, value)| assert_eq!(&shown[name], value, "{name} of {line}"));
+        let [path, id] = ["path", "version"].map(|name| stored[name].as_str().unwrap());
+        if path == "/vault/kept" {
+            let refused = cluster.run_gfs(&["rm", "--bypass-governance", "--id", id, path]).unwrap();
+            assert!(!refused.status.success() && complaint(&refused).contains("compliance"), "{refused:?}");
+        }
+        if stored["kind"] == "file" {
+            assert_eq!(
+                stored["bytes"],
+                run_once(cluster, &format!("cat --id {id} {path}"), &[]).len(),
+                "{line}"
+            );
+        }
+    }
+    run_once(cluster, "set /vault", &["compliance:3000d"]);
+}
+
+async fn check_bucket_settings(cluster: &Cluster) {
+    let key = Key::new(cluster, &[]);
+    let gateway = Gateway::start(cluster).await;
+    for (setting, part) in [
+        ("policy", "arn:aws:s3:::objects/a/*"),
+        ("cors", "<AllowedOrigin>https://example.com</AllowedOrigin>"),
+        ("lifecycle", "<Days>3000</Days>"),
+    ] {
+        let answer = gateway.ask(&key, &format!("GET /objects?{setting}="), &[]);
+        assert!(answer.contains(part), "{setting}: {answer}");
+    }
+    gateway.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopped_cluster_of_release_eb4ebfc1_opens_whole() {
+    open("eb4ebfc1", "clean").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_cluster_of_release_eb4ebfc1_opens_whole() {
+    open("eb4ebfc1", "killed").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn secured_cluster_of_release_eb4ebfc1_opens_whole() {
+    open("eb4ebfc1", "closed").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn clusters_of_release_5e3f40ee_open_whole() {
-    let saved = tempfile::tempdir().unwrap();
-    if unpack_old_clusters("5e3f40ee", saved.path()).unwrap() {
-        for state in ["clean", "killed", "closed"] {
-            open(saved.path(), state).await;
-        }
+    for state in ["clean", "killed", "closed"] {
+        open("5e3f40ee", state).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; make proof runs it"]
+#[ignore = "takes minutes; make acceptance runs it"]
 async fn large_clusters_of_earlier_releases_open_whole() {
-    for release in ["5ff9131", "bc98d5d7"] {
-        let saved = tempfile::tempdir().unwrap();
-        if unpack_old_clusters(release, saved.path()).unwrap() {
-            for state in ["clean", "killed"] {
-                open(saved.path(), state).await;
-            }
+    for commit in ["5ff9131", "bc98d5d7"] {
+        for state in ["clean", "killed"] {
+            open(commit, state).await;
         }
     }
 }
