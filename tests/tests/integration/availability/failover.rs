@@ -1,16 +1,13 @@
 //! Servers that are killed, and how soon the others know.
 
-use std::time::Duration;
-
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const EARLY_ELECTION: &str = "most masters have lost the leader";
-const END_REPORTED: &str = "a chunkserver is stopping or has ended";
+pub(crate) const END_REPORTED: &str = "a chunkserver is stopping or has ended";
 
-/// The process that a chunkserver has started to watch it.
-fn watcher_of(cluster: &Cluster, name: &str) -> Pid {
+/// The process that a chunkserver has started to report its crash.
+fn crash_reporter_of(cluster: &Cluster, name: &str) -> Pid {
     let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.process_id(name).unwrap())).unwrap();
     let threads: Vec<_> = threads.flatten().map(|thread| thread.file_name()).collect();
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
@@ -22,56 +19,66 @@ fn watcher_of(cluster: &Cluster, name: &str) -> Pid {
     Pid::from_raw(children.next().unwrap()).unwrap()
 }
 
-async fn until_logged(cluster: &Cluster, part: &str) {
+pub(crate) async fn until_logged(cluster: &Cluster, part: &str) {
     let is_logged = async || {
         anyhow::ensure!(!cluster.logged(part).is_empty(), "not yet");
         Ok(())
     };
-    eventually(part, PATIENCE, is_logged).await.unwrap();
+    eventually(part, TIMEOUT, is_logged).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn voters_agree_that_a_killed_leader_is_gone() {
-    let mut cluster =
-        Cluster::start(Shape { masters: 3, chunkservers: 0, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    // A busy machine can make the voters too slow, and Raft's timers act first. So there are several rounds.
-    for round in 0..10 {
-        client.mkdir(&format!("/before-{round}")).await.unwrap();
-        let leader = cluster.leader().await.unwrap();
-        let before = cluster.logged(EARLY_ELECTION).len();
-        cluster.kill(&leader).unwrap();
-        client.mkdir(&format!("/after-{round}")).await.unwrap();
-        if cluster.logged(EARLY_ELECTION).len() > before {
-            return;
-        }
-        cluster.restart(&leader).unwrap();
-        cluster.wait_until_up().await.unwrap();
-    }
-    panic!("the masters always waited for their timers");
+    kill_leaders(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watcher_reports_a_killed_chunkserver_and_no_other() {
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_ten_elections_in_a_row_begin_early() {
+    kill_leaders(10).await;
+}
+
+/// In every round the voters must start the election themselves, and not wait for Raft's timers.
+async fn kill_leaders(rounds: usize) {
+    let mut cluster =
+        Cluster::start(Shape { masters: 3, chunkservers: 0, ..Shape::default() }).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    for round in 0..rounds {
+        client.create_dir(format!("/before-{round}")).await.unwrap();
+        let leader = cluster.leader().await.unwrap();
+        let before = cluster.logged(EARLY_ELECTION).len();
+        cluster.kill(&leader).unwrap();
+        client.create_dir(format!("/after-{round}")).await.unwrap();
+        assert!(
+            cluster.logged(EARLY_ELECTION).len() > before,
+            "round {round}: the masters waited for their timers"
+        );
+        cluster.restart(&leader).unwrap();
+        cluster.wait_until_up().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_reporter_names_a_killed_chunkserver_and_no_other() {
     let mut cluster =
         Cluster::start(Shape { chunkservers: 4, closed: true, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    let file = client.create("/log", 4).await.unwrap();
-    file.append("first".into()).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let file = client.create("/log").replication(4).await.unwrap();
+    file.append_padded("first").await.unwrap();
     file.read_at(0, 5).await.unwrap();
     let [paused, unwatched, killed, _] = &cluster.names(Role::Chunkserver)[..] else { panic!() };
 
     cluster.pause(paused).unwrap();
-    kill_process(watcher_of(&cluster, unwatched), Signal::KILL).unwrap();
-    file.append("second".into()).await.unwrap();
+    kill_process(crash_reporter_of(&cluster, unwatched), Signal::KILL).unwrap();
+    file.append_padded("second").await.unwrap();
     cluster.resume(paused).unwrap();
     assert_eq!(cluster.logged(END_REPORTED), Vec::<String>::new());
 
     // This is what systemd sends to the other processes of a crashed service.
-    kill_process(watcher_of(&cluster, killed), Signal::TERM).unwrap();
+    kill_process(crash_reporter_of(&cluster, killed), Signal::TERM).unwrap();
     cluster.kill(killed).unwrap();
     until_logged(&cluster, END_REPORTED).await;
-    file.append("third".into()).await.unwrap();
+    file.append_padded("third").await.unwrap();
     assert_eq!(file.read_at(0, 99).await.unwrap(), "firstsecondthird");
-    until_logged(&cluster, "the watcher has ended: starting another").await;
+    until_logged(&cluster, "has ended: starting another").await;
 }

@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
-use gfs_client::{Client, Error, PutOptions};
+use gfs_client::fs::{ErrorKind, Gfs};
 use gfs_tests::{Cluster, Role, Shape, eventually};
 use tokio::task::JoinHandle;
 
-use crate::{complaint, json_lines, printed};
+use crate::chunkservers::until_dead;
+use crate::{json_lines, printed};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 /// Length of a record. The chunk size is a multiple of it, so that the log has no padding.
 const RECORD_BYTES: usize = 64;
 /// Pause of a client between two calls, so that a machine with two processors can run all servers.
@@ -28,8 +29,8 @@ fn content(number: usize) -> Vec<u8> {
     number.to_le_bytes().into_iter().cycle().take(length).collect()
 }
 
-async fn check_file(client: &Client, number: usize) {
-    let file = client.open(&format!("/files/{number}")).await.unwrap();
+async fn check_file(client: &Gfs, number: usize) {
+    let file = client.open(format!("/files/{number}")).await.unwrap();
     let read = file.read_at(0, 2_000_000).await.unwrap();
     assert!(
         read == content(number),
@@ -38,7 +39,7 @@ async fn check_file(client: &Client, number: usize) {
     );
 }
 
-async fn check_log(client: &Client, records: usize) {
+async fn check_log(client: &Gfs, records: usize) {
     let read = client.open("/log").await.unwrap().read_at(0, (records * RECORD_BYTES) as u64).await.unwrap();
     let expected: String = (0..records).map(record).collect();
     assert!(
@@ -60,8 +61,8 @@ impl Load {
     /// Starts the clients. They continue after these numbers of files and records, which exist already.
     async fn start(cluster: &Cluster, files: usize, records: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let storing = cluster.client().await.unwrap();
-        let appending = cluster.client().await.unwrap();
+        let storing = cluster.connect().await.unwrap();
+        let appending = cluster.connect().await.unwrap();
         Self {
             files: tokio::spawn(store(storing, files, stop.clone())),
             records: tokio::spawn(append(appending, records, stop.clone())),
@@ -76,11 +77,11 @@ impl Load {
     }
 }
 
-async fn store(client: Client, first: usize, stop: Arc<AtomicBool>) -> usize {
+async fn store(client: Gfs, first: usize, stop: Arc<AtomicBool>) -> usize {
     let mut number = first;
     while !stop.load(Ordering::Relaxed) {
         let path = format!("/files/{number}");
-        client.put(&content(number)[..], &path, PutOptions::default(), |_| {}).await.unwrap();
+        client.upload(&path, &content(number)[..]).only_new().await.unwrap();
         number += 1;
         check_file(&client, number * 7 % number.div_ceil(2)).await;
         tokio::time::sleep(PACE).await;
@@ -88,11 +89,11 @@ async fn store(client: Client, first: usize, stop: Arc<AtomicBool>) -> usize {
     number
 }
 
-async fn append(client: Client, first: usize, stop: Arc<AtomicBool>) -> usize {
+async fn append(client: Gfs, first: usize, stop: Arc<AtomicBool>) -> usize {
     let file = client.open("/log").await.unwrap();
     let mut number = first;
     while !stop.load(Ordering::Relaxed) {
-        let offset = file.append(record(number).into()).await.unwrap();
+        let offset = file.append_padded(record(number)).await.unwrap();
         assert_eq!(offset, (number * RECORD_BYTES) as u64, "each record must be in the log once");
         number += 1;
         tokio::time::sleep(PACE).await;
@@ -116,7 +117,7 @@ fn id_of(cluster: &Cluster, name: &str) -> String {
 
 /// Waits until every chunk has its replicas, in different racks.
 async fn healthy(cluster: &Cluster, after: &str) {
-    eventually(&format!("the cluster is healthy after {after}"), PATIENCE, async || {
+    eventually(&format!("the cluster is healthy after {after}"), REPAIR_TIMEOUT, async || {
         let output = cluster.run_gfs(&["fsck"])?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
         Ok(())
@@ -154,18 +155,13 @@ async fn replace_a_chunkserver(cluster: &mut Cluster) {
     assert!(message.ends_with("drained: safe to remove\n"), "{message}");
     cluster.stop_cleanly("chunkserver-1").await.unwrap();
     cluster.retire("chunkserver-1").unwrap();
-    eventually("the old server is forgotten", PATIENCE, async || {
-        let output = cluster.run_gfs(&["server", "forget", &old])?;
-        ensure!(output.status.success(), "{}", complaint(&output));
-        Ok(())
-    })
-    .await
-    .unwrap();
+    until_dead(cluster, &old).await;
+    operate(cluster, &["server", "forget", &old]);
     let address = cluster.address_of(&new).unwrap();
     let has_data = |status: &gfs_client::ClusterStatusReply| {
         status.servers.iter().any(|server| server.address == address && server.chunks > 20)
     };
-    cluster.wait_for_status("the new server fills", PATIENCE, has_data).await.unwrap();
+    cluster.wait_for_status("the new server fills", REPAIR_TIMEOUT, has_data).await.unwrap();
 }
 
 /// A chunkserver gets a second disk, which is lost and replaced.
@@ -192,9 +188,12 @@ async fn lose_a_rack(cluster: &mut Cluster) {
     let counts_both_as_lost = |status: &gfs_client::ClusterStatusReply| {
         status.counted && status.servers.iter().filter(|server| !server.alive).count() == 2
     };
-    cluster.wait_for_status("the masters notice the lost rack", PATIENCE, counts_both_as_lost).await.unwrap();
+    cluster
+        .wait_for_status("the masters notice the lost rack", REPAIR_TIMEOUT, counts_both_as_lost)
+        .await
+        .unwrap();
     let whole = |status: &gfs_client::ClusterStatusReply| status.chunks_below_goal == 0;
-    cluster.wait_for_status("the lost replicas are replaced", PATIENCE, whole).await.unwrap();
+    cluster.wait_for_status("the lost replicas are replaced", REPAIR_TIMEOUT, whole).await.unwrap();
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
     healthy(cluster, "the return of a rack").await;
@@ -223,9 +222,9 @@ async fn clients_work_through_a_year_of_operation() {
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
     operate(&cluster, &["cluster", "set", "--lost-after", "5s"]);
-    let client = cluster.client().await.unwrap();
-    client.mkdir("/files").await.unwrap();
-    client.create("/log", 0).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    client.create_dir("/files").await.unwrap();
+    client.create("/log").await.unwrap();
 
     let load = Load::start(&cluster, 0, 0).await;
     change_masters(&mut cluster).await;
@@ -248,13 +247,13 @@ async fn clients_work_through_a_year_of_operation() {
     }
     check_log(&client, records).await;
     for number in files..newer {
-        let error = client.open(&format!("/files/{number}")).await.unwrap_err();
-        assert!(matches!(error, Error::NotFound { .. }), "{error}");
+        let error = client.open(format!("/files/{number}")).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::NotFound, "{error}");
     }
     let orphans = json_lines(&cluster.run_gfs(&["--json", "fsck", "--orphans"]).unwrap());
     assert!(orphans.len() >= newer - files, "{} orphans of {} newer files", orphans.len(), newer - files);
     // The cluster can be written again.
-    client.open("/log").await.unwrap().append(record(records).into()).await.unwrap();
-    client.put(&content(files)[..], &format!("/files/{files}"), PutOptions::default(), |_| {}).await.unwrap();
+    client.open("/log").await.unwrap().append_padded(record(records)).await.unwrap();
+    client.upload(format!("/files/{files}"), &content(files)[..]).only_new().await.unwrap();
     check_file(&client, files).await;
 }

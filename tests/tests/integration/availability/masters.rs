@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use gfs_client::{Client, Error, PutOptions};
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_client::fs::{ErrorKind, Gfs};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 
+use super::until_master_is;
 use crate::{complaint, json_lines, printed};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The masters that `gfs master list` shows, and the last line of its text.
 fn listed(cluster: &Cluster) -> (Vec<serde_json::Value>, String) {
@@ -26,9 +25,9 @@ fn name_of(cluster: &Cluster, name: &str) -> String {
 }
 
 /// Makes directories until `stop` is set. Each attempt must succeed. Returns the number of directories.
-async fn work(client: Client, stop: Arc<AtomicBool>) -> u32 {
+async fn work(client: Gfs, stop: Arc<AtomicBool>) -> u32 {
     for number in 0.. {
-        client.mkdir(&format!("/d{number}")).await.unwrap();
+        client.create_dir(format!("/d{number}")).await.unwrap();
         if stop.load(Ordering::Relaxed) {
             return number + 1;
         }
@@ -41,7 +40,7 @@ async fn three_masters_become_five_and_three_again() {
     let shape = Shape { masters: 3, shadows: 1, chunkservers: 1, ..Shape::default() };
     let mut cluster = Cluster::start(shape).await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
-    let working = tokio::spawn(work(cluster.client().await.unwrap(), stop.clone()));
+    let working = tokio::spawn(work(cluster.connect().await.unwrap(), stop.clone()));
     cluster.join(Role::Master).unwrap();
     cluster.join(Role::Master).unwrap();
     cluster.wait_until_up().await.unwrap();
@@ -66,12 +65,13 @@ async fn three_masters_become_five_and_three_again() {
     let alive = name_of(&cluster, &others[0]);
     let dead = name_of(&cluster, &others[1]);
     cluster.kill(&others[1]).unwrap();
-    let refused = eventually("the leader notices the killed master", PATIENCE, async || {
-        let refused = cluster.run_gfs(&["master", "remove", &alive])?;
-        anyhow::ensure!(refused.status.code() == Some(2), "{refused:?}");
-        Ok(complaint(&refused))
-    });
-    let refused = refused.await.unwrap();
+    until_master_is(&cluster, &others[1], "silent", |master| {
+        master["silent_ms"].as_u64().is_none_or(|ms| ms > 1000)
+    })
+    .await;
+    let refused = cluster.run_gfs(&["master", "remove", &alive]).unwrap();
+    assert_eq!(refused.status.code(), Some(2), "{refused:?}");
+    let refused = complaint(&refused);
     assert!(refused.contains(&format!("first start or remove {dead}")), "{refused}");
     printed(&cluster.run_gfs(&["master", "remove", &dead]).unwrap());
 
@@ -81,14 +81,14 @@ async fn three_masters_become_five_and_three_again() {
     assert_eq!(entries.lines().count(), made as usize);
 }
 
-async fn put(client: &Client, path: &str) {
-    client.put(path.as_bytes(), path, PutOptions::default(), |_| {}).await.unwrap();
+async fn put(client: &Gfs, path: &str) {
+    client.upload(path, path.as_bytes()).only_new().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_masters_are_recovered_and_restored() {
     let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     put(&client, "/kept").await;
     let backup = cluster.directory().join("backup").display().to_string();
     printed(&cluster.run_gfs(&["backup", &backup, "--unencrypted"]).unwrap());
@@ -127,7 +127,7 @@ async fn lost_masters_are_recovered_and_restored() {
     cluster.wait_until_up().await.unwrap();
     assert_eq!(printed(&cluster.run_gfs(&["cat", "/kept"]).unwrap()), "/kept");
     // A client that connected before the restore can go on.
-    assert!(matches!(client.open("/newer").await, Err(Error::NotFound { .. })));
+    assert_eq!(client.open("/newer").await.unwrap_err().kind(), ErrorKind::NotFound);
     put(&client, "/new").await;
     assert_eq!(printed(&cluster.run_gfs(&["cat", "/new"]).unwrap()), "/new");
     let orphans = json_lines(&cluster.run_gfs(&["--json", "fsck", "--orphans"]).unwrap());
@@ -137,7 +137,9 @@ async fn lost_masters_are_recovered_and_restored() {
 /// Runs a command on a path through the shadow.
 fn ask(cluster: &Cluster, who: &str, [command, path]: [&str; 2]) -> std::process::Output {
     let shadow = cluster.address_of("shadow-1").unwrap();
-    let flags = ["--masters", &shadow, "--timeout", "3s", command, "--read-from", who, path];
+    // Only the command that needs the leader is meant to time out.
+    let timeout = if who == "leader" { "3s" } else { "30s" };
+    let flags = ["--masters", &shadow, "--timeout", timeout, command, "--read-from", who, path];
     cluster.run_gfs(&flags).unwrap()
 }
 
@@ -146,8 +148,8 @@ async fn shadow_answers_commands_that_allow_an_old_state() {
     /// Without a leader, replicas serve other readers for 3 s.
     const UNCONFIRMED_AFTER: Duration = Duration::from_secs(4);
     let mut cluster = Cluster::start(Shape { shadows: 1, ..Shape::default() }).await.unwrap();
-    put(&cluster.client().await.unwrap(), "/early").await;
-    eventually("the shadow has the file", PATIENCE, async || {
+    put(&cluster.connect().await.unwrap(), "/early").await;
+    eventually("the shadow has the file", TIMEOUT, async || {
         anyhow::ensure!(printed(&ask(&cluster, "shadow", ["ls", "/"])) == "early\n");
         Ok(())
     })

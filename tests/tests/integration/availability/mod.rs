@@ -8,3 +8,20 @@ pub(crate) mod reboots;
 pub(crate) mod restarts;
 pub(crate) mod self_checks;
 pub(crate) mod simulation;
+
+use anyhow::ensure;
+use gfs_tests::{Cluster, TIMEOUT, eventually};
+use serde_json::Value;
+
+/// Waits until the row of a master in `gfs master list` meets a condition.
+async fn until_master_is(cluster: &Cluster, name: &str, what: &str, holds: impl Fn(&Value) -> bool) {
+    let address = cluster.address_of(name).unwrap();
+    let is_listed = async || {
+        let output = cluster.run_gfs(&["--json", "master", "list"])?;
+        ensure!(output.status.success(), "{output:?}");
+        let masters = crate::json_lines(&output);
+        ensure!(masters.iter().any(|master| master["address"] == address && holds(master)), "{masters:?}");
+        Ok(())
+    };
+    eventually(&format!("{name} is {what}"), TIMEOUT, is_listed).await.unwrap();
+}

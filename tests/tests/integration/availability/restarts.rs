@@ -13,19 +13,19 @@ async fn acknowledged_data_survives_kill_9_of_all_servers() {
     let (sender, mut acknowledged) = tokio::sync::mpsc::unbounded_channel();
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..WRITERS {
-        let client = cluster.client().await.unwrap();
+        let client = cluster.connect().await.unwrap();
         let sender = sender.clone();
         writers.spawn(async move {
             for number in 0_u32.. {
                 let path = format!("/w{writer}-{}", number / 8);
                 let Ok(file) = (match number % 8 {
-                    0 => client.create(&path, 0).await,
+                    0 => client.create(&path).await,
                     _ => client.open(&path).await,
                 }) else {
                     return;
                 };
                 let record = format!("{writer}:{number};").repeat(1000);
-                let Ok(offset) = file.append(record.clone().into()).await else {
+                let Ok(offset) = file.append_padded(record.clone()).await else {
                     return;
                 };
                 if sender.send((path, offset, record)).is_err() {
@@ -46,14 +46,14 @@ async fn acknowledged_data_survives_kill_9_of_all_servers() {
     }
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     for (path, offset, record) in records {
         let file = client.open(&path).await.unwrap();
         let read = file.read_at(offset, record.len() as u64).await.unwrap();
         assert!(read == record.as_bytes(), "{path} has a wrong record at {offset}");
         // The file can be written again.
         if offset == 0 {
-            file.append("after".into()).await.unwrap();
+            file.append_padded("after").await.unwrap();
         }
     }
 }
@@ -61,8 +61,8 @@ async fn acknowledged_data_survives_kill_9_of_all_servers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_work_during_a_rolling_restart() {
     let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    let file = client.create("/rolling", 0).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let file = client.create("/rolling").await.unwrap();
     let mut expected = Vec::new();
     for role in [Role::Chunkserver, Role::Master] {
         for name in cluster.names(role) {
@@ -70,7 +70,7 @@ async fn writes_work_during_a_rolling_restart() {
             cluster.restart(&name).unwrap();
             cluster.wait_until_up().await.unwrap();
             let record = format!("after {name}\n");
-            let offset = file.append(record.clone().into()).await.unwrap();
+            let offset = file.append_padded(record.clone()).await.unwrap();
             expected.push((offset, record));
         }
     }
@@ -79,7 +79,7 @@ async fn writes_work_during_a_rolling_restart() {
         assert_eq!(read, record.as_bytes());
     }
     eventually("all chunks have all replicas", Duration::from_secs(60), async || {
-        let status = client.cluster_status().await?;
+        let status = client.admin().cluster_status().await?;
         anyhow::ensure!(status.counted && status.chunks_below_goal == 0, "{status:?}");
         Ok(())
     })

@@ -1,19 +1,19 @@
 //! A spoiled row in a master's database raises the alarm, and no replica is deleted.
 
 use std::process::Output;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use gfs_client::fs::CheckStatus;
 use gfs_proto::leader::Master;
 use gfs_proto::{net, pb};
-use gfs_tests::{ALARM_LINE, Cluster, Role, Shape, check_no_alarm, eventually};
+use gfs_tests::{ALARM_LINE, Cluster, Role, Shape, TIMEOUT, check_no_alarm, eventually};
 use rocksdb::{DB, IteratorMode, Options};
 
+use super::until_master_is;
 use crate::monitoring::health_checks::seen::{see, see_green};
-use crate::{complaint, json_lines, printed, until_printed};
+use crate::{complaint, json_lines, printed, run_once, until_printed};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Each file has two chunks.
 const FILE_BYTES: usize = 3 << 19;
 const FILES: [&str; 2] = ["/private-a", "/private-b"];
@@ -38,7 +38,7 @@ async fn until_fault_is_shown(cluster: &Cluster) -> String {
         ensure!(output.status.code() == Some(6) && !shown.contains("did not answer"), "{output:?}");
         Ok(shown)
     };
-    eventually("all masters take part in a comparison", PATIENCE, compare).await.unwrap()
+    eventually("all masters take part in a comparison", TIMEOUT, compare).await.unwrap()
 }
 
 async fn cluster_with_files(shape: Shape) -> Cluster {
@@ -57,12 +57,12 @@ async fn until_replicas(cluster: &Cluster, count: u64) {
     let holds = |status: &pb::ClusterStatusReply| {
         status.servers.iter().map(|server| server.chunks).sum::<u64>() == count
     };
-    cluster.wait_for_status("the chunkservers have these replicas", PATIENCE, holds).await.unwrap();
+    cluster.wait_for_status("the chunkservers have these replicas", TIMEOUT, holds).await.unwrap();
 }
 
 async fn until_status(cluster: &Cluster, holds: impl Fn(&CheckStatus) -> bool) -> CheckStatus {
-    let asking = eventually("the checks have this status", PATIENCE, async || {
-        let channel = net::channel(cluster.environment()?.net, &cluster.status().await?.leader, PATIENCE)?;
+    let asking = eventually("the checks have this status", TIMEOUT, async || {
+        let channel = net::channel(cluster.environment()?.net, &cluster.status().await?.leader, TIMEOUT)?;
         let status = Master::new(channel).checks().status(pb::CheckStatusRequest {}).await?.into_inner();
         ensure!(holds(&status), "{status:?}");
         Ok(status)
@@ -71,7 +71,7 @@ async fn until_status(cluster: &Cluster, holds: impl Fn(&CheckStatus) -> bool) -
 }
 
 async fn id_of(cluster: &Cluster, name: &str) -> u64 {
-    let masters = cluster.wait_for_status("a leader answers", PATIENCE, |_| true).await.unwrap().masters;
+    let masters = cluster.wait_for_status("a leader answers", TIMEOUT, |_| true).await.unwrap().masters;
     masters.iter().find(|master| Some(&master.address) == cluster.address_of(name).as_ref()).unwrap().id
 }
 
@@ -111,16 +111,17 @@ fn drop_a_member(mut row: Vec<u8>) -> Option<Vec<u8>> {
 
 /// Makes the spoiled master the leader, and waits until the alarm names it and it has handed over.
 async fn lead_until_accused(cluster: &Cluster, name: &str, id: u64) {
-    eventually("the master takes over", PATIENCE, async || {
-        let output = run(cluster, &format!("master transfer-leader m{id}"));
-        ensure!(output.status.success(), "{output:?}");
-        Ok(())
+    // Right after a restart, the list can still show an answer of the master's earlier process.
+    let restarted = Instant::now();
+    until_master_is(cluster, name, "back and up to date", |master| {
+        let silence = master["silent_ms"].as_u64().map(Duration::from_millis);
+        master["lag"] == 0 && silence.is_some_and(|silence| 2 * silence < restarted.elapsed())
     })
-    .await
-    .unwrap();
+    .await;
+    run_once(cluster, &format!("master transfer-leader m{id}"), &[]);
     until_status(cluster, |status| status.odd_masters == [id]).await;
     let is_other = async || (cluster.leader().await? != name).then_some(()).context("it still leads");
-    eventually("another master leads", PATIENCE, is_other).await.unwrap();
+    eventually("another master leads", TIMEOUT, is_other).await.unwrap();
 }
 
 async fn check_nothing_was_deleted(cluster: &Cluster) {
@@ -158,7 +159,7 @@ async fn follower_that_lacks_a_chunk_leads_and_deletes_nothing() {
 
     // The steps of the manual.
     cluster.excuse(odd).unwrap();
-    until_printed(&cluster, &format!("master remove m{id}"), &[]).await;
+    run_once(&cluster, &format!("master remove m{id}"), &[]);
     cluster.retire(odd).unwrap();
     cluster.join(Role::Master).unwrap();
     cluster.wait_until_up().await.unwrap();

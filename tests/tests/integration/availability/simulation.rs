@@ -45,7 +45,7 @@ fn simulation_with_two_seeds_finds_no_error() {
 
 #[test]
 fn simulation_with_volumes_finds_no_error() {
-    // An open cluster, because a run with a closed one does not repeat exactly.
+    // An unsecured cluster, because a run with a secured one does not repeat exactly.
     let arguments = ["run", "--json", "--seed", "4", "--time", "6s", "--volumes"];
     let report = report(&Command::new(simulator()).args(arguments).output().unwrap());
     assert_eq!(report["good"], true, "cargo run -p gfs-sim -- {}: {report:#}", arguments.join(" "));

@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use gfs_client::{Client, PutOptions};
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_client::fs::Gfs;
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 use tokio::task::JoinSet;
 
 use crate::{json_lines, printed};
 
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// Stores files of this length, several at a time.
-async fn put_files(client: &Client, count: usize, length: usize) {
+async fn put_files(client: &Gfs, count: usize, length: usize) {
     const AT_A_TIME: usize = 16;
     let mut puts = JoinSet::new();
     for first in 0..AT_A_TIME {
@@ -21,7 +19,7 @@ async fn put_files(client: &Client, count: usize, length: usize) {
             for index in (first..count).step_by(AT_A_TIME) {
                 let content = vec![7; length];
                 let path = format!("/f{index}");
-                client.put(&content[..], &path, PutOptions::default(), |_| {}).await.unwrap();
+                client.upload(&path, &content[..]).only_new().await.unwrap();
             }
         });
     }
@@ -32,18 +30,18 @@ async fn put_files(client: &Client, count: usize, length: usize) {
 async fn new_chunkserver_gets_its_share_of_replicas() {
     const FILES: usize = 40;
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    put_files(&cluster.client().await.unwrap(), FILES, 1 << 20).await;
+    put_files(&cluster.connect().await.unwrap(), FILES, 1 << 20).await;
     let name = cluster.join(Role::Chunkserver).unwrap();
     let address = cluster.address_of(&name).unwrap();
     let status = || anyhow::Ok(json_lines(&cluster.run_gfs(&["--json", "cluster", "status"])?).remove(0));
-    eventually("the status shows how much has to move", PATIENCE, async || {
+    eventually("the status shows how much has to move", TIMEOUT, async || {
         let text = printed(&cluster.run_gfs(&["cluster", "status"])?);
         ensure!(text.contains("move to emptier chunkservers"), "{text}");
         Ok(())
     })
     .await
     .unwrap();
-    let even = eventually("the servers are equally full", PATIENCE, async || {
+    let even = eventually("the servers are equally full", TIMEOUT, async || {
         let status = status()?;
         ensure!(status["uneven_bytes"].is_null() && status["chunks_below_goal"] == 0, "{status}");
         let servers = status["chunkservers"].as_array().unwrap().clone();
@@ -64,10 +62,10 @@ async fn new_chunkserver_gets_its_share_of_replicas() {
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_replication_changes_the_number_of_replicas() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    put_files(&cluster.client().await.unwrap(), 8, 1000).await;
+    put_files(&cluster.connect().await.unwrap(), 8, 1000).await;
     for (replication, replicas) in [("replication=1", 8), ("replication=2", 16)] {
         printed(&cluster.run_gfs(&["set", "-R", "/", replication]).unwrap());
-        eventually("there are as many replicas as wanted", PATIENCE, async || {
+        eventually("there are as many replicas as wanted", TIMEOUT, async || {
             let held: u64 = cluster.status().await?.servers.iter().map(|server| server.chunks).sum();
             ensure!(held == replicas, "the servers hold {held} replicas after `gfs set {replication}`");
             Ok(())
@@ -79,21 +77,33 @@ async fn changed_replication_changes_the_number_of_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn small_chunks_are_repaired_quickly() {
+async fn many_small_chunks_are_repaired() {
+    repair_small_chunks().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_small_chunks_are_repaired_quickly() {
+    let took = repair_small_chunks().await;
+    // More than 200 chunks need repair. An idle machine repairs 100 a second.
+    assert!(took < Duration::from_secs(8), "{took:?}");
+}
+
+/// Kills a server with many small replicas. Returns the time from the first repair to the last.
+async fn repair_small_chunks() -> Duration {
     const FILES: usize = 300;
     let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
-    put_files(&cluster.client().await.unwrap(), FILES, 100).await;
+    put_files(&cluster.connect().await.unwrap(), FILES, 100).await;
     printed(&cluster.run_gfs(&["cluster", "set", "--lost-after", "5s", "--repair-rate", "50MB"]).unwrap());
     cluster.kill("chunkserver-4").unwrap();
     let weak = |count: u64| move |status: &gfs_client::ClusterStatusReply| status.chunks_below_goal <= count;
     let is_lost = |status: &gfs_client::ClusterStatusReply| status.chunks_below_goal > 100;
-    let status = cluster.wait_for_status("the lost replicas are counted", PATIENCE, is_lost).await.unwrap();
+    let status = cluster.wait_for_status("the lost replicas are counted", TIMEOUT, is_lost).await.unwrap();
     cluster
-        .wait_for_status("the repair has begun", PATIENCE, weak(status.chunks_below_goal - 1))
+        .wait_for_status("the repair has begun", TIMEOUT, weak(status.chunks_below_goal - 1))
         .await
         .unwrap();
     let begun = std::time::Instant::now();
-    cluster.wait_for_status("all is repaired", PATIENCE, weak(0)).await.unwrap();
-    // More than 200 chunks need repair. An idle machine repairs 100 a second.
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
+    cluster.wait_for_status("all is repaired", TIMEOUT, weak(0)).await.unwrap();
+    begun.elapsed()
 }

@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use gfs_client::{Chunk, Client, PutOptions};
+use gfs_client::Chunk;
+use gfs_client::fs::Gfs;
 use gfs_proto::id::ChunkIndex;
 use gfs_tests::{Cluster, Shape, eventually};
 
 /// Time for the scrubber to find damage, and for the repair of the chunk.
-const PATIENCE: Duration = Duration::from_secs(90);
+const SCRUB_TIMEOUT: Duration = Duration::from_secs(90);
 const READ: &str = "/read";
 const UNREAD: &str = "/unread";
 const PACKED: &str = "/packed";
@@ -20,13 +21,13 @@ const PACKED: &str = "/packed";
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_is_repaired_and_never_read() {
     let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     let bytes: Vec<u8> = (0..600_000_u32).flat_map(u32::to_le_bytes).collect();
     for path in [READ, UNREAD] {
-        client.put(&bytes[..], path, PutOptions::default(), |_| {}).await.unwrap();
+        client.upload(path, &bytes[..]).only_new().await.unwrap();
     }
     let stop = Arc::new(AtomicBool::new(false));
-    let reader = tokio::spawn(read_again_and_again(cluster.client().await.unwrap(), bytes, stop.clone()));
+    let reader = tokio::spawn(read_again_and_again(cluster.connect().await.unwrap(), bytes, stop.clone()));
 
     // Damage two replicas on running servers: one of a chunk that is being read, and one of a chunk that only
     // the scrubber reads.
@@ -43,7 +44,7 @@ async fn damage_is_repaired_and_never_read() {
     cluster.restart(&down).unwrap();
     for (server, chunk) in rotten.iter().chain([&(down, &read[1])]) {
         let line = format!("checksum mismatch handle={}", chunk.handle);
-        eventually("the damage is found", PATIENCE, async || {
+        eventually("the damage is found", SCRUB_TIMEOUT, async || {
             ensure!(!cluster.logged(&line).is_empty(), "{server} has not logged the damage: {line}");
             Ok(())
         })
@@ -51,10 +52,8 @@ async fn damage_is_repaired_and_never_read() {
         .unwrap();
     }
     // Damage a replica in a pack. A restart would repair it from the server's log, so that comes first.
-    let pack = eventually("a small file goes into a pack", PATIENCE, async || {
-        client
-            .put(&b"small"[..], PACKED, PutOptions { replace: true, ..PutOptions::default() }, |_| {})
-            .await?;
+    let pack = eventually("a small file goes into a pack", SCRUB_TIMEOUT, async || {
+        client.upload(PACKED, &b"small"[..]).await?;
         let chunk = chunks(&client, PACKED).await.remove(0);
         let packs = cluster.data_of(&holder(&cluster, &chunk, 0)).join("packs");
         Ok((std::fs::read_dir(packs)?.next().context("the server has no pack")??.path(), chunk))
@@ -80,7 +79,7 @@ async fn damage_is_repaired_and_never_read() {
     assert!(reader.await.unwrap().unwrap() > 0);
 }
 
-async fn read_again_and_again(client: Client, bytes: Vec<u8>, stop: Arc<AtomicBool>) -> Result<u64> {
+async fn read_again_and_again(client: Gfs, bytes: Vec<u8>, stop: Arc<AtomicBool>) -> Result<u64> {
     let mut reads = 0;
     while !stop.load(Ordering::Relaxed) {
         let file = client.open(READ).await?;
@@ -91,8 +90,8 @@ async fn read_again_and_again(client: Client, bytes: Vec<u8>, stop: Arc<AtomicBo
     Ok(reads)
 }
 
-async fn chunks(client: &Client, path: &str) -> Vec<Chunk> {
-    client.chunks(path).await.unwrap()
+async fn chunks(client: &Gfs, path: &str) -> Vec<Chunk> {
+    super::chunks_of(client, path).await.unwrap()
 }
 
 fn holder(cluster: &Cluster, chunk: &Chunk, which: usize) -> String {
@@ -124,13 +123,13 @@ fn flip(path: &Path, at: u64) -> Result<()> {
 }
 
 /// Waits until every chunk has at least `goal` identical good replicas.
-async fn wait_until_whole(client: &Client, goal: usize) {
-    eventually("every chunk is whole again", PATIENCE, async || {
+async fn wait_until_whole(client: &Gfs, goal: usize) {
+    eventually("every chunk is whole again", SCRUB_TIMEOUT, async || {
         for path in [READ, UNREAD, PACKED] {
             let file = client.open(path).await?;
-            for index in 0..file.chunks().await?.len() {
+            for index in 0..client.admin().chunks(&file).await?.len() {
                 let index = ChunkIndex::from_raw(u32::try_from(index)?);
-                let compared = file.compare_replicas(index).await?;
+                let compared = client.admin().compare_replicas(&file, index).await?;
                 let good = compared.is_complete() && !compared.is_corrupt();
                 ensure!(good && compared.replicas.len() >= goal, "{path} {index}: {:?}", compared.replicas);
             }

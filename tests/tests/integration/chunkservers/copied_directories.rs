@@ -1,16 +1,12 @@
 //! Copied, exchanged and new data directories of chunkservers.
 
-use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use gfs_client::PutOptions;
-use gfs_tests::{Cluster, Role, Shape, eventually};
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use gfs_tests::{Cluster, Prerequisite, Role, Shape, TIMEOUT, eventually, free_address, require};
 
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap();
@@ -19,16 +15,39 @@ fn copy(from: &Path, to: &Path) {
 
 /// Starts a chunkserver with this directory, on a free port, with its errors on stderr.
 pub(crate) fn chunkserver(cluster: &Cluster, data: &Path) -> Child {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let listen = format!("127.0.0.1:{port}");
+    let listen = free_address().unwrap();
     let arguments = ["chunkserver", "--data", data.to_str().unwrap(), "--listen", &listen];
-    cluster.gfs(&arguments).unwrap().stderr(Stdio::piped()).spawn().unwrap()
+    start_server(cluster, &arguments)
+}
+
+fn start_server(cluster: &Cluster, arguments: &[&str]) -> Child {
+    let mut command = cluster.gfs(arguments).unwrap();
+    if cluster.token_file().is_some() {
+        command.arg("--invited").arg(cluster.invitation_file(Role::Chunkserver));
+    }
+    command.stderr(Stdio::piped()).spawn().unwrap()
+}
+
+/// Waits until the leader knows what a chunkserver has to report now. That takes three heartbeats: one may be on its way,
+/// the next brings the news, and the third shows that the leader has answered.
+async fn until_reported(cluster: &Cluster, address: &str) {
+    for _ in 0..3 {
+        let began = Instant::now();
+        let has_heartbeat = async || {
+            let waited = began.elapsed();
+            let servers = cluster.status().await?.servers;
+            let server = servers.iter().find(|server| server.address == address).context("no such server")?;
+            ensure!(Duration::from_millis(server.last_heartbeat_ms) < waited, "{server:?}");
+            Ok(())
+        };
+        eventually("the leader gets a heartbeat", TIMEOUT, has_heartbeat).await.unwrap();
+    }
 }
 
 /// Waits until a server ends by itself, and returns its stderr.
 pub(crate) async fn refusal(mut server: Child) -> Result<String> {
     let ended =
-        eventually("the server ends", PATIENCE, async || server.try_wait()?.context("still running")).await;
+        eventually("the server ends", TIMEOUT, async || server.try_wait()?.context("still running")).await;
     if ended.is_err() {
         server.kill()?;
     }
@@ -41,8 +60,8 @@ pub(crate) async fn refusal(mut server: Child) -> Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn chunkserver_keeps_its_id_on_a_copied_directory() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    client.put(&b"kept"[..], "/f", PutOptions::default(), |_| {}).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    client.upload("/f", &b"kept"[..]).only_new().await.unwrap();
     let before = cluster.status().await.unwrap();
     for name in cluster.names(Role::Chunkserver) {
         cluster.kill(&name).unwrap();
@@ -65,9 +84,9 @@ async fn chunkserver_keeps_its_id_on_a_copied_directory() {
 #[tokio::test(flavor = "multi_thread")]
 async fn copied_directory_of_a_live_server_is_refused() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     for number in 0..20 {
-        client.put(&b"kept"[..], &format!("/f{number}"), PutOptions::default(), |_| {}).await.unwrap();
+        client.upload(format!("/f{number}"), &b"kept"[..]).only_new().await.unwrap();
     }
     let name = cluster.names(Role::Chunkserver).remove(0);
     let address = cluster.address_of(&name).unwrap();
@@ -94,26 +113,30 @@ async fn a_replaced_disk_is_added_on_request() {
     let start = |directories: &[&Path], more: &[&str]| {
         let data: Vec<&str> = directories.iter().map(|path| path.to_str().unwrap()).collect();
         let data = data.join(",");
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let listen = format!("127.0.0.1:{port}");
+        let listen = free_address().unwrap();
         let arguments = [&["chunkserver", "--data", &data, "--listen", &listen][..], more].concat();
-        (listen.clone(), cluster.gfs(&arguments).unwrap().stderr(Stdio::piped()).spawn().unwrap())
+        (listen.clone(), start_server(&cluster, &arguments))
     };
     let is_alive = async |address: &str| {
         let known = |status: &gfs_client::ClusterStatusReply| {
             status.servers.iter().any(|server| server.alive && server.address == address)
         };
-        cluster.wait_for_status("the server is up", PATIENCE, known).await.unwrap();
+        cluster.wait_for_status("the server is up", TIMEOUT, known).await.unwrap();
     };
     let (address, mut server) = start(&[&first, &second], &[]);
     is_alive(&address).await;
     // Number of files. Each file has a replica on every server.
     const FILES: u64 = 12;
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     for number in 0..FILES {
-        let options = PutOptions { replication: 4, ..PutOptions::default() };
+        let replication = 4;
         // Too large for a pack, so that each replica has a file.
-        client.put(&vec![7; 70_000][..], &format!("/f{number}"), options, |_| {}).await.unwrap();
+        client
+            .upload(format!("/f{number}"), &vec![7; 70_000][..])
+            .only_new()
+            .replication(replication)
+            .await
+            .unwrap();
     }
     let chunks = || -> Vec<_> {
         let files = std::fs::read_dir(first.join("chunks")).unwrap();
@@ -132,7 +155,7 @@ async fn a_replaced_disk_is_added_on_request() {
         let server = status.servers.iter().find(|server| server.address == address);
         status.chunks_below_goal == 0 && server.is_some_and(|server| server.chunks == FILES)
     };
-    cluster.wait_for_status("the server has all replicas again", PATIENCE, is_whole).await.unwrap();
+    cluster.wait_for_status("the server has all replicas again", TIMEOUT, is_whole).await.unwrap();
     let after = chunks();
     assert!(before.iter().all(|file| after.contains(file)), "{before:?}, {after:?}");
     server.kill().unwrap();
@@ -142,8 +165,8 @@ async fn a_replaced_disk_is_added_on_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn chunkserver_restored_from_a_copy_loses_no_data() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let file = cluster.client().await.unwrap().create("/f", 0).await.unwrap();
-    file.append("old ".into()).await.unwrap();
+    let file = cluster.connect().await.unwrap().create("/f").await.unwrap();
+    file.append_padded("old ").await.unwrap();
     // Copy the directory while the server runs. The chunk gets no new grant afterwards, so its version
     // doesn't show that the copy is old.
     let mut names = cluster.names(Role::Chunkserver);
@@ -151,16 +174,22 @@ async fn chunkserver_restored_from_a_copy_loses_no_data() {
     let data = cluster.data_of(&name);
     let backup = cluster.directory().join("backup");
     copy(&data, &backup);
-    file.append("new".into()).await.unwrap();
+    file.append_padded("new").await.unwrap();
     // Wait until the server has written a newer stamp into the directory, and the masters know this stamp.
     // The copy lacks the stamp.
-    tokio::time::sleep(Duration::from_secs(15)).await;
+    let has_newer_stamp = async || {
+        ensure!(std::fs::read(data.join("history"))? != std::fs::read(backup.join("history"))?, "not yet");
+        Ok(())
+    };
+    eventually("the directory has a newer stamp", TIMEOUT, has_newer_stamp).await.unwrap();
+    let address = cluster.address_of(&name).unwrap();
+    until_reported(&cluster, &address).await;
     cluster.kill(&name).unwrap();
     std::fs::remove_dir_all(&data).unwrap();
     copy(&backup, &data);
     cluster.restart(&name).unwrap();
     cluster.wait_until_up().await.unwrap();
-    eventually("the older copy is recognised", PATIENCE, async || {
+    eventually("the older copy is recognised", TIMEOUT, async || {
         ensure!(
             !cluster.logged("data directory is an older copy").is_empty(),
             "no server has reported the older copy"
@@ -170,11 +199,12 @@ async fn chunkserver_restored_from_a_copy_loses_no_data() {
     .await
     .unwrap();
     // Until the server has registered again, the status shows the state from before the restart.
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    until_reported(&cluster, &address).await;
+    crate::until_printed(&cluster, "fsck", &[]).await;
     let whole = |status: &gfs_client::ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
-    cluster.wait_for_status("all replicas are current", PATIENCE, whole).await.unwrap();
+    cluster.wait_for_status("all replicas are current", TIMEOUT, whole).await.unwrap();
     names.iter().for_each(|other| cluster.kill(other).unwrap());
-    let read = eventually("the copy is read", PATIENCE, async || {
+    let read = eventually("the copy is read", TIMEOUT, async || {
         let output = cluster.run_gfs(&["cat", "/f"])?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(output.stdout)
@@ -182,24 +212,33 @@ async fn chunkserver_restored_from_a_copy_loses_no_data() {
     assert_eq!(String::from_utf8(read.await.unwrap()).unwrap(), "old new");
 }
 
+/// `/var/tmp` is on the root disk, and `/dev/shm` is not.
+struct TwoDevices;
+
+impl Prerequisite for TwoDevices {
+    fn obstacle(&self) -> Option<String> {
+        let [root, same, other] =
+            ["/", "/var/tmp", "/dev/shm"].map(|path| Some(std::fs::metadata(path).ok()?.dev()));
+        (same != root || other == root || other.is_none())
+            .then(|| "needs /var/tmp on the root disk, and /dev/shm on another".to_owned())
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn chunkserver_is_refused_if_its_disk_is_not_mounted() {
+    require!(TwoDevices);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let disk = tempfile::tempdir_in("/dev/shm").unwrap();
-    let device = |path: &Path| std::fs::metadata(path).unwrap().dev();
-    if device(cluster.directory()) != device(Path::new("/")) || device(disk.path()) == device(Path::new("/"))
-    {
-        eprintln!("skipped: this needs temporary files on the root disk, and /dev/shm on another");
-        return;
-    }
     // The link stands for the directory where the disk is mounted.
-    let data = cluster.directory().join("mounted");
+    let on_root_disk = tempfile::tempdir_in("/var/tmp").unwrap();
+    let data = on_root_disk.path().join("mounted");
     std::os::unix::fs::symlink(disk.path(), &data).unwrap();
     let mut server = chunkserver(&cluster, &data);
     let joined = |status: &gfs_client::ClusterStatusReply| status.servers.len() == 4;
-    cluster.wait_for_status("the server has joined", PATIENCE, joined).await.unwrap();
+    let status = cluster.wait_for_status("the server has joined", TIMEOUT, joined).await.unwrap();
     // Wait until a heartbeat has told the masters about the directory.
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    let new = status.servers.iter().find(|server| cluster.name_at(&server.address).is_none()).unwrap();
+    until_reported(&cluster, &new.address).await;
     server.kill().unwrap();
     server.wait().unwrap();
     std::fs::remove_file(&data).unwrap();

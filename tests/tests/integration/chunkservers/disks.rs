@@ -6,27 +6,33 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use gfs_client::{Client, ClusterStatusReply, PutOptions};
+use gfs_client::ClusterStatusReply;
+use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Role, Shape, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn content(number: u8, length: usize) -> Vec<u8> {
     vec![number + 1; length]
 }
 
-async fn put(client: &Client, number: u8, length: usize, replication: u32) {
-    let options = PutOptions { replication, ..PutOptions::default() };
-    client.put(&content(number, length)[..], &format!("/f{number}"), options, |_| {}).await.unwrap();
+async fn put(client: &Gfs, number: u8, length: usize, replication: u32) {
+    client
+        .upload(format!("/f{number}"), &content(number, length)[..])
+        .only_new()
+        .replication(replication)
+        .await
+        .unwrap();
 }
 
 async fn until_readable(cluster: &Cluster, number: u8, expected: &[u8]) {
     let is_read = async || {
         let output = cluster.run_gfs(&["--timeout", "5s", "cat", &format!("/f{number}")])?;
-        ensure!(output.stdout == expected, "/f{number}: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
+        ensure!(output.status.success(), "/f{number}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(output.stdout)
     };
-    eventually("the file is read", PATIENCE, is_read).await.unwrap();
+    let read = eventually("the file is read", REPAIR_TIMEOUT, is_read).await.unwrap();
+    assert!(read == expected, "/f{number} was read with wrong content, {} bytes long", read.len());
 }
 
 async fn until_packs_are_allowed(directory: &Path) {
@@ -34,7 +40,7 @@ async fn until_packs_are_allowed(directory: &Path) {
         ensure!(std::fs::read(directory.join("identity"))?.starts_with(b"gfs-chunkserver 3"), "not yet");
         Ok(())
     };
-    eventually("the directory may have packs", PATIENCE, has_format).await.unwrap();
+    eventually("the directory may have packs", REPAIR_TIMEOUT, has_format).await.unwrap();
 }
 
 /// The bytes that the files in a directory take on their disk.
@@ -56,7 +62,7 @@ async fn move_directory(cluster: &mut Cluster, name: &str, command: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn repair_packs_small_replicas() {
     let mut cluster = Cluster::start(Shape { chunkservers: 2, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     for number in 0..20 {
         put(&client, number, 2000, 2).await;
     }
@@ -69,7 +75,7 @@ async fn repair_packs_small_replicas() {
         let has_all = status.servers.iter().any(|server| server.address == address && server.chunks == 20);
         has_all && status.chunks_below_goal == 0
     };
-    cluster.wait_for_status("the new server has all replicas", PATIENCE, is_repaired).await.unwrap();
+    cluster.wait_for_status("the new server has all replicas", REPAIR_TIMEOUT, is_repaired).await.unwrap();
     assert_eq!(std::fs::read_dir(cluster.data_of(&new).join("chunks")).unwrap().count(), 0);
     cluster.kill(&old[1]).unwrap();
     until_readable(&cluster, 7, &content(7, 2000)).await;
@@ -79,7 +85,7 @@ async fn repair_packs_small_replicas() {
 async fn directory_works_after_a_move_with_ordinary_programs() {
     let shape = Shape { chunkservers: 1, trash: Duration::from_secs(1), ..Shape::default() };
     let mut cluster = Cluster::start(shape).await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     let name = cluster.names(Role::Chunkserver).remove(0);
     let packs = cluster.data_of(&name).join("packs");
     until_packs_are_allowed(&cluster.data_of(&name)).await;
@@ -100,7 +106,7 @@ async fn directory_works_after_a_move_with_ordinary_programs() {
         r#"cp -r --sparse=always "$0" "$1""#,
         r#"cp -rl "$0" "$1""#,
     ] {
-        eventually("the space is freed", PATIENCE, &is_small).await.unwrap();
+        eventually("the space is freed", REPAIR_TIMEOUT, &is_small).await.unwrap();
         move_directory(&mut cluster, &name, command).await;
         until_readable(&cluster, 1, &content(1, 64 << 10)).await;
     }
@@ -110,7 +116,7 @@ async fn directory_works_after_a_move_with_ordinary_programs() {
 async fn disks_of_a_dead_server_go_into_two_others() {
     let mut cluster =
         Cluster::start(Shape { chunkservers: 1, closed: true, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     let dead = cluster.names(Role::Chunkserver).remove(0);
     let disks = [cluster.data_of(&dead), cluster.directory().join("second")];
     let [first, second] = disks.each_ref().map(|disk| disk.to_str().unwrap());
@@ -144,8 +150,8 @@ async fn disks_of_a_dead_server_go_into_two_others() {
     cluster.restart(&running).unwrap();
     for (number, length) in lengths {
         until_readable(&cluster, number, &content(number, length)).await;
-        let file = client.open(&format!("/f{number}")).await.unwrap();
-        file.append("more".into()).await.unwrap();
+        let file = client.open(format!("/f{number}")).await.unwrap();
+        file.append_padded("more").await.unwrap();
         until_readable(&cluster, number, &[&content(number, length)[..], b"more"].concat()).await;
     }
     assert_eq!(cluster.logged("has taken over a data directory").len(), 2);

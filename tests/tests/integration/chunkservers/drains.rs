@@ -1,19 +1,16 @@
 //! A chunkserver is drained, removed and forgotten, while all files stay readable.
 
-use std::time::Duration;
+use gfs_tests::{Cluster, Shape};
 
-use gfs_client::PutOptions;
-use gfs_tests::{Cluster, Shape, eventually};
-
+use super::{chunks_of, until_dead};
 use crate::{complaint, json_lines, printed};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const FILES: usize = 12;
 
 async fn check_files(cluster: &Cluster) {
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     for index in 0..FILES {
-        let file = client.open(&format!("/f{index}")).await.unwrap();
+        let file = client.open(format!("/f{index}")).await.unwrap();
         assert_eq!(file.read_at(0, 100).await.unwrap(), format!("content {index}"));
     }
 }
@@ -21,14 +18,19 @@ async fn check_files(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread")]
 async fn drained_server_can_be_removed() {
     let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     for index in 0..FILES {
         // Some files have a single replica.
-        let options = PutOptions { replication: if index % 4 == 0 { 1 } else { 3 }, ..PutOptions::default() };
+        let replication = if index % 4 == 0 { 1 } else { 3 };
         let content = format!("content {index}");
-        client.put(content.as_bytes(), &format!("/f{index}"), options, |_| {}).await.unwrap();
+        client
+            .upload(format!("/f{index}"), content.as_bytes())
+            .only_new()
+            .replication(replication)
+            .await
+            .unwrap();
     }
-    let lonely = client.chunks("/f0").await.unwrap()[0].replicas[0].clone();
+    let lonely = chunks_of(&client, "/f0").await.unwrap()[0].replicas[0].clone();
     let server = lonely.id.to_string();
     let name = cluster.name_at(&lonely.address).unwrap();
 
@@ -50,13 +52,8 @@ async fn drained_server_can_be_removed() {
 
     cluster.kill(&name).unwrap();
     check_files(&cluster).await;
-    eventually("the server is forgotten", PATIENCE, async || {
-        let output = cluster.run_gfs(&["server", "forget", &server])?;
-        anyhow::ensure!(output.status.success(), "{}", complaint(&output));
-        Ok(())
-    })
-    .await
-    .unwrap();
+    until_dead(&cluster, &server).await;
+    printed(&cluster.run_gfs(&["server", "forget", &server]).unwrap());
 
     // Only three chunkservers are left, and some files want three replicas: the next drain is refused.
     let listed = json_lines(&cluster.run_gfs(&["--json", "server", "list"]).unwrap());

@@ -2,11 +2,10 @@
 //! (docs/develop/decisions/0020).
 
 use std::os::fd::AsFd;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use gfs_client::{Durability, Options};
-use gfs_tests::{Cluster, Disks, Shape, eventually};
+use gfs_client::Durability;
+use gfs_tests::{Cluster, Need, Shape, TIMEOUT, eventually, require};
 use serde_json::Value;
 
 use crate::monitoring::health_checks::seen::{see, see_no_more};
@@ -14,7 +13,6 @@ use crate::{chunkserver_at, complaint, printed};
 
 /// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.
 const DISK_BYTES: u64 = 3 << 30;
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs `gfs fsck --json`; returns its exit code, the chunks, and the summary.
 fn fsck(cluster: &Cluster) -> anyhow::Result<(i32, Vec<Value>, Value)> {
@@ -28,16 +26,17 @@ fn fsck(cluster: &Cluster) -> anyhow::Result<(i32, Vec<Value>, Value)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fsck_misses_no_replica_of_a_file_that_is_just_stored() {
-    let cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
+    let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     let writer = tokio::spawn(async move {
-        for _ in 0..20_000 {
+        loop {
             fs.write("/small", "x").await.unwrap();
         }
     });
     // The writer has drafts of the former leader in stock, and the next one waits for the reports of these.
     for round in 0..6 {
-        cluster.run_gfs(&["master", "transfer-leader"]).unwrap();
+        cluster.wait_until_up().await.unwrap();
+        printed(&cluster.run_gfs(&["master", "transfer-leader"]).unwrap());
         for _ in 0..4 {
             let (_, chunks, _) = fsck(&cluster).unwrap();
             let mut replicas = chunks.iter().flat_map(|chunk| chunk["replicas"].as_array().unwrap());
@@ -69,7 +68,7 @@ async fn fsck_lists_missing_replicas() {
     assert!(printed(&run(&["fsck", "/a/b"])).starts_with("2 files, 6 chunks: 0 wait"));
     assert!(printed(&run(&["fsck", "/a/one"])).starts_with("1 files, 3 chunks: 0 wait"));
     assert_eq!(run(&["fsck", "/nothing"]).status.code(), Some(3));
-    let first = cluster.client().await.unwrap().chunks("/a/one").await.unwrap().remove(0);
+    let first = super::chunks_of(&cluster.connect().await.unwrap(), "/a/one").await.unwrap().remove(0);
     let handle = first.handle;
     let decided = format!("{}@{}", first.handle, first.version);
     let refuse = |server: u8| {
@@ -89,8 +88,8 @@ async fn fsck_lists_missing_replicas() {
     let alone = |status: &gfs_client::ClusterStatusReply| {
         status.servers.iter().filter(|server| server.alive).count() == 1
     };
-    cluster.wait_for_status("one server is left", PATIENCE, alone).await.unwrap();
-    let reported = eventually("fsck reports the missing replicas", PATIENCE, async || {
+    cluster.wait_for_status("one server is left", TIMEOUT, alone).await.unwrap();
+    let reported = eventually("fsck reports the missing replicas", TIMEOUT, async || {
         let (code, chunks, sum) = fsck(&cluster)?;
         ensure!(
             code == 5 && sum["below_goal"].as_u64() == Some(9 - sum["away"].as_u64().unwrap()),
@@ -113,19 +112,15 @@ async fn fsck_lists_missing_replicas() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fsck_decision_restores_chunk_after_power_cut() {
-    if let Some(obstacle) = Disks::obstacle() {
-        eprintln!("skipped: {obstacle}");
-        return;
-    }
+    require!(Need::Disks);
     let mut cluster =
         Cluster::start(Shape { disk_bytes: Some(DISK_BYTES), ..Shape::default() }).await.unwrap();
-    let options = Options { durability: Durability::Replicated, ..Options::default() };
-    let client = cluster.client_with(&cluster.masters(), options).await.unwrap();
-    let synced = cluster.client().await.unwrap();
-    synced.create("/synced", 0).await.unwrap().append("safe".into()).await.unwrap();
-    let file = client.create("/promised", 0).await.unwrap();
-    synced.open("/promised").await.unwrap().append("one;".into()).await.unwrap();
-    file.append("two;".into()).await.unwrap();
+    let client = cluster.connect().durability(Durability::Replicated).await.unwrap();
+    let synced = cluster.connect().await.unwrap();
+    synced.create("/synced").await.unwrap().append_padded("safe").await.unwrap();
+    let file = client.create("/promised").await.unwrap();
+    synced.open("/promised").await.unwrap().append_padded("one;").await.unwrap();
+    file.append_padded("two;").await.unwrap();
     // Sync the disk of one server, so that its replica survives the power cut. The other replicas may be
     // lost.
     let disk = std::fs::File::open(cluster.disk_of("chunkserver-2").unwrap()).unwrap();
@@ -138,7 +133,7 @@ async fn fsck_decision_restores_chunk_after_power_cut() {
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
 
-    let waiting = eventually("the chunk waits for a decision", PATIENCE, async || {
+    let waiting = eventually("the chunk waits for a decision", TIMEOUT, async || {
         let (code, mut chunks, sum) = fsck(&cluster)?;
         ensure!(code == 6 && sum["waiting"] == 1 && chunks.len() == 1, "{code}: {sum} {chunks:?}");
         Ok(chunks.remove(0))
@@ -172,7 +167,7 @@ async fn fsck_decision_restores_chunk_after_power_cut() {
     assert!(printed(&decide(version)).contains("is its content"));
     assert_eq!(printed(&run(&["cat", "/promised"])), "one;two;");
     see_no_more(&cluster, "chunks_undecided").await;
-    let healed = eventually("the other replicas are copied from the accepted one", PATIENCE, async || {
+    let healed = eventually("the other replicas are copied from the accepted one", TIMEOUT, async || {
         let (code, chunks, sum) = fsck(&cluster)?;
         ensure!(code == 0, "{code}: {sum} {chunks:?}");
         let verified = printed(&run(&["--json", "chunks", "--verify", "/promised"]));

@@ -2,23 +2,24 @@
 
 use std::time::Duration;
 
-use gfs_client::PutOptions;
 use gfs_tests::{Cluster, Shape, digest_of, eventually};
 
+use super::chunks_of;
+
 /// Time to notice a dead server and copy its chunks.
-const PATIENCE: Duration = Duration::from_secs(90);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_of_a_dead_server_are_replaced() {
     let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     let bytes: Vec<u8> = (0..5_u32 << 18).flat_map(u32::to_le_bytes).collect();
-    client.put(&bytes[..], "/healed", PutOptions::default(), |_| {}).await.unwrap();
-    let victim_address = client.chunks("/healed").await.unwrap()[0].replicas[0].address.clone();
+    client.upload("/healed", &bytes[..]).only_new().await.unwrap();
+    let victim_address = chunks_of(&client, "/healed").await.unwrap()[0].replicas[0].address.clone();
     let victim = cluster.name_at(&victim_address).unwrap();
     cluster.kill(&victim).unwrap();
-    eventually("every chunk has three live replicas again", PATIENCE, async || {
-        for chunk in client.chunks("/healed").await? {
+    eventually("every chunk has three live replicas again", REPAIR_TIMEOUT, async || {
+        for chunk in chunks_of(&client, "/healed").await? {
             let live = chunk.replicas.iter().filter(|server| server.address != victim_address).count();
             anyhow::ensure!(live >= 3, "{chunk:?}");
         }
@@ -33,19 +34,19 @@ async fn replicas_of_a_dead_server_are_replaced() {
     let whole = |status: &gfs_client::ClusterStatusReply| {
         status.counted && status.chunks_below_goal == 0 && status.chunks_without_replica == 0
     };
-    cluster.wait_for_status("no chunk lacks replicas", PATIENCE, whole).await.unwrap();
+    cluster.wait_for_status("no chunk lacks replicas", REPAIR_TIMEOUT, whole).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn chunks_of_deleted_files_are_collected() {
     let shape = Shape { trash: Duration::from_secs(1), ..Shape::default() };
     let cluster = Cluster::start(shape).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    client.put(&vec![1; 3 << 20][..], "/gone", PutOptions::default(), |_| {}).await.unwrap();
-    client.put(&b"kept"[..], "/kept", PutOptions::default(), |_| {}).await.unwrap();
-    client.delete("/gone").await.unwrap();
-    eventually("only the kept chunk's replicas are left", PATIENCE, async || {
-        let status = client.cluster_status().await?;
+    let client = cluster.connect().await.unwrap();
+    client.upload("/gone", &vec![1; 3 << 20][..]).only_new().await.unwrap();
+    client.upload("/kept", &b"kept"[..]).only_new().await.unwrap();
+    client.remove("/gone").await.unwrap();
+    eventually("only the kept chunk's replicas are left", REPAIR_TIMEOUT, async || {
+        let status = client.admin().cluster_status().await?;
         let replicas: u64 = status.servers.iter().map(|server| server.chunks).sum();
         anyhow::ensure!(status.chunks == 1 && replicas == 3, "{status:?}");
         Ok(())

@@ -4,8 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use gfs_client::File;
+use gfs_client::fs::File;
 use gfs_tests::{Cluster, Role, Shape};
+
+use crate::availability::failover::{END_REPORTED, until_logged};
+use crate::chunkserver_at;
 
 const RECORD: &str = "a record";
 
@@ -15,7 +18,7 @@ async fn append(file: File, stop: Arc<AtomicBool>) -> Duration {
     let mut longest = Duration::ZERO;
     while !stop.load(Ordering::Relaxed) {
         let began = Instant::now();
-        let offset = file.append(RECORD.into()).await.unwrap();
+        let offset = file.append_padded(RECORD).await.unwrap();
         assert_eq!(offset, end, "each record must be in the log once");
         end += RECORD.len() as u64;
         longest = longest.max(began.elapsed());
@@ -25,20 +28,36 @@ async fn append(file: File, stop: Arc<AtomicBool>) -> Duration {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn appends_go_on_when_chunkservers_are_stopped() {
-    let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    let file = client.create("/log", 0).await.unwrap();
-    file.append(RECORD.into()).await.unwrap();
+    stop_two_chunkservers(Duration::ZERO).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_stopped_chunkservers_delay_no_append() {
     // In the first seconds of its term, a leader waits before it replaces a stopped server, because an
     // earlier leader may have allowed the server to serve reads. Let these seconds pass.
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    let longest = stop_two_chunkservers(Duration::from_secs(4)).await;
+    // A vanished chunkserver would delay appends for more than three seconds.
+    assert!(longest < Duration::from_secs(1), "{longest:?}");
+}
+
+/// Stops two of four chunkservers during appends. Returns the longest time that an append took.
+async fn stop_two_chunkservers(warm_up: Duration) -> Duration {
+    let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let file = client.create("/log").await.unwrap();
+    file.append_padded(RECORD).await.unwrap();
+    tokio::time::sleep(warm_up).await;
     let stop = Arc::new(AtomicBool::new(false));
     let appending = tokio::spawn(append(file.clone(), stop.clone()));
     for name in cluster.names(Role::Chunkserver).into_iter().take(2) {
+        let id = chunkserver_at(&cluster, &cluster.address_of(&name).unwrap()).await;
         cluster.stop_cleanly(&name).await.unwrap();
+        // The server tells the leader, which therefore need not wait for missing heartbeats.
+        until_logged(&cluster, &format!("{END_REPORTED} server={id}")).await;
     }
     stop.store(true, Ordering::Relaxed);
     let longest = appending.await.unwrap();
-    // A vanished chunkserver would delay appends for more than three seconds.
-    assert!(longest < Duration::from_secs(1), "{longest:?}");
+    file.append_padded(RECORD).await.unwrap();
+    longest
 }

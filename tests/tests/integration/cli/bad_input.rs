@@ -4,20 +4,18 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use gfs_client::Error;
-use gfs_tests::{Cluster, Disks, Role, Shape, eventually};
+use gfs_client::fs::Cause;
+use gfs_tests::{Cluster, Need, Role, Shape, TIMEOUT, eventually, require};
 
-/// Time to notice a full disk, on a slow machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Size of each server's disk. A chunkserver needs most of it for its log and the space that it keeps free.
 const MASTERS_DISK_BYTES: u64 = 2 << 30;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_survive_garbage_on_their_ports() {
     let mut cluster = Cluster::start(Shape { shadows: 1, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    let file = client.create("/before", 0).await.unwrap();
-    file.append("x".into()).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let file = client.create("/before").await.unwrap();
+    file.append_padded("x").await.unwrap();
     let mut huge_frame = gfs_proto::frame::MAGIC.to_vec();
     huge_frame.extend_from_slice(&[0xff; 4096]);
     let garbage: [&[u8]; 6] = [
@@ -36,7 +34,7 @@ async fn servers_survive_garbage_on_their_ports() {
         }
     }
     cluster.wait_until_up().await.unwrap();
-    assert_eq!(file.append("y".into()).await.unwrap(), 1);
+    assert_eq!(file.append_padded("y").await.unwrap(), 1);
     assert_eq!(file.read_at(0, 10).await.unwrap(), "xy");
 }
 
@@ -141,28 +139,27 @@ async fn refusal(cluster: &mut Cluster, name: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_with_full_disks_refuse_new_files() {
-    if let Some(obstacle) = Disks::obstacle() {
-        eprintln!("skipped: {obstacle}");
-        return;
-    }
+    require!(Need::Disks);
     let shape =
         Shape { masters: 3, chunkservers: 3, disk_bytes: Some(MASTERS_DISK_BYTES), ..Shape::default() };
     let mut cluster = Cluster::start(shape).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    let file = client.create("/log", 0).await.unwrap();
-    file.append("before".into()).await.unwrap();
-    client.create("/to-be-deleted", 0).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let file = client.create("/log").await.unwrap();
+    file.append_padded("before").await.unwrap();
+    client.create("/to-be-deleted").await.unwrap();
     let masters = cluster.names(Role::Master);
     // On disks of this size, the masters want a tenth free. Leave only half of that.
     for name in &masters {
         cluster.fill_disk(name, MASTERS_DISK_BYTES / 20).unwrap();
     }
     let mut number = 0;
-    eventually("a new file is refused", PATIENCE, async || {
+    eventually("a new file is refused", TIMEOUT, async || {
         number += 1;
-        match client.create(&format!("/new-{number}"), 0).await {
-            // `DeadlineExceeded` would mean that the client has repeated the call for 30 s.
-            Err(Error::MastersFull { .. }) => Ok(()),
+        match client.create(format!("/new-{number}")).await {
+            // A timeout would mean that the client has repeated the call for 30 s.
+            Err(error) if !error.is_timeout() && matches!(error.cause(), Some(Cause::MastersFull { .. })) => {
+                Ok(())
+            }
             other => anyhow::bail!("{other:?}"),
         }
     })
@@ -173,14 +170,14 @@ async fn masters_with_full_disks_refuse_new_files() {
     assert!(message.contains(" 0 B free"), "{message}");
 
     // Existing files can be read, written, renamed and deleted.
-    assert_eq!(file.append(" and after".into()).await.unwrap(), 6);
+    assert_eq!(file.append_padded(" and after").await.unwrap(), 6);
     assert_eq!(file.read_at(0, 100).await.unwrap(), "before and after");
-    client.delete("/to-be-deleted").await.unwrap();
+    client.remove("/to-be-deleted").await.unwrap();
     for name in &masters {
         cluster.empty_disk(name).unwrap();
     }
-    eventually("a new file can be created", PATIENCE, async || {
-        client.create("/there-is-room", 0).await?;
+    eventually("a new file can be created", TIMEOUT, async || {
+        client.create("/there-is-room").await?;
         Ok(())
     })
     .await

@@ -1,67 +1,23 @@
-//! These tests stop no server, so they share one cluster. Each test has its own local directory and its own
-//! paths in the cluster.
+//! The commands for files, and servers that are started on a wrong directory.
 
-use std::net::TcpListener;
-use std::ops::Deref;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::mpsc::{self, Sender};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
 
-use gfs_client::Error;
+use gfs_client::fs::ErrorKind;
 use gfs_proto::pb;
-use gfs_tests::{Cluster, Role, Shape, Tree, digest_of, digest_of_file, eventually, gfs_binary, write_noise};
+use gfs_tests::{
+    Cluster, Role, Shape, TIMEOUT, Tree, digest_of, digest_of_file, eventually, free_address, gfs_binary,
+    write_noise,
+};
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 
 use crate::chunkservers::copied_directories::{chunkserver, refusal};
 use crate::files::transfers::make_pipe;
 use crate::{complaint, json_lines, printed};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 /// Offset of the damaged byte in a chunk.
 const DAMAGED_AT: usize = 200_000;
-
-/// The running cluster, if a test still uses it.
-static RUNNING: Mutex<Weak<Shared>> = Mutex::new(Weak::new());
-
-/// The shared cluster. When the last test has ended, the cluster is stopped and its logs are checked.
-struct Shared {
-    cluster: Cluster,
-    /// Ends the thread that started the servers. This field is dropped last, because the kernel kills the
-    /// servers with that thread.
-    _starter: Sender<()>,
-}
-
-impl Deref for Shared {
-    type Target = Cluster;
-    fn deref(&self) -> &Cluster {
-        &self.cluster
-    }
-}
-
-/// Returns the shared cluster; starts it if no other test uses it.
-fn shared() -> Arc<Shared> {
-    let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(cluster) = running.upgrade() {
-        return cluster;
-    }
-    let (sender, started) = mpsc::channel();
-    // Start the servers from a separate thread. The kernel kills them when the thread that started them ends,
-    // and the thread of the first test may end before the other tests.
-    std::thread::spawn(move || {
-        let (starter, stays) = mpsc::channel();
-        let cluster = Runtime::new().unwrap().block_on(Cluster::start(Shape::default())).unwrap();
-        sender.send(Arc::new(Shared { cluster, _starter: starter })).unwrap();
-        // Wait until the cluster is dropped: that closes the channel.
-        stays.recv().unwrap_err();
-    });
-    let cluster = started.recv().expect("the cluster has started");
-    *running = Arc::downgrade(&cluster);
-    cluster
-}
 
 /// A local directory for one test.
 fn own_directory() -> TempDir {
@@ -70,15 +26,15 @@ fn own_directory() -> TempDir {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exit_codes_distinguish_kinds_of_errors() {
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let own = own_directory();
     let here = own.path();
     printed(&cluster.run_gfs(&["mkdir", "/codes"]).unwrap());
     let missing = here.join("missing");
     let missing = missing.to_str().unwrap();
     let version = "/proc/version";
-    // No server listens on this port any more.
-    let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    // No server listens on this port.
+    let nobody = free_address().unwrap();
     let silence = format!("no master answers at {nobody}");
     let cases: [(&[&str], i32, &str); 14] = [
         (&["no-such-command"], 2, "no-such-command"),
@@ -109,7 +65,7 @@ async fn exit_codes_distinguish_kinds_of_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tree_is_identical_after_put_and_get() {
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let own = own_directory();
     let here = own.path();
     let source = here.join("source");
@@ -125,13 +81,13 @@ async fn tree_is_identical_after_put_and_get() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn get_skips_incomplete_files() {
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let own = own_directory();
     let here = own.path();
-    let client = cluster.client().await.unwrap();
-    client.mkdir("/incomplete").await.unwrap();
-    client.create("/incomplete/whole", 1).await.unwrap();
-    client.create("/incomplete/.gfs-put-0123456789abcdef", 1).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    client.create_dir("/incomplete").await.unwrap();
+    client.create("/incomplete/whole").replication(1).await.unwrap();
+    client.create("/incomplete/.gfs-put-0123456789abcdef").replication(1).await.unwrap();
     let copy = here.join("copy");
     let got = cluster.run_gfs(&["--json", "get", "-r", "/incomplete", copy.to_str().unwrap()]).unwrap();
     let tally = &json_lines(&got)[0];
@@ -142,7 +98,7 @@ async fn get_skips_incomplete_files() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn put_and_get_work_with_pipes() {
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let own = own_directory();
     let here = own.path();
     let local = here.join("noise");
@@ -159,18 +115,20 @@ async fn put_and_get_work_with_pipes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_one_of_several_creates_of_a_name_succeeds() {
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let mut clients = Vec::new();
     for _ in 0..4 {
-        clients.push(cluster.client().await.unwrap());
+        clients.push(cluster.connect().await.unwrap());
     }
     for round in 0..10 {
         let path = format!("/contested-{round}");
-        let attempts = clients.iter().map(|client| client.create(&path, 0));
-        let outcomes = futures_join(attempts).await;
+        let attempts = clients.iter().map(|client| client.create(&path).into_future());
+        let outcomes = futures::future::join_all(attempts).await;
         let won = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
-        let refused =
-            outcomes.iter().filter(|outcome| matches!(outcome, Err(Error::AlreadyExists { .. }))).count();
+        let refused = outcomes
+            .iter()
+            .filter(|outcome| matches!(outcome, Err(error) if error.kind() == ErrorKind::AlreadyExists))
+            .count();
         assert_eq!((won, refused), (1, 3), "{outcomes:?}");
     }
 }
@@ -178,7 +136,7 @@ async fn only_one_of_several_creates_of_a_name_succeeds() {
 #[tokio::test(flavor = "multi_thread")]
 async fn put_reports_entries_that_cannot_be_stored() {
     use std::os::unix::ffi::OsStrExt;
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let own = own_directory();
     let here = own.path();
     let tree = here.join("tree");
@@ -212,7 +170,7 @@ async fn put_reports_entries_that_cannot_be_stored() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn get_writes_to_pipes_and_through_links() {
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let own = own_directory();
     let here = own.path();
     let local = here.join("local");
@@ -242,7 +200,7 @@ async fn get_writes_to_pipes_and_through_links() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn verify_finds_a_flipped_bit() {
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let own = own_directory();
     let here = own.path();
     let bytes: Vec<u8> = (0..100_000_u32).flat_map(u32::to_le_bytes).collect();
@@ -260,7 +218,7 @@ async fn verify_finds_a_flipped_bit() {
     let stranger = cluster.run_gfs(&["cat", "--replica", "s99", "/flipped"]).unwrap();
     assert_eq!(stranger.status.code(), Some(3));
     let victim = cluster.data_of(&cluster.names(Role::Chunkserver)[0]);
-    eventually("the damage is reported", PATIENCE, async || {
+    eventually("the damage is reported", TIMEOUT, async || {
         // Damage the replica again in each attempt, because the cluster may have repaired it.
         damage(&victim, bytes.len() as u64, !bytes[DAMAGED_AT])?;
         let output = cluster.run_gfs(&verify)?;
@@ -275,10 +233,10 @@ async fn verify_finds_a_flipped_bit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn client_and_master_refuse_bad_paths() {
-    let cluster = shared();
-    let client = cluster.client().await.unwrap();
-    let net = gfs_proto::Environment::real().net;
-    let channel = gfs_proto::net::channel(net, &cluster.masters()[0], Duration::from_secs(5)).unwrap();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let net = cluster.environment().unwrap().net;
+    let channel = gfs_proto::net::channel(net, &cluster.masters()[0], TIMEOUT).unwrap();
     let mut master = pb::master_client::MasterClient::new(channel);
     let long_name = format!("/{}", "x".repeat(256));
     let long_path = "/abcdefgh".repeat(500);
@@ -296,7 +254,7 @@ async fn client_and_master_refuse_bad_paths() {
         (long_path.as_str(), "4096"),
         (deep.as_str(), "256"),
     ] {
-        let refused = client.mkdir_all(path).await.unwrap_err().to_string();
+        let refused = client.create_dir(path).parents().await.unwrap_err().to_string();
         assert!(refused.contains(reason), "{path:?}: {refused}");
         let request = pb::MkdirRequest { request: None, path: path.to_owned(), parents: true };
         let refused = master.mkdir(request).await.unwrap_err();
@@ -309,7 +267,7 @@ async fn client_and_master_refuse_bad_paths() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn second_server_on_one_directory_is_refused() {
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let masters = cluster.masters().join(",");
     for (name, more) in [("master-1", ["--join", &masters]), ("chunkserver-1", ["--masters", &masters])] {
         let data = cluster.data_of(name);
@@ -325,7 +283,7 @@ async fn second_server_on_one_directory_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_and_chunkservers_refuse_each_others_directories() {
-    let cluster = shared();
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let master = cluster.data_of(&cluster.names(Role::Master)[0]);
     let text = refusal(chunkserver(&cluster, &master)).await.unwrap();
     assert!(text.contains("it is a master's data directory"), "{text}");
@@ -336,22 +294,6 @@ async fn masters_and_chunkservers_refuse_each_others_directories() {
     let server = cluster.gfs(&arguments).unwrap().stderr(Stdio::piped()).spawn().unwrap();
     let text = refusal(server).await.unwrap();
     assert!(text.contains("it belongs to a chunkserver"), "{text}");
-}
-
-/// Runs all futures concurrently.
-async fn futures_join<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
-    let mut waiting: Vec<_> = futures.map(|future| (Box::pin(future), None)).collect();
-    std::future::poll_fn(|cx| {
-        for (future, outcome) in waiting.iter_mut().filter(|(_, outcome)| outcome.is_none()) {
-            if let std::task::Poll::Ready(value) = future.as_mut().poll(cx) {
-                *outcome = Some(value);
-            }
-        }
-        let done = waiting.iter().all(|(_, outcome)| outcome.is_some());
-        if done { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
-    })
-    .await;
-    waiting.into_iter().filter_map(|(_, outcome)| outcome).collect()
 }
 
 /// A file that can't be written to, like stderr on a full disk.

@@ -5,15 +5,14 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use gfs_tests::{Cluster, Role, Shape, Tree, eventually, gfs_binary};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, Tree, gfs_binary};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{complaint, json_lines, printed};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Number of files in a tree whose transfer takes long enough to be interrupted.
 const MANY: usize = 100;
 
@@ -110,17 +109,34 @@ fn cat_omits_unused_space_between_records(cluster: &Cluster) {
     assert!(exact.len() > 6 * line.len() && exact.ends_with(line.as_bytes()), "{} bytes", exact.len());
 }
 
+/// Starts a transfer, and sends it SIGINT once it has begun.
+async fn interrupt(cluster: &Cluster, arguments: &[&str], has_begun: impl AsyncFn() -> bool) {
+    let mut command = cluster.gfs(arguments).unwrap();
+    let transfer =
+        command.args(["--jobs", "1"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let signal = |signal| kill_process(Pid::from_child(&transfer), signal).unwrap();
+    let started = Instant::now();
+    // The transfer is paused during each check, so that it can't finish while a check is slow.
+    loop {
+        signal(Signal::STOP);
+        if has_begun().await || started.elapsed() > TIMEOUT {
+            break;
+        }
+        signal(Signal::CONT);
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    signal(Signal::INT);
+    signal(Signal::CONT);
+    let output = transfer.wait_with_output().unwrap();
+    assert!(has_begun().await && output.status.code() == Some(130), "{output:?}");
+}
+
 async fn interrupted_put_continues(cluster: &Cluster) {
     let source = cluster.directory().join("photos");
     make_files(&source, MANY);
     let arguments = ["--json", "put", "-r", source.to_str().unwrap(), "/photos"];
-    let mut put = cluster.gfs(&arguments).unwrap().args(["--jobs", "1"]).spawn().unwrap();
-    let client = cluster.client().await.unwrap();
-    eventually("two files are stored", PATIENCE, async || Ok(client.stat("/photos/001").await?))
-        .await
-        .unwrap();
-    kill_process(Pid::from_child(&put), Signal::INT).unwrap();
-    assert_eq!(put.wait().unwrap().code(), Some(130));
+    let client = cluster.connect().await.unwrap();
+    interrupt(cluster, &arguments, async || client.exists("/photos/001").await.unwrap()).await;
     // One file has changed since the first run.
     fs::write(source.join("000"), "changed 0").unwrap();
     let tally = json_lines(&run(cluster, &arguments)).remove(0);
@@ -141,12 +157,7 @@ async fn interrupted_put_continues(cluster: &Cluster) {
 async fn interrupted_get_continues(cluster: &Cluster) {
     let copy = cluster.directory().join("interrupted");
     let arguments = ["--json", "get", "-r", "/photos", copy.to_str().unwrap()];
-    let mut get = cluster.gfs(&arguments).unwrap().args(["--jobs", "1"]).spawn().unwrap();
-    eventually("two files are fetched", PATIENCE, async || Ok(fs::metadata(copy.join("001"))?))
-        .await
-        .unwrap();
-    kill_process(Pid::from_child(&get), Signal::INT).unwrap();
-    assert_eq!(get.wait().unwrap().code(), Some(130));
+    interrupt(cluster, &arguments, async || copy.join("001").exists()).await;
     let tally = json_lines(&run(cluster, &arguments)).remove(0);
     assert!(tally["unchanged"].as_u64().unwrap() > 0, "{tally}");
     assert_eq!(fs::read_dir(&copy).unwrap().count(), MANY, "the copy has other entries than the files");
@@ -159,7 +170,7 @@ fn masters_are_found_or_the_mistake_is_named(cluster: &Cluster) {
     let ls = |masters: &str, config: &OsStr| {
         let mut command = Command::new(gfs_binary().unwrap());
         command.args(["ls", "/", "--timeout", "5s"]).env("GFS_MASTERS", masters).env("GFS_CONFIG", config);
-        command.output().unwrap()
+        command.env("GFS_TOKEN_FILE", cluster.token_file().unwrap_or_default()).output().unwrap()
     };
     printed(&ls(&format!("{master}, {master}"), OsStr::new("")));
     let config = cluster.directory().join("gfs.toml");
@@ -174,13 +185,24 @@ fn masters_are_found_or_the_mistake_is_named(cluster: &Cluster) {
     }
 }
 
-async fn lost_servers_cost_one_timeout(cluster: &mut Cluster) {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_lost_servers_cost_one_timeout() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    interrupted_put_continues(&cluster).await;
+    let took = lost_servers_cost_one_timeout(&mut cluster).await;
+    assert!(took < Duration::from_secs(15), "{took:?}");
+}
+
+/// Returns the longest time that a command with a timeout of 4 s took.
+async fn lost_servers_cost_one_timeout(cluster: &mut Cluster) -> Duration {
+    let mut longest = Duration::ZERO;
     for name in cluster.names(Role::Chunkserver) {
         cluster.kill(&name).unwrap();
     }
     let none_alive =
         |status: &gfs_client::ClusterStatusReply| status.servers.iter().all(|server| !server.alive);
-    cluster.wait_for_status("all chunkservers count as dead", PATIENCE, none_alive).await.unwrap();
+    cluster.wait_for_status("all chunkservers count as dead", TIMEOUT, none_alive).await.unwrap();
     let source = cluster.directory().join("photos");
     for arguments in [
         &["put", "-r", "--jobs", "4", source.to_str().unwrap(), "/later"][..],
@@ -188,24 +210,27 @@ async fn lost_servers_cost_one_timeout(cluster: &mut Cluster) {
     ] {
         let began = Instant::now();
         let output = cluster.gfs(arguments).unwrap().args(["--timeout", "4s"]).output().unwrap();
-        let took = began.elapsed();
+        longest = longest.max(began.elapsed());
         assert_eq!(output.status.code(), Some(5), "{arguments:?}: {}", complaint(&output));
-        assert!(took < Duration::from_secs(15), "{arguments:?} took {took:?}");
+        assert!(
+            complaint(&output).contains("the remaining ones were not tried"),
+            "{arguments:?}: {output:?}"
+        );
     }
     // `ls -l` works without chunkservers, because the masters know the lengths of files.
-    let text = printed(&run(cluster, &["ls", "-l", "/photos/001", "--timeout", "2s"]));
+    let text = printed(&run(cluster, &["ls", "-l", "/photos/001"]));
     assert!(text.starts_with("-rw-r--r-- 1 - - 9 ") && text.ends_with(" /photos/001\n"), "{text}");
     let appended = run(cluster, &["append", "/new", "/proc/version", "--timeout", "2s"]);
     assert!(complaint(&appended).contains("/new was created"), "{}", complaint(&appended));
+    longest
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hangup_signal_stops_a_server_cleanly() {
-    if crate::files::transfers::ignores_hangup() {
-        eprintln!("skipped: SIGHUP is ignored here, as under nohup");
-        return;
-    }
-    let mut cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
+    let mut cluster = Cluster::prepare(Shape { chunkservers: 1, ..Shape::default() }).unwrap();
+    cluster.restore_hangup_signal();
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
     for name in ["chunkserver-1", "master-1"] {
         cluster.excuse(name).unwrap();
         let id = i32::try_from(cluster.process_id(name).unwrap()).unwrap();

@@ -2,13 +2,11 @@
 
 use std::io::BufRead;
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
 
 use anyhow::Context;
-use gfs_tests::{Cluster, Shape, eventually, gfs_binary};
+use gfs_tests::{Cluster, Shape, TIMEOUT, eventually, gfs_binary};
 use serde_json::Value;
 
-use crate::files::transfers::ignores_hangup;
 use crate::{complaint, json_lines, printed};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -86,10 +84,10 @@ async fn every_command_can_print_json() {
 #[tokio::test(flavor = "multi_thread")]
 async fn control_characters_in_names_are_escaped() {
     let cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
-    let client = cluster.client().await.unwrap();
+    let client = cluster.connect().await.unwrap();
     let path = "/a\nforged\u{1b}[2J";
     let shown = r"a\nforged\u{1b}[2J";
-    client.create(path, 1).await.unwrap();
+    client.create(path).replication(1).await.unwrap();
     let run = |arguments: &[&str]| cluster.run_gfs(arguments).unwrap();
     assert_eq!(printed(&run(&["ls"])), format!("{shown}\n"));
     assert_eq!(json_lines(&run(&["--json", "ls"]))[0]["path"], path);
@@ -100,7 +98,7 @@ async fn control_characters_in_names_are_escaped() {
         !missing.contains('\u{1b}') && missing.lines().all(|line| !line.starts_with("forged")),
         "{missing}"
     );
-    client.delete(path).await.unwrap();
+    client.remove(path).await.unwrap();
     let trash = printed(&run(&["trash", "list"]));
     assert!(trash.ends_with(&format!("  /{shown}\n")) && trash.lines().count() == 1, "{trash}");
 }
@@ -139,7 +137,7 @@ async fn server_survives_a_closed_log_pipe() {
     let mut server = command.env("RUST_LOG", "trace").stderr(Stdio::piped()).spawn().unwrap();
     drop(server.stderr.take());
     cluster
-        .wait_for_status("the new server is part of the cluster", Duration::from_secs(60), |status| {
+        .wait_for_status("the new server is part of the cluster", TIMEOUT, |status| {
             // The killed server counts as alive for a while. The new server has another address.
             status.servers.iter().any(|server| server.alive && server.address != before)
         })
@@ -147,28 +145,23 @@ async fn server_survives_a_closed_log_pipe() {
         .unwrap();
     let pid = rustix::process::Pid::from_child(&server);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-    let ended = eventually("the server stops", Duration::from_secs(30), async || {
-        server.try_wait()?.context("still running")
-    });
+    let ended = eventually("the server stops", TIMEOUT, async || server.try_wait()?.context("still running"));
     assert!(ended.await.unwrap().success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn server_stops_cleanly_when_its_terminal_closes() {
     let directory = tempfile::tempdir().unwrap();
-    let mut command = Command::new(gfs_binary().unwrap());
+    // Under `nohup` the server would ignore the signal.
+    let mut command = Command::new("env");
+    command.arg("--default-signal=HUP").arg(gfs_binary().unwrap());
+    command.env("GFS_PARENT_PID", std::process::id().to_string());
     command.args(["master", "--bootstrap", "--listen", "127.0.0.1:0", "--data"]).arg(directory.path());
     let mut server = command.stderr(Stdio::piped()).spawn().unwrap();
     let mut log = std::io::BufReader::new(server.stderr.take().unwrap()).lines().map_while(Result::ok);
     assert!(log.any(|line| line.contains("master started")));
     let pid = rustix::process::Pid::from_child(&server);
     rustix::process::kill_process(pid, rustix::process::Signal::HUP).unwrap();
-    // Under `nohup` the server ignores the signal.
-    if !ignores_hangup() {
-        assert!(log.any(|line| line.contains("stopped")));
-        assert!(server.wait().unwrap().success());
-    } else {
-        server.kill().unwrap();
-        server.wait().unwrap();
-    }
+    assert!(log.any(|line| line.contains("stopped")));
+    assert!(server.wait().unwrap().success());
 }
