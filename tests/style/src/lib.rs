@@ -7,4 +7,5 @@
 #[path = "../../../proto/src/fault/list.rs"]
 mod fail_points;
 mod layers;
+mod test_suite;
 mod tidy;

@@ -68,9 +68,18 @@ pub(crate) fn sources(folder: &str) -> Vec<(String, String)> {
     files(folder, "rs")
 }
 
-fn all_sources() -> Vec<(String, String)> {
+pub(crate) fn all_sources() -> Vec<(String, String)> {
     let servers = ["proto", "client", "chunkserver", "master", "gateway", "mount", "web_ui"];
-    let crates = servers.into_iter().chain(["cli", "tests", "bench", "jepsen", "fuzz"]);
+    let crates = servers.into_iter().chain([
+        "cli",
+        "tests",
+        "bench",
+        "jepsen",
+        "fuzz",
+        "object_store",
+        "python",
+        "kubernetes",
+    ]);
     crates.flat_map(sources).collect()
 }
 
