@@ -4,45 +4,76 @@ CARGO ?= cargo
 # features of dependencies for that package alone. People and tests use one profile (Cargo.toml).
 BUILD = $(CARGO) build --locked --release
 RUN = $(CARGO) run --locked --release --quiet --bin
+UNIT_TESTS = $(CARGO) test --locked --release --lib
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
+# .ci/setup installs some programs there.
+export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 
-.PHONY: help setup build build-kube kubernetes python demo install optimised package check-package test releases doors page posix verify fix jepsen jepsen-volumes proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
+.PHONY: help setup setup-tests build build-kube python demo install optimised package check-package check-install docs
+.PHONY: test test-all test-secured test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
+.PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance faults bugs mutants bench
+.PHONY: model fuzz fuzz-corpus sim sim-faults doors page proof
+
+define HELP
+Build and try
+  make demo             a cluster stores and returns a real tree of files, and loses two servers meanwhile
+  make build            the program, target/release/gfs
+  make build-kube       the controller and the driver for Kubernetes, target/release/gfs-kube
+  make python           the wheel of the Python SDK, in target/wheels
+  make install          the program, its man pages and completions, to PREFIX (/usr/local)
+  make optimised        a faster program, target/optimised/gfs; needs llvm-profdata (an hour on 2 cores)
+  make package          a .deb and a .tar.gz of it in target/package; with OPTIMISE=no, of the program of make build
+  make docs             the manual as a searchable site, in target/site
+
+Check a change
+  make test             unit and integration tests of every component; ONLY="WORD.." for Rust tests with these names
+  make test-all         also the slow tests; with TESTS=slow, only those
+  make releases         builds earlier releases from the history; without them the upgrade tests are skipped
+  make verify           formatting, style, lints, licences and documentation; changes nothing
+  make fix              formats, and applies what the lints can correct
+  make mutants          finds changes to FILES, or to the lines since BASE (main~1), that no test notices; needs Python
+
+Check a release
+  make release-check    all of the checks below on one commit, with a table at the end; resumes (CHECKS="NAME.." for some)
+  make audit            security advisories of the dependencies; needs the network
+  make test-secured     the integration tests on secured clusters
+  make test-random      the masters' random tests with a fresh seed (SEED=N repeats one)
+  make test-releases    builds every earlier release, and upgrades from it
+  make test-s3-clients  real S3 clients; needs Python, iproute2 and micromamba (CLIENTS=NAME for one; OPEN=1: unsecured)
+  make test-s3-ceph     Ceph's S3 tests; S3_TESTS=DIRECTORY names a clone of them
+  make test-ui          clicks through the web UI, and takes screenshots; needs Chromium and npm (PARTS=NAME for one)
+  make posix            pjdfstest, fsx, fio and a build on the mount while servers are killed; needs root and /dev/fuse
+                        (XFSTESTS=DIRECTORY, a clone of xfstests, adds its tests of locks; OPEN=1: unsecured)
+  make kubernetes       the chart and the driver on five nodes; needs root, Debian and micromamba (ONLY="NAME.." for some)
+  make jepsen           a real cluster under faults of processes, network, disks and members (an hour)
+  make jepsen-volumes   only its runs with two metadata volumes (10 minutes)
+  make acceptance       16 clients append 10,000 records each under faults; measures failover times (half an hour)
+  make faults           triggers every fail point under load; wrong clocks and slow disks (40 minutes)
+  make bugs             shows that the workloads find five deliberate bugs; needs root and /dev/fuse
+  make fuzz             the decoders under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)
+  make sim              simulates a whole cluster per seed (SEEDS=0..40 TIME=20s); make sim-faults: with fail points
+  make model            explores the chunk protocol exhaustively: half an hour and 6 GiB
+  make bench            the benchmarks, each next to the limit of the machine without gfs, and the timing claims
+  make check-package    installs and uses the .deb on a temporary copy of this system; needs root
+  make check-install    installs this commit with cargo install --git, and runs the README's tour
+endef
 
 help:
-	@echo "make demo     a cluster stores and returns a real tree of files, and loses two servers meanwhile"
-	@echo "make test     the unit tests, the stories on real clusters, and the tests of the Python SDK"
-	@echo "make releases builds earlier releases from the history; without them make test skips the tests of upgrades"
-	@echo "make build    the program, target/release/gfs"
-	@echo "make build-kube  the controller and the driver for Kubernetes, target/release/gfs-kube"
-	@echo "make python   the wheel of the Python SDK, in target/wheels"
-	@echo "make install  the program, its man pages and completions, to PREFIX (/usr/local)"
-	@echo "make optimised  a faster program, target/optimised/gfs; needs llvm-profdata (an hour on 2 cores)"
-	@echo "make package  a .deb and a .tar.gz of it in target/package; with OPTIMISE=no, of the program of make build"
-	@echo "make check-package  installs and uses the .deb on a temporary copy of this system (root)"
-	@echo "make posix    tests the mount with pjdfstest, fsx, fio and a build while servers are killed; needs root, /dev/fuse"
-	@echo "              with XFSTESTS=DIRECTORY, a clone of xfstests, also its tests of locks"
-	@echo "              posix and doors use closed clusters; with OPEN=1, open ones"
-	@echo "make verify   formatting and lints, changes nothing"
-	@echo "make fix      formats, and applies what the lints can correct"
-	@echo "make doors    programs that speak S3 use a cluster, each as its users do; needs Python, iproute2 and micromamba (DOORS=name for one)"
-	@echo "make page     clicks through the web page in Chromium, and takes screenshots; needs Chromium and npm (PARTS=name for one)"
-	@echo "make kubernetes  the chart and the driver on a Kubernetes of five nodes; needs root, Debian and micromamba (PROOFS=names for some)"
-	@echo "make jepsen   tests a real cluster under faults of processes, network, disks and members (an hour)"
-	@echo "make jepsen-volumes  only the runs of make jepsen with two volumes, on open and closed clusters (10 minutes)"
-	@echo "make proof    16 clients append 10,000 records each under faults; measures waits after losses (half an hour)"
-	@echo "make faults   triggers every fail point under load; wrong clocks and slow disks (40 minutes)"
-	@echo "make bugs     shows that the workloads find five deliberate bugs; needs root, /dev/fuse (5 minutes after the build)"
-	@echo "make mutants  finds changes to FILES, or to the lines since BASE (main~1), that no test notices; needs Python"
-	@echo "make bench    the benchmarks, each next to the limit of the machine without gfs"
-	@echo "make fuzz     every decoder under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)"
-	@echo "make sim      simulates a whole cluster per seed (SEEDS=0..40 TIME=20s); sim-faults: with fail points"
-	@echo "make model    explores the chunk protocol exhaustively: half an hour and 6 GiB"
+	@:$(info $(HELP))
+
+# Other names of targets.
+doors: test-s3-clients
+page: test-ui
+proof: acceptance
 
 # What the build needs beside Rust: a C++ compiler and libclang, and RocksDB, compiled once for this user.
 setup:
 	@.ci/setup
 	@.ci/rocksdb
+
+setup-tests: setup
+	@.ci/setup tests
 
 build: setup
 	$(BUILD) --bin gfs
@@ -78,68 +109,100 @@ package:
 check-package: package
 	deploy/check target/package/*.deb
 
-# The stories start the program that people run, and a simulation whose servers are optimised, but not its checkers. They mostly
-# wait for servers: more of them run at a time than there are processors. So do many unit tests. Only Python can load
-# the library gfs-python, so pytest tests it.
-TEST = GFS_BIN=$(abspath $(TARGET))/release/gfs GFS_SIM_BIN=$(abspath $(TARGET))/release/gfs-sim \
-	$(CARGO) test --locked --release --config .ci/tests.toml --workspace --exclude gfs-python --exclude gfs-kube --no-fail-fast
-SIMULATION = --config 'profile.release.package.gfs-jepsen.opt-level=0' --config 'profile.release.package.gfs-sim.opt-level=0'
-STORIES = 6
-UNITS = 4
-test: setup
-	$(BUILD) --bin gfs
-	$(BUILD) $(SIMULATION) --bin gfs-sim
-	$(TEST) --doc --quiet
-	GFS_BIN=$(abspath $(TARGET))/release/gfs python/run test; others=$$?; \
-	RUST_TEST_THREADS=$(UNITS) $(TEST) --lib --bins --examples --test slice || others=$$?; \
-	$(CARGO) test --locked --release --config .ci/tests.toml --package gfs-kube || others=$$?; \
-	tests/kubernetes/check-chart || others=$$?; \
-	RUST_TEST_THREADS=$(STORIES) $(TEST) --test integration && exit $$others
+check-install: setup
+	deploy/check-install
+
+docs:
+	@docs/site/build
+
+# JOBS is the number of tests that run at a time. STORIES and UNITS are other names of it.
+export JOBS ?= $(or $(STORIES),$(UNITS))
+test: setup-tests
+	@tests/run $(if $(ONLY),only $(ONLY),quick)
+
+TESTS ?= all
+test-all: setup-tests
+	@tests/run $(TESTS)
+
+test-secured: setup-tests
+	@GFS_SECURED=1 tests/run integration
+
+# `make test` repeats the same cases.
+test-random: setup
+	GFS_SEED=$(or $(SEED),$(shell date +%s)) PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-master state::tests
+
+test-releases: setup-tests
+	@tests/releases/build --all
+	@tests/run ignored RELEASES_TEST
+
+# Writes tests/releases/new.log, which later releases must apply with the same results.
+record-logs: setup
+	@tests/run ignored record_logs
+
+release-check:
+	@tests/release-check $(CHECKS)
 
 # RELEASES=COMMIT builds another one.
 releases: setup
 	@tests/releases/build $(RELEASES)
 
 # The programs come from PyPI, crates.io and conda-forge, and are kept in target/doors. Building those in Rust takes minutes, once.
-DOORS ?=
-doors: build
-	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/s3_clients/run $(DOORS)
+CLIENTS ?= $(DOORS)
+test-s3-clients: setup-tests build
+	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/s3_clients/run $(CLIENTS)
+
+test-s3-ceph: setup-tests build
+	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/s3_clients/ceph
 
 # tests/web_ui/run describes the parts. The screenshots go to target/page.
-page: setup
+test-ui: setup
 	$(BUILD) --bin gfs --example page_fixtures
 	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/web_ui/run $(PARTS)
 
 # Kubernetes comes from conda-forge and Debian, and is kept in target/kubernetes. tests/kubernetes/run can also leave a cluster running.
-# The proofs of upgrades begin with the last release, which is built once; with GFS_OLD_BIN, with that program.
+# The upgrade test begins with the last release that has a lower cluster version, or with the program in GFS_OLD_BIN.
 LAST_RELEASE = d60651da
 kubernetes: build build-kube
 	@$(if $(GFS_OLD_BIN),,tests/releases/build $(LAST_RELEASE))
-	@GFS_OLD_BIN=$(or $(GFS_OLD_BIN),$(TARGET)/releases/$(LAST_RELEASE)/gfs) tests/kubernetes/run all $(PROOFS)
+	@GFS_OLD_BIN=$(or $(GFS_OLD_BIN),$(TARGET)/releases/$(LAST_RELEASE)/gfs) tests/kubernetes/run all $(ONLY) $(PROOFS)
 
 # The programs come from crates.io, and are kept in target/judges.
-posix: build
+posix: setup-tests build
 	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/posix/run
 
-verify: setup
+# $(call lint,PROGRAM,ARGUMENTS) runs a program that .ci/setup may have been unable to install.
+lint = if command -v $(1) >/dev/null; then $(1) $(2); else tests/prerequisites/skip $(1) "needs the program $(1)"; fi
+SCRIPTS = .ci/run .ci/rustc .ci/setup tests/run tests/release-check tests/runner/one-test tests/runner/results.sh
+SCRIPTS += tests/prerequisites/skip tests/releases/build tests/s3_clients/ceph deploy/check-install deploy/run-tour docs/site/build
+# The cheapest checks come first.
+verify:
+	@.ci/setup lints
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --locked --release --all-targets -- -D warnings
-	$(CARGO) clippy --locked --release --package gfs-kube --all-targets -- -D warnings
+	@$(call lint,actionlint,.github/workflows/*.yml)
+	@$(call lint,shellcheck,--external-sources $(SCRIPTS))
+	@$(call lint,cargo-deny,--log-level error check licenses bans sources)
+	RUSTC_WRAPPER=$(CURDIR)/.ci/rustc $(UNIT_TESTS) --quiet --package gfs-style
 	@python/run lint
-	@if $(CARGO) deny --version >/dev/null 2>&1; then $(CARGO) deny check; \
-	else echo "cargo-deny is not installed: licences and advisories were not checked"; fi
+	@docs/site/build
+	@.ci/rocksdb
+	$(CARGO) clippy --locked --release --workspace --all-targets -- -D warnings
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --release --workspace --no-deps
+
+# Not part of `make verify`: its result changes without a commit.
+audit:
+	@.ci/setup lints
+	@$(call lint,cargo-deny,check advisories)
 
 fix: setup
-	$(CARGO) clippy --locked --release --all-targets --fix --allow-dirty --allow-staged
-	$(CARGO) clippy --locked --release --package gfs-kube --all-targets --fix --allow-dirty --allow-staged
+	$(CARGO) clippy --locked --release --workspace --all-targets --fix --allow-dirty --allow-staged
 	$(CARGO) fmt --all
 	@python/run fix
 
 # Runs each workload under each of these mixes: no fault, chunkservers lost, masters lost, restarts, cuts around chunkservers,
 # cuts around masters, bad links, power and disks, changing members, too much load or too few servers,
 # changes of access, and a bit of everything. Faults of the network and of power need root, iproute2 and xfsprogs, and are left out
-# without them; so is the workload `doors` without root and /dev/fuse. With GFS_CLOSED=1, all clusters are closed.
-# WORKLOADS=files,doors runs only these.
+# without them; so is the workload `interfaces` without root and /dev/fuse. With GFS_SECURED=1, all clusters are secured.
+# WORKLOADS=files,interfaces runs only these.
 MIXES = none,kill+pause,leader+leader-pause+master,restart+rolling+storm+startup
 MIXES := $(MIXES),cut+cut-clients+cut-data+cut-heartbeats+cut-servers+flap
 MIXES := $(MIXES),cut-leader+cut-master+halves+minority+bridge+ring+deaf+mute
@@ -147,70 +210,71 @@ MIXES := $(MIXES),delay+loss+reorder+duplicate+corrupt+forge+slow
 MIXES := $(MIXES),power+power-one+disk-dead+disk-full+bit-rot,disk-lost+disk-swapped+disk-cloned+join-master+join-shadow+replace
 MIXES := $(MIXES),overload+last-lost,access+kill+leader
 MIXES := $(MIXES),kill+pause+leader+leader-pause+master+restart+cut+cut-leader+halves+bridge+deaf+mute+flap+loss
-jepsen: build
+jepsen: setup-tests build
 	$(RUN) gfs-jepsen -- matrix --time 7s --nemesis $(MIXES) $(addprefix --workload=,$(WORKLOADS))
 	$(if $(WORKLOADS),,$(MAKE) jepsen-volumes)
 
-# Clusters with two volumes. An open and a closed one run side by side, because runs mostly wait. WORKLOADS=append,doors runs others.
+# Clusters with two volumes. An unsecured and a secured one run side by side, because runs mostly wait. WORKLOADS=append,interfaces runs others.
 VOLUME_MIXES = kill+leader+leader-pause+master,restart+rolling+startup+access
 VOLUME_MIXES := $(VOLUME_MIXES),cut-groups+cut-leader+cut-heartbeats+cut-clients+halves
 VOLUME_MATRIX = $(TARGET)/release/gfs-jepsen matrix --volumes 2 --time 12s --workload=$(or $(WORKLOADS),$(VOLUME_WORKLOADS))
 VOLUME_WORKLOADS = mixed,volumes
-jepsen-volumes: build
+jepsen-volumes: setup-tests build
 	$(BUILD) --bin gfs-jepsen
-	GFS_CLOSED=1 $(VOLUME_MATRIX) --nemesis $(VOLUME_MIXES) & closed=$$!; \
-		$(VOLUME_MATRIX) --nemesis $(subst +access,,$(VOLUME_MIXES)); open=$$?; wait $$closed && exit $$open
+	GFS_SECURED=1 $(VOLUME_MATRIX) --nemesis $(VOLUME_MIXES) & secured=$$!; \
+		$(VOLUME_MATRIX) --nemesis $(subst +access,,$(VOLUME_MIXES)); unsecured=$$?; wait $$secured && exit $$unsecured
 
-PROOF = $(RUN) gfs-jepsen --
-PROOF_RUN = $(PROOF) run --workload append --clients 16 --operations 10000
+JEPSEN = $(RUN) gfs-jepsen --
+APPENDS = $(JEPSEN) run --workload append --clients 16 --operations 10000
 # Each record is on every replica once, at its offset. No client waits longer than promised after the loss of any server, and
 # reads and writes don't wait for a new leader (P10). The GiB that a lost chunkserver held is replicated elsewhere within a minute.
 # Damaged replicas are repaired and never served. Any commands keep the invariants of the masters' state; `make test` tries a
 # hundred sequences. What earlier releases stored is whole. Locks exclude each other, and no increment under a lock is lost, when
 # leaders are killed and holders are cut off or frozen.
-proof: build
-	$(PROOF_RUN) --nemesis kill,pause,cut
-	$(PROOF_RUN) --nemesis leader,cut-leader,leader-pause
-	$(PROOF) measure leader --rounds 100 --p99 300ms --within 500ms --data-p99 100ms
-	$(PROOF) measure leader --by vanish --rounds 20 --within 1s --data-p99 200ms
-	$(PROOF) measure leader --by cut --rounds 20 --within 2s --data-p99 200ms
-	$(PROOF) measure primary --rounds 50 --within 500ms
-	$(PROOF) measure primary --by cut --rounds 20 --within 5s
-	$(PROOF) measure chunkserver --rounds 3 --within 60s
-	$(PROOF) rot --corruptions 1000
-	$(PROOF) run --workload locks --nemesis leader --time 60s
-	$(PROOF) run --workload locks --nemesis holder-cut-10s --time 90s
-	$(PROOF) run --workload locks --nemesis holder-cut-60s --time 270s
-	$(PROOF) run --workload locks --nemesis holder-freeze-60s --time 135s
-	PROPTEST_CASES=5000 $(CARGO) test --locked --release --package gfs-master --lib state::tests
-	$(TEST) --test integration -- --ignored large_clusters_of_earlier_releases_open_whole
-	$(TEST) --test integration -- --ignored receiver_that_is_dead_for_ten_minutes_misses_no_event
+acceptance: setup-tests build
+	$(APPENDS) --nemesis kill,pause,cut
+	$(APPENDS) --nemesis leader,cut-leader,leader-pause
+	$(JEPSEN) measure leader --rounds 100 --p99 300ms --within 500ms --data-p99 100ms
+	$(JEPSEN) measure leader --by vanish --rounds 20 --within 1s --data-p99 200ms
+	$(JEPSEN) measure leader --by cut --rounds 20 --within 2s --data-p99 200ms
+	$(JEPSEN) measure primary --rounds 50 --within 500ms
+	$(JEPSEN) measure primary --by cut --rounds 20 --within 5s
+	$(JEPSEN) measure chunkserver --rounds 3 --within 60s
+	$(JEPSEN) rot --corruptions 1000
+	$(JEPSEN) run --workload locks --nemesis leader --time 60s
+	$(JEPSEN) run --workload locks --nemesis holder-cut-10s --time 90s
+	$(JEPSEN) run --workload locks --nemesis holder-cut-60s --time 270s
+	$(JEPSEN) run --workload locks --nemesis holder-freeze-60s --time 135s
+	PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-master state::tests
+	@tests/run ignored ACCEPTANCE_TESTS
 
 # Builds programs with fail points (docs/develop/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen
 .PHONY: faulty-programs
-faulty-programs: setup
+faulty-programs: setup-tests
 	$(BUILD) --features faults --bin gfs --bin gfs-jepsen
 	@mkdir -p $(TARGET)/faults && cp $(TARGET)/release/gfs $(TARGET)/release/gfs-jepsen $(TARGET)/faults/
 faults: faulty-programs
+	@GFS_BIN=$(TARGET)/faults/gfs tests/run ignored FAULT_TESTS
 	$(FAULTY) faults
 	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+kill+pause+leader+cut-heartbeats+cut-servers
 	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+leader+cut-groups --volumes 2 --workload mixed,volumes
 
-# Tests the workloads: each must pass without a bug, and have a finding with each deliberate bug (`gfs_proto::fault::has_bug`).
+# Tests the workloads: each must pass without a bug, and report a violation with each deliberate bug (`gfs_proto::fault::has_bug`).
 bugs: faulty-programs
 	GFS_BIN=$(TARGET)/faults/gfs jepsen/bugs $(TARGET)/faults/gfs-jepsen
 
 # Tests the tests: makes small changes to FILES, or to the lines that differ from BASE, and lists those that no test notices.
-# It uses the unit tests of the changed crates, and the stories whose names contain a word of WITH. AGAIN=1 gives the survivors
+# It uses the unit tests of the changed crates, and the integration tests whose names contain a word of WITH. AGAIN=1 gives the survivors
 # of the last run the tests that were added since. tests/mutants/main.py says how it works, and has more OPTIONS.
 BASE ?= main~1
 mutants: setup
-	@python/run mutants $(FILES) --base $(BASE) --stories $(WITH) $(if $(AGAIN),--again) $(OPTIONS)
+	@python/run mutants $(FILES) --base $(BASE) --integration $(WITH) $(if $(AGAIN),--again) $(OPTIONS)
 
-bench: build
+bench: setup-tests build
 	$(RUN) gfs-bench
 	@python/run bench
+	@tests/run ignored ::timing_
 
 # Explores all states of the protocol model; `make test` explores only the first ones.
 model:
