@@ -45,8 +45,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::data::{DataPlane, DataPlaneSettings};
+use crate::masters::crash_reporter::CrashReporter;
 use crate::masters::credentials::CredentialKeeper;
-use crate::masters::exit_watcher::Watcher;
 use crate::masters::heartbeat::ServerInfo;
 use crate::masters::registration::RegistrationStatus;
 use crate::requests::data_handler::ReplicaHandler;
@@ -58,7 +58,7 @@ use crate::store::{Options, Store};
 
 pub use config::{BUFFER_BYTES_DEFAULT, ChunkserverConfig};
 pub use detach::detach_directory;
-pub use masters::exit_watcher::report_end_of_chunkserver;
+pub use masters::crash_reporter::report_end_of_chunkserver;
 
 /// Maximum number of connections, data plane and gRPC together.
 const CONNECTIONS_MAX: usize = 4096;
@@ -143,7 +143,7 @@ async fn serve(
     let asked = stop.child_token();
     let stop = CancellationToken::new();
     let registration = Arc::new(RegistrationStatus::new(asked.clone(), config.masters.len(), server.now()));
-    let watcher = Watcher::new(&config.watcher).map(Arc::new);
+    let crash_reporter = CrashReporter::new(&config.watcher).map(Arc::new);
     let info = ServerInfo {
         groups: groups.clone(),
         address: config.advertise.unwrap_or_else(|| address.to_string()),
@@ -153,7 +153,7 @@ async fn serve(
         registration: registration.clone(),
         masters: MasterChannel::new(&server.environment, &config.masters)?,
         cluster: Arc::default(),
-        watcher: watcher.clone(),
+        crash_reporter: crash_reporter.clone(),
     };
     tracing::info!(address = info.address, "chunkserver started");
 
@@ -182,8 +182,8 @@ async fn serve(
     tasks.spawn(run_commit_tracking(groups.clone(), stop.clone()));
     tasks.spawn(state::hanging_disks::watch_disks(server.clone(), stop.clone()));
     tasks.spawn(run_format_upgrade(server.clone(), stop.clone()));
-    if let Some(watcher) = &watcher {
-        tasks.spawn(masters::exit_watcher::keep_watcher_running(watcher.clone(), stop.clone()));
+    if let Some(crash_reporter) = &crash_reporter {
+        tasks.spawn(masters::crash_reporter::keep_running(crash_reporter.clone(), stop.clone()));
     }
     tasks.spawn(run_compaction(groups.clone(), stop.clone()));
     tasks.spawn(run_scrubber(groups.clone(), stop.clone()));
@@ -196,7 +196,7 @@ async fn serve(
         tracing::warn!("a disk does not answer: stopping without waiting for it");
     }
 
-    watcher.iter().for_each(|watcher| watcher.dismiss());
+    crash_reporter.iter().for_each(|crash_reporter| crash_reporter.dismiss());
     groups.all().for_each(|server| drop(server.mark_commits_and_list_unknown()));
     let store = server.store.clone();
     let closed = environment.workers.run(move || store.close()).await?;

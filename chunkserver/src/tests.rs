@@ -1,13 +1,13 @@
 //! Chunkservers in one process with real sockets and files in memory, a fake master controlled by the test,
 //! and orders as a leader sends them.
 
-mod closed_cluster;
 mod exactly_once;
 mod fsck_accept;
 mod lock_marks;
 mod refusals;
+mod replication;
 mod restored_directories;
-mod stories;
+mod secured_cluster;
 pub(crate) mod upkeep;
 mod volumes;
 mod waiting_reads;
@@ -38,7 +38,7 @@ use crate::{ChunkserverConfig, run_with_store};
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 const CHUNK: ChunkHandle = ChunkHandle::from_raw(42);
 const CHUNK_BYTES: u32 = 4 * 65_536;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a condition may take to become true.
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -370,19 +370,19 @@ impl Cluster {
         data: &'static [u8],
     ) -> Result<pb::WriteReplyMeta> {
         let source = Source::Inline(Payload::new(0, Bytes::from_static(data)));
-        self.links.append(self.peer(primary), mutation, &source, PATIENCE).await
+        self.links.append(self.peer(primary), mutation, &source, TIMEOUT).await
     }
 
     async fn write(&self, primary: u64, mutation: &Mutation, offset: u32, data: Bytes) -> Result<u32> {
         let source = Source::Inline(Payload::new(offset, data));
-        let reply = self.links.write(self.peer(primary), mutation, offset, &source, PATIENCE).await?;
+        let reply = self.links.write(self.peer(primary), mutation, offset, &source, TIMEOUT).await?;
         Ok(reply.committed_length)
     }
 
     async fn read_once(&self, server: u64, version: u64) -> Result<ReadReply> {
         let version = ChunkVersion::from_raw(version);
         let range = Range { handle: CHUNK, version, offset: 0, length: CHUNK_BYTES };
-        self.links.read(self.peer(server), &range, ReadOptions::default(), PATIENCE).await
+        self.links.read(self.peer(server), &range, ReadOptions::default(), TIMEOUT).await
     }
 
     /// Reads the whole chunk from one server. Tries again until that server may serve reads.

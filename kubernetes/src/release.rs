@@ -10,7 +10,7 @@ use kube::{Api, Client, Config, Resource};
 use crate::error::{Error, Result};
 
 /// The API server answers within a second or two. Without a limit, a dead connection would hold a tick for minutes.
-const API_PATIENCE: Duration = Duration::from_secs(30);
+const API_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A kind of server with a StatefulSet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -113,9 +113,9 @@ pub(crate) async fn connect() -> Result<Client> {
     let mut config = Config::incluster().map_err(|error| {
         Error::unusable(format!("there is no service account ({error})"), "run this in a master's pod")
     })?;
-    config.connect_timeout = Some(API_PATIENCE);
-    config.read_timeout = Some(API_PATIENCE);
-    config.write_timeout = Some(API_PATIENCE);
+    config.connect_timeout = Some(API_TIMEOUT);
+    config.read_timeout = Some(API_TIMEOUT);
+    config.write_timeout = Some(API_TIMEOUT);
     Ok(Client::try_from(config)?)
 }
 

@@ -30,7 +30,7 @@ const _: () = assert!(TEXT_CHARS_MAX > 2 * PATH_BYTES_MAX);
 /// A lower limit for unauthenticated callers, because they control parts of the error texts.
 const STRANGER_TEXT_CHARS_MAX: usize = 200;
 /// How long a master that stops waits for its last lines.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditConfig {
@@ -233,7 +233,7 @@ impl AuditLog {
         let Some(queue) = self.queue.get() else { return };
         let (done, is_done) = oneshot::channel();
         let flushed = async { queue.send(Message::Flush(done)).await.is_ok() && is_done.await.is_ok() };
-        if tokio::time::timeout(FLUSH_PATIENCE, flushed).await != Ok(true) {
+        if tokio::time::timeout(FLUSH_TIMEOUT, flushed).await != Ok(true) {
             tracing::warn!("the last lines of the audit log may be lost");
         }
     }

@@ -11,18 +11,18 @@ use crate::state::schema::access::{AccessChange, SecretBytes};
 pub(crate) fn prepare_with_new_keys(is_closed: bool, servers: Vec<Uuid>) -> Result<AccessChange> {
     Ok(AccessChange::Prepare {
         authority: Authority::generate()?,
-        pass_root: new_pass_root()?,
+        pass_root: new_chunk_token_root()?,
         is_closed,
         servers,
     })
 }
 
 /// The change that gives a cluster a temporary authority, which may travel to the other masters without TLS.
-pub(crate) fn prepare_with_temporary_authority(servers: Vec<Uuid>) -> Result<AccessChange> {
+pub(crate) fn prepare_with_temporary_ca(servers: Vec<Uuid>) -> Result<AccessChange> {
     let pass_root = SecretBytes(Vec::new());
     Ok(AccessChange::Prepare { authority: Authority::generate()?, pass_root, is_closed: false, servers })
 }
 
-pub(crate) fn new_pass_root() -> Result<SecretBytes> {
+pub(crate) fn new_chunk_token_root() -> Result<SecretBytes> {
     Ok(SecretBytes(random_secret()?.to_vec()))
 }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::raft::{BootstrapConfig, Node, NodeConfig, StartMode};
 
 /// Timeout for each step on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Master {
     node: Node,
@@ -40,7 +40,7 @@ async fn start_in(environment: Environment, origin: StartMode) -> Master {
         let started = |node: &Node| drop(announce.send(node.clone()));
         crate::run_node(config, &origin, environment, listener, stopped, started).await
     });
-    let node = tokio::time::timeout(PATIENCE, announced).await.unwrap().unwrap();
+    let node = tokio::time::timeout(TIMEOUT, announced).await.unwrap().unwrap();
     Master { node, address, stop, running, _directory: directory }
 }
 
@@ -53,7 +53,7 @@ async fn until<T>(what: &str, mut found: impl AsyncFnMut() -> Option<T>) -> T {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.expect(what)
+    tokio::time::timeout(TIMEOUT, waiting).await.expect(what)
 }
 
 fn leads(master: &Master) -> bool {
@@ -78,12 +78,12 @@ async fn stopping_leader_serves_until_another_leads() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap();
+    tokio::time::timeout(TIMEOUT, waiting).await.unwrap();
     let ends = masters.remove(masters.iter().position(leads).unwrap());
     // Keep a silent connection open, which delays the shutdown.
     let _silent = TcpStream::connect(&ends.address).await.unwrap();
     ends.stop.cancel();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !masters.iter().any(leads) {
         if TcpStream::connect(&ends.address).await.is_err() {
             // The old leader may learn of the election a moment before the new leader does.

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// How long work waits for another group that does not answer. An election takes less.
-const OTHER_GROUP_PATIENCE: Duration = Duration::from_secs(5);
+const OTHER_GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most work is done before its group is probed. This is also the pause between two probes.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
 /// Maximum number of calls of one probe. The next caller who waits starts a new one.
@@ -89,19 +89,19 @@ impl Groups {
         since
     }
 
-    /// False as soon as the group has been silent for `patience`, which may be at once.
-    pub(crate) async fn answers_within(&self, group: Group, patience: Duration) -> bool {
+    /// False as soon as the group has been silent for `timeout`, which may be at once.
+    pub(crate) async fn answers_within(&self, group: Group, timeout: Duration) -> bool {
         let mut state = self.silences.of(group).subscribe();
         let since = self.probe(group);
         let answered = state.wait_for(|silence| silence.is_none_or(|silence| silence.since != since));
-        tokio::time::timeout_at(since + patience, answered).await.is_ok()
+        tokio::time::timeout_at(since + timeout, answered).await.is_ok()
     }
 
-    /// Returns only if the group is silent for `patience`. Drop the future when the work for that group is done.
-    pub(crate) async fn until_silent(&self, group: Group, patience: Duration) {
-        while !self.is_silent_for(group, patience) {
+    /// Returns only if the group is silent for `timeout`. Drop the future when the work for that group is done.
+    pub(crate) async fn until_silent(&self, group: Group, timeout: Duration) {
+        while !self.is_silent_for(group, timeout) {
             tokio::time::sleep(PROBE_AFTER).await;
-            if !self.answers_within(group, patience).await {
+            if !self.answers_within(group, timeout).await {
                 return;
             }
         }
@@ -120,14 +120,14 @@ impl Groups {
         }
         tokio::select! {
             biased;
-            () = self.until_silent(group, OTHER_GROUP_PATIENCE) => None,
+            () = self.until_silent(group, OTHER_GROUP_TIMEOUT) => None,
             done = work => Some(done),
         }
     }
 
     /// Whether work for the group `own` should wait for `group`.
     pub(crate) async fn is_worth_waiting_for(&self, own: Group, group: Group) -> bool {
-        own == group || self.answers_within(group, OTHER_GROUP_PATIENCE).await
+        own == group || self.answers_within(group, OTHER_GROUP_TIMEOUT).await
     }
 }
 

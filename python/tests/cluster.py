@@ -11,12 +11,12 @@ import tempfile
 import time
 from pathlib import Path
 
-PATIENCE_SECONDS = 90
+TIMEOUT_SECONDS = 90
 
 
 def wait_until(condition, what):
     """Returns the first true result of the condition."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while not (result := condition()):
         assert time.monotonic() < deadline, f"timed out waiting until {what}"
         time.sleep(0.05)
@@ -75,7 +75,7 @@ class Cluster:
 
     def _stop(self):
         self._dev.terminate()
-        self._dev.wait(PATIENCE_SECONDS)
+        self._dev.wait(TIMEOUT_SECONDS)
         self._directory.cleanup()
 
     def _is_up(self):

@@ -247,7 +247,7 @@ def test_cluster_without_chunkservers_stores_no_file():
         gfs.Gfs(cluster.masters, patience=3).write("/a", "text")
 
 
-def test_closed_cluster_wants_a_token(monkeypatch):
+def test_secured_cluster_wants_a_token(monkeypatch):
     with Cluster(masters=1, chunkservers=1, closed=True) as cluster:
         with pytest.raises(PermissionError, match="closed") as refused:
             gfs.Gfs(cluster.masters).exists("/")

@@ -13,7 +13,7 @@ import fsspec
 import pytest
 
 import gfs
-from cluster import PATIENCE_SECONDS, wait_until
+from cluster import TIMEOUT_SECONDS, wait_until
 
 MIB = 1 << 20
 
@@ -38,7 +38,7 @@ def full(fs, home):
 
 def run(program):
     command = [sys.executable, "-c", f"import fsspec, gfs\nfs = fsspec.filesystem('gfs')\n{program}"]
-    return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
+    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
 
 
 @pytest.mark.parametrize("mode", ["a", "ab"])

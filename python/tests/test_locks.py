@@ -12,12 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import gfs
-from cluster import PATIENCE_SECONDS, wait_until
+from cluster import TIMEOUT_SECONDS, wait_until
 from test_processes import run_in_children
 
 
 def shell(*arguments):
-    return subprocess.run([os.environ["GFS_BIN"], *arguments], timeout=PATIENCE_SECONDS).returncode
+    return subprocess.run([os.environ["GFS_BIN"], *arguments], timeout=TIMEOUT_SECONDS).returncode
 
 
 def test_threads_take_turns_with_rising_tokens(fs, home):
@@ -85,7 +85,7 @@ def test_ended_holder_can_change_nothing(fs, home):
     lock = fs.lock(f"{home}/lock")
     file = lock.fs.open(f"{home}/data", "r+b")
     assert shell("locks", f"--end={fs.locks(lock.file_id).locks[0].session}") == 0
-    assert lock.wait_until_lost(PATIENCE_SECONDS)
+    assert lock.wait_until_lost(TIMEOUT_SECONDS)
     assert not lock.is_held
     with pytest.raises(gfs.LockLostError):
         lock.fs.write(f"{home}/data", "late")
@@ -93,7 +93,7 @@ def test_ended_holder_can_change_nothing(fs, home):
         file.write(b"late")
     with pytest.raises(gfs.LockLostError), lock:
         pass
-    with fs.lock(f"{home}/lock", timeout=PATIENCE_SECONDS) as successor:
+    with fs.lock(f"{home}/lock", timeout=TIMEOUT_SECONDS) as successor:
         assert successor.token > lock.token
         assert fs.read(f"{home}/data") == b"old"
 
@@ -120,7 +120,7 @@ def test_lock_stays_with_its_process(fs, home):
 
 def test_end_of_the_program_releases_its_locks(fs, home):
     program = f"import gfs; lock = gfs.Gfs().lock('{home}/lock')"
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=PATIENCE_SECONDS)
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_SECONDS)
     assert fs.locks(f"{home}/lock").locks == []
 
 
@@ -136,6 +136,6 @@ def test_ctrl_c_ends_a_wait(fs, home):
     before = signal.signal(signal.SIGUSR1, signal.default_int_handler)
     threading.Thread(target=interrupt).start()
     with fs.lock(path), pytest.raises(KeyboardInterrupt):
-        fs.lock(path, timeout=PATIENCE_SECONDS)
+        fs.lock(path, timeout=TIMEOUT_SECONDS)
     signal.signal(signal.SIGUSR1, before)
-    fs.lock(path, timeout=PATIENCE_SECONDS).release()
+    fs.lock(path, timeout=TIMEOUT_SECONDS).release()

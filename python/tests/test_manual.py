@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import gfs
-from cluster import PATIENCE_SECONDS, Cluster, wait_until
+from cluster import TIMEOUT_SECONDS, Cluster, wait_until
 
 PROJECT = Path(__file__).parents[1]
 EXAMPLES = PROJECT / "examples"
@@ -24,7 +24,7 @@ def run(*arguments):
         cwd=PROJECT,
         capture_output=True,
         text=True,
-        timeout=2 * PATIENCE_SECONDS,
+        timeout=2 * TIMEOUT_SECONDS,
     )
     assert ended.returncode == 0, ended.stdout + ended.stderr
     return ended.stdout
@@ -113,7 +113,7 @@ def test_events_count_once_whatever_is_killed(own_cluster, start):
     for collector in collectors.values():
         collector.stdin.write("last event\n")
         collector.stdin.close()
-        assert collector.wait(PATIENCE_SECONDS) == 0
+        assert collector.wait(TIMEOUT_SECONDS) == 0
     wait_until(lambda: counts().get("last") == 2, "the last events are counted")
     assert counts() == {"red": 900, "blue": 900, "last": 2}
 
@@ -151,7 +151,7 @@ def test_mirror_copies_what_changed_despite_kills(own_cluster, start, tmp_path):
     wait_until(lambda: fs.exists("/mirror") and fs.usage("/mirror").files, "a file is copied")
     own_cluster.kill("chunkserver")
     own_cluster.kill("master")
-    assert mirror.wait(PATIENCE_SECONDS) == 0
+    assert mirror.wait(TIMEOUT_SECONDS) == 0
 
     files["1/1"] = b"changed"
     (tmp_path / "1/1").write_bytes(files["1/1"])

@@ -14,7 +14,7 @@ import fsspec
 import pytest
 
 import gfs
-from cluster import PATIENCE_SECONDS, wait_until
+from cluster import TIMEOUT_SECONDS, wait_until
 
 # Forking a process that has threads is the subject here.
 pytestmark = pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
@@ -25,7 +25,7 @@ def run_in_children(function, count=1):
     for child in children:
         child.start()
     for child in children:
-        child.join(PATIENCE_SECONDS)
+        child.join(TIMEOUT_SECONDS)
         child.kill()
     assert [child.exitcode for child in children] == [0] * count
 
@@ -108,7 +108,7 @@ def test_ctrl_c_stops_a_call_that_has_released_the_gil(fs, home):
     try:
         timer.start()
         with pytest.raises(KeyboardInterrupt):
-            records.wait(PATIENCE_SECONDS)
+            records.wait(TIMEOUT_SECONDS)
     finally:
         timer.join()
         signal.signal(signal.SIGINT, previous)
@@ -125,7 +125,7 @@ file = fs.open("{home}/a", "ab")
 file.write(b"text")
 time.sleep(0.2)
 """
-    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=PATIENCE_SECONDS)
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=TIMEOUT_SECONDS)
     assert (ended.returncode, ended.stderr) == (0, b"")
     assert fs.read(f"{home}/a") == b"text"
 
@@ -200,7 +200,7 @@ def test_signal_handler_takes_the_bookmark_while_waiting(fs, home):
     previous = signal.signal(signal.SIGUSR1, save)
     try:
         threading.Timer(0.3, os.kill, [os.getpid(), signal.SIGUSR1]).start()
-        assert records.wait(PATIENCE_SECONDS)
+        assert records.wait(TIMEOUT_SECONDS)
     finally:
         signal.signal(signal.SIGUSR1, previous)
     assert [record.payload for record in log.read(bookmarks[0])] == [b"two"]
@@ -209,6 +209,6 @@ def test_signal_handler_takes_the_bookmark_while_waiting(fs, home):
 def test_closing_ends_the_wait_of_another_thread(home):
     fs = gfs.Gfs()
     with ThreadPoolExecutor(1) as pool:
-        waiting = pool.submit(fs.log(f"{home}/log").read().wait, 2 * PATIENCE_SECONDS)
+        waiting = pool.submit(fs.log(f"{home}/log").read().wait, 2 * TIMEOUT_SECONDS)
         wait_until(lambda: fs.close() or waiting.done(), "the reader has stopped waiting")
     assert waiting.result() is False

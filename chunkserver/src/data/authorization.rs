@@ -195,7 +195,7 @@ impl<'a, H: Handler> Guard<'a, H> {
             (Sender::Anybody | Sender::Nobody, _) => Err(io::ErrorKind::InvalidInput.into()),
             (Sender::Member, Some(server)) => Ok(self.handler.check_member(server, handle, version)),
             (Sender::HolderOrChunkserver(_), Some(_)) => Ok(Ok(())),
-            _ if self.has_valid_pass(frame) => {
+            _ if self.has_valid_chunk_token(frame) => {
                 self.mark_proved();
                 Ok(Ok(()))
             }
@@ -209,7 +209,7 @@ impl<'a, H: Handler> Guard<'a, H> {
         }
     }
 
-    fn has_valid_pass(&mut self, frame: &Frame) -> bool {
+    fn has_valid_chunk_token(&mut self, frame: &Frame) -> bool {
         let gate = self.handler.gate();
         let is_way_allowed = self.is_encrypted || gate.policy().plain_data;
         let check = gate.pass_check().filter(|_| is_way_allowed && !self.is_misdirected);
@@ -220,7 +220,7 @@ impl<'a, H: Handler> Guard<'a, H> {
     /// with an outdated pass are not recorded, since they can get a new one. Nor are chunkservers: the masters
     /// track those.
     fn note_credentials(&mut self, frame: &Frame) {
-        if self.has_valid_pass(frame) {
+        if self.has_valid_chunk_token(frame) {
             self.mark_proved();
         } else if !self.claims_to_be_server && !PassChecker::is_pass_shown(frame) {
             let is_read = frame.head.kind == Kind::Read;

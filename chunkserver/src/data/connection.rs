@@ -65,7 +65,7 @@ const PAGE_BYTES: usize = 4096;
 const IDLE_MAX: Duration = Duration::from_secs(5 * IDLE_CLOSE.as_secs());
 /// Minimum deadline, in milliseconds, for requests of a peer that gets signs of life (a "still working" frame
 /// every second). That peer keeps waiting as long as these frames arrive.
-const PATIENCE_MS: u32 = 60_000;
+const TIMEOUT_MS: u32 = 60_000;
 /// How long a client's push may wait for its turn and for room in the buffer.
 const CLIENT_PUSH_WAIT: Duration = Duration::from_secs(60);
 /// How long a push that another chunkserver forwards may wait. Short, because it delays other requests on its
@@ -220,7 +220,7 @@ impl<H: Handler> DataPlane<H> {
                 continue;
             }
             if peer.signs.peer_wants_signs && frame.head.kind != Kind::Push {
-                frame.head.deadline_ms = frame.head.deadline_ms.max(PATIENCE_MS);
+                frame.head.deadline_ms = frame.head.deadline_ms.max(TIMEOUT_MS);
             }
             let timing = self.begin_timing(&frame).inspect(|timing| backlog.hand_to(timing));
             trail::scope(timing.clone(), self.start_request(frame, &mut reader, peer, slot)).await?;
@@ -309,10 +309,10 @@ impl<H: Handler> DataPlane<H> {
 
     async fn answer_read(&self, frame: &Frame, peer: &PeerState) -> Result<Answer> {
         let mut request = parse_read(frame)?;
-        let ReadRequest { length, verify, patience, .. } = request;
+        let ReadRequest { length, verify, timeout, .. } = request;
         // Reserve memory before reading: for the whole range with `verify`, else for a partial block at each end.
         let bytes = if verify { length } else { length.min(2 * BLOCK_BYTES) };
-        let mut held = self.reserve_answer_memory(peer, bytes, patience).await?;
+        let mut held = self.reserve_answer_memory(peer, bytes, timeout).await?;
         let mut plan = if frame.head.kind == Kind::Fetch {
             Some(self.handler.fetch(request.clone()).await?)
         } else {
@@ -321,7 +321,7 @@ impl<H: Handler> DataPlane<H> {
         if plan.is_none() {
             // Release the memory before waiting for more, to avoid a deadlock with other reads.
             drop(held);
-            held = self.reserve_answer_memory(peer, length, patience).await?;
+            held = self.reserve_answer_memory(peer, length, timeout).await?;
             request.verify = true;
             plan = self.handler.read(request.clone()).await?;
         }
@@ -334,7 +334,7 @@ impl<H: Handler> DataPlane<H> {
         &self,
         peer: &PeerState,
         bytes: u32,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<[OwnedSemaphorePermit; 2]> {
         let bytes = bytes as usize;
         let room = async {
@@ -344,7 +344,7 @@ impl<H: Handler> DataPlane<H> {
             Ok([own, reserve_memory(all, bytes).await?])
         };
         let _waiting = trail::waiting(Place::Queue);
-        let in_time = tokio::time::timeout(patience, room).await;
+        let in_time = tokio::time::timeout(timeout, room).await;
         in_time.unwrap_or_else(|_| Err(Error::Busy { what: "the memory for answers".into() }))
     }
 

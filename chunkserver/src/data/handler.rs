@@ -10,7 +10,7 @@ use super::request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};
 
 /// Carries out the requests that the data plane receives. All methods may be called concurrently and in any order.
 ///
-/// The future of a method always runs to its end, even if the peer has disconnected. A request's `patience` is the
+/// The future of a method always runs to its end, even if the peer has disconnected. A request's `timeout` is the
 /// peer's timeout for the answer, counted from the call.
 ///
 /// A mutation's `payload` is [`gfs_proto::Error::DataUnknown`] if its pushed data has left the buffer, as it does

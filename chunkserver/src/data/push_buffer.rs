@@ -78,17 +78,17 @@ impl PushBuffer {
         Ok(Reservation { buffer: self.clone(), bytes })
     }
 
-    /// Like [`PushBuffer::reserve`], but if the buffer is full, waits for room until the timeout `patience` has
+    /// Like [`PushBuffer::reserve`], but if the buffer is full, waits for room until the timeout `timeout` has
     /// passed.
     pub(crate) async fn reserve_within(
         self: &Arc<Self>,
         bytes: usize,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Reservation> {
         let began = self.clock.moment();
         loop {
             match self.reserve(bytes) {
-                Err(Error::Busy { .. }) if self.clock.moment().since(began) < patience => {
+                Err(Error::Busy { .. }) if self.clock.moment().since(began) < timeout => {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 reserved => return reserved,

@@ -12,7 +12,7 @@ use gfs_proto::{Error, Result, pb};
 use super::push::Push;
 
 /// How long a peer is assumed to wait for the answer if its request names no deadline.
-const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct WriteRequest {
@@ -33,7 +33,7 @@ pub(crate) struct WriteRequest {
     /// The mark of the client's session while it has locks, or 0.
     pub(crate) lock_mark: u64,
     /// How long the client waits for the answer.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// A mutation that the primary has ordered.
@@ -58,7 +58,7 @@ pub(crate) struct ApplyRequest {
     /// Id under which the bytes were pushed; `None` if they came with the request.
     pub(crate) data: Option<DataId>,
     /// How long the primary waits for the answer.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// The content of a new file (docs/develop/protocol.md, Small files).
@@ -71,7 +71,7 @@ pub(crate) struct DraftRequest {
     /// Whether another member has forwarded the draft.
     pub(crate) is_from_member: bool,
     /// How long the sender waits for the answer.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,12 +86,12 @@ pub(crate) struct ReadRequest {
     /// The replica may serve the read if a leader has validated it within this time.
     pub(crate) max_age: Duration,
     /// How long the reader waits for the answer.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 fn timeout_of(head: &Head) -> Duration {
     match head.deadline_ms {
-        0 => PATIENCE_DEFAULT,
+        0 => TIMEOUT_DEFAULT,
         deadline_ms => Duration::from_millis(deadline_ms.into()),
     }
 }
@@ -135,7 +135,7 @@ pub(super) fn parse_write(frame: &Frame) -> Result<WriteRequest> {
         durability: parse_durability(meta.durability)?,
         data,
         lock_mark: meta.lock_mark,
-        patience: timeout_of(&frame.head),
+        timeout: timeout_of(&frame.head),
     })
 }
 
@@ -161,7 +161,7 @@ pub(super) fn parse_apply(frame: &Frame) -> Result<ApplyRequest> {
         first_unacked: meta.request.map_or(0, |request| request.first_unacked),
         durability: parse_durability(meta.durability)?,
         data,
-        patience: timeout_of(&frame.head),
+        timeout: timeout_of(&frame.head),
     })
 }
 
@@ -182,7 +182,7 @@ pub(super) fn parse_draft(frame: &Frame, is_from_member: bool) -> Result<DraftRe
         return Err(Error::TooLarge { what: "a draft".into(), size, limit });
     }
     let others = meta.others.iter().map(Peer::from).collect();
-    Ok(DraftRequest { handle, others, is_from_member, patience: timeout_of(&frame.head) })
+    Ok(DraftRequest { handle, others, is_from_member, timeout: timeout_of(&frame.head) })
 }
 
 /// Parses a client's read, or a fetch: the read of a member that adopts content. A fetch always has `verify` set.
@@ -196,7 +196,7 @@ pub(super) fn parse_read(frame: &Frame) -> Result<ReadRequest> {
     let meta: pb::ReadMeta = frame.meta()?;
     let verify = meta.verify || kind == Kind::Fetch;
     let max_age = Duration::from_millis(meta.max_age_ms);
-    Ok(ReadRequest { handle, version, offset, length, verify, max_age, patience: timeout_of(&frame.head) })
+    Ok(ReadRequest { handle, version, offset, length, verify, max_age, timeout: timeout_of(&frame.head) })
 }
 
 /// The length that the chunk should exceed before a frame is answered; `None` if its sender doesn't want to wait.

@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
-mod closed;
 mod garbage;
+mod secured;
 
 use super::read::FileRange;
 use super::*;
@@ -588,8 +588,8 @@ async fn connection_that_stalls_in_a_payload_is_closed() {
 async fn requests_that_wait_for_a_hanging_disk_get_an_error() {
     let (server, links) = (server(2).await, client());
     // This question is never answered, but the server gives signs of life.
-    let (peer, patience) = (server.peer.clone(), Duration::from_secs(60));
-    let asked = tokio::spawn(async move { links.ask_committed(&peer, CHUNK, VERSION, patience).await });
+    let (peer, timeout) = (server.peer.clone(), Duration::from_secs(60));
+    let asked = tokio::spawn(async move { links.ask_committed(&peer, CHUNK, VERSION, timeout).await });
     while server.handler.questions.load(Ordering::Relaxed) == 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

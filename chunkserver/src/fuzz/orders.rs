@@ -33,7 +33,7 @@ const DISK_BYTES: u64 = 8 << 20;
 /// Maximum number of messages of one input.
 const STEPS_MAX: usize = 40;
 /// Time limit for one answer. No order takes this long, even if every peer is unreachable.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum length of an encoded error: it has to fit into a response header.
 const ERROR_BYTES_MAX: usize = 16 * 1024;
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
@@ -57,8 +57,8 @@ pub(super) fn orders(data: &[u8]) {
             let terms = stage.server.fence.lock().term();
             stage.clock.advance(Duration::from_millis(dice.below(256)));
             let step = match dice.below(4) {
-                0 => timeout(PATIENCE, stage.masters(&mut dice)).await,
-                _ => timeout(PATIENCE, stage.order(&mut dice)).await,
+                0 => timeout(TIMEOUT, stage.masters(&mut dice)).await,
+                _ => timeout(TIMEOUT, stage.order(&mut dice)).await,
             };
             assert!(step.is_ok(), "no answer for an hour");
             assert!(stage.server.fence.lock().term() >= terms, "the server obeys an older leader again");
@@ -259,7 +259,7 @@ impl Stage {
             first_unacked: 0,
             durability: pb::Durability::Synced,
             data: None,
-            patience: Duration::from_secs(1),
+            timeout: Duration::from_secs(1),
         };
         let length = request.length;
         if let Ok(reply) = self.server.mutate_chunk(request, Ok(Payload::new(0, bytes))).await {

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
-use crate::masters::exit_watcher::{Farewell, Watcher};
+use crate::masters::crash_reporter::{CrashReporter, Farewell};
 use crate::masters::master_list::{KnownMasters, MasterList, SilenceMonitor, SilenceNotice};
 use crate::masters::registration::RegistrationStatus;
 use crate::replica::{ChangeNumber, HeartbeatAnswer};
@@ -71,7 +71,7 @@ pub(crate) struct ServerInfo {
     pub(crate) masters: MasterChannel,
     /// Cached id of the cluster that `masters` belong to. A new server sends it in its first registration.
     pub(crate) cluster: Arc<OnceCell<String>>,
-    pub(crate) watcher: Option<Arc<Watcher>>,
+    pub(crate) crash_reporter: Option<Arc<CrashReporter>>,
 }
 
 impl ServerInfo {
@@ -432,11 +432,11 @@ impl MasterConnection {
         self.is_leader.store(reply.as_ref().is_ok_and(|reply| reply.leader), Ordering::Relaxed);
         let reply = reply?;
         fault::try_reach("heartbeat::answered").await?;
-        if let Some(watcher) = self.info.watcher.as_ref().filter(|_| reply.leader) {
+        if let Some(crash_reporter) = self.info.crash_reporter.as_ref().filter(|_| reply.leader) {
             let (cluster, id) = server.identity()?;
             let request =
                 pb::LeaveRequest { cluster: cluster.to_string(), server: id.raw(), epoch: epoch.raw() };
-            watcher.set_farewell(Farewell { leader: self.address.clone(), request });
+            crash_reporter.set_farewell(Farewell { leader: self.address.clone(), request });
         }
         self.handle_heartbeat_reply(sent, reply);
         Ok(())
@@ -609,10 +609,10 @@ impl MasterConnection {
 }
 
 async fn call_with_timeout<T>(
-    patience: Duration,
+    time_limit: Duration,
     call: impl Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T> {
-    match timeout(patience, call).await {
+    match timeout(time_limit, call).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
         Ok(Err(status)) => Err(status.into()),
         Err(_) => Err(Error::unavailable("no answer in time")),

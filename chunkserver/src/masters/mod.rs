@@ -3,8 +3,8 @@
 //!
 //! May use: `replica`, `state`, `store`.
 
+pub(crate) mod crash_reporter;
 pub(crate) mod credentials;
-pub(crate) mod exit_watcher;
 pub(crate) mod heartbeat;
 pub(crate) mod master_list;
 pub(crate) mod registration;

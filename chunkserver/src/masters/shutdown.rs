@@ -9,7 +9,7 @@ use crate::state::server::Chunkserver;
 
 /// How long the leader may take to answer. Without an answer, writes wait until this server's permission to serve reads
 /// has expired, as after a crash.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Chunkserver {
     /// Stops serving reads for good, and tells the leader. Mutations are still accepted until the process ends:
@@ -20,7 +20,7 @@ impl Chunkserver {
         let (Some(mut leader), Ok((cluster, server))) = (leader, self.identity()) else { return };
         let request =
             pb::LeaveRequest { cluster: cluster.to_string(), server: server.raw(), epoch: epoch.raw() };
-        match tokio::time::timeout(PATIENCE, leader.leave(request)).await {
+        match tokio::time::timeout(TIMEOUT, leader.leave(request)).await {
             Ok(Ok(_)) => tracing::debug!("told the leader that this server stops"),
             Ok(Err(error)) => tracing::debug!(%error, "could not tell the leader that this server stops"),
             Err(_) => tracing::debug!("could not tell the leader in time that this server stops"),

@@ -21,7 +21,7 @@ use crate::store::VOLUME_MASTERS_MAX;
 /// How often storing is tried again, and a removed volume is checked for replicas.
 const PERIOD: Duration = Duration::from_millis(500);
 /// How long a round waits for the disks. A write that takes longer goes on, and a later round sees its result.
-const STORE_PATIENCE: Duration = Duration::from_secs(2);
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a lasting problem is logged.
 const REMINDER: Duration = Duration::from_secs(60);
 
@@ -117,7 +117,7 @@ impl VolumeKeeper {
         let root = self.info.groups.root.clone();
         let store = root.store.clone();
         let write = root.environment.workers.run(move || store.store_volumes(&volumes));
-        let error = match timeout(STORE_PATIENCE, write).await {
+        let error = match timeout(STORE_TIMEOUT, write).await {
             Ok(Ok(Ok(()))) => {
                 self.failing_since = None;
                 return;
@@ -127,7 +127,7 @@ impl VolumeKeeper {
             Err(_) => Error::unavailable("a disk did not answer in time"),
         };
         let since = *self.failing_since.get_or_insert(root.now());
-        if root.now().since(since) >= STORE_PATIENCE && self.is_log_due(Group::ROOT) {
+        if root.now().since(since) >= STORE_TIMEOUT && self.is_log_due(Group::ROOT) {
             tracing::warn!(%error, "could not store the list of volumes: a new one is served once all disks have it");
         }
     }

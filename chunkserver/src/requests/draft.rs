@@ -16,7 +16,7 @@ use crate::store::Ticket;
 
 /// How long another member may be silent while it stores a draft. A member of an older release gives no signs of
 /// life, and has to store the draft within this time.
-const MEMBER_PATIENCE: Duration = SIGN_OF_LIFE_PERIOD.saturating_mul(3);
+const MEMBER_TIMEOUT: Duration = SIGN_OF_LIFE_PERIOD.saturating_mul(3);
 
 impl Chunkserver {
     /// Stores the content of a new chunk, and sends it to the other members. Returns when all have it on their disks.
@@ -49,8 +49,8 @@ impl Chunkserver {
     async fn forward_draft(&self, request: &DraftRequest, member: &Peer, payload: &Payload) -> Result<()> {
         // Use a short timeout. The client keeps waiting as long as this server sends signs of life, so a silent
         // member would otherwise delay it for long.
-        let patience = MEMBER_PATIENCE.min(request.patience);
-        let sent = self.links.store_draft(member, &[], request.handle, payload, patience).await;
+        let timeout = MEMBER_TIMEOUT.min(request.timeout);
+        let sent = self.links.store_draft(member, &[], request.handle, payload, timeout).await;
         let (handle, server) = (request.handle, member.server);
         sent.map_err(|error| {
             tracing::debug!(%handle, %server, %error, "could not store a draft on another server");
@@ -117,7 +117,7 @@ mod tests {
             handle,
             others: vec![member],
             is_from_member: false,
-            patience: Duration::from_secs(60),
+            timeout: Duration::from_secs(60),
         };
         let payload = Payload::new(0, Bytes::from_static(b"small"));
         let kept = tokio::time::timeout(

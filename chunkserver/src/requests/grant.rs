@@ -16,7 +16,7 @@ use crate::state::server::Chunkserver;
 use crate::store::{CopyOptions, Membership, VersionedChunk};
 
 /// How long the leader's order to stop serving a chunk (`exclude`) waits for the chunk's lock.
-const EXCLUDE_PATIENCE: Duration = Duration::from_secs(1);
+const EXCLUDE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Chunkserver {
     /// Grant step 2: stores the version durably. The server loses any role that it had at an older version.
@@ -95,7 +95,7 @@ impl Chunkserver {
         let handle = ChunkHandle::from_raw(request.handle);
         let version = ChunkVersion::from_raw(request.version);
         if let Some(chunk) = self.find_chunk(handle) {
-            let excluded = chunk.try_with_state(EXCLUDE_PATIENCE, |state| {
+            let excluded = chunk.try_with_state(EXCLUDE_TIMEOUT, |state| {
                 if let Some(replica) = &mut state.replica {
                     replica.exclude(version, self.now())?;
                     state.wake_waiters_and_drop_tickets();

@@ -34,7 +34,7 @@ impl Chunkserver {
     pub(crate) async fn read_chunk(&self, request: &ReadRequest) -> Result<Option<ReadPlan>> {
         fault::try_reach("replica::read_received").await?;
         let chunk = self.chunk_for_request(request.handle)?;
-        let end = self.now().plus(request.patience);
+        let end = self.now().plus(request.timeout);
         // Set to the chunk's version right after its primary has told this server what is committed.
         let mut asked = None;
         for _ in 0..CHECKS_MAX {

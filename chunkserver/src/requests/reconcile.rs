@@ -266,14 +266,14 @@ impl Chunkserver {
         &self,
         handle: ChunkHandle,
         member: &Peer,
-        patience: Duration,
+        time_limit: Duration,
         call: impl Fn(Client) -> BoxFuture<'static, std::result::Result<T, tonic::Status>> + Send + Sync,
     ) -> Result<T> {
         let mut repeats = 0;
         loop {
-            let result = match timeout(patience, call(self.peer_client(&member.address)?)).await {
+            let result = match timeout(time_limit, call(self.peer_client(&member.address)?)).await {
                 Ok(result) => result.map_err(Error::from),
-                // Don't repeat after a timeout: any member that works answers within the timeout `patience`.
+                // Don't repeat after a timeout: any member that works answers within the timeout `time_limit`.
                 Err(_) => return Err(Error::unavailable(format!("{} does not answer", member.address))),
             };
             match result {

@@ -366,7 +366,7 @@ impl Chunkserver {
                 }
             }
         };
-        let waited = timeout(request.patience, in_time).await;
+        let waited = timeout(request.timeout, in_time).await;
         let missing = |_| {
             Error::unavailable(format!("{}: a mutation before {} is missing", chunk.handle, request.serial))
         };

@@ -18,7 +18,7 @@ use crate::store::{ReplicaState, Ticket};
 
 /// How long a task waits for a chunk's lock before the other tasks are moved off its thread. The lock is
 /// usually released sooner, and such a short wait costs less than moving the tasks.
-const LOCK_PATIENCE: Duration = Duration::from_micros(100);
+const LOCK_TIMEOUT: Duration = Duration::from_micros(100);
 
 /// Receives the result of a version's reconciliation. `None` while it runs.
 pub(crate) type ReconcileReceiver = watch::Receiver<Option<Result<ChunkPosition>>>;
@@ -106,21 +106,21 @@ impl Chunk {
     /// not moved off this thread: that would take two fifths of the CPU time of small appends (measured). If the
     /// store has to wait for the disk, it moves them itself.
     pub(crate) fn with_state_inline<T>(&self, call: impl FnOnce(&mut State) -> T) -> T {
-        let state = self.state.try_lock_for(LOCK_PATIENCE).unwrap_or_else(|| blocking(|| self.state.lock()));
+        let state = self.state.try_lock_for(LOCK_TIMEOUT).unwrap_or_else(|| blocking(|| self.state.lock()));
         self.run_locked(state, call)
     }
 
     /// Like [`Chunk::with_state_inline`], but returns `None` if the lock is not free within the timeout
-    /// `patience`. For tasks that must go on even if the thread that holds the lock waits for a hanging disk.
+    /// `timeout`. For tasks that must go on even if the thread that holds the lock waits for a hanging disk.
     pub(crate) fn try_with_state<T>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         call: impl FnOnce(&mut State) -> T,
     ) -> Option<T> {
-        let state = match self.state.try_lock_for(LOCK_PATIENCE) {
+        let state = match self.state.try_lock_for(LOCK_TIMEOUT) {
             Some(state) => state,
-            None if patience.is_zero() => return None,
-            None => blocking(|| self.state.try_lock_for(patience))?,
+            None if timeout.is_zero() => return None,
+            None => blocking(|| self.state.try_lock_for(timeout))?,
         };
         Some(self.run_locked(state, call))
     }

@@ -27,9 +27,9 @@ const ASKED_MAX: usize = 32;
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a report waits for the lock of a chunk.
-const REPORT_PATIENCE: Duration = Duration::from_millis(10);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(10);
 /// How long the server waits for the lock of a chunk whose disk has failed.
-const LOST_PATIENCE: Duration = Duration::from_millis(10);
+const LOST_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// A chunk whose last mutation is not known to be committed.
 #[derive(Clone, Debug)]
@@ -246,7 +246,7 @@ impl Chunkserver {
         for (handle, _) in changes {
             let held = self.find_chunk(*handle).and_then(|chunk| {
                 let now = chunk
-                    .try_with_state(REPORT_PATIENCE, |state| state.replica.as_ref().map(Replica::summary));
+                    .try_with_state(REPORT_TIMEOUT, |state| state.replica.as_ref().map(Replica::summary));
                 now.unwrap_or_else(|| {
                     self.outdated_reports.lock().insert(*handle);
                     chunk.last_summary()
@@ -330,7 +330,7 @@ impl Chunkserver {
         let mut lost = 0;
         for chunk in self.chunks_after(None, usize::MAX) {
             let is_lost = || self.store.is_lost(chunk.handle);
-            let gone = chunk.try_with_state(LOST_PATIENCE, |state| {
+            let gone = chunk.try_with_state(LOST_TIMEOUT, |state| {
                 let gone = state.replica.is_some() && is_lost();
                 if gone {
                     state.mark_removed();

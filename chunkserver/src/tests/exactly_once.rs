@@ -13,7 +13,7 @@ use gfs_proto::link::{Mutation, Source};
 use gfs_proto::random::{Random, SeededRandom};
 use gfs_proto::{Error, Result, pb};
 
-use super::{CHUNK, Cluster, DEADLINE, PATIENCE};
+use super::{CHUNK, Cluster, DEADLINE, TIMEOUT};
 
 const SEEDS: u64 = 3;
 const STEPS: u64 = 120;
@@ -106,9 +106,9 @@ impl Run {
         let source = Source::Inline(Payload::new(offset, Bytes::from(record(sent.request))));
         let links = &self.cluster.links;
         let reply = if sent.append {
-            links.append(primary, &mutation, &source, PATIENCE).await?
+            links.append(primary, &mutation, &source, TIMEOUT).await?
         } else {
-            links.write(primary, &mutation, offset, &source, PATIENCE).await?
+            links.write(primary, &mutation, offset, &source, TIMEOUT).await?
         };
         let (seed, sequence, append) = (self.seed, sent.request.sequence, sent.append);
         let state = self.client(client);
@@ -273,7 +273,7 @@ async fn the_next_primary_refuses_given_up_requests() {
     cluster.grant(3, &[2, 1], &[2, 1]).await.unwrap();
     refused(cluster.append(2, &super::under(3, &old), b"old").await);
     let version = ChunkVersion::from_raw(3);
-    let outcome = cluster.links.ask_outcome(cluster.peer(2), CHUNK, version, old.request, PATIENCE).await;
+    let outcome = cluster.links.ask_outcome(cluster.peer(2), CHUNK, version, old.request, TIMEOUT).await;
     assert!(
         matches!(outcome, Err(Error::BadArgument { .. })),
         "the outcome of a forgotten request was reported"

@@ -14,8 +14,8 @@ use gfs_proto::net::{Connection, Listener, Net, TcpNet};
 use gfs_proto::{Environment, Error, Result, pb};
 use parking_lot::Mutex;
 
-use super::stories::request_ids;
-use super::{CHUNK, CHUNK_BYTES, CLUSTER, Cluster, DEADLINE, PATIENCE, under, until};
+use super::replication::request_ids;
+use super::{CHUNK, CHUNK_BYTES, CLUSTER, Cluster, DEADLINE, TIMEOUT, under, until};
 use crate::store::files::Files;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -306,10 +306,10 @@ async fn bad_requests_get_specific_errors() {
     cluster.append(1, &first, b"good").await.unwrap();
     let mutation = cluster.mutation(2);
     let append = async |mutation: &Mutation, source: &Source| {
-        cluster.links.append(&peer, mutation, source, PATIENCE).await.map(|reply| reply.offset)
+        cluster.links.append(&peer, mutation, source, TIMEOUT).await.map(|reply| reply.offset)
     };
     let write = async |offset: u32, source: &Source| {
-        cluster.links.write(&peer, &mutation, offset, source, PATIENCE).await.map(|reply| reply.offset)
+        cluster.links.write(&peer, &mutation, offset, source, TIMEOUT).await.map(|reply| reply.offset)
     };
     let limit = CHUNK_BYTES / 4;
     let large = append(&mutation, &inline(limit as usize + 1)).await;
@@ -328,7 +328,7 @@ async fn bad_requests_get_specific_errors() {
         let other = append(&under(version, &mutation), &inline(5)).await;
         let version = ChunkVersion::from_raw(version);
         assert_eq!(other, Err(Error::NotPrimary { handle: CHUNK, version }));
-        let outcome = cluster.links.ask_outcome(&peer, CHUNK, version, first.request, PATIENCE).await;
+        let outcome = cluster.links.ask_outcome(&peer, CHUNK, version, first.request, TIMEOUT).await;
         assert_eq!(outcome.map(drop), Err(Error::NotPrimary { handle: CHUNK, version }));
     }
     let (asked, here) = (ChunkVersion::from_raw(3), ChunkVersion::from_raw(2));

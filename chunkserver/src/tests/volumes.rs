@@ -123,14 +123,14 @@ impl Cluster {
         let request = RequestId { client: ClientId::from_raw(group.id(1)), sequence: 1 };
         let mutation = Mutation { handle: ChunkHandle::from_raw(group.id(1)), request, ..self.mutation(1) };
         let source = Source::Inline(Payload::new(0, group.listed.path.to_string().into()));
-        self.links.append(self.peer(1), &mutation, &source, PATIENCE).await.unwrap();
+        self.links.append(self.peer(1), &mutation, &source, TIMEOUT).await.unwrap();
         mutation
     }
 
     async fn read_in(&self, group: &FakeGroup, server: u64, version: u64) -> Result<Bytes> {
         let (handle, version) = (ChunkHandle::from_raw(group.id(1)), ChunkVersion::from_raw(version));
         let range = Range { handle, version, offset: 0, length: CHUNK_BYTES };
-        Ok(self.links.read(self.peer(server), &range, ReadOptions::default(), PATIENCE).await?.bytes)
+        Ok(self.links.read(self.peer(server), &range, ReadOptions::default(), TIMEOUT).await?.bytes)
     }
 
     async fn wait_for_read(&self, group: &FakeGroup, server: u64, version: u64, expected: Result<Bytes>) {
@@ -366,7 +366,7 @@ async fn newer_policy_of_a_volume_is_not_taken_but_awaited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn volume_brings_no_pass_key_and_waits_for_that_of_the_root() {
+async fn volume_brings_no_chunk_token_key_and_waits_for_that_of_the_root() {
     let (_files, root) = server_on(&["/a"]);
     let groups = Groups::new(root.clone());
     let volume = groups.load_volume(&volume(1, 11, Vec::new())).unwrap();
@@ -404,7 +404,7 @@ fn root_group_has_all_ranges_only_until_the_first_volume() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watcher_tells_each_leader_its_last_epoch() {
+async fn crash_reporter_tells_each_leader_its_last_epoch() {
     let (one, other) = (FakeGroup::start(1, 11).await, FakeGroup::start(2, 12).await);
     let line = |group: &FakeGroup, epoch| {
         format!("{} 1 {epoch} {}\n", group.listed.cluster, group.listed.masters[0])

@@ -5,7 +5,7 @@ use gfs_proto::limits::COMMIT_WAIT;
 use gfs_proto::link::Range;
 use tokio::time::Instant;
 
-use super::{CHUNK, Cluster, PATIENCE};
+use super::{CHUNK, Cluster, TIMEOUT};
 
 #[tokio::test]
 async fn commit_wakes_readers_at_the_primary_and_a_secondary() {
@@ -25,7 +25,7 @@ async fn commit_wakes_readers_at_the_primary_and_a_secondary() {
             };
             let began = Instant::now();
             let (read, appended) =
-                tokio::join!(cluster.links.read_after_commit(cluster.peer(server), &range, PATIENCE), append);
+                tokio::join!(cluster.links.read_after_commit(cluster.peer(server), &range, TIMEOUT), append);
             // On a busy machine an append may come after the end of the wait.
             if began.elapsed() < COMMIT_WAIT {
                 assert_eq!(read.unwrap().bytes, "record");

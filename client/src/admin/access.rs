@@ -246,7 +246,7 @@ macro_rules! ask {
     ($core:ident.$call:ident($request:expr)) => {{
         let request = &$request;
         $core
-            .ask_leader($core.patience(), move |master: Master| {
+            .ask_leader($core.timeout(), move |master: Master| {
                 let request = Clone::clone(request);
                 async move { unimplemented_to_not_upgraded(master.access().$call(request).await) }
             })

@@ -11,7 +11,7 @@ use crate::state::core::{Core, unimplemented_to_not_upgraded};
 /// How often the leader is asked how far a comparison is.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 /// A backup is complete without its date, so the call that stores the date gives up soon.
-const NOTE_PATIENCE: Duration = Duration::from_secs(5);
+const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Core {
     #[gfs_proto::boxed]
@@ -55,6 +55,6 @@ impl Core {
         let ask = |master: Master| async move {
             master.checks().note_backup(pb::NoteBackupRequest {}).map(unimplemented_to_not_upgraded).await
         };
-        self.ask_leader(self.patience().min(NOTE_PATIENCE), ask).await.map(drop)
+        self.ask_leader(self.timeout().min(NOTE_TIMEOUT), ask).await.map(drop)
     }
 }

@@ -14,7 +14,7 @@ impl Core {
     pub(crate) async fn check_chunks(&self, file: EntryId, first: u32) -> Result<pb::CheckChunksReply> {
         let request = pb::CheckChunksRequest { file: file.raw(), first, count: PAGE_CHUNKS };
         let ask = move |mut master: Master| async move { master.check_chunks(request).await };
-        let reply = self.ask_leader(self.patience(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         Ok(reply)
     }
@@ -36,7 +36,7 @@ impl Core {
     pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
         let request = pb::InspectChunkRequest { handle: handle.raw() };
         let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
-        let reply = self.ask_leader(self.patience(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         reply.chunk.ok_or_else(|| Error::internal("a master's answer lacks the chunk"))
     }
@@ -47,7 +47,7 @@ impl Core {
             let message = pb::SetMinReplicasRequest { request: Some(request), replicas };
             async move { master.set_min_replicas(message).await }
         };
-        self.change_and_observe(self.patience(), change).await
+        self.change_and_observe(self.timeout(), change).await
     }
 
     #[gfs_proto::boxed]
@@ -69,7 +69,7 @@ impl Core {
             };
             async move { master.accept_replica(message).await }
         };
-        let reply = self.sessions.change_once(self.patience(), change).await?;
+        let reply = self.sessions.change_once(self.timeout(), change).await?;
         self.observe_rev(reply.rev);
         Ok(ChunkVersion::from_raw(reply.version))
     }

@@ -306,7 +306,7 @@ impl Core {
     #[gfs_proto::boxed]
     pub(crate) async fn disk_free(&self) -> Result<Vec<ServerStatus>> {
         let ask = |mut master: Master| async move { master.disk_free(pb::DiskFreeRequest {}).await };
-        let reply = self.ask_leader(self.patience(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         Ok(reply.servers)
     }
@@ -314,7 +314,7 @@ impl Core {
     pub(crate) async fn cluster_status(&self) -> Result<ClusterStatusReply> {
         let ask =
             |mut master: Master| async move { master.cluster_status(pb::ClusterStatusRequest {}).await };
-        let reply = self.ask_leader(self.patience(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         Ok(reply)
     }
@@ -327,7 +327,7 @@ impl Core {
         let ask = |mut master: Master| async move {
             none_if_unimplemented(master.cluster_details(pb::ClusterDetailsRequest {}).await)
         };
-        let details = match self.ask_leader(self.patience(), ask).await? {
+        let details = match self.ask_leader(self.timeout(), ask).await? {
             Some(reply) => ClusterDetails::new(reply)?,
             None => ClusterDetails::from(self.cluster_status().await?),
         };
@@ -369,7 +369,7 @@ impl Core {
             let ask = move |mut master: Master| async move {
                 none_if_unimplemented(master.misplaced_chunks(request).await)
             };
-            let Some(reply) = self.ask_leader(self.patience(), ask).await? else { return Ok(found) };
+            let Some(reply) = self.ask_leader(self.timeout(), ask).await? else { return Ok(found) };
             self.observe_rev(reply.rev);
             found.extend(reply.chunks.into_iter().map(|chunk| MisplacedChunk {
                 index: chunk.index,
@@ -387,7 +387,7 @@ impl Core {
     pub(crate) async fn forget_server(&self, server: ServerId, give_up: bool) -> Result<()> {
         let request = pb::ForgetServerRequest { server: server.raw(), give_up };
         let ask = move |mut master: Master| async move { master.forget_server(request).await };
-        let reply = self.ask_leader(self.patience(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         Ok(())
     }

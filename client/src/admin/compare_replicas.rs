@@ -104,10 +104,10 @@ impl Core {
         let mut passes = listed.map(|listed| listed.passes).unwrap_or_default();
         let mut backoff = self.backoff();
         let reply = loop {
-            match self.links.showing(&passes).read(&peer, &range, options, self.patience()).await {
+            match self.links.showing(&passes).read(&peer, &range, options, self.timeout()).await {
                 Err(refused @ Error::PassRefused { .. }) => {
                     backoff.pause(&refused).await?;
-                    passes = self.renew_listed_passes(chunk, file).await?;
+                    passes = self.renew_listed_chunk_tokens(chunk, file).await?;
                     if passes.for_server(server.id).is_none() {
                         // No new pass for this server: the chunk was replaced in the file, or has moved to other
                         // servers.
@@ -156,7 +156,7 @@ impl OpenFile {
     }
 
     async fn locate_chunk(&self, index: ChunkIndex) -> Result<Chunk> {
-        let located = self.core.locate_chunks(&self.state, index, self.core.patience()).await?;
+        let located = self.core.locate_chunks(&self.state, index, self.core.timeout()).await?;
         self.core.remember_listed_chunks(self.id(), located.passes);
         let chunk = located.chunks.into_iter().find(|chunk| chunk.index == index);
         chunk.ok_or_else(|| Error::NotFound { what: format!("chunk {index} of {}", self.path()) })

@@ -118,8 +118,8 @@ impl Core {
         let mut failure = Error::unavailable("no master answers");
         for relay in &process.relays {
             // The usual connection would give up before the relay does.
-            let patience = 2 * RELAY_PATIENCE;
-            let channel = net::channel(self.environment.net.clone(), relay, patience)?;
+            let timeout = 2 * RELAY_PATIENCE;
+            let channel = net::channel(self.environment.net.clone(), relay, timeout)?;
             // A volume answers only calls that name it.
             let master = if process.volume.is_some() {
                 Master::of_cluster(channel, cluster)
@@ -127,7 +127,7 @@ impl Core {
                 Master::new(channel)
             };
             let mut diagnosis = master.diagnosis();
-            match tokio::time::timeout(patience, diagnosis.relay(question.clone())).await {
+            match tokio::time::timeout(timeout, diagnosis.relay(question.clone())).await {
                 Ok(Ok(reply)) => {
                     let pb::RelayReply { report, failure } = reply.into_inner();
                     return report

@@ -51,7 +51,7 @@ impl Backup {
     }
 
     async fn next_part(&mut self) -> Result<BackupPart> {
-        let part = tokio::time::timeout(self.core.patience(), self.parts.message()).await;
+        let part = tokio::time::timeout(self.core.timeout(), self.parts.message()).await;
         let part =
             part.map_err(|_| Error::unavailable("the master stopped responding during the backup"))??;
         part.ok_or_else(|| Error::unavailable("the master ended the backup before it was complete"))
@@ -94,15 +94,15 @@ impl Core {
     }
 
     pub(crate) async fn backup(self: &Arc<Self>) -> Result<Backup> {
-        let parts = self.open_backup_stream(self.patience()).await?;
+        let parts = self.open_backup_stream(self.timeout()).await?;
         Ok(Backup { core: self.clone(), parts, deadline: None, has_begun: false, is_complete: false })
     }
 
     #[gfs_proto::boxed]
-    async fn open_backup_stream(&self, patience: Duration) -> Result<Streaming<BackupPart>> {
+    async fn open_backup_stream(&self, timeout: Duration) -> Result<Streaming<BackupPart>> {
         let ask = |master: Master| async move {
             unimplemented_to_not_upgraded(master.masters().backup(pb::BackupRequest {}).await)
         };
-        self.ask_leader(patience, ask).await
+        self.ask_leader(timeout, ask).await
     }
 }

@@ -13,4 +13,4 @@ pub(crate) mod diagnosis;
 pub(crate) mod masters_and_backup;
 pub(crate) mod orphans;
 pub(crate) mod overview;
-pub(crate) mod trails;
+pub(crate) mod traces;

@@ -22,7 +22,7 @@ impl Core {
     pub(crate) async fn orphans(&self, after: ChunkHandle) -> Result<Vec<Orphan>> {
         let request = pb::ListOrphansRequest { after: after.raw() };
         let ask = move |mut master: Master| async move { master.list_orphans(request).await };
-        let reply = self.ask_leader(self.patience(), ask).await?;
+        let reply = self.ask_leader(self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         let orphan = |orphan: pb::Orphan| Orphan {
             handle: ChunkHandle::from_raw(orphan.handle),
@@ -37,6 +37,6 @@ impl Core {
             let message = pb::ReleaseOrphansRequest { request: Some(request) };
             async move { master.release_orphans(message).await }
         };
-        self.change_and_observe(self.patience(), change).await
+        self.change_and_observe(self.timeout(), change).await
     }
 }

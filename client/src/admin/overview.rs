@@ -11,7 +11,7 @@ use crate::admin::cluster_status::none_if_unimplemented;
 use crate::state::core::Core;
 
 /// If no leader answers for this long, the overview says so. An election takes far less.
-const LEADER_PATIENCE: Duration = Duration::from_secs(4);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The time that a curve of traffic covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,17 +35,17 @@ impl Core {
     }
 
     async fn ask_for_overview(&self) -> Result<ClusterOverview> {
-        let patience = self.patience().min(LEADER_PATIENCE);
+        let timeout = self.timeout().min(LEADER_TIMEOUT);
         let ask = |master: Master| async move {
             none_if_unimplemented(master.insight().overview(pb::OverviewRequest {}).await)
         };
-        if let Some(overview) = self.ask_leader(patience, ask).await? {
+        if let Some(overview) = self.ask_leader(timeout, ask).await? {
             return Ok(overview);
         }
         let ask = |mut master: Master| async move {
             master.cluster_details(pb::ClusterDetailsRequest {}).map(none_if_unimplemented).await
         };
-        let details = match self.ask_leader(patience, ask).await? {
+        let details = match self.ask_leader(timeout, ask).await? {
             Some(details) => details,
             None => {
                 pb::ClusterDetailsReply { status: Some(self.cluster_status().await?), ..Default::default() }

@@ -12,7 +12,7 @@ use crate::state::core::Core;
 use crate::state::file_state::FileState;
 use crate::state::location_cache::{Lease, Location};
 use crate::state::session::acquire_within;
-use crate::values::entry::{Chunk, ChunkPasses, Entry, Server};
+use crate::values::entry::{Chunk, ChunkTokens, Entry, Server};
 
 /// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).
 const LOCATE_COUNT: u32 = 16;
@@ -24,7 +24,7 @@ pub(crate) const CUTS_MAX: u32 = 16;
 pub(crate) struct LocatedChunks {
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) chunk_count: u32,
-    pub(crate) passes: ChunkPasses,
+    pub(crate) passes: ChunkTokens,
 }
 
 impl Core {
@@ -34,7 +34,7 @@ impl Core {
         &self,
         file: &FileState,
         first: ChunkIndex,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<LocatedChunks> {
         let freshness = self.freshness(self.options.max_staleness);
         let request = pb::LocateRequest {
@@ -44,11 +44,11 @@ impl Core {
             freshness: Some(freshness),
         };
         let ask = |mut master: Master| async move { master.locate(request).await };
-        let mut reply = self.ask_master_with_freshness(freshness, patience, ask).await?;
+        let mut reply = self.ask_master_with_freshness(freshness, timeout, ask).await?;
         self.observe_rev(reply.rev);
         file.update_chunk_count(reply.chunk_count, reply.rev);
         self.cache.avoid_slow(&reply.slow, self.now());
-        let passes = ChunkPasses::take_from(&mut reply.chunks);
+        let passes = ChunkTokens::take_from(&mut reply.chunks);
         let chunks: Vec<Chunk> = reply.chunks.into_iter().map(Chunk::from).collect();
         for chunk in &chunks {
             let location = Location::new(chunk, &passes);
@@ -63,10 +63,10 @@ impl Core {
         &self,
         file: &FileState,
         index: ChunkIndex,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Arc<Lease>> {
         let began = self.now();
-        let left = || patience.saturating_sub(self.now().since(began));
+        let left = || timeout.saturating_sub(self.now().since(began));
         for _ in 0..CUTS_MAX {
             match self.lease_or_add_new_chunk(file, index, left()).await {
                 // The file is shorter than expected: count its chunks, then add the missing ones.
@@ -84,19 +84,19 @@ impl Core {
         &self,
         file: &FileState,
         index: ChunkIndex,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Arc<Lease>> {
         if let Some(lease) = self.cache.lease(file.id, index, self.now()) {
             return Ok(lease);
         }
         let turn = file.lease_locks.lock_for(index).lock_owned();
-        let (_one_at_a_time, patience) = acquire_within(&*self.environment.clock, turn, patience).await?;
+        let (_one_at_a_time, timeout) = acquire_within(&*self.environment.clock, turn, timeout).await?;
         if let Some(lease) = self.cache.lease(file.id, index, self.now()) {
             return Ok(lease);
         }
-        match self.add_chunks(file, index, patience).await? {
+        match self.add_chunks(file, index, timeout).await? {
             Some(lease) => Ok(lease),
-            None => self.find_lease(file, index, None, None, patience).await,
+            None => self.find_lease(file, index, None, None, timeout).await,
         }
     }
 
@@ -105,22 +105,22 @@ impl Core {
         &self,
         file: &FileState,
         index: ChunkIndex,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<Arc<Lease>>> {
         let seen = || file.chunk_count();
         if index.raw() < seen() {
             return Ok(None);
         }
-        let (_one_at_a_time, patience) =
-            acquire_within(&*self.environment.clock, file.add_chunk_lock.lock(), patience).await?;
+        let (_one_at_a_time, timeout) =
+            acquire_within(&*self.environment.clock, file.add_chunk_lock.lock(), timeout).await?;
         if index.raw() > seen() {
             // Other clients may have added the missing chunks, so count them first. Adding a chunk is
             // expensive: it also grants a lease, and copies a chunk that is shared with a snapshot.
-            self.refresh_chunk_count(file, patience).await?;
+            self.refresh_chunk_count(file, timeout).await?;
         }
         while index.raw() >= seen() {
             // If another client was faster, the master returns that client's chunk, maybe a later one (trap T10).
-            if let Some(lease) = self.add_chunk(file, seen(), patience).await?
+            if let Some(lease) = self.add_chunk(file, seen(), timeout).await?
                 && lease.index == index
             {
                 return Ok(Some(lease));
@@ -131,9 +131,9 @@ impl Core {
 
     /// The number of chunks of a file. Also caches the locations from `first` on, if this user may read the file.
     pub(crate) async fn count_and_locate_chunks(&self, file: &FileState, first: ChunkIndex) -> Result<u32> {
-        match self.locate_chunks(file, first, self.patience()).await {
+        match self.locate_chunks(file, first, self.timeout()).await {
             Err(Error::Denied { .. }) => {
-                self.refresh_chunk_count(file, self.patience()).await?;
+                self.refresh_chunk_count(file, self.timeout()).await?;
                 Ok(file.chunk_count())
             }
             located => Ok(located?.chunk_count),
@@ -142,12 +142,12 @@ impl Core {
 
     /// Asks how many chunks the file has now.
     #[gfs_proto::boxed]
-    pub(crate) async fn refresh_chunk_count(&self, file: &FileState, patience: Duration) -> Result<()> {
+    pub(crate) async fn refresh_chunk_count(&self, file: &FileState, timeout: Duration) -> Result<()> {
         let id = file.id.raw();
         let ask = |mut master: Master| async move {
             master.stat(pb::StatRequest { id, ..Default::default() }).await
         };
-        let reply = self.ask_leader(patience, ask).await?;
+        let reply = self.ask_leader(timeout, ask).await?;
         self.observe_rev(reply.rev);
         file.update_chunk_count(Entry::parse(reply.entry)?.chunk_count, reply.rev);
         Ok(())
@@ -159,15 +159,15 @@ impl Core {
         file: &FileState,
         failed: &Lease,
         server: Option<ServerId>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Arc<Lease>> {
         self.cache.drop_lease(file.id, failed);
         let turn = file.lease_locks.lock_for(failed.index).lock_owned();
-        let (_one_at_a_time, patience) = acquire_within(&*self.environment.clock, turn, patience).await?;
+        let (_one_at_a_time, timeout) = acquire_within(&*self.environment.clock, turn, timeout).await?;
         if let Some(lease) = self.cache.lease(file.id, failed.index, self.now()) {
             return Ok(lease);
         }
-        self.find_lease(file, failed.index, Some(failed), server, patience).await
+        self.find_lease(file, failed.index, Some(failed), server, timeout).await
     }
 
     /// Asks the master for the lease of a chunk. The master may have to make a new grant. `failed` is the
@@ -179,7 +179,7 @@ impl Core {
         index: ChunkIndex,
         failed: Option<&Lease>,
         failed_server: Option<ServerId>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Arc<Lease>> {
         let mut request =
             pb::FindLeaseRequest { file: file.id.raw(), index: index.raw(), ..Default::default() };
@@ -192,7 +192,7 @@ impl Core {
             let asked_at = self.now();
             async move { master.find_lease(request).await.map(|response| response.map(|reply| (reply, asked_at))) }
         };
-        let (reply, asked_at) = self.ask_leader(patience, ask).await?;
+        let (reply, asked_at) = self.ask_leader(timeout, ask).await?;
         self.observe_rev(reply.rev);
         self.cache_lease(file, index, reply.lease, asked_at)?
             .ok_or_else(|| Error::internal("a master answered without a lease"))
@@ -200,16 +200,11 @@ impl Core {
 
     /// Adds the chunk at index `count`. Returns `None` if the chunk exists already and has no lease now.
     #[gfs_proto::boxed]
-    async fn add_chunk(
-        &self,
-        file: &FileState,
-        count: u32,
-        patience: Duration,
-    ) -> Result<Option<Arc<Lease>>> {
+    async fn add_chunk(&self, file: &FileState, count: u32, timeout: Duration) -> Result<Option<Arc<Lease>>> {
         let id = file.id.raw();
         let (reply, asked_at) = self
             .sessions
-            .change_once(patience, |mut master, request| {
+            .change_once(timeout, |mut master, request| {
                 let message = pb::AddChunkRequest { request: Some(request), file: id, expected_count: count };
                 let asked_at = self.now();
                 async move {
@@ -260,7 +255,7 @@ impl Lease {
 }
 
 impl Location {
-    pub(crate) fn new(chunk: &Chunk, passes: &ChunkPasses) -> Self {
+    pub(crate) fn new(chunk: &Chunk, passes: &ChunkTokens) -> Self {
         let lacks_some = chunk.replicas.len() < chunk.members as usize;
         let Chunk { handle, version, .. } = *chunk;
         Self { handle, version, replicas: chunk.replicas.clone(), lacks_some, passes: passes.of(handle) }

@@ -2,8 +2,8 @@
 //!
 //! May use: `values`, `state`.
 
+pub(crate) mod chunk_tokens;
 pub(crate) mod leases;
 pub(crate) mod mutations;
-pub(crate) mod passes;
 pub(crate) mod read_failover;
 pub(crate) mod replica_order;

@@ -254,17 +254,17 @@ impl UnsyncedMutations {
         file: &FileState,
         failed: &Lease,
         server: Option<ServerId>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Arc<Lease>> {
-        let found = core.replace_failed_lease(file, failed, server, patience).await;
+        let found = core.replace_failed_lease(file, failed, server, timeout).await;
         if !matches!(found, Err(Error::NotFound { .. })) {
             return found;
         }
         if self.has_write_at_offset() {
-            return core.lease_or_regrow_file(file, self.index, patience).await;
+            return core.lease_or_regrow_file(file, self.index, timeout).await;
         }
         // Refresh the chunk count, so that the caller can tell a deletion from a truncation.
-        if let Err(error) = core.refresh_chunk_count(file, patience).await {
+        if let Err(error) = core.refresh_chunk_count(file, timeout).await {
             tracing::debug!(file = %file.id, %error, "can't count the file's chunks");
         }
         found
@@ -286,8 +286,8 @@ impl UnsyncedMutations {
         debug_assert!(self.confirmed < self.units.len(), "the newest mutation is not acknowledged yet");
         let mut reply = pb::WriteReplyMeta::default();
         while let Some(unit) = self.units.get_mut(self.confirmed) {
-            let patience = ATTEMPT_TIMEOUT.min(backoff.remaining());
-            reply = unit.send(core, file, lease, patience).await?;
+            let timeout = ATTEMPT_TIMEOUT.min(backoff.remaining());
+            reply = unit.send(core, file, lease, timeout).await?;
             self.confirmed += 1;
         }
         Ok(reply)
@@ -301,7 +301,7 @@ impl PendingMutation {
         core: &Core,
         file: &FileState,
         lease: &Lease,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<pb::WriteReplyMeta> {
         let request = self.request.id();
         if self.kind != MutationKind::Sync {
@@ -313,7 +313,7 @@ impl PendingMutation {
             // An acknowledged mutation is repeated only after a new grant. The new replicas probably have the
             // mutation, so ask the primary before sending it.
             let outcome =
-                links.ask_outcome(&lease.primary, lease.handle, lease.version, request, patience).await?;
+                links.ask_outcome(&lease.primary, lease.handle, lease.version, request, timeout).await?;
             if let Some(offset) = outcome.offset {
                 self.request.set_in_doubt(false);
                 return Ok(pb::WriteReplyMeta { offset, committed_length: 0 });
@@ -328,7 +328,7 @@ impl PendingMutation {
             let pushed = match self.pushed {
                 Some(pushed) => pushed,
                 None => {
-                    *self.pushed.insert(push_along_chain(core, file, lease, &self.payload, patience).await?)
+                    *self.pushed.insert(push_along_chain(core, file, lease, &self.payload, timeout).await?)
                 }
             };
             Source::Pushed(pushed, self.payload.length())
@@ -341,7 +341,7 @@ impl PendingMutation {
         let primary = &lease.primary;
         // A request with much data takes longer, even if the server is healthy.
         let is_much = !prefers_inline && matches!(source, Source::Inline(_));
-        let patience = if is_much { patience } else { PRIMARY_TIMEOUT.min(patience) };
+        let timeout = if is_much { timeout } else { PRIMARY_TIMEOUT.min(timeout) };
         fault::try_reach("client::before_mutation").await?;
         // Guard T17: send nothing after the lease has ended. By then the file may have been deleted, although its
         // chunkservers still accept mutations.
@@ -352,12 +352,12 @@ impl PendingMutation {
         let was_in_doubt = self.request.set_in_doubt(self.kind != MutationKind::Sync);
         let reply = match self.kind {
             MutationKind::Write => {
-                links.write(primary, &mutation, self.payload.offset, &source, patience).await
+                links.write(primary, &mutation, self.payload.offset, &source, timeout).await
             }
-            MutationKind::Append => links.append(primary, &mutation, &source, patience).await,
+            MutationKind::Append => links.append(primary, &mutation, &source, timeout).await,
             // Clients send no seals, so this is a sync.
             MutationKind::Sync | MutationKind::Seal | MutationKind::Unspecified => {
-                links.sync(primary, &mutation, patience).await
+                links.sync(primary, &mutation, timeout).await
             }
         };
         if !reply.as_ref().is_err_and(|error| was_in_doubt || may_have_happened(error)) {
@@ -389,12 +389,12 @@ pub(crate) async fn push_along_chain(
     file: &FileState,
     lease: &Lease,
     payload: &Payload,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<DataId> {
     let data = DataId::from_bytes(core.environment.random.bits128());
     fault::try_reach("client::before_push").await?;
     let chain = core.push_order(lease);
-    match core.links.showing(&lease.passes).push(&chain, lease.handle, data, payload, patience).await {
+    match core.links.showing(&lease.passes).push(&chain, lease.handle, data, payload, timeout).await {
         Ok(()) => Ok(data),
         Err(error) => {
             // A full buffer or an expired pass is no failure of the chain. After any other error, avoid the chain.
@@ -413,17 +413,17 @@ pub(crate) async fn push_ahead(
     file: &FileState,
     index: ChunkIndex,
     payload: &Payload,
-    patience: Duration,
+    timeout: Duration,
 ) -> Option<DataId> {
     if payload.length() <= INLINE_BYTES_MAX {
         return None;
     }
     let pushed = async {
-        let lease = core.lease_or_regrow_file(file, index, patience).await?;
+        let lease = core.lease_or_regrow_file(file, index, timeout).await?;
         if !file.has_no_recent_push_failure(&lease, core.now()) {
             return Ok(None);
         }
-        push_along_chain(core, file, &lease, payload, patience).await.map(Some)
+        push_along_chain(core, file, &lease, payload, timeout).await.map(Some)
     };
     pushed
         .await

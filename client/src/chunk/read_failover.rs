@@ -22,7 +22,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// usually caused by a late heartbeat.
 const PRIMARY_AFTER: Duration = Duration::from_millis(500);
 /// How long a reader waits for a new grant before it tries the replicas again.
-const PRIMARY_PATIENCE: Duration = Duration::from_secs(2);
+const PRIMARY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A range of bytes within one chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -166,9 +166,9 @@ pub(crate) async fn read_piece(
         let replicas = if is_new { &[][..] } else { &location.replicas };
         let mut round = ReplicaRound::new(&location, !replicas.is_empty());
         for replica in core.read_order(location.handle, replicas) {
-            let patience = retries.timeout.min(backoff.remaining());
+            let time_limit = retries.timeout.min(backoff.remaining());
             let asked_at = core.now();
-            let error = match read_from_replica(core, &replica, &location, piece, known, patience).await {
+            let error = match read_from_replica(core, &replica, &location, piece, known, time_limit).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -178,8 +178,8 @@ pub(crate) async fn read_piece(
             }
             let took = core.now().since(asked_at);
             // A read outlasts its timeout only while the server sends keepalives. Don't count that time.
-            backoff.extend_deadline(took.saturating_sub(patience));
-            round.add_failure(error, took >= patience);
+            backoff.extend_deadline(took.saturating_sub(time_limit));
+            round.add_failure(error, took >= time_limit);
         }
         core.cache.drop_location(file.id, piece.index, &location);
         match retries.decide_after(round, backoff.remaining()) {
@@ -192,7 +192,7 @@ pub(crate) async fn read_piece(
             }
             AfterRound::Fail(error) => return Err(error),
         }
-        retries.timeout = retries.timeout.min(core.patience().max(ANSWER_TIMEOUT));
+        retries.timeout = retries.timeout.min(core.timeout().max(ANSWER_TIMEOUT));
     }
 }
 
@@ -220,7 +220,7 @@ async fn request_new_grant(
     file: &FileState,
     index: ChunkIndex,
     location: &Location,
-    patience: Duration,
+    time_limit: Duration,
 ) {
     let request = pb::FindLeaseRequest {
         file: file.id.raw(),
@@ -231,7 +231,7 @@ async fn request_new_grant(
         reads: true,
     };
     let ask = |mut master: Master| async move { master.find_lease(request).await };
-    if let Err(error) = core.ask_leader(patience.min(PRIMARY_PATIENCE), ask).await {
+    if let Err(error) = core.ask_leader(time_limit.min(PRIMARY_TIMEOUT), ask).await {
         tracing::debug!(file = %file.id, %index, %error, "no primary available to confirm committed data");
     }
 }
@@ -241,12 +241,12 @@ async fn chunk_location(
     core: &Core,
     file: &FileState,
     index: ChunkIndex,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Arc<Location>> {
     if let Some(location) = core.cache.location(file.id, index, core.now()) {
         return Ok(location);
     }
-    let located = core.locate_chunks(file, index, patience).await?;
+    let located = core.locate_chunks(file, index, time_limit).await?;
     located
         .chunks
         .iter()
@@ -262,7 +262,7 @@ async fn read_from_replica(
     location: &Location,
     piece: Piece,
     known: u32,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<PieceReply> {
     let peer = replica.to_peer();
     let range = Range {
@@ -273,11 +273,11 @@ async fn read_from_replica(
     };
     let max_age = core.options.max_staleness;
     let links = core.links.showing(&location.passes);
-    let mut reply = links.read(&peer, &range, ReadOptions { verify: false, max_age }, patience).await;
+    let mut reply = links.read(&peer, &range, ReadOptions { verify: false, max_age }, time_limit).await;
     if matches!(reply, Err(Error::Corrupt { .. })) {
         // Damage in transit, damage on the disk, or a concurrent write can cause the mismatch. The server's
         // own check shows which one it was (trap T49).
-        reply = links.read(&peer, &range, ReadOptions { verify: true, max_age }, patience).await;
+        reply = links.read(&peer, &range, ReadOptions { verify: true, max_age }, time_limit).await;
     }
     let reply = reply?;
     let there = reply.committed_length.saturating_sub(piece.within).min(piece.length);

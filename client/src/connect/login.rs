@@ -25,7 +25,7 @@ use crate::values::client_options::Options;
 /// How often a client asks for the cluster's certificate authorities. The end of a renewal waits for that.
 const IDENTIFY_PERIOD: Duration = Duration::from_secs(5);
 /// How long a refused call waits while a new token is read and tried.
-const REPLACE_PATIENCE: Duration = Duration::from_secs(3);
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(3);
 /// For this time after the token was replaced, a refusal may still be an answer to the old token.
 const OLD_REFUSALS_FOR: Duration = Duration::from_secs(2);
 /// Timeout of the TLS probe that tells if masters at an unknown address belong to a saved token's cluster.
@@ -199,16 +199,16 @@ impl Login {
         if new == token || new.masters.is_empty() || current.connections.is_cancelled() {
             return Ok(user);
         }
-        let lacks_authority = new.authorities.iter().any(|one| !token.authorities.contains(one));
+        let lacks_ca = new.authorities.iter().any(|one| !token.authorities.contains(one));
         match save(file, &new).await {
             Ok(()) => {
                 self.change_unless_replaced(&current, |current| current.saved = Some(new.clone()));
-                if lacks_authority {
+                if lacks_ca {
                     // Confirm the new authority: until then the masters list this user as outdated.
                     identify(core, &new).await?;
                 }
             }
-            Err(error) if lacks_authority && !current.has_warned => {
+            Err(error) if lacks_ca && !current.has_warned => {
                 self.change_unless_replaced(&current, |current| current.has_warned = true);
                 tracing::warn!(
                     %error,
@@ -275,7 +275,7 @@ impl Login {
         let ask = |master: Master| async move {
             Ok(master.access().identify(pb::IdentifyRequest::default()).await?.into_inner())
         };
-        match masters.call(REPLACE_PATIENCE, ask).await {
+        match masters.call(REPLACE_TIMEOUT, ask).await {
             Err(Error::NotLoggedIn { .. } | Error::Denied { .. }) => Ok(None),
             answer => Ok(answer?.user),
         }
@@ -297,7 +297,7 @@ impl Net for Login {
     }
     fn log_in_again(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let replaced = tokio::time::timeout(REPLACE_PATIENCE, self.replace_token()).await;
+            let replaced = tokio::time::timeout(REPLACE_TIMEOUT, self.replace_token()).await;
             let replaced = replaced.map_err(Error::unavailable).and_then(|replaced| replaced);
             replaced.inspect_err(|error| tracing::debug!(%error, "found no new token")).unwrap_or(false)
         })

@@ -65,14 +65,14 @@ async fn connect_to_root_group(
 /// A client for a lock: with the same connections and settings, but with sessions and caches of its own.
 pub(crate) fn with_own_session(root: &Core, fence: Fence) -> Arc<Core> {
     let scope = SessionScope { volume: None, fence: Some(fence) };
-    let sessions = Arc::new(Sessions::new(&root.environment, &root.masters, root.patience(), scope));
+    let sessions = Arc::new(Sessions::new(&root.environment, &root.masters, root.timeout(), scope));
     start(sessions, Shared::of(root), Group::ROOT, root.cluster, Weak::new()).0
 }
 
 /// The part of a client that talks to the masters of a volume. Sends no message.
 pub(super) fn start_for_volume(root: &Arc<Core>, volume: &Volume, masters: &MasterChannel) -> Arc<Core> {
     let scope = SessionScope { volume: Some(volume.clone()), fence: root.sessions.fence().cloned() };
-    let sessions = Arc::new(Sessions::new(&root.environment, masters, root.patience(), scope));
+    let sessions = Arc::new(Sessions::new(&root.environment, masters, root.timeout(), scope));
     start(sessions, Shared::of(root), volume.group, volume.cluster, Arc::downgrade(root)).0
 }
 
@@ -140,10 +140,10 @@ fn start(
         leader_can_inherit: false.into(),
         new_files_in_a_row: AtomicU32::new(0),
         holds: HeldFiles::default(),
-        claims: Default::default(),
+        delegations: Default::default(),
         lock_watch: Arc::default(),
         files_support: UnsupportedCallMemo::default(),
-        claims_support: UnsupportedCallMemo::default(),
+        delegations_support: UnsupportedCallMemo::default(),
         drafts_support: UnsupportedCallMemo::default(),
         spare_drafts: SpareDrafts::default(),
         groups_support: Arc::default(),
@@ -167,7 +167,7 @@ impl Core {
     /// Closes the session, unless a file is held or locked, or a call is in progress.
     async fn close_session(&self) {
         if self.holds.ids().is_empty() && !self.sessions.has_locks() {
-            self.claims.lock().mark_all_lost();
+            self.delegations.lock().mark_all_lost();
             self.sessions.close().await;
         }
     }

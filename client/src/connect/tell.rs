@@ -17,8 +17,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 const TROUBLED_PERIOD: Duration = Duration::from_secs(10);
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 /// How long a report may take. After a failure the masters may be silent, and a program should not wait long for its end.
-const PATIENCE: Duration = Duration::from_secs(3);
-const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(3);
+const TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 /// Ends with the client.
 pub(crate) async fn keep_telling(core: Weak<Core>, notebook: Arc<Notebook>) {
@@ -67,12 +67,12 @@ impl Core {
         }
         let is_last = request.door.as_ref().is_some_and(|door| door.ends);
         let has_failed = request.notes.iter().any(|note| note.is_fault);
-        let patience = if is_last || has_failed { PATIENCE_AFTER_FAILURE } else { PATIENCE };
+        let time_limit = if is_last || has_failed { TIMEOUT_AFTER_FAILURE } else { TIMEOUT };
         let tell = |master: Master| {
             let request = request.clone();
             async move { Ok(unimplemented_to_not_upgraded(master.trails().tell(request).await)?) }
         };
-        let told = trail::scope(None, self.masters.call(patience.min(self.patience()), tell)).await;
+        let told = trail::scope(None, self.masters.call(time_limit.min(self.timeout()), tell)).await;
         let told =
             told.inspect_err(|error| tracing::debug!(%error, "can't tell the masters about slow operations"));
         !matches!(told, Err(Error::DeadlineExceeded { .. }))

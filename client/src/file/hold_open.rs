@@ -56,7 +56,7 @@ impl OpenFile {
         let core = &self.core;
         let id = self.id();
         let turn = core.holds.turns.lock_for(id).lock_owned();
-        let (_one_at_a_time, _) = acquire_within(&*core.environment.clock, turn, core.patience()).await?;
+        let (_one_at_a_time, _) = acquire_within(&*core.environment.clock, turn, core.timeout()).await?;
         if !core.holds.contains(id) {
             request_hold(core, id).await?;
         }
@@ -74,7 +74,7 @@ async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
             session.store(request.map_or(0, |request| request.client), Ordering::Relaxed);
             async move { files.hold(pb::HoldRequest { request, file: id.raw() }).await }
         };
-        core.attributes_from_reply(core.change_via_files_service(core.patience(), call).await?)?;
+        core.attributes_from_reply(core.change_via_files_service(core.timeout(), call).await?)?;
         if core.sessions.is_current(session.into_inner()) {
             return Ok(());
         }
@@ -85,7 +85,7 @@ async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
 #[gfs_proto::boxed]
 async fn request_release(core: &Arc<Core>, id: EntryId) -> Result<()> {
     let turn = core.holds.turns.lock_for(id).lock_owned();
-    let (_one_at_a_time, _) = acquire_within(&*core.environment.clock, turn, core.patience()).await?;
+    let (_one_at_a_time, _) = acquire_within(&*core.environment.clock, turn, core.timeout()).await?;
     if core.holds.contains(id) {
         // Meanwhile another call has asked to hold the file: don't release it.
         return Ok(());
@@ -93,7 +93,7 @@ async fn request_release(core: &Arc<Core>, id: EntryId) -> Result<()> {
     let call = |mut files: Files, request| async move {
         files.release(pb::HoldRequest { request, file: id.raw() }).await
     };
-    let reply = core.change_via_files_service(core.patience(), call).await?;
+    let reply = core.change_via_files_service(core.timeout(), call).await?;
     core.observe_rev(reply.rev);
     Ok(())
 }

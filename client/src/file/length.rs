@@ -15,7 +15,7 @@ use crate::values::attributes::Attributes;
 
 /// How long a writer waits for the masters to store the file's length. If they don't answer, they learn the
 /// length later from the chunkservers' heartbeats.
-const REPORT_PATIENCE: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 enum LengthAtMasters {
@@ -75,7 +75,7 @@ async fn length_despite_truncations(core: &Core, file: &FileState) -> Result<u64
     for _ in 0..CUTS_MAX {
         match length_from_masters_or_chunks(core, file).await {
             // Another client has cut off the last chunk. Counting the chunks fails if the whole file is gone.
-            Err(Error::NotFound { .. }) => core.refresh_chunk_count(file, core.patience()).await?,
+            Err(Error::NotFound { .. }) => core.refresh_chunk_count(file, core.timeout()).await?,
             length => return length,
         }
     }
@@ -91,7 +91,7 @@ async fn length_from_masters_or_chunks(core: &Core, file: &FileState) -> Result<
         LengthAtMasters::Inexact(located) => located,
         LengthAtMasters::Exact(_) | LengthAtMasters::Unknown => {
             let guess = file.chunk_count().saturating_sub(1);
-            core.locate_chunks(file, ChunkIndex::from_raw(guess), core.patience()).await?
+            core.locate_chunks(file, ChunkIndex::from_raw(guess), core.timeout()).await?
         }
     };
     end_of_data(core, file, seen, located.chunk_count, Some(located)).await
@@ -108,7 +108,7 @@ async fn end_of_data(
 ) -> Result<u64> {
     for index in (0..chunk_count).rev().map(ChunkIndex::from_raw) {
         if located.as_ref().is_some_and(|located| located.chunks.iter().all(|chunk| chunk.index != index)) {
-            located = Some(core.locate_chunks(file, index, core.patience()).await?);
+            located = Some(core.locate_chunks(file, index, core.timeout()).await?);
         }
         if let Some(length) = end_of_data_in_chunk(core, file, seen, index).await? {
             return Ok(length);
@@ -160,17 +160,17 @@ impl OpenFile {
     /// Reports the length of the written data to the masters, so that the file's attributes are exact. A
     /// failure is no error, because the data is safe anyway.
     pub(crate) async fn try_report_length(&self) -> Option<Attributes> {
-        let reported = self.report_length_within(REPORT_PATIENCE).await;
+        let reported = self.report_length_within(REPORT_TIMEOUT).await;
         reported.inspect_err(|error| tracing::debug!(file = %self.id(), %error, "can't report the file's length to the masters")).ok()?
     }
     /// Waits until the masters know the length of the written data, and returns the file's new attributes. `None` if
     /// there was nothing to report, or the masters are of an older release.
     #[gfs_proto::boxed]
     pub(crate) async fn report_length(&self) -> Result<Option<Attributes>> {
-        self.report_length_within(self.core.patience()).await
+        self.report_length_within(self.core.timeout()).await
     }
 
-    async fn report_length_within(&self, patience: Duration) -> Result<Option<Attributes>> {
+    async fn report_length_within(&self, timeout: Duration) -> Result<Option<Attributes>> {
         if self.core.files_support.is_missing(self.core.now()) {
             return Ok(None);
         }
@@ -178,7 +178,7 @@ impl OpenFile {
         let unreported = *self.state.unreported.lock();
         let mut attributes = None;
         for written in unreported.chunks() {
-            match self.report_chunk_length(written, patience).await {
+            match self.report_chunk_length(written, timeout).await {
                 Ok(reported) => attributes = Some(reported),
                 // The file was truncated, or the masters are too old to know lengths.
                 Err(Error::NoSuchChunk { .. } | Error::NotUpgraded { .. }) => {}
@@ -189,7 +189,7 @@ impl OpenFile {
         Ok(attributes)
     }
     #[gfs_proto::boxed]
-    async fn report_chunk_length(&self, written: WrittenChunk, patience: Duration) -> Result<Attributes> {
+    async fn report_chunk_length(&self, written: WrittenChunk, timeout: Duration) -> Result<Attributes> {
         let request = pb::SettleRequest {
             request: None,
             file: self.id().raw(),
@@ -200,7 +200,7 @@ impl OpenFile {
         let call = |mut files: Files, id| async move {
             files.settle(pb::SettleRequest { request: id, ..request }).await
         };
-        let patience = patience.min(self.core.patience());
-        self.core.attributes_from_reply(self.core.change_via_files_service(patience, call).await?)
+        let timeout = timeout.min(self.core.timeout());
+        self.core.attributes_from_reply(self.core.change_via_files_service(timeout, call).await?)
     }
 }

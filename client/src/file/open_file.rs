@@ -14,7 +14,7 @@ use crate::state::file_state::{FileEnd, FileState};
 use crate::state::location_cache::Location;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind, LookupReply};
-use crate::values::entry::{Chunk, ChunkPasses, Entry};
+use crate::values::entry::{Chunk, ChunkTokens, Entry};
 
 /// Number of chunks that are located when a file is opened: most files have fewer.
 pub(crate) const OPEN_CHUNKS: u32 = 16;
@@ -79,7 +79,7 @@ impl OpenFile {
         loop {
             let next = ChunkIndex::from_raw(u32::try_from(all.len()).unwrap_or(u32::MAX));
             let LocatedChunks { chunks, chunk_count, passes } =
-                self.core.locate_chunks(&self.state, next, self.core.patience()).await?;
+                self.core.locate_chunks(&self.state, next, self.core.timeout()).await?;
             self.core.remember_listed_chunks(self.id(), passes);
             let is_end = chunks.is_empty();
             all.extend(chunks);
@@ -151,7 +151,7 @@ impl Core {
     }
     /// Opens the file with these attributes without asking a master.
     pub(crate) fn file_from_attributes(self: &Arc<Self>, attributes: &Attributes) -> Result<OpenFile> {
-        let passes = ChunkPasses::default();
+        let passes = ChunkTokens::default();
         let looked = LookupReply { attributes: attributes.clone(), chunks: Vec::new(), passes, rev: 0 };
         OpenFile::from_lookup(self, &looked, &attributes.name)
     }

@@ -148,7 +148,7 @@ async fn read_full_piece(core: &Core, file: &FileState, piece: Piece) -> Result<
         return Ok(bytes);
     }
     if file.is_count_uncertain() {
-        core.refresh_chunk_count(file, core.patience()).await?;
+        core.refresh_chunk_count(file, core.timeout()).await?;
     }
     if file.chunk_count() <= piece.index.next().raw() {
         return Err(Error::NotFound {

@@ -170,7 +170,7 @@ impl OpenFile {
         let first = self.state.next_chunk_lock.try_lock();
         if first.is_err() {
             let turn = self.state.next_chunk_lock.lock();
-            drop(acquire_within(&*self.core.environment.clock, turn, self.core.patience()).await?);
+            drop(acquire_within(&*self.core.environment.clock, turn, self.core.timeout()).await?);
         }
         // The appender that held the lock has usually added the next chunk. If it failed, ask the master below.
         let seen = self.state.chunk_count();
@@ -180,7 +180,7 @@ impl OpenFile {
         }
         let count = self.core.count_and_locate_chunks(&self.state, next).await?;
         let last = ChunkIndex::from_raw(count.saturating_sub(1)).max(next);
-        self.core.lease_or_regrow_file(&self.state, last, self.core.patience()).await?;
+        self.core.lease_or_regrow_file(&self.state, last, self.core.timeout()).await?;
         Ok(last)
     }
 
@@ -198,15 +198,15 @@ impl OpenFile {
             // Stop if the session may have expired: chunkservers then forget its request ids, and could wrongly
             // answer "not written".
             self.core.sessions.check_open(request.client)?;
-            let patience = backoff.remaining();
+            let timeout = backoff.remaining();
             let lease = match &failed {
-                None => self.core.lease_or_add_new_chunk(&self.state, index, patience).await,
-                Some(lease) => self.core.replace_failed_lease(&self.state, lease, None, patience).await,
+                None => self.core.lease_or_add_new_chunk(&self.state, index, timeout).await,
+                Some(lease) => self.core.replace_failed_lease(&self.state, lease, None, timeout).await,
             };
             // Until the primary answers, the outcome of earlier attempts is unknown.
             let lease = lease.map_err(|error| backoff.deadline_error(&error))?;
             let links = self.core.links.showing(&lease.passes);
-            let asked = links.ask_outcome(&lease.primary, lease.handle, lease.version, request, patience);
+            let asked = links.ask_outcome(&lease.primary, lease.handle, lease.version, request, timeout);
             match asked.await {
                 Ok(outcome) => match outcome.offset {
                     Some(offset) => return Ok(AppendOutcome::WrittenAt(offset)),

@@ -17,7 +17,7 @@ impl OpenFile {
         if length > self.len().await? {
             // Add the chunks before the write. This may take long, and must not use up the write's timeout.
             let (last, _) = self.locate_offset(length - 1)?;
-            self.core.lease_or_regrow_file(&self.state, last, self.core.patience()).await?;
+            self.core.lease_or_regrow_file(&self.state, last, self.core.timeout()).await?;
             self.write_at(length - 1, Bytes::from_static(&[0])).await?;
             if let Some(attributes) = self.try_report_length().await {
                 return Ok(attributes);
@@ -28,7 +28,7 @@ impl OpenFile {
         let call = |mut files: Files, request| async move {
             files.truncate(pb::TruncateRequest { request, file, length }).await
         };
-        let reply = self.core.change_via_files_service(self.core.patience(), call).await?;
+        let reply = self.core.change_via_files_service(self.core.timeout(), call).await?;
         let rev = reply.rev;
         let attributes = self.core.attributes_from_reply(reply)?;
         self.core.cache.purge(self.id());

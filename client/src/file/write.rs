@@ -393,12 +393,12 @@ impl SharedStream {
         let began = self.core.now();
         let waited = self.progress.lock().waited;
         // Use at most half of the timeout: if this push fails, the write needs time to wait for a lease again.
-        let patience = ATTEMPT_TIMEOUT.min(self.core.patience().saturating_sub(waited) / 2);
+        let timeout = ATTEMPT_TIMEOUT.min(self.core.timeout().saturating_sub(waited) / 2);
         let pushed = match &payload {
             // Use a separate `Watch`, so that the error of this early push is not reported as the call's error.
             Some(payload) => {
                 Watch::default()
-                    .observe(push_ahead(&self.core, &self.file, job.index, payload, patience))
+                    .observe(push_ahead(&self.core, &self.file, job.index, payload, timeout))
                     .await
             }
             None => None,
@@ -409,7 +409,7 @@ impl SharedStream {
                 let waited = if pushed.is_some() {
                     Duration::ZERO
                 } else {
-                    self.time_without_progress(began, patience)
+                    self.time_without_progress(began, timeout)
                 };
                 self.write(&mut queue, waited, &job, payload, pushed).await
             }
@@ -435,11 +435,11 @@ impl SharedStream {
     }
 
     /// How long the stream has made no progress. Called for a unit whose push began at `began` and failed.
-    fn time_without_progress(&self, began: Moment, patience: Duration) -> Duration {
+    fn time_without_progress(&self, began: Moment, timeout: Duration) -> Duration {
         let progress = *self.progress.lock();
         let since = progress.acknowledged_at.map_or(began, |acknowledged_at| acknowledged_at.max(began));
-        // A push outlasts `patience` only while bytes are moving, so the extra time is not counted as stalled.
-        progress.waited + self.core.now().since(since).min(patience)
+        // A push outlasts `timeout` only while bytes are moving, so the extra time is not counted as stalled.
+        progress.waited + self.core.now().since(since).min(timeout)
     }
 
     async fn write(

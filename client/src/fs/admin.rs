@@ -22,7 +22,7 @@ use crate::admin::diagnosis::ServerProcess;
 use crate::admin::masters_and_backup::Backup;
 use crate::admin::orphans::Orphan;
 use crate::admin::overview::Span;
-use crate::admin::trails::TrailNotes;
+use crate::admin::traces::TrailNotes;
 use crate::state::core::Core;
 use crate::values::entry::{Chunk, Server};
 
@@ -141,8 +141,8 @@ impl Admin {
         /// The notes about the slowest and the failed calls that ended within `age`, at most an hour. Monitors may call this,
         /// and the next one.
         slow_calls(age: Duration) -> TrailNotes, fails "`Unsupported`.";
-        /// All notes that are left about these trails.
-        calls_of_trails(trails: &[TrailId]) -> TrailNotes, fails "`InvalidInput` for more than 64 trails; `Unsupported`.";
+        /// All spans that are left of these traces.
+        calls_of_trails(trails: &[TrailId]) -> TrailNotes, fails "`InvalidInput` for more than 64 traces; `Unsupported`.";
         /// The state of the cluster as the leader sees it.
         cluster_status() -> ClusterStatusReply, fails "`Unavailable`.";
         /// The state of the cluster with its disks, silent masters and misplaced chunks. Older masters report only the

@@ -29,10 +29,10 @@
 mod admin;
 mod connect;
 mod content;
-mod door;
 mod error;
 mod events;
 mod file;
+mod interface;
 mod lock;
 mod log;
 mod namespace;
@@ -57,8 +57,6 @@ use crate::tree::route::Effect;
 pub use admin::Admin;
 pub use connect::{Connect, Masters};
 pub use content::Content;
-#[doc(hidden)]
-pub use door::{Door, DoorKind};
 pub use error::{Error, ErrorKind, Result};
 #[doc(hidden)]
 pub use events::WebhookQueues;
@@ -66,6 +64,8 @@ pub use events::{Event, EventBookmark, EventKind, Events, Watch};
 pub use file::open_file::File;
 pub use file::reader::{Reader, RecordReader};
 pub use file::writer::Writer;
+#[doc(hidden)]
+pub use interface::{Door, DoorKind};
 #[doc(hidden)]
 pub use lock::{HostGrant, HostLocks, HostRecall, LockAnswer};
 pub use lock::{Lock, TakeLock};
@@ -78,7 +78,7 @@ pub use namespace::list::{Find, List, Trash};
 pub use namespace::remove::{Remove, Restore};
 pub use namespace::rename::Rename;
 pub use namespace::versions::{LookUpVersion, OldVersions, RemoveVersion, Retain};
-pub use transfer::claimed_directory::Claim;
+pub use transfer::delegated_directory::Claim;
 pub use transfer::download::Download;
 pub use transfer::new_file::{BeginFile, NewFile};
 pub use transfer::upload::{Upload, Write};
@@ -90,7 +90,7 @@ pub use crate::admin::access::{
 };
 pub use crate::admin::diagnosis::ServerProcess;
 pub use crate::admin::overview::Span;
-pub use crate::admin::trails::TrailNotes;
+pub use crate::admin::traces::TrailNotes;
 pub use crate::file::directory_usage::Usage;
 pub use crate::file::unpadded_append::Appending;
 pub use crate::namespace::search::{Found, Search};

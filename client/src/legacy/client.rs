@@ -78,13 +78,13 @@ impl Client {
     /// Deletes a file or an empty directory. The entry can be restored until it expires in the trash.
     #[deprecated(note = "use `Gfs::remove`")]
     pub async fn delete(&self, path: &str) -> Result<()> {
-        self.core.delete_entry(path, false, self.core.patience()).await
+        self.core.delete_entry(path, false, self.core.timeout()).await
     }
     /// Deletes a file or a whole directory tree at once. The entry can be restored until it expires in the
     /// trash.
     #[deprecated(note = "use `Gfs::remove(..).recursive()`")]
     pub async fn delete_tree(&self, path: &str) -> Result<()> {
-        self.core.delete_entry(path, true, self.core.patience()).await
+        self.core.delete_entry(path, true, self.core.timeout()).await
     }
     /// Copies a file or a tree at once: source and copy share all chunks until one of them is written (GFS
     /// §3.4). While a large tree is copied, changes of names in the source wait. The copy contains everything
@@ -315,7 +315,7 @@ impl Client {
     /// Deletes an entry from the trash. The entry can't be restored any more, and its space is freed soon.
     #[deprecated(note = "use `Gfs::remove_from_trash`")]
     pub async fn expedite(&self, id: EntryId) -> Result<()> {
-        self.core.remove_from_trash(id, self.core.patience()).await
+        self.core.remove_from_trash(id, self.core.timeout()).await
     }
     /// Stores all bytes of `source` in the file `target`, and returns their number. `target` is never incomplete.
     #[deprecated(note = "use `Gfs::upload`")]

@@ -14,7 +14,7 @@ use crate::file::read::Reader;
 use crate::file::unpadded_append::Appending;
 use crate::file::write::Writer;
 use crate::record::{RecordId, RecordReader};
-use crate::transfer::claimed_directory::DirectoryClaim;
+use crate::transfer::delegated_directory::DirectoryDelegation;
 use crate::values::attributes::Attributes;
 use crate::values::changes::Changes;
 use crate::values::entry::{Chunk, Server};
@@ -225,7 +225,7 @@ impl Held {
 /// [`fs::Claim`](crate::fs::Claim).
 #[derive(Debug)]
 pub struct Claim {
-    pub(super) inner: DirectoryClaim,
+    pub(super) inner: DirectoryDelegation,
 }
 
 impl Claim {

@@ -32,8 +32,8 @@ impl Core {
         if file.replace || file.condition.is_some() || self.groups_support.is_missing(now) {
             return Grouped::Alone(None);
         }
-        let (sessions, support, patience) =
-            (self.sessions.clone(), self.groups_support.clone(), self.patience());
+        let (sessions, support, timeout) =
+            (self.sessions.clone(), self.groups_support.clone(), self.timeout());
         let send = async move |Group { requests: files, trails, callers, turn }: Group<
             pb::PublishRequest,
             _,
@@ -45,7 +45,7 @@ impl Core {
                 async move { unimplemented_to_not_upgraded(master.drafts().publish_all(request).await) }
             };
             let published = async {
-                let reply = sessions.change_once(patience, call).await;
+                let reply = sessions.change_once(timeout, call).await;
                 let made = |reply: pb::FileReply| reply.file.is_some().then_some(Ok(reply));
                 let parts = reply.map(|reply| reply.files.into_iter().map(made).collect());
                 alone_if_refused(parts, &support, now)
@@ -64,8 +64,8 @@ impl Core {
         if allows_old_state || lookup.exact || self.groups_support.is_missing(now) {
             return Grouped::Alone(None);
         }
-        let (sessions, support, patience) =
-            (self.sessions.clone(), self.groups_support.clone(), self.patience());
+        let (sessions, support, timeout) =
+            (self.sessions.clone(), self.groups_support.clone(), self.timeout());
         let send =
             async move |Group { requests: lookups, trails, callers, turn }: Group<pb::LookRequest, _>| {
                 let _turn = turn;
@@ -82,7 +82,7 @@ impl Core {
                     result.found.map(Ok).or(refusal)
                 };
                 let looked = async {
-                    let reply: Result<pb::LookAllReply> = sessions.call_leader(patience, call).await;
+                    let reply: Result<pb::LookAllReply> = sessions.call_leader(timeout, call).await;
                     alone_if_refused(
                         reply.map(|reply| reply.results.into_iter().map(part).collect()),
                         &support,

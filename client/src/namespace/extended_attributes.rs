@@ -81,6 +81,6 @@ impl Core {
             let request = pb::SetExtendedRequest { request: id, ..request.clone() };
             async move { files.set_extended(request).await }
         };
-        self.attributes_from_reply(self.change_via_files_service(self.patience(), call).await?)
+        self.attributes_from_reply(self.change_via_files_service(self.timeout(), call).await?)
     }
 }

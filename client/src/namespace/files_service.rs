@@ -75,7 +75,7 @@ impl Core {
     ) -> Result<T> {
         let ask = |master: Master| call(master.files()).map(unimplemented_to_not_upgraded);
         self.note_if_masters_lack_files_service(
-            self.ask_master_with_freshness(freshness, self.patience(), ask).await,
+            self.ask_master_with_freshness(freshness, self.timeout(), ask).await,
         )
     }
     fn note_if_masters_lack_files_service<T>(&self, answer: Result<T>) -> Result<T> {
@@ -88,11 +88,11 @@ impl Core {
     /// Makes one change through the service `Files`, exactly once. Each repeat of `call` gets the same request id.
     pub(crate) async fn change_via_files_service<T: Send, F: Answer<T>>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         call: impl Fn(Files, Option<pb::RequestId>) -> F + Send + Sync,
     ) -> Result<T> {
         let change = |master: Master, id| call(master.files(), Some(id)).map(unimplemented_to_not_upgraded);
-        self.note_if_masters_lack_files_service(self.sessions.change_once(patience, change).await)
+        self.note_if_masters_lack_files_service(self.sessions.change_once(timeout, change).await)
     }
 
     /// The attributes of an entry, with the locations of its first `chunks` chunks.
@@ -230,7 +230,7 @@ impl Core {
             let request = pb::MakeRequest { request: id, ..request.clone() };
             async move { files.make(request).await }
         };
-        match self.change_via_files_service(self.patience(), call).await {
+        match self.change_via_files_service(self.timeout(), call).await {
             Err(refused @ Error::NotUpgraded { .. }) => self.make_on_old_masters(&at, &new, refused).await,
             reply => self.attributes_from_reply(reply?),
         }
@@ -246,20 +246,20 @@ impl Core {
             let request = pb::LinkRequest { request: id, ..request.clone() };
             async move { files.link(request).await }
         };
-        self.attributes_from_reply(self.change_via_files_service(self.patience(), call).await?)
+        self.attributes_from_reply(self.change_via_files_service(self.timeout(), call).await?)
     }
 
     /// Deletes a name. When the last name of a file is deleted, the file goes to the trash.
     pub(crate) async fn remove(&self, at: impl Into<At>, options: RemoveOptions) -> Result<()> {
-        self.remove_with_patience(&at.into(), options, self.patience()).await.map(drop)
+        self.remove_with_timeout(&at.into(), options, self.timeout()).await.map(drop)
     }
     /// Returns the delete marker, if the masters have made one.
     #[gfs_proto::boxed]
-    pub(crate) async fn remove_with_patience(
+    pub(crate) async fn remove_with_timeout(
         &self,
         at: &At,
         options: RemoveOptions,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<VersionId>> {
         let request = pb::RemoveRequest {
             request: None,
@@ -274,9 +274,9 @@ impl Core {
             let request = pb::RemoveRequest { request: id, ..request.clone() };
             async move { files.remove(request).await }
         };
-        match self.change_via_files_service(patience, call).await {
+        match self.change_via_files_service(timeout, call).await {
             Err(refused @ Error::NotUpgraded { .. }) => {
-                self.remove_on_old_masters(at, options, patience, refused).await.map(|()| None)
+                self.remove_on_old_masters(at, options, timeout, refused).await.map(|()| None)
             }
             reply => reply.map(|reply| {
                 self.observe_rev(reply.rev);
@@ -294,7 +294,7 @@ impl Core {
     ) -> Result<Attributes> {
         let source = source.into();
         let target = target.into();
-        let moved = match self.move_with_patience(&source, &target, &options, self.patience()).await {
+        let moved = match self.move_with_timeout(&source, &target, &options, self.timeout()).await {
             Err(refused @ Error::NotUpgraded { .. }) => {
                 self.rename_on_old_masters(&source, &target, &options, refused).await?;
                 self.attributes(target.itself()).await
@@ -304,12 +304,12 @@ impl Core {
         options.changes.check_lock_is_kept(moved?)
     }
     #[gfs_proto::boxed]
-    pub(crate) async fn move_with_patience(
+    pub(crate) async fn move_with_timeout(
         &self,
         source: &At,
         target: &At,
         options: &MoveOptions,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Attributes> {
         let request = pb::MoveRequest {
             request: None,
@@ -328,13 +328,13 @@ impl Core {
             };
             // This bypasses `change_via_files_service`, which would mark all of `Files` as missing if only
             // `MoveIf` is.
-            return self.attributes_from_reply(self.sessions.change_once(patience, call).await?);
+            return self.attributes_from_reply(self.sessions.change_once(timeout, call).await?);
         }
         let call = |mut files: Files, id| {
             let request = pb::MoveRequest { request: id, ..request.clone() };
             async move { files.r#move(request).await }
         };
-        self.attributes_from_reply(self.change_via_files_service(patience, call).await?)
+        self.attributes_from_reply(self.change_via_files_service(timeout, call).await?)
     }
     #[gfs_proto::boxed]
     pub(crate) async fn change_attributes(
@@ -353,6 +353,6 @@ impl Core {
             let request = pb::ChangeRequest { request: id, ..request.clone() };
             async move { files.change(request).await }
         };
-        self.attributes_from_reply(self.change_via_files_service(self.patience(), call).await?)
+        self.attributes_from_reply(self.change_via_files_service(self.timeout(), call).await?)
     }
 }

@@ -12,16 +12,16 @@ use gfs_proto::{Error, Result, pb, trail};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 use crate::state::lock_watch::LockWatch;
-use crate::state::session::{CLOSE_PATIENCE, Sessions};
+use crate::state::session::{CLOSE_TIMEOUT, Sessions};
 
 /// How long one round of watching tries to reach a leader, and the pause after a failure.
-const WATCH_PATIENCE: Duration = Duration::from_secs(5);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
 /// After this time no chunkserver takes a write with a mark that has ended, even if its clock and ours are a tenth off.
 const OLD_MARK_LASTS: Duration = Duration::from_secs(4);
 const _: () = assert!(10 * OLD_MARK_LASTS.as_millis() >= 13 * VALIDITY.as_millis());
 /// How long a client tries to tell another that a lock is in use. The other gives up by itself.
-const KEEP_PATIENCE: Duration = Duration::from_secs(1);
+const KEEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Core {
     /// Asks once for a lock; `request` gets the session and the client's names here. A wait is no slow operation, so it has no trail.
@@ -38,7 +38,7 @@ impl Core {
                 Ok((unimplemented_to_not_upgraded(master.locks().lock(request).await)?.into_inner(), asked))
             }
         };
-        let (reply, asked) = match trail::scope(None, self.sessions.call_leader(self.patience(), ask)).await {
+        let (reply, asked) = match trail::scope(None, self.sessions.call_leader(self.timeout(), ask)).await {
             Err(Error::SessionExpired { client }) => {
                 self.sessions.expire(client);
                 self.sessions.check_not_lost()?;
@@ -55,7 +55,7 @@ impl Core {
         }
         if let Some(obstacle) = reply.obstacle.as_ref().filter(|obstacle| has_crashed(&obstacle.process)) {
             // The masters refuse this if the session is that of another user.
-            self.sessions.close_at_masters(ClientId::from_raw(obstacle.client), CLOSE_PATIENCE).await.ok();
+            self.sessions.close_at_masters(ClientId::from_raw(obstacle.client), CLOSE_TIMEOUT).await.ok();
         }
         Ok(reply)
     }
@@ -79,14 +79,14 @@ impl Core {
     pub(crate) async fn give_back_locks(
         &self,
         kept: &[(LockTarget, Coverage)],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<u64> {
         {
             let _one_at_a_time = self.lock_watch.fencing.lock().await;
             // Guard returned_after_timeout: a write without an answer must not land when the next holder has the lock.
             if self.sessions.take_doubt() {
-                let changed = self
-                    .send_unlock(pb::UnlockRequest { changes_mark: true, ..Default::default() }, patience);
+                let changed =
+                    self.send_unlock(pb::UnlockRequest { changes_mark: true, ..Default::default() }, timeout);
                 changed.await.inspect_err(|_| self.sessions.restore_doubt())?;
                 tokio::time::sleep(OLD_MARK_LASTS).await;
             }
@@ -98,7 +98,7 @@ impl Core {
         };
         self.send_unlock(
             pb::UnlockRequest { kept: kept.iter().map(to_message).collect(), ..Default::default() },
-            patience,
+            timeout,
         )
         .await
     }
@@ -107,7 +107,7 @@ impl Core {
     pub(crate) async fn end_session_with_locks(
         &self,
         targets: &[LockTarget],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<()> {
         let Some(session) = self.sessions.abandon() else { return self.sessions.check_not_lost() };
         let ended = match session.last_request.filter(|_| !targets.is_empty()) {
@@ -121,18 +121,18 @@ impl Core {
                     let request = request.clone();
                     async move { master.locks().unlock(request).await }
                 };
-                let unlocked = self.ask_leader(patience, unlock).await.map(drop);
-                self.sessions.close_at_masters(session.client, CLOSE_PATIENCE).await.ok();
+                let unlocked = self.ask_leader(timeout, unlock).await.map(drop);
+                self.sessions.close_at_masters(session.client, CLOSE_TIMEOUT).await.ok();
                 unlocked
             }
-            None => self.sessions.close_at_masters(session.client, patience).await,
+            None => self.sessions.close_at_masters(session.client, timeout).await,
         };
         ended.map_err(|error| {
             if let Error::SessionExpired { client } = error { Error::LockLost { client } } else { error }
         })
     }
 
-    async fn send_unlock(&self, request: pb::UnlockRequest, patience: Duration) -> Result<u64> {
+    async fn send_unlock(&self, request: pb::UnlockRequest, timeout: Duration) -> Result<u64> {
         let call = |master: Master, id: pb::RequestId| {
             let request = pb::UnlockRequest { request: Some(id), ..request.clone() };
             async move {
@@ -140,7 +140,7 @@ impl Core {
                 Ok(answer.map(|reply| (reply, ClientId::from_raw(id.client))))
             }
         };
-        let (reply, client) = self.sessions.change_once(patience, call).await?;
+        let (reply, client) = self.sessions.change_once(timeout, call).await?;
         self.observe_rev(reply.rev);
         self.sessions.note_mark(client, reply.mark, reply.rev, None);
         Ok(reply.rev)
@@ -151,7 +151,7 @@ impl Core {
         let Some(client) = self.sessions.current() else { return };
         let request = pb::KeepLockRequest { client: client.raw(), recall, range: Some(range.into()) };
         let tell = |master: Master| async move { master.locks().keep(request).await };
-        if let Err(error) = self.ask_leader(KEEP_PATIENCE, tell).await {
+        if let Err(error) = self.ask_leader(KEEP_TIMEOUT, tell).await {
             tracing::debug!(%error, "can't tell the leader that a lock is in use");
         }
     }
@@ -221,7 +221,7 @@ async fn watch_locks(sessions: Arc<Sessions>, watch: Arc<LockWatch>) {
             let answer = async move { master.locks().watch(request).await };
             answer.map(move |answer| Ok((unimplemented_to_not_upgraded(answer)?.into_inner(), asked)))
         };
-        match sessions.masters().call(WATCH_PATIENCE, ask).await {
+        match sessions.masters().call(WATCH_TIMEOUT, ask).await {
             Ok((reply, asked)) => {
                 if reply.is_confirmed {
                     sessions.note_mark(client, reply.mark, reply.rev, Some(asked));

@@ -18,7 +18,7 @@ impl Core {
         &self,
         change: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
     ) -> Result<Entry> {
-        let reply = self.sessions.change_once(self.patience(), change).await?;
+        let reply = self.sessions.change_once(self.timeout(), change).await?;
         self.observe_rev(reply.rev);
         Entry::parse(reply.entry)
     }
@@ -42,13 +42,13 @@ impl Core {
         self.change_and_get_entry(change).await
     }
     #[gfs_proto::boxed]
-    pub(crate) async fn delete_entry(&self, path: &str, recursive: bool, patience: Duration) -> Result<()> {
+    pub(crate) async fn delete_entry(&self, path: &str, recursive: bool, timeout: Duration) -> Result<()> {
         let path = parse_path(path)?;
         let change = |mut master: Master, request| {
             let message = pb::DeleteRequest { request: Some(request), path: path.to_string(), recursive };
             async move { master.delete(message).await }
         };
-        self.change_and_observe(patience, change).await
+        self.change_and_observe(timeout, change).await
     }
     #[gfs_proto::boxed]
     pub(crate) async fn rename_entry(&self, source: &str, target: &str, replace: bool) -> Result<()> {
@@ -60,7 +60,7 @@ impl Core {
             let message = pb::RenameRequest { request: Some(request), source, target, replace };
             async move { master.rename(message).await }
         };
-        self.change_and_observe(self.patience(), change).await
+        self.change_and_observe(self.timeout(), change).await
     }
     #[gfs_proto::boxed]
     pub(crate) async fn list_page(
@@ -79,7 +79,7 @@ impl Core {
             let request = request.clone();
             async move { master.list(request).await }
         };
-        let reply = self.ask_master_with_freshness(freshness, self.patience(), ask).await?;
+        let reply = self.ask_master_with_freshness(freshness, self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         let entries = reply.entries.into_iter().map(|entry| Entry::parse(Some(entry)));
         let entries: Vec<Entry> = entries.collect::<Result<_>>()?;
@@ -130,17 +130,17 @@ impl Core {
             let request = request.clone();
             async move { master.stat(request).await }
         };
-        let reply = self.ask_master_with_freshness(freshness, self.patience(), ask).await?;
+        let reply = self.ask_master_with_freshness(freshness, self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         Ok((Entry::parse(reply.entry)?, reply.rev))
     }
 
     #[gfs_proto::boxed]
-    pub(crate) async fn remove_from_trash(&self, id: EntryId, patience: Duration) -> Result<()> {
+    pub(crate) async fn remove_from_trash(&self, id: EntryId, timeout: Duration) -> Result<()> {
         let change = |mut master: Master, request| {
             let message = pb::ExpediteRequest { request: Some(request), id: id.raw() };
             async move { master.expedite(message).await }
         };
-        self.change_and_observe(patience, change).await
+        self.change_and_observe(timeout, change).await
     }
 }

@@ -63,12 +63,12 @@ impl Core {
         &self,
         at: &At,
         options: RemoveOptions,
-        patience: Duration,
+        timeout: Duration,
         refused: Error,
     ) -> Result<()> {
         let is_plain = options == RemoveOptions { recursive: options.recursive, ..RemoveOptions::new() };
         let path = at.full_path().filter(|_| is_plain).ok_or(refused)?;
-        self.delete_entry(path, options.recursive, patience).await
+        self.delete_entry(path, options.recursive, timeout).await
     }
 
     /// Removes an unfinished file for good: deletes it, then removes it from the trash. If the second step
@@ -77,12 +77,12 @@ impl Core {
         &self,
         at: &At,
         id: Option<EntryId>,
-        patience: Duration,
+        timeout: Duration,
         refused: Error,
     ) -> Result<()> {
-        self.delete_entry(at.full_path().ok_or(refused)?, false, patience).await?;
+        self.delete_entry(at.full_path().ok_or(refused)?, false, timeout).await?;
         if let Some(id) = id
-            && let Err(error) = self.remove_from_trash(id, patience).await
+            && let Err(error) = self.remove_from_trash(id, timeout).await
         {
             tracing::debug!(path = %at, %id, %error, "unfinished file stays in the trash until it expires");
         }

@@ -74,7 +74,7 @@ impl Core {
             let request = request.clone();
             async move { master.list_trash(request).await }
         };
-        let reply = self.ask_master_with_freshness(freshness, self.patience(), ask).await?;
+        let reply = self.ask_master_with_freshness(freshness, self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         let page = reply.entries.into_iter().map(Trashed::parse).collect::<Result<_>>()?;
         // End the listing if a page does not advance: the same page would be requested for ever.

@@ -72,7 +72,7 @@ impl Core {
         call: impl Fn(Versions) -> F + Send + Sync,
     ) -> Result<T> {
         let ask = |master: Master| call(master.versions()).map(unimplemented_to_not_upgraded);
-        self.ask_master_with_freshness(freshness, self.patience(), ask).await
+        self.ask_master_with_freshness(freshness, self.timeout(), ask).await
     }
 
     /// Makes one change exactly once. Each repeat of `call` gets the same request id.
@@ -82,7 +82,7 @@ impl Core {
     ) -> Result<T> {
         let change =
             |master: Master, id| call(master.versions(), Some(id)).map(unimplemented_to_not_upgraded);
-        self.sessions.change_once(self.patience(), change).await
+        self.sessions.change_once(self.timeout(), change).await
     }
 
     #[gfs_proto::boxed]

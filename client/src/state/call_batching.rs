@@ -163,8 +163,8 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
             let turn = tokio::time::timeout(WAIT_MAX, turn).await.ok().and_then(Result::ok);
             let mut members = unsent.take_members();
             members.retain(|member| !member.caller.is_closed());
-            let trail_of = |member: &Member<_, _>| member.timing.as_ref()?.trail();
-            let trails = members.iter().map(|member| trail_of(member).map_or(0, TrailId::raw)).collect();
+            let trace_of = |member: &Member<_, _>| member.timing.as_ref()?.trail();
+            let trails = members.iter().map(|member| trace_of(member).map_or(0, TrailId::raw)).collect();
             // The group's call has no trail of its own. Its time counts for each member.
             let timing =
                 Timing::of_group(members.iter_mut().filter_map(|member| member.timing.take()).collect());

@@ -24,7 +24,7 @@ use tokio_util::sync::DropGuard;
 use tonic::{Code, Response, Status};
 
 use crate::state::call_batching::{GroupAnswer, Groups, Turn};
-use crate::state::claims::ClaimedDirectories;
+use crate::state::delegations::DelegatedDirectories;
 use crate::state::file_state::KeyedLocks;
 use crate::state::location_cache::Cache;
 use crate::state::lock_watch::LockWatch;
@@ -64,10 +64,10 @@ pub(crate) struct Core {
     /// Whether the leader keeps the attributes of replaced small files. False from a refusal until the next new drafts.
     pub(crate) leader_can_inherit: AtomicBool,
     pub(crate) holds: HeldFiles,
-    pub(crate) claims: Mutex<ClaimedDirectories>,
+    pub(crate) delegations: Mutex<DelegatedDirectories>,
     pub(crate) lock_watch: Arc<LockWatch>,
     pub(crate) files_support: UnsupportedCallMemo,
-    pub(crate) claims_support: UnsupportedCallMemo,
+    pub(crate) delegations_support: UnsupportedCallMemo,
     pub(crate) drafts_support: UnsupportedCallMemo,
     pub(crate) spare_drafts: SpareDrafts,
     pub(crate) groups_support: Arc<UnsupportedCallMemo>,
@@ -89,7 +89,7 @@ impl Core {
     pub(crate) fn now(&self) -> Moment {
         self.environment.clock.moment()
     }
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.options.patience
     }
     pub(crate) fn backoff(&self) -> Backoff {
@@ -112,24 +112,24 @@ impl Core {
     pub(crate) async fn ask_master_with_freshness<T: Send, F: Answer<T>>(
         &self,
         freshness: pb::Freshness,
-        patience: Duration,
+        timeout: Duration,
         call: impl Fn(Master) -> F + Send + Sync,
     ) -> Result<T> {
         if freshness.max_staleness_ms == 0 {
-            return self.ask_leader(patience, call).await;
+            return self.ask_leader(timeout, call).await;
         }
         let answer =
-            self.masters.ask_any_then_leader(patience, |master| self.unwrap_answer(call(master))).await;
+            self.masters.ask_any_then_leader(timeout, |master| self.unwrap_answer(call(master))).await;
         answer.map_err(|error| self.sessions.name_silent_volume(error))
     }
 
     /// Sends a read-only request to the leader.
     pub(crate) async fn ask_leader<T: Send, F: Answer<T>>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         call: impl Fn(Master) -> F + Send + Sync,
     ) -> Result<T> {
-        self.sessions.call_leader(patience, |master| self.unwrap_answer(call(master))).await
+        self.sessions.call_leader(timeout, |master| self.unwrap_answer(call(master))).await
     }
 
     /// Boxed to keep the callers' futures small.
@@ -142,16 +142,16 @@ impl Core {
         &self,
         call: impl Fn(Master) -> F + Send + Sync,
     ) -> Result<T> {
-        self.ask_leader(self.patience(), |master| call(master).map(unimplemented_to_not_upgraded)).await
+        self.ask_leader(self.timeout(), |master| call(master).map(unimplemented_to_not_upgraded)).await
     }
 
     /// Makes a change exactly once, and notes its log index.
     pub(crate) async fn change_and_observe<F: Answer<pb::RevReply>>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         change: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
     ) -> Result<()> {
-        self.observe_rev(self.sessions.change_once(patience, change).await?.rev);
+        self.observe_rev(self.sessions.change_once(timeout, change).await?.rev);
         Ok(())
     }
 

@@ -3,8 +3,8 @@
 //! May use: `values`.
 
 pub(crate) mod call_batching;
-pub(crate) mod claims;
 pub(crate) mod core;
+pub(crate) mod delegations;
 pub(crate) mod file_state;
 pub(crate) mod handle;
 pub(crate) mod location_cache;

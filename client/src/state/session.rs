@@ -30,9 +30,9 @@ const RENEWALS_PER_LIFE: u32 = 4;
 const RENEWAL_MIN: Duration = Duration::from_secs(1);
 const RENEWAL_MAX: Duration = Duration::from_secs(60);
 /// Time limit for closing a session; one that stays open expires by itself.
-pub(crate) const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit of one renewal.
-const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of changes that one client requests from the masters at the same time. It is far below the
 /// number of replies that the masters keep for a session.
 const CHANGES_MAX: usize = SESSION_REQUESTS_MAX as usize / 4;
@@ -48,7 +48,7 @@ impl<T, F: Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send> An
 pub(crate) struct Sessions {
     environment: Environment,
     masters: MasterChannel,
-    patience: Duration,
+    timeout: Duration,
     scope: SessionScope,
     /// Locked briefly, never across `.await`.
     window: Mutex<RequestIds>,
@@ -121,13 +121,13 @@ impl Sessions {
     pub(crate) fn new(
         environment: &Environment,
         masters: &MasterChannel,
-        patience: Duration,
+        timeout: Duration,
         scope: SessionScope,
     ) -> Self {
         Self {
             environment: environment.clone(),
             masters: masters.clone(),
-            patience,
+            timeout,
             scope,
             window: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
@@ -140,11 +140,11 @@ impl Sessions {
 
     /// Asks the masters for the cluster's id and chunk size. Fails if they belong to different clusters.
     pub(crate) async fn discover_cluster(&self) -> Result<(ClusterId, ChunkBytes)> {
-        let reply = self.masters.identify_cluster(self.patience).await?;
+        let reply = self.masters.identify_cluster(self.timeout).await?;
         let cluster = if reply.chunk_bytes == 0 {
             // The master did not report its cluster: it has just started or is of an older release. The
             // answer to opening a session also names the cluster.
-            self.open_new_session(self.patience).await?
+            self.open_new_session(self.timeout).await?
         } else {
             self.bind_to_cluster(&reply.cluster, reply.chunk_bytes)?
         };
@@ -203,7 +203,7 @@ impl Sessions {
     /// These ids are numbered separately, because the masters never see data mutations. Opens a new session
     /// unless the last one is certainly open.
     pub(crate) async fn begin_data_request(self: &Arc<Self>) -> Result<Arc<DataRequestIdGuard>> {
-        let mut deadline = Backoff::new(&self.environment, self.patience);
+        let mut deadline = Backoff::new(&self.environment, self.timeout);
         let begin = || self.window.lock().begin_data_request(self.environment.clock.moment());
         let id = self.begin_or_open_session(&mut deadline, begin).await?;
         Ok(Arc::new(DataRequestIdGuard { sessions: self.clone(), id, in_doubt: AtomicBool::new(false) }))
@@ -263,18 +263,18 @@ impl Sessions {
     }
 
     /// Waits until fewer than [`CHANGES_MAX`] changes are in progress at the masters.
-    async fn wait_for_change_permit(&self, patience: Duration) -> Result<SemaphorePermit<'_>> {
-        let (place, _) = acquire_within(&*self.environment.clock, self.changes.acquire(), patience).await?;
+    async fn wait_for_change_permit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>> {
+        let (place, _) = acquire_within(&*self.environment.clock, self.changes.acquire(), timeout).await?;
         place.map_err(Error::internal)
     }
 
     #[gfs_proto::boxed]
-    async fn open_new_session(&self, patience: Duration) -> Result<(ClusterId, ChunkBytes)> {
+    async fn open_new_session(&self, timeout: Duration) -> Result<(ClusterId, ChunkBytes)> {
         let asked_at = self.environment.clock.moment();
         // All repeats have the same nonce, so that the masters open only one session.
         let nonce = bytes::Bytes::copy_from_slice(&self.environment.random.bits128());
         let (reply, cluster) = self
-            .call_leader(patience, |mut master: Master| {
+            .call_leader(timeout, |mut master: Master| {
                 let request = pb::OpenSessionRequest { nonce: nonce.clone() };
                 async move {
                     let reply = master.open_session(request).await?.into_inner();
@@ -308,32 +308,32 @@ impl Sessions {
             window.locks = LockHolding::default();
             client
         };
-        match self.close_at_masters(client, CLOSE_PATIENCE).await {
+        match self.close_at_masters(client, CLOSE_TIMEOUT).await {
             Ok(()) => tracing::debug!(%client, "session closed"),
             Err(error) => tracing::debug!(%client, %error, "can't close the session: it will expire"),
         }
     }
 
-    pub(crate) async fn close_at_masters(&self, client: ClientId, patience: Duration) -> Result<()> {
+    pub(crate) async fn close_at_masters(&self, client: ClientId, timeout: Duration) -> Result<()> {
         let close = |mut master: Master| async move {
             Ok(master.close_session(pb::CloseSessionRequest { client: client.raw() }).await?)
         };
-        self.masters.call(patience, close).await.map(drop)
+        self.masters.call(timeout, close).await.map(drop)
     }
 
-    /// Makes one change at the master, exactly once, within `patience`. `call` gets the same request id at
+    /// Makes one change at the master, exactly once, within `timeout`. `call` gets the same request id at
     /// every repeat.
     ///
     /// If the session has expired and no attempt can have succeeded, opens a new session and repeats the
     /// change. Otherwise returns the error, because a repeat under a new id could make the change twice.
     pub(crate) async fn change_once<T: Send, F: Answer<T>>(
         self: &Arc<Self>,
-        patience: Duration,
+        timeout: Duration,
         call: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
     ) -> Result<T> {
-        let mut deadline = Backoff::new(&self.environment, patience);
+        let mut deadline = Backoff::new(&self.environment, timeout);
         let (mut reopened, losses) = (0, *self.losses.borrow());
-        let _place = self.wait_for_change_permit(patience).await?;
+        let _place = self.wait_for_change_permit(timeout).await?;
         loop {
             let guard = self.begin_request(&mut deadline).await?;
             let unanswered = AtomicU32::new(0);
@@ -414,7 +414,7 @@ impl Sessions {
         let asked_at = self.environment.clock.moment();
         let renewed = self
             .masters
-            .call(RENEWAL_PATIENCE, |mut master: Master| async move {
+            .call(RENEWAL_TIMEOUT, |mut master: Master| async move {
                 Ok(master.renew_session(request).await?.into_inner())
             })
             .await;
@@ -433,22 +433,22 @@ impl Sessions {
     }
 }
 
-/// Waits at most `patience` for a lock or a permit, and returns it with the time left. Waiting uses up the
+/// Waits at most `timeout` for a lock or a permit, and returns it with the time left. Waiting uses up the
 /// caller's timeout, so calls queued behind an unanswered one don't time out one after the other. An error means
 /// that the caller has sent nothing.
 pub(crate) async fn acquire_within<T>(
     clock: &dyn Clock,
     turn: impl Future<Output = T> + Send,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(T, Duration)> {
     let began = clock.moment();
-    let turn = tokio::time::timeout(patience, turn).await;
+    let turn = tokio::time::timeout(timeout, turn).await;
     let waited = clock.moment().since(began);
     let turn = turn.map_err(|_| Error::DeadlineExceeded {
         waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX),
         last: "an earlier call, which must end first, is still waiting for an answer".to_owned(),
     })?;
-    Ok((turn, patience.saturating_sub(waited)))
+    Ok((turn, timeout.saturating_sub(waited)))
 }
 
 /// Whether this error proves that the attempt did nothing, and never will. `GrantPending` proves nothing: the

@@ -102,7 +102,7 @@ impl VolumeList {
 
     /// Fetches the list from any master of the root group. Older masters have no volumes.
     #[gfs_proto::boxed]
-    pub(crate) async fn refresh(&self, patience: Duration) -> Result<pb::ListVolumesReply> {
+    pub(crate) async fn refresh(&self, timeout: Duration) -> Result<pb::ListVolumesReply> {
         let ask = |master: Master| async move {
             match master.volumes().list(pb::ListVolumesRequest {}).await {
                 Err(status) if status.code() == Code::Unimplemented && status.details().is_empty() => {
@@ -111,7 +111,7 @@ impl VolumeList {
                 answer => Ok(answer?.into_inner()),
             }
         };
-        let reply = self.root_masters.ask_any_then_leader(patience, ask).await?;
+        let reply = self.root_masters.ask_any_then_leader(timeout, ask).await?;
         let volumes: Vec<Volume> = reply.volumes.iter().map(Volume::try_from).collect::<Result<_>>()?;
         self.known.send_modify(|known| {
             known.update(reply.serial, volumes);

@@ -20,7 +20,7 @@ impl Core {
 
     /// Fetches the list of volumes from the root group.
     pub(crate) async fn refresh_volumes(&self) -> Result<pb::ListVolumesReply> {
-        self.volumes.refresh(self.patience()).await
+        self.volumes.refresh(self.timeout()).await
     }
 
     /// The group that gives out this id of an entry, chunk, session or master.

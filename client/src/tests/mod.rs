@@ -293,7 +293,7 @@ async fn idle_client_renews_its_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn call_without_a_leader_fails_when_patience_ends() {
+async fn call_without_a_leader_fails_when_timeout_ends() {
     let (fake, client) = start().await;
     fake.judge(|_, _| Verdict::Refuse(Error::NotEnoughServers { wanted: 3, alive: 2 }));
     let started = Instant::now();

@@ -134,15 +134,15 @@ async fn put_ends_within_its_time_limit() {
         [("frozen servers", frozen_servers), ("lost servers", lost_servers), ("lost masters", lost_masters)]
     {
         for (bytes, seconds) in [(12_000, 4), (12_000, 30), (200_000, 12), (3 << 20, 4), (3 << 20, 30)] {
-            let (fake, patience) = (Fake::start(), Duration::from_secs(seconds));
+            let (fake, timeout) = (Fake::start(), Duration::from_secs(seconds));
             fake.with(|cluster| cluster.takes_drafts = true);
-            let client = fake.client(Options { patience, ..Options::default() }).await;
+            let client = fake.client(Options { patience: timeout, ..Options::default() }).await;
             fake.judge(move |call, _| judge(call));
             let began = Instant::now();
             let error = put(&client, "/a", &pattern(bytes)).await.unwrap_err();
             let took = began.elapsed();
             assert!(matches!(error, TransferError::Gfs(Error::DeadlineExceeded { .. })), "{error}");
-            assert!(took < patience + Duration::from_millis(500), "{what}, {bytes} bytes: {took:?}");
+            assert!(took < timeout + Duration::from_millis(500), "{what}, {bytes} bytes: {took:?}");
         }
     }
 }

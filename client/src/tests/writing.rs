@@ -203,7 +203,7 @@ async fn writer_sends_nothing_after_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn transfer_that_makes_progress_may_exceed_the_patience() {
+async fn transfer_that_makes_progress_may_exceed_the_timeout() {
     let fake = Fake::start();
     let client = fake.client(Options { patience: Duration::from_secs(10), ..Options::default() }).await;
     // The first attempt of each unit times out, which takes more than 30 s in total.
@@ -474,7 +474,7 @@ async fn writes_continue_without_a_leader_under_a_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_members_are_retried_until_the_patience_ends() {
+async fn failed_members_are_retried_until_the_timeout_ends() {
     let fake = Fake::start();
     let client = fake.client(Options { patience: Duration::from_secs(20), ..Options::default() }).await;
     let file = client.create("/a", 0).await.unwrap();

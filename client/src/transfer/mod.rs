@@ -2,7 +2,7 @@
 //!
 //! May use: `values`, `state`, `namespace`, `file`.
 
-pub(crate) mod claimed_directory;
+pub(crate) mod delegated_directory;
 pub(crate) mod replace_plan;
 pub(crate) mod small_files;
 pub(crate) mod whole_files;

@@ -24,9 +24,9 @@ use crate::values::changes::MoveOptions;
 use crate::values::entry::Server;
 
 /// How long to wait for a master to choose servers for a draft, before storing the file in several steps.
-const BEGIN_PATIENCE: Duration = Duration::from_secs(2);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server may be silent while it stores a draft.
-const STORE_PATIENCE: Duration = Duration::from_secs(5);
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Up to this size, the client sends a draft to each server itself instead of along a chain. That is faster, but
 /// uses more of the client's bandwidth.
 const SPREAD_BYTES_MAX: usize = 64 * 1024;
@@ -162,8 +162,8 @@ impl Core {
         handle: ChunkHandle,
         payload: &Payload,
     ) -> Result<()> {
-        let patience = STORE_PATIENCE.min(self.patience() / 2);
-        let stored = links.store_draft(server, others, handle, payload, patience).await;
+        let timeout = STORE_TIMEOUT.min(self.timeout() / 2);
+        let stored = links.store_draft(server, others, handle, payload, timeout).await;
         if matches!(stored, Err(Error::Unavailable { .. })) {
             self.cache.avoid(server.server, self.now());
             self.spare_drafts.drop_all();
@@ -186,9 +186,9 @@ impl Core {
             return Ok(draft);
         }
         let asking = self.spare_drafts.asking.lock_for(place.clone());
-        let patience = BEGIN_PATIENCE.min(self.patience() / 2);
-        let (_one_at_a_time, patience) =
-            acquire_within(&*self.environment.clock, asking.lock(), patience).await?;
+        let timeout = BEGIN_TIMEOUT.min(self.timeout() / 2);
+        let (_one_at_a_time, timeout) =
+            acquire_within(&*self.environment.clock, asking.lock(), timeout).await?;
         // Another call may have asked meanwhile.
         let count = match self.spare_drafts.take(&place, self.now()) {
             Ok(draft) => return Ok(draft),
@@ -200,7 +200,7 @@ impl Core {
             let request = request.clone();
             async move { unimplemented_to_not_upgraded(drafts.begin(request).await) }
         };
-        let reply = self.ask_leader(patience, ask).await?;
+        let reply = self.ask_leader(timeout, ask).await?;
         self.leader_can_inherit.store(reply.can_inherit, Ordering::Relaxed);
         let mut drafts = reply.drafts.into_iter();
         let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the draft"))?;
@@ -235,7 +235,7 @@ impl Core {
         };
         let reply = match self.publish_in_group(&request).await {
             Grouped::Answered(reply) => reply,
-            Grouped::Alone(_turn) => self.sessions.change_once(self.patience(), call).await,
+            Grouped::Alone(_turn) => self.sessions.change_once(self.timeout(), call).await,
         };
         let reply = reply.map_err(|error| classify_publish_error(error, target))?;
         let named = self.attributes_from_reply(reply);
@@ -293,7 +293,7 @@ impl OpenFile {
             let request = pb::PublishIntoRequest { request: Some(id), ..request.clone() };
             async move { unimplemented_to_not_upgraded(drafts.publish_into(request).await) }
         };
-        self.core.sessions.change_once(self.core.patience(), call).await.map_err(|error| match error {
+        self.core.sessions.change_once(self.core.timeout(), call).await.map_err(|error| match error {
             // Another client has written the file, or the draft was not published in time.
             Error::Changed { .. } | Error::NoSuchChunk { .. } | Error::NotUpgraded { .. } => {
                 PublishError::UseSeveralSteps(error)

@@ -26,8 +26,8 @@ use crate::values::unfinished_names::expiring_name;
 
 /// Bounds of the time that an upload reserves to remove its unfinished file after a failure. This time is taken
 /// out of the client's timeout (`patience`).
-const CLEANUP_PATIENCE_MIN: Duration = Duration::from_secs(2);
-const CLEANUP_PATIENCE_MAX: Duration = Duration::from_secs(3);
+const CLEANUP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const CLEANUP_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 /// How often a writer shows the leader that its unfinished file is not abandoned. Many of these changes may fail.
 const TOUCH_PERIOD: Duration = Duration::from_secs(UNFINISHED_IDLE_MAX.as_secs() / 15);
 
@@ -89,12 +89,12 @@ impl UnfinishedFile {
         length: u64,
     ) -> Result<Option<Attributes>, Error> {
         let core = &self.core;
-        let patience = core.patience();
-        let patience = patience.saturating_sub(core.cleanup_patience()).max(patience / 2);
+        let timeout = core.timeout();
+        let timeout = timeout.saturating_sub(core.cleanup_timeout()).max(timeout / 2);
         loop {
             let mut moves = plan.moves.clone().length(length);
             moves.changes.0.replication = None;
-            let named = match core.move_with_patience(&self.at, &plan.target, &moves, patience).await {
+            let named = match core.move_with_timeout(&self.at, &plan.target, &moves, timeout).await {
                 Err(refused @ Error::NotUpgraded { .. }) => {
                     core.rename_on_old_masters(&self.at, &plan.target, &moves, refused).await.map(|()| None)
                 }
@@ -194,7 +194,7 @@ impl Core {
     ) -> Result<(u64, Option<Attributes>), TransferError> {
         let SourceStart { bytes, is_all } = start;
         let began = self.now();
-        let patience = self.patience();
+        let timeout = self.timeout();
         let mut plan = StorePlan::new(self, target, options);
         if *is_all && options.holes.is_empty() {
             plan.prepare_small_file().await?;
@@ -210,9 +210,9 @@ impl Core {
         plan.look_up_replaced_file().await?;
         let mut source = AsyncReadExt::chain(io::Cursor::new(bytes), source);
         // If storing the file in one step has failed, subtract that time from the timeout, but at most half of it.
-        let waited = self.now().since(began).min(patience / 2);
+        let waited = self.now().since(began).min(timeout / 2);
         if !options.keeps_attributes {
-            self.check_target_is_usable(&plan, patience - waited).await?;
+            self.check_target_is_usable(&plan, timeout - waited).await?;
         }
         tracing::debug!(%target, "storing a file");
         let mut unfinished = UnfinishedFile::new(self, &plan.target)?;
@@ -239,10 +239,10 @@ impl Core {
     }
 
     /// Fails early if a file can't get this name, before its data is sent.
-    async fn check_target_is_usable(&self, plan: &StorePlan<'_>, patience: Duration) -> Result<(), Error> {
+    async fn check_target_is_usable(&self, plan: &StorePlan<'_>, timeout: Duration) -> Result<(), Error> {
         let look = self.look_up(&plan.target, 0, Duration::ZERO);
-        let looked = tokio::time::timeout(patience, look).await.unwrap_or_else(|_| {
-            let backoff = self.backoff().with_time_waited(self.patience());
+        let looked = tokio::time::timeout(timeout, look).await.unwrap_or_else(|_| {
+            let backoff = self.backoff().with_time_waited(self.timeout());
             Err(backoff.deadline_error(&Error::unavailable("no master has answered")))
         });
         let path = || plan.target.to_string();
@@ -270,17 +270,16 @@ impl Core {
         self.file_from_attributes(&self.make_entry(at.into(), new).await?)
     }
 
-    fn cleanup_patience(&self) -> Duration {
-        (self.patience() / 4).clamp(CLEANUP_PATIENCE_MIN, CLEANUP_PATIENCE_MAX)
+    fn cleanup_timeout(&self) -> Duration {
+        (self.timeout() / 4).clamp(CLEANUP_TIMEOUT_MIN, CLEANUP_TIMEOUT_MAX)
     }
 
     /// Removes an unfinished file, bypassing the trash; returns whether it is gone.
     async fn try_remove_unfinished(&self, hidden: &At, id: Option<EntryId>) -> bool {
-        let patience = self.cleanup_patience();
-        let removed = match self.remove_with_patience(hidden, RemoveOptions::new().forever(), patience).await
-        {
+        let timeout = self.cleanup_timeout();
+        let removed = match self.remove_with_timeout(hidden, RemoveOptions::new().forever(), timeout).await {
             Err(refused @ Error::NotUpgraded { .. }) => {
-                self.remove_forever_on_old_masters(hidden, id, patience, refused).await
+                self.remove_forever_on_old_masters(hidden, id, timeout, refused).await
             }
             removed => removed.map(drop),
         };

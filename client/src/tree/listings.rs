@@ -15,7 +15,7 @@ use crate::values::address::At;
 use crate::values::attributes::Attributes;
 
 /// How long a listing waits for a volume. A volume that is down must not stop the listing of the directory above it.
-const TOP_PATIENCE: Duration = Duration::from_secs(1);
+const TOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A listing leaves out extended attributes that are longer than this.
 const LISTED_VALUE_BYTES_MAX: usize = 1024;
 
@@ -58,7 +58,7 @@ impl Core {
         let look = async {
             self.core_of(Group::of_id(id.raw())).await?.attributes_with_extended(id, extended).await
         };
-        match tokio::time::timeout(TOP_PATIENCE, look).await {
+        match tokio::time::timeout(TOP_TIMEOUT, look).await {
             Ok(Ok(mut top)) => {
                 top.extended.retain(|_, value| value.len() <= LISTED_VALUE_BYTES_MAX);
                 *stub = Attributes { name: std::mem::take(&mut stub.name), parent: stub.parent, ..top };

@@ -11,7 +11,7 @@ const WINDOW_DEFAULT: usize = 8;
 const WINDOW_MAX: usize = 64;
 const _: () = assert!(WINDOW_DEFAULT <= WINDOW_MAX);
 /// Default of [`Options::patience`].
-const PATIENCE_DEFAULT: Duration = Duration::from_secs(30);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
 /// Where the data of a write or append must be before it is acknowledged (promise P2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -56,7 +56,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            patience: PATIENCE_DEFAULT,
+            patience: TIMEOUT_DEFAULT,
             durability: Durability::default(),
             window: WINDOW_DEFAULT,
             host: None,

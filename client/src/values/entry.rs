@@ -121,16 +121,16 @@ impl From<pb::ChunkLocation> for Chunk {
 
 /// The passes for the chunks of one answer of a master; none in an open cluster.
 #[derive(Debug, Default)]
-pub(crate) struct ChunkPasses(pub(crate) BTreeMap<ChunkHandle, Passes>);
+pub(crate) struct ChunkTokens(pub(crate) BTreeMap<ChunkHandle, Passes>);
 
-impl ChunkPasses {
+impl ChunkTokens {
     /// Moves the passes out of these locations.
     pub(crate) fn take_from(chunks: &mut [pb::ChunkLocation]) -> Self {
-        let with_passes = chunks.iter_mut().filter(|chunk| !chunk.passes.is_empty());
+        let with_chunk_tokens = chunks.iter_mut().filter(|chunk| !chunk.passes.is_empty());
         let take = |chunk: &mut pb::ChunkLocation| {
             (ChunkHandle::from_raw(chunk.handle), std::mem::take(&mut chunk.passes).into())
         };
-        Self(with_passes.map(take).collect())
+        Self(with_chunk_tokens.map(take).collect())
     }
     pub(crate) fn of(&self, handle: ChunkHandle) -> Passes {
         self.0.get(&handle).cloned().unwrap_or_default()

@@ -22,7 +22,7 @@ const NEWEST: &str = "newest";
 /// Both lines hold little more than the name of a file.
 const LINE_BYTES_MAX: u64 = 4096;
 /// How long a connection, and each of the two lines, may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Enough for many gigabytes.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(1200);
 /// Only master 0 asks, but its earlier connections may not have ended yet.
@@ -128,7 +128,7 @@ pub(crate) async fn fetch(address: &str, wanted: &str, destination: &Path) -> Re
     let connected =
         async { TcpStream::connect(address).await.map_err(Error::io(format!("connect to {address}"))) };
     let mut socket =
-        BufReader::new(within(PATIENCE, &format!("the connection to {address}"), connected).await?);
+        BufReader::new(within(TIMEOUT, &format!("the connection to {address}"), connected).await?);
     socket.write_all(format!("{wanted}\n").as_bytes()).await.map_err(Error::io(format!("ask {address}")))?;
     let answer = serde_json::from_str(&read_line(&mut socket).await?);
     let (name, bytes) = match answer.map_err(Error::json(format!("the answer of {address}")))? {
@@ -149,7 +149,7 @@ async fn read_line(socket: impl AsyncBufRead + Unpin) -> Result<String> {
     let mut line = String::new();
     let read =
         async { socket.take(LINE_BYTES_MAX).read_line(&mut line).await.map_err(Error::io("read a line")) };
-    within(PATIENCE, "the wait for a line", read).await?;
+    within(TIMEOUT, "the wait for a line", read).await?;
     Ok(line.trim_end().to_owned())
 }
 

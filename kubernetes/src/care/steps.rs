@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::topic::Context;
 
 /// The client would repeat an eviction that the budget refuses for minutes, while the facts behind it grow old.
-const EVICTION_PATIENCE: Duration = Duration::from_secs(5);
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where the steps of one plan are taken.
 pub(super) struct Site<'a> {
@@ -100,10 +100,10 @@ impl Site<'_> {
         let uid = self.group.pods.get(&ordinal).and_then(|pod| pod.uid.clone());
         let only_this = EvictParams { delete_options: Some(only(uid)), ..EvictParams::default() };
         let pods = self.context.api::<Pod>();
-        let answer = tokio::time::timeout(EVICTION_PATIENCE, pods.evict(&name, &only_this)).await;
+        let answer = tokio::time::timeout(EVICTION_TIMEOUT, pods.evict(&name, &only_this)).await;
         answer.map_err(|_| Error::TimedOut {
             what: format!("the eviction of {name}"),
-            limit: EVICTION_PATIENCE,
+            limit: EVICTION_TIMEOUT,
         })??;
         tracing::info!(pod = name, "evicted an outdated pod");
         Ok(())

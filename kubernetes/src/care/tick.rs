@@ -26,7 +26,7 @@ use crate::wanted::Wanted;
 /// The pause of a plan after a step has failed. A drain that is refused has made the leader read all chunks.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The leader is in this pod. If it takes longer for its status, the budgets close.
-const STATUS_PATIENCE: Duration = Duration::from_secs(20);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What Helm has set. It changes one object after the other, so only what two ticks in a row have seen is acted on.
 #[derive(PartialEq)]
@@ -157,7 +157,7 @@ async fn observe(context: &Context, wanted: &Wanted, groups: Groups) -> Result<F
     let cordoned = Api::<Node>::all(context.client.clone()).list_metadata(&cordoned).await?;
     Ok(Facts {
         groups,
-        status: Status::read(&context.gfs.with_time_limit(STATUS_PATIENCE), &context.release).await?,
+        status: Status::read(&context.gfs.with_time_limit(STATUS_TIMEOUT), &context.release).await?,
         settings,
         cordoned_nodes: cordoned.iter().map(ResourceExt::name_any).collect(),
         now: Timestamp::now().as_second(),

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 const REQUEST: &[u8] = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
 /// A master without a majority takes two seconds to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// The page has some 100 KiB.
 const PAGE_BYTES_MAX: u64 = 16 << 20;
 /// A busy master may miss an answer. That should not interrupt the topics.
@@ -29,7 +29,7 @@ impl Leadership {
 
     pub(super) async fn wait_until(&mut self, leads: bool, period: Duration) {
         loop {
-            let page = timeout(PATIENCE, fetch_metrics(self.port)).await.ok().and_then(Result::ok);
+            let page = timeout(TIMEOUT, fetch_metrics(self.port)).await.ok().and_then(Result::ok);
             self.note(page.as_deref().and_then(says_it_leads));
             if self.leads == leads {
                 return;

@@ -11,7 +11,7 @@ use super::volumes::{Volumes, read_table};
 use crate::node::messages::csi::node_service_capability::{Rpc, rpc};
 use crate::node::messages::csi::volume_usage::Unit;
 use crate::node::messages::csi::{self, node_server};
-use crate::node::probe::PATIENCE;
+use crate::node::probe::TIMEOUT;
 use crate::node::volume_id::VolumeId;
 
 /// With `VolumeMountGroup` the kubelet leaves `fsGroup` to the driver, and doesn't walk over all files.
@@ -104,7 +104,7 @@ impl NodeService {
         if table.top_at(path).is_none_or(|top| !top.is_gfs) {
             return Err(Status::not_found(format!("no volume is mounted at {}", path.display())));
         }
-        let sizes = self.volumes.probe.call(path, PATIENCE, |path| Ok(rustix::fs::statvfs(path)?)).await;
+        let sizes = self.volumes.probe.call(path, TIMEOUT, |path| Ok(rustix::fs::statvfs(path)?)).await;
         let trouble = match &sizes {
             Ok(_) => (table.count_at(path) > 1).then(|| REBOUND.to_owned()),
             Err(_) if self.volumes.probe.is_dead(path).await => Some(DEAD.to_owned()),

@@ -24,9 +24,9 @@ use crate::node::probe::Probe;
 use crate::node::volume_id::VolumeId;
 
 /// How long a call waits for the cluster. The kubelet gives up after two minutes.
-const CLUSTER_PATIENCE: Duration = Duration::from_secs(60);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the end of a pod waits until its closed files are saved. After that they are saved in the background.
-const SAVE_PATIENCE: Duration = Duration::from_secs(10);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// What `fsGroup` adds to the mode of the top directory: set-gid, and all rights for the group.
 const GROUP_MODE: u32 = 0o2070;
 
@@ -108,7 +108,7 @@ impl Volumes {
         let is_read_only = target.is_read_only || staged.has_option("ro");
         if let Some(group) = group.filter(|_| !is_read_only) {
             let given =
-                self.probe.call(&target.staging, CLUSTER_PATIENCE, move |top| give_to_group(top, group));
+                self.probe.call(&target.staging, CLUSTER_TIMEOUT, move |top| give_to_group(top, group));
             given.await.map_err(|error| error_of_group(&error, group))?;
         }
         let table = read_table()?;
@@ -131,7 +131,7 @@ impl Volumes {
     pub(super) async fn unpublish(&self, volume: &VolumeId, path: &Path) -> Result<(), Status> {
         // With `fast_close`, the pod's successor on another node must find the files that this one has closed.
         if read_table()?.top_at(path).is_some_and(|top| top.is_gfs && !top.has_option("ro"))
-            && let Err(error) = self.probe.call(path, SAVE_PATIENCE, |top| File::open(top)?.sync_all()).await
+            && let Err(error) = self.probe.call(path, SAVE_TIMEOUT, |top| File::open(top)?.sync_all()).await
         {
             tracing::debug!(%volume, %error, "unpublishing without waiting for closed files");
         }

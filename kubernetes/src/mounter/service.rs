@@ -18,7 +18,7 @@ use crate::node::messages::mounter::{
 use crate::node::volume_id::VolumeId;
 
 /// How long a call waits. The kubelet gives up after two minutes, and would not show the reason then.
-const PATIENCE: Duration = Duration::from_secs(100);
+const TIMEOUT: Duration = Duration::from_secs(100);
 /// How often a waiting call looks at its volume.
 const POLL: Duration = Duration::from_millis(50);
 
@@ -128,7 +128,7 @@ async fn wait_for(
     delay: &str,
     outcome: fn(&Volume) -> Option<Result<(), Status>>,
 ) -> Result<(), Status> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         let result = outcome(&volume.lock());
         if let Some(result) = result {

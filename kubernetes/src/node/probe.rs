@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 
 /// How long a caller waits for what needs no cluster. A busy mount answers much sooner.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// So many threads may wait at one directory. Without a limit, a frozen mount would collect one for each scrape.
 const THREADS_MAX: usize = 16;
 /// A mount answers this attribute by itself, also while its cluster is down. `gfs stats` shows the same.
@@ -70,7 +70,7 @@ impl Probe {
             value.truncate(length);
             Ok(value)
         };
-        self.call(point, PATIENCE, read).await
+        self.call(point, TIMEOUT, read).await
     }
 
     /// Whether the mount's process has ended. One that is slow, or can't reach its cluster, is not dead.
@@ -95,7 +95,7 @@ mod tests {
             assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         }
         assert_eq!(probe.waiting.lock()[Path::new("/a")], THREADS_MAX);
-        assert_eq!(probe.call(Path::new("/b"), PATIENCE, |_| Ok(7)).await.unwrap(), 7);
+        assert_eq!(probe.call(Path::new("/b"), TIMEOUT, |_| Ok(7)).await.unwrap(), 7);
         frozen.close();
     }
 }

@@ -19,7 +19,7 @@ use crate::release::{Release, Role};
 /// The kubelet shows this file in the pod's status.
 const TERMINATION_MESSAGE: &str = "/dev/termination-log";
 /// After this time the container fails, so that the pod shows a problem. The kubelet starts it again.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_secs(3600);
 const TOKEN_POLL: Duration = Duration::from_millis(500);
 
 #[derive(clap::Subcommand)]
@@ -65,8 +65,8 @@ pub(crate) async fn run(args: Args) -> Result<()> {
             Args::Token { file } => wait_for_token(file).await,
         }
     };
-    let late = Error::TimedOut { what: "the wait that the log names".to_owned(), limit: PATIENCE };
-    timeout(PATIENCE, Box::pin(work)).await.unwrap_or(Err(late))
+    let late = Error::TimedOut { what: "the wait that the log names".to_owned(), limit: TIMEOUT };
+    timeout(TIMEOUT, Box::pin(work)).await.unwrap_or(Err(late))
 }
 
 async fn prepare_master(server: &Server, new_cluster: &first_master::NewCluster) -> Result<()> {

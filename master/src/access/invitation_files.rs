@@ -16,7 +16,7 @@ use crate::state::admin::access::{self, INVITATION_LIFETIME};
 const RENEW_AFTER: Duration = Duration::from_secs(6 * 3600);
 const _: () = assert!(RENEW_AFTER.as_millis() < INVITATION_LIFETIME.as_millis());
 const CHECK_PERIOD: Duration = Duration::from_millis(200);
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a failure to write the invitations, so that the warning does not flood the log.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -71,7 +71,7 @@ impl Access {
                 let request = request.clone();
                 async move { Ok(master.access().invite(request).await?.into_inner()) }
             };
-            let contact = masters.call(PATIENCE, invite).await?.contact.unwrap_or_default();
+            let contact = masters.call(TIMEOUT, invite).await?.contact.unwrap_or_default();
             let text = invitation.with_contact(&contact).to_text();
             self.environment
                 .workers

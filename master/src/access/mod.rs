@@ -4,7 +4,7 @@
 //! May use: `audit`, `identity`, `raft`, `state`.
 
 mod invitation_files;
-mod known_authorities;
+mod known_cas;
 mod start;
 
 use std::collections::{BTreeMap, HashMap};
@@ -26,7 +26,7 @@ use crate::state::admin::access;
 use crate::state::lookup::read;
 use crate::state::schema::access::AccessSettings;
 
-pub(crate) use known_authorities::{LISTED_USERS_MAX, Programs, QUESTION_PERIOD_MAX};
+pub(crate) use known_cas::{LISTED_USERS_MAX, Programs, QUESTION_PERIOD_MAX};
 pub(crate) use start::{enroll_restored_master, open_gate};
 
 /// How often this master checks the validity dates of its certificates.
@@ -166,7 +166,7 @@ impl Access {
     }
 
     /// How long ago this master first saw `epoch`, the counter that is raised to revoke all older passes.
-    pub(crate) fn age_of_pass_epoch(&self, epoch: u64) -> Duration {
+    pub(crate) fn age_of_chunk_token_epoch(&self, epoch: u64) -> Duration {
         let now = self.environment.clock.moment();
         let mut seen = self.pass_epoch.lock();
         if seen.0 != epoch {

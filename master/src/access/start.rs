@@ -18,8 +18,8 @@ use crate::raft::{NodeConfig, StartMode};
 use crate::state::lookup::volumes::own_volume;
 
 /// How long a new master waits for its invitation and for the other masters, which may be starting, too.
-const PATIENCE: Duration = Duration::from_secs(120);
-const ASK_PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(120);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many times the masters may refuse an invitation from a file, and the pause before the file is read again.
 const REFUSALS_MAX: u32 = 3;
 const REREAD_PAUSE: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ impl Access {
             if !self.gate.has_certificate() || self.node.read_index().await.is_ok() {
                 continue;
             }
-            let Some(master) = self.find_master_of_another_authority(plain).await else { continue };
+            let Some(master) = self.find_master_of_another_ca(plain).await else { continue };
             let now = self.environment.clock.moment();
             if let Err(error) = self.enroll_again(source, plain).await
                 && warned_at.is_none_or(|at| now.since(at) >= REMINDER)
@@ -53,7 +53,7 @@ impl Access {
         }
     }
 
-    async fn find_master_of_another_authority(&self, plain: &Environment) -> Option<String> {
+    async fn find_master_of_another_ca(&self, plain: &Environment) -> Option<String> {
         let net = self.gate.net_for_the_log(plain.net.clone());
         for member in self.node.membership().into_iter().filter(|member| member.id != self.node.id()) {
             if net
@@ -68,7 +68,7 @@ impl Access {
     }
 
     async fn enroll_again(&self, source: &InvitationSource, plain: &Environment) -> Result<()> {
-        let invitation = source.load()?.filter(|invitation| is_of_another_authority(invitation, &self.gate));
+        let invitation = source.load()?.filter(|invitation| is_of_another_ca(invitation, &self.gate));
         let invitation =
             invitation.ok_or_else(|| Error::bad_argument("this master has no new invitation"))?;
         let root = own_volume(&self.node.view())?.map_or(self.node.cluster(), |own| own.root_cluster);
@@ -77,7 +77,7 @@ impl Access {
     }
 }
 
-fn is_of_another_authority(invitation: &Invitation, gate: &Gate) -> bool {
+fn is_of_another_ca(invitation: &Invitation, gate: &Gate) -> bool {
     !invitation.authorities.iter().any(|authority| gate.certified_by().contains(authority))
 }
 
@@ -128,7 +128,7 @@ pub(crate) async fn open_gate(
     }
     let applicant = new_master(masters);
     let enroll = async |invitation: Invitation| {
-        if !is_of_another_authority(&invitation, &gate) {
+        if !is_of_another_ca(&invitation, &gate) {
             return Ok(());
         }
         access::enroll(&gate, environment, &applicant, Some(&invitation), &invitation.authorities).await
@@ -143,7 +143,7 @@ pub(crate) async fn open_gate(
         }
         return Ok(gate);
     }
-    let mut backoff = Backoff::new(environment, PATIENCE);
+    let mut backoff = Backoff::new(environment, TIMEOUT);
     let mut has_warned = false;
     let mut refusals = 0;
     loop {
@@ -151,7 +151,7 @@ pub(crate) async fn open_gate(
             (Some(invitation), _) => enroll(invitation).await,
             (None, InvitationSource::File(path)) if !gate.has_certificate() => {
                 let masters = MasterChannel::new(environment, masters)?;
-                masters.identify_cluster(ASK_PATIENCE).await.map(drop).map_err(|error| {
+                masters.identify_cluster(ASK_TIMEOUT).await.map(drop).map_err(|error| {
                     if matches!(error, Error::NotLoggedIn { .. }) {
                         let path = path.display();
                         Error::unavailable(format!(

@@ -6,8 +6,8 @@ use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 
 use super::{Cluster, chunk_health, is_only_in_trash};
-use crate::plan::findings::ChunkFaults;
 use crate::plan::health::Health;
+use crate::plan::health_checks::ChunkFaults;
 use crate::state::View;
 use crate::state::lookup::read;
 

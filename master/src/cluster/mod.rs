@@ -55,7 +55,7 @@ const DELETION_BACKLOG_MAX: usize = DENIED_MAX / 2;
 const _: () = assert!(DELETION_BACKLOG_LONG < DELETION_BACKLOG_MAX);
 /// If a server's deletions have failed for this long, its backlog no longer delays the removal of expired trash.
 /// An operator has to look at that server.
-pub(crate) const DELETION_PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often each server's count of recently placed replicas is halved, so that old placements fade.
 const RECENT_HALVING: Duration = Duration::from_secs(10);
 
@@ -209,10 +209,10 @@ impl Cluster {
         Ok(server.denied.iter().map(|handle| handle.raw()).collect())
     }
 
-    /// The backlog of the live servers. Ignores servers whose deletions have been failing for `DELETION_PATIENCE`.
+    /// The backlog of the live servers. Ignores servers whose deletions have been failing for `DELETION_TIMEOUT`.
     pub(crate) fn deletion_backlog(&self, now: Moment) -> DeletionBacklog {
         let refuses_deletions = |server: &Server| {
-            server.deletions_failing_since.is_some_and(|since| now.since(since) >= DELETION_PATIENCE)
+            server.deletions_failing_since.is_some_and(|since| now.since(since) >= DELETION_TIMEOUT)
         };
         let servers =
             self.servers.values().filter(|server| server.is_alive(now) && !refuses_deletions(server));

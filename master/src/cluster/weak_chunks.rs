@@ -9,7 +9,7 @@ use gfs_proto::time::{Moment, UnixMs};
 use super::handle_map::{Packable, PackedMap, PackedSet};
 use super::{Cluster, SILENCE, Server};
 use crate::plan::repair::RepairRank;
-use crate::state::lookup::{editions, read};
+use crate::state::lookup::{file_versions, read};
 use crate::state::{Chunk, Entry, View};
 
 /// Chunks that become weak within this time share one `since`. Each further value costs some hundred bytes.
@@ -75,7 +75,7 @@ pub(super) struct MiscountedChunks {
 /// Whether a chunk belongs only to a deleted file.
 pub(crate) fn is_only_in_trash(view: &dyn View, handle: ChunkHandle) -> bool {
     let is_deleted = |file: Entry| {
-        read::path_of_entry(view, &file) == Ok(None) && editions::is_kept(view, &file) == Ok(false)
+        read::path_of_entry(view, &file) == Ok(None) && file_versions::is_kept(view, &file) == Ok(false)
     };
     read::chunk(view, handle)
         .is_ok_and(|chunk| chunk.references == 1 && read::entry(view, chunk.file).is_ok_and(is_deleted))

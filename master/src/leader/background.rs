@@ -216,7 +216,7 @@ impl Duties {
             }),
             ticking!("locks", ENDED_HOLDERS_PERIOD, duties.ended_holders.free_fenced(&parts.context).await),
             ticking!("events", OLD_EVENTS_PERIOD, duties.old_events.trim(&parts.context).await),
-            ticking!("level", EXPIRY_PERIOD, node.raise_to_common_level().await.map(drop)),
+            ticking!("level", EXPIRY_PERIOD, node.raise_to_common_cluster_version().await.map(drop)),
         );
     }
 

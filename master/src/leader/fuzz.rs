@@ -28,7 +28,7 @@ const SERVERS: u64 = 4;
 /// Maximum number of actions that the leader takes for one input.
 const STEPS_MAX: usize = 16;
 /// Time limit for one action.
-const PATIENCE: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Chunkservers that give arbitrary answers, soon or late. They also check the leader: each member of a lease
 /// must have said that it stored the version, and no server may be activated before the confirm.
@@ -205,11 +205,11 @@ pub(crate) fn answers(data: &[u8]) {
                 break;
             }
             let work = step(&stage, &parts, &duties, &servers, first, number);
-            let (ended, _) = stage.during(tokio::time::timeout(PATIENCE, work)).await;
+            let (ended, _) = stage.during(tokio::time::timeout(TIMEOUT, work)).await;
             assert!(ended.is_ok(), "the leader waits for ever");
         }
         stage.reign.over.cancel();
-        assert!(tokio::time::timeout(PATIENCE, parts.wait_for_tasks()).await.is_ok(), "a grant never ends");
+        assert!(tokio::time::timeout(TIMEOUT, parts.wait_for_tasks()).await.is_ok(), "a grant never ends");
     });
 }
 

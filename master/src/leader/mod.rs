@@ -78,8 +78,8 @@ impl Leader {
     }
 
     /// Fails unless all masters know the commands of this cluster version.
-    pub(crate) fn check_level(&self, version: u32) -> Result<()> {
-        shared::cluster_version::check_level(&*self.parts.context.log, version)
+    pub(crate) fn check_cluster_version(&self, version: u32) -> Result<()> {
+        shared::cluster_version::check_cluster_version(&*self.parts.context.log, version)
     }
 
     /// Sets the reign without starting its background work.

@@ -10,7 +10,7 @@ use gfs_proto::time::{Clock, Moment};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 
-use crate::plan::findings::FailingTask;
+use crate::plan::health_checks::FailingTask;
 
 /// A task is failing if it has had nothing but errors for this long. Tasks fail for some seconds when a server is lost.
 pub(crate) const FAILING_AFTER: Duration = Duration::from_secs(15);

@@ -1,11 +1,11 @@
 //! What a master remembers for the overview of the cluster: traffic, the history of findings, and what others have
 //! reported. Every master and shadow has it, so the next leader goes on with the same curves and dates. None of it is in
-//! the log. `plan/findings/` judges, and `service/admin/overview.rs` measures and answers.
+//! the log. `plan/health_checks/` judges, and `service/admin/overview.rs` measures and answers.
 //!
 //! May use: `plan`, `state`.
 
-pub(crate) mod finding_history;
 pub(crate) mod full_quotas;
+pub(crate) mod health_check_history;
 pub(crate) mod master_reports;
 pub(crate) mod traffic_meter;
 
@@ -19,7 +19,7 @@ use gfs_proto::time::Moment;
 use gfs_proto::volume::Group;
 use parking_lot::Mutex;
 
-use crate::plan::findings::{HeardVolume, WebhookFacts};
+use crate::plan::health_checks::{HeardVolume, WebhookFacts};
 
 /// An overview, and the details from which the leader has made it.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct OverviewState {
     /// The calls of clients to this master.
     pub(crate) own_traffic: TrafficCounters,
     pub(crate) traffic: Mutex<traffic_meter::TrafficMeter>,
-    pub(crate) history: Mutex<finding_history::FindingHistory>,
+    pub(crate) history: Mutex<health_check_history::HealthCheckHistory>,
     pub(crate) reports: Mutex<master_reports::MasterReports>,
     pub(crate) quotas: Mutex<full_quotas::RefusingQuotas>,
 }

@@ -6,10 +6,10 @@
 
 pub(crate) mod copy_limits;
 pub(crate) mod drain_space;
-pub(crate) mod findings;
 pub(crate) mod garbage;
 pub(crate) mod grant_members;
 pub(crate) mod health;
+pub(crate) mod health_checks;
 pub(crate) mod placement;
 pub(crate) mod rebalance;
 pub(crate) mod repair;

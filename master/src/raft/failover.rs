@@ -38,7 +38,7 @@ const GAP_MEMORY: Duration = Duration::from_secs(600);
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
 /// When a voter is asked whether the leader is gone and doesn't think so yet, it waits this long before it answers no.
 /// All voters notice a kill at nearly the same time, so with this wait they get the same answers and pick one successor.
-const VERDICT_PATIENCE: Duration = Duration::from_millis(20);
+const VERDICT_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The newest message of a leader.
 #[derive(Clone, Debug)]
@@ -140,7 +140,7 @@ impl Succession {
         } else {
             let mut verdict = self.verdict.subscribe();
             let reached = verdict.wait_for(|verdict| *verdict == Some(vote));
-            timeout(VERDICT_PATIENCE, reached).await.is_ok_and(|reached| reached.is_ok())
+            timeout(VERDICT_TIMEOUT, reached).await.is_ok_and(|reached| reached.is_ok())
         };
         GoneReply::new(is_gone, self.last_log_id())
     }
@@ -219,12 +219,12 @@ impl Succession {
 
     /// Asks the other voters once. One that reaches its verdict later asks for itself.
     async fn elect_if_majority_agrees(&self, vote: Vote, own_id: u64, membership: &Membership) {
-        let patience = 2 * self.timers.heartbeat;
+        let time_limit = 2 * self.timers.heartbeat;
         let leader = vote.leader_id.voted_for;
         let others = membership.voter_ids().filter(|voter| ![own_id, leader].contains(voter));
         let answers = others.map(|voter| async move {
             let connection = self.clients.shared_connection(voter, membership.get_node(&voter)?);
-            let reply = timeout(patience, connection.ask_if_gone(vote)).await.ok()?.ok()?;
+            let reply = timeout(time_limit, connection.ask_if_gone(vote)).await.ok()?.ok()?;
             reply.is_gone.then(|| (voter, reply.last_log_id()))
         });
         let own = (own_id, self.last_log_id());
@@ -240,7 +240,7 @@ impl Succession {
         let was_sent = match membership.get_node(&successor).filter(|_| successor != own_id) {
             Some(node) => {
                 let mut connection = self.clients.shared_connection(successor, node);
-                connection.transfer_leader(request, RPCOption::new(patience)).await.is_ok()
+                connection.transfer_leader(request, RPCOption::new(time_limit)).await.is_ok()
             }
             None => self.raft.handle_transfer_leader(request).await.is_ok(),
         };
@@ -276,7 +276,7 @@ async fn collect_agreement(
         let Some(answer) = answers.next().await else { return agreed };
         agreed.extend(answer);
     }
-    let late: Vec<_> = answers.take_until(sleep(VERDICT_PATIENCE)).collect().await;
+    let late: Vec<_> = answers.take_until(sleep(VERDICT_TIMEOUT)).collect().await;
     agreed.extend(late.into_iter().flatten());
     agreed
 }
@@ -344,7 +344,7 @@ mod tests {
         let began = tokio::time::Instant::now();
         let agreed = collect_agreement((2, None), answers, &membership).await;
         assert_eq!(agreed.into_keys().collect::<Vec<_>>(), [2, 3, 4, 5, 6]);
-        assert_eq!(began.elapsed(), Duration::from_millis(50) + VERDICT_PATIENCE);
+        assert_eq!(began.elapsed(), Duration::from_millis(50) + VERDICT_TIMEOUT);
     }
 
     #[test]

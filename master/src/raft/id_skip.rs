@@ -21,7 +21,7 @@ use super::transport::network::Network;
 use crate::state::{Command, Proposal};
 
 /// How long a new leader waits for all members to report that they know `SkipIds`. A dead member never does.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Skips ids as soon as this master leads, unless its ids are safe. `all_know_skip_ids` tells whether all masters know
@@ -69,7 +69,7 @@ async fn skip_ids(raft: &Raft, clock: &GroupClock, all_know_skip_ids: &impl Fn()
             tokio::time::sleep(PAUSE).await;
         }
     };
-    if tokio::time::timeout(PATIENCE, all_reported).await.is_err() {
+    if tokio::time::timeout(TIMEOUT, all_reported).await.is_err() {
         // Go on without skipping. Assume a rolling upgrade, in which no state was restored from an older copy.
         tracing::warn!(
             "can't skip ids that may be in use: a master is silent, runs an older release or holds the cluster version"

@@ -16,9 +16,9 @@ use crate::state::schema::codec::decode;
 use crate::state::schema::volumes::NewVolume;
 
 /// How long the root group may take, for example to elect a leader.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a further master waits for its volume, whose first master may be starting, too.
-const JOIN_PATIENCE: Duration = Duration::from_secs(120);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What the state of a restored group says about its volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,7 +57,7 @@ async fn add(
         let request = request.clone();
         async move { Ok(master.volumes().add(request).await.map_err(explain)?.into_inner()) }
     };
-    let reply = MasterChannel::new(environment, masters)?.call(PATIENCE, add).await.map_err(advise)?;
+    let reply = MasterChannel::new(environment, masters)?.call(TIMEOUT, add).await.map_err(advise)?;
     decode(&reply.beginning)
         .map_err(|error| Error::internal(format!("can't read the root group's answer: {error}")))
 }
@@ -101,7 +101,7 @@ pub(super) async fn find_masters(volume: &VolumeStart, environment: &Environment
     let list = |master: Master| async move {
         Ok(master.volumes().list(pb::ListVolumesRequest {}).await.map_err(explain)?.into_inner())
     };
-    let mut backoff = Backoff::new(environment, JOIN_PATIENCE);
+    let mut backoff = Backoff::new(environment, JOIN_TIMEOUT);
     let mut has_warned = false;
     loop {
         let listed = root.call(backoff.remaining(), list).await.map_err(advise)?.volumes;

@@ -234,26 +234,30 @@ impl Node {
     /// # Errors
     /// [`Error::NotUpgraded`] names what keeps the version lower.
     pub async fn require_level(&self, level: u32) -> Result<()> {
-        if self.try_reach_level(level).await? { Ok(()) } else { Err(self.version_too_low_error(level)) }
+        if self.try_reach_cluster_version(level).await? {
+            Ok(())
+        } else {
+            Err(self.version_too_low_error(level))
+        }
     }
 
     /// Like [`Node::require_level`], for callers that must not wait for a silent master: that gives [`Error::NotUpgraded`], too.
     pub async fn require_level_now(&self, level: u32) -> Result<()> {
-        if self.try_reach_level(level).await? {
+        if self.try_reach_cluster_version(level).await? {
             return Ok(());
         }
         let error = self.version_too_low_error(level);
         Err(if let Error::Unavailable { what } = error { Error::NotUpgraded { what } } else { error })
     }
 
-    async fn try_reach_level(&self, level: u32) -> Result<bool> {
+    async fn try_reach_cluster_version(&self, level: u32) -> Result<bool> {
         if level == 0 || read::cluster_level(&self.view())? >= level {
             return Ok(true);
         }
-        Box::pin(self.try_raise_level_to(level)).await
+        Box::pin(self.try_raise_cluster_version_to(level)).await
     }
 
-    async fn try_raise_level_to(&self, level: u32) -> Result<bool> {
+    async fn try_raise_cluster_version_to(&self, level: u32) -> Result<bool> {
         // After `NotUpgraded` a client tries an older call with a new request id. That is safe only if no earlier
         // leader has applied the command. So only the leader refuses, and only with the newest state.
         let leadership = self.inner.leadership.borrow().clone();
@@ -261,12 +265,13 @@ impl Node {
             return Err(Error::NotLeader { leader: leadership.leader.map(|(_, address)| address) });
         }
         self.read_index().await?;
-        Ok(read::cluster_level(&self.view())? >= level || self.raise_to_common_level().await? >= level)
+        Ok(read::cluster_level(&self.view())? >= level
+            || self.raise_to_common_cluster_version().await? >= level)
     }
 
     /// Raises the cluster version to the highest one that every master allows, as after an upgrade. Returns the
     /// cluster version afterwards.
-    pub(crate) async fn raise_to_common_level(&self) -> Result<u32> {
+    pub(crate) async fn raise_to_common_cluster_version(&self) -> Result<u32> {
         let (present, common) = (read::cluster_level(&self.view())?, self.common_level());
         if common > present {
             let raise = Proposal::internal(self.date().await, Command::RaiseLevel { level: common });

@@ -29,8 +29,8 @@ use super::transport::message::{
 const RECEIVE_MAX: usize = 2;
 /// How long the answer to a heartbeat waits for earlier entries to be synced. It must be shorter than
 /// [`Timers::heartbeat`](super::Timers): leaders wait that long for an answer.
-const SYNC_PATIENCE: Duration = Duration::from_millis(20);
-const _: () = assert!(SYNC_PATIENCE.as_millis() < HEARTBEAT_DEFAULT.as_millis());
+const SYNC_TIMEOUT: Duration = Duration::from_millis(20);
+const _: () = assert!(SYNC_TIMEOUT.as_millis() < HEARTBEAT_DEFAULT.as_millis());
 
 pub struct RaftService {
     raft: Raft,
@@ -111,7 +111,7 @@ impl RaftService {
             tokio::select! {
                 biased;
                 response = &mut appending => return response.map_err(stopped_status),
-                () = tokio::time::sleep(SYNC_PATIENCE) => {}
+                () = tokio::time::sleep(SYNC_TIMEOUT) => {}
             }
             if let Some(log) = self.log.upgrade()
                 && log.is_newest_durable_vote(&vote)

@@ -39,14 +39,14 @@ use super::transport::shared_rounds::RequestCoalescer;
 use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, tasks};
 use crate::identity::{DataDir, MemberIdentity};
 use crate::state::lookup::read;
-use crate::state::schema::command::{LEVEL, VOLUMES_LEVEL, check_level_is_known};
+use crate::state::schema::command::{LEVEL, VOLUMES_LEVEL, check_cluster_version_is_known};
 use crate::state::schema::volumes::NewVolume;
 use crate::state::{Command, Proposal, Rejected};
 
 /// Timeout for the first command of a new cluster.
-pub(super) const BOOTSTRAP_PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a new member retries to join.
-const JOIN_PATIENCE: Duration = Duration::from_secs(120);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a new member logs a warning that says why it can't join yet.
 const JOIN_REMINDER: Duration = Duration::from_secs(5);
 /// A leader that no quorum has answered for this long sends heartbeats less often. Otherwise, in a partial network
@@ -127,7 +127,7 @@ fn open_stores(
         if lost { data_dir.lost_log_error() } else { Error::unavailable(error) }
     })?;
     let state = StateStore::open(&data_dir.state_dir(), cache_bytes, workers).map_err(Error::unavailable)?;
-    check_level_is_known(read::cluster_level(&state.view())?).map_err(Error::bad_argument)?;
+    check_cluster_version_is_known(read::cluster_level(&state.view())?).map_err(Error::bad_argument)?;
     let (applied, _) = state.last_applied();
     // After a power cut, the state may be ahead of the log: this node can apply committed entries before it
     // has synced them to its own log. openraft then purges the log up to the last applied entry, so a
@@ -387,7 +387,7 @@ async fn propose_at_first_start(
     command: Command,
     environment: &Environment,
 ) -> Result<()> {
-    let mut backoff = Backoff::new(environment, BOOTSTRAP_PATIENCE);
+    let mut backoff = Backoff::new(environment, BOOTSTRAP_TIMEOUT);
     loop {
         let proposal = Proposal::internal(environment.clock.wall(), command.clone());
         match propose(&inner.raft, &proposal).await {
@@ -417,7 +417,7 @@ async fn ask_to_join(
         IdSkipState::new(false),
         OwnReleaseAndVersionLimit::default(),
     );
-    let mut backoff = Backoff::new(environment, JOIN_PATIENCE);
+    let mut backoff = Backoff::new(environment, JOIN_TIMEOUT);
     let mut hint: Option<String> = None;
     let mut turn = 0;
     let mut warned_at = environment.clock.moment();

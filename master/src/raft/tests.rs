@@ -19,7 +19,7 @@ mod torn_writes;
 use std::time::Duration;
 
 use super::Node;
-use group::PATIENCE;
+use group::TIMEOUT;
 
 /// Asks the leader for its read index, as every follower does five times a second. Retries, because the
 /// leader may be changing.
@@ -29,5 +29,5 @@ async fn ask(node: &Node) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, asking).await.expect("a leader answers in time");
+    tokio::time::timeout(TIMEOUT, asking).await.expect("a leader answers in time");
 }

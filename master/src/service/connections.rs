@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     /// Time limit of each step. It is long, because the machine may be busy.
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
 
     /// A listener that admits one connection at a time, and its address.
     async fn one_place(silence_max: Duration) -> (impl Stream<Item = io::Result<Connection>>, SocketAddr) {
@@ -105,11 +105,11 @@ mod tests {
 
     #[tokio::test]
     async fn open_connections_count_against_the_limit() {
-        let (connections, address) = one_place(PATIENCE).await;
+        let (connections, address) = one_place(TIMEOUT).await;
         let mut connections = std::pin::pin!(connections);
         let mut first = TcpStream::connect(address).await.unwrap();
         first.write_all(b"PRI * and more").await.unwrap();
-        let mut taken = timeout(PATIENCE, connections.next()).await.unwrap().unwrap().unwrap();
+        let mut taken = timeout(TIMEOUT, connections.next()).await.unwrap().unwrap().unwrap();
         let mut said = [0; 14];
         taken.read_exact(&mut said).await.unwrap();
         assert_eq!(&said, b"PRI * and more");
@@ -121,11 +121,11 @@ mod tests {
                 ended = second.read(&mut said) => ended,
             }
         };
-        assert!(matches!(timeout(PATIENCE, refused).await.unwrap(), Ok(0) | Err(_)));
+        assert!(matches!(timeout(TIMEOUT, refused).await.unwrap(), Ok(0) | Err(_)));
         drop(taken);
         let mut third = TcpStream::connect(address).await.unwrap();
         third.write_all(b"PRI *").await.unwrap();
-        timeout(PATIENCE, connections.next()).await.unwrap().unwrap().unwrap();
+        timeout(TIMEOUT, connections.next()).await.unwrap().unwrap().unwrap();
     }
 
     #[tokio::test]
@@ -143,6 +143,6 @@ mod tests {
                 }
             }
         };
-        timeout(PATIENCE, speaks).await.unwrap().unwrap().unwrap();
+        timeout(TIMEOUT, speaks).await.unwrap().unwrap().unwrap();
     }
 }

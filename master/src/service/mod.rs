@@ -14,7 +14,7 @@ mod locks;
 mod members;
 mod messages;
 mod monitor;
-mod trails;
+mod traces;
 mod volumes;
 
 use std::sync::Arc;
@@ -56,7 +56,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
 
 use clients::caller::SearchedDirectories;
-use clients::claims::ClaimHolders;
+use clients::delegations::DelegationHolders;
 use locks::queues::LockQueues;
 use messages::refusal::Refusal;
 
@@ -77,10 +77,10 @@ const STREAMS_MAX: u32 = 4096;
 /// Maximum number of claimed directories that one call takes back from other clients. Then the caller must retry.
 const RECALLS_MAX: usize = 4;
 /// How long a lookup waits until this master has applied the log up to the index that the client has seen.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(1);
-const _: () = assert!(CATCH_UP_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const _: () = assert!(CATCH_UP_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// How long open calls may continue after the master was told to stop.
-const STOP_PATIENCE: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -104,15 +104,15 @@ pub(crate) struct Service {
     calls: Arc<Semaphore>,
     /// Lets only one call at a time read the whole state.
     hashing: Arc<Semaphore>,
-    last_issuer: Arc<clients::passes::LastIssuer>,
+    last_issuer: Arc<clients::chunk_tokens::LastIssuer>,
     /// The last moment at which this master's state was known to be the newest.
     fresh_at: Arc<Mutex<Option<Moment>>>,
-    claim_holders: Arc<ClaimHolders>,
+    delegation_holders: Arc<DelegationHolders>,
     lock_queues: Arc<LockQueues>,
     watchers: Arc<events::watchers::Watchers>,
     searched: Arc<SearchedDirectories>,
     notebook: Arc<Notebook>,
-    told: Arc<Mutex<trails::Told>>,
+    told: Arc<Mutex<traces::Told>>,
     overview: Arc<OverviewState>,
     volumes: Arc<volumes::VolumeMemory>,
 }
@@ -139,7 +139,7 @@ impl Service {
             hashing: Arc::new(Semaphore::new(1)),
             last_issuer: Arc::default(),
             fresh_at: Arc::default(),
-            claim_holders: Arc::default(),
+            delegation_holders: Arc::default(),
             lock_queues: Arc::default(),
             watchers: Arc::default(),
             searched: Arc::default(),
@@ -171,7 +171,7 @@ impl Service {
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let drafts = DraftsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let diagnosis = DiagnosisServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
-        let claims = ClaimsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let delegations = ClaimsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let locks = LocksServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let events = EventsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let servers = ServersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -190,7 +190,7 @@ impl Service {
             .add_service(InterceptedService::new(drafts, check))
             .add_service(InterceptedService::new(diagnosis, check))
             .add_service(ProcessService::for_server(Arc::new(self.clone())))
-            .add_service(InterceptedService::new(claims, check))
+            .add_service(InterceptedService::new(delegations, check))
             .add_service(InterceptedService::new(locks, check))
             .add_service(InterceptedService::new(events, check))
             .add_service(InterceptedService::new(checks, check))
@@ -226,7 +226,7 @@ impl Service {
             server.serve_with_incoming_shutdown(services, connections, stop.clone().cancelled_owned());
         tokio::select! {
             served = serving => served.map_err(Error::unavailable),
-            () = async { stop.cancelled().await; tokio::time::sleep(STOP_PATIENCE).await; } => Ok(()),
+            () = async { stop.cancelled().await; tokio::time::sleep(STOP_TIMEOUT).await; } => Ok(()),
         }
     }
 
@@ -282,7 +282,7 @@ impl Service {
             match applied {
                 Err(Rejected::Claimed { directory, client }) if recalls < RECALLS_MAX => {
                     recalls += 1;
-                    self.recall_claim(directory, client).await?;
+                    self.recall_delegation(directory, client).await?;
                 }
                 Err(Rejected::Unfinished { file, .. }) if no_leases.is_none() => {
                     no_leases = Some(Box::pin(self.finish_file(file)).await?);
@@ -355,8 +355,7 @@ impl Service {
             return Ok(());
         }
         let mut applied = self.node.watch_applied_index();
-        let caught_up =
-            tokio::time::timeout(CATCH_UP_PATIENCE, applied.wait_for(|applied| *applied >= floor));
+        let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, applied.wait_for(|applied| *applied >= floor));
         match caught_up.await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Error::TooOld { applied: self.node.view().applied() }),
@@ -369,7 +368,7 @@ impl Service {
 
     /// Checks that this master leads, and that the cluster has this version. Each proposal checks its own level, so
     /// this is only for calls that do other work first.
-    async fn require_leader_at_level(&self, version: u32) -> Result<()> {
+    async fn require_leader_at_version(&self, version: u32) -> Result<()> {
         self.leader.require_leadership()?;
         self.node.require_level(version).await
     }

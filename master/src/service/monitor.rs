@@ -13,13 +13,13 @@ use metrics::gauge;
 
 use super::{CALLS_MAX, Service};
 use crate::overview::Measured;
-use crate::plan::findings::HeardVolume;
+use crate::plan::health_checks::HeardVolume;
 use crate::state::lookup::volumes::own_volume;
 
 /// A master whose state is older than this is not ready to answer lookups.
 const AGE_MAX: Duration = Duration::from_secs(3);
 /// Prometheus gets the other metrics even if the leader has lost its majority.
-const MEASURE_PATIENCE: Duration = Duration::from_secs(2);
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Monitored for Service {
     fn update_gauges(&self) -> BoxFuture<'_, ()> {
@@ -34,7 +34,7 @@ impl Monitored for Service {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));
             }
             gauge!("gfs_watchers").set(gauge_value(self.watchers.count() as u64));
-            let measured = tokio::time::timeout(MEASURE_PATIENCE, self.measure_as_leader()).await;
+            let measured = tokio::time::timeout(MEASURE_TIMEOUT, self.measure_as_leader()).await;
             let measured = measured.ok().and_then(Result::ok);
             // A leader that has lost its majority does not step down.
             let leads = leadership.leading && (measured.is_some() || self.reaches_leader());
@@ -51,8 +51,8 @@ impl Monitored for Service {
             match measured {
                 Some(measured) => update_cluster_metrics(&measured),
                 // A former leader must not go on showing its findings. Each master knows whether it reaches a leader.
-                None if self.reaches_leader() => update_finding_metrics(&[]),
-                None => update_finding_metrics(&[Finding::new(Light::NoLeader, Color::Red, "")]),
+                None if self.reaches_leader() => update_health_check_metrics(&[]),
+                None => update_health_check_metrics(&[Finding::new(Light::NoLeader, Color::Red, "")]),
             }
         }
         .boxed()
@@ -99,7 +99,7 @@ impl Service {
 }
 
 /// For each kind of finding, its worst color: 0 green, 1 grey, 2 yellow, 3 red.
-fn update_finding_metrics(findings: &[Finding]) {
+fn update_health_check_metrics(findings: &[Finding]) {
     for light in Light::ALL {
         let worst = findings.iter().filter(|finding| finding.is(*light)).map(|finding| finding.color).max();
         gauge!("gfs_finding", "light" => light.name()).set(worst.unwrap_or_default());
@@ -120,7 +120,7 @@ fn update_task_metrics(overview: &ClusterOverview) {
 fn update_cluster_metrics(measured: &Measured) {
     let Measured { overview, details, volumes, .. } = measured;
     let Some(status) = &details.status else { return };
-    update_finding_metrics(&overview.findings);
+    update_health_check_metrics(&overview.findings);
     update_group_metrics(measured);
     update_volume_metrics(volumes);
     let is_counted = |heard: &HeardVolume| heard.current().is_some_and(|now| now.chunks_below_goal.is_some());

@@ -23,7 +23,7 @@ use super::connections::{SILENCE_MAX, accept_connections};
 use super::is_fresh_enough;
 use crate::{MasterConfig, Start, run};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A fake chunkserver that accepts every order and records it.
 #[derive(Clone, Default)]
@@ -133,7 +133,7 @@ impl Stage {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, patient).await.unwrap()
+        tokio::time::timeout(TIMEOUT, patient).await.unwrap()
     }
     async fn session(&self) -> u64 {
         let nonce = vec![7; 16];
@@ -144,7 +144,7 @@ impl Stage {
     }
     async fn end(self) {
         self.stop.cancel();
-        tokio::time::timeout(PATIENCE, self.running).await.unwrap().unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, self.running).await.unwrap().unwrap().unwrap();
     }
 }
 
@@ -187,7 +187,7 @@ async fn master_serves_clients_and_survives_garbage() {
     garbage.write_all(&[0xfe; 4096]).await.unwrap();
     let mut answer = Vec::new();
     // The master may close the connection with or without an error.
-    drop(tokio::time::timeout(PATIENCE, garbage.read_to_end(&mut answer)).await.unwrap());
+    drop(tokio::time::timeout(TIMEOUT, garbage.read_to_end(&mut answer)).await.unwrap());
 
     let list = pb::ListRequest { path: "/a".into(), ..Default::default() };
     let listed = master.list(list).await.unwrap().into_inner();
@@ -341,7 +341,7 @@ async fn wait_until_validated(stage: &Stage, server: u64) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, validated).await.unwrap();
+    tokio::time::timeout(TIMEOUT, validated).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -449,7 +449,7 @@ async fn only_lookups_of_old_state_work_without_a_quorum() {
         }
     };
     stage.patiently(status).await.unwrap();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !heartbeat(&stage, server, 1).await.leader {
         assert!(tokio::time::Instant::now() < deadline, "the master never answers as the leader");
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -31,9 +31,9 @@ use tonic::service::Routes;
 
 /// How long to listen, and to wait for answers. A leader calls all masters ten times a second, a chunkserver
 /// twice a second, and masters without a leader call each other about once a second.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for running calls when the check ends.
-const CLOSE_PATIENCE: Duration = Duration::from_millis(200);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of connections that wait to be served.
 const CONNECTIONS_MAX: usize = 64;
@@ -83,11 +83,11 @@ pub(crate) async fn check_no_cluster_at_address(
         found = found_receiver.recv() => found,
         found = ask_known_masters(address, known, environment) => Some(found),
         found = accept_connections(listener, connections) => Some(found),
-        () = sleep(PATIENCE) => None,
+        () = sleep(TIMEOUT) => None,
     };
     // Close the connections: later calls must reach the master itself.
     stop.cancel();
-    if timeout(CLOSE_PATIENCE, serving).await.is_err() {
+    if timeout(CLOSE_TIMEOUT, serving).await.is_err() {
         tracing::debug!("a caller does not close its connection");
     }
     let Some(ExistingCluster { cluster, server }) = found else { return Ok(()) };
@@ -171,7 +171,7 @@ fn cluster_of_request(body: &[u8]) -> Option<ClusterId> {
 async fn ask_known_masters(address: &str, known: &[String], environment: &Environment) -> ExistingCluster {
     let others = known.iter().filter(|master| *master != address);
     let asked = others.map(|master| async move {
-        let channel = net::channel(environment.net.clone(), master, PATIENCE).ok()?;
+        let channel = net::channel(environment.net.clone(), master, TIMEOUT).ok()?;
         let server = format!("the master at {master}");
         let is_sought = known.iter().any(|master| master == address);
         let reply = match MasterClient::new(channel).leader(pb::LeaderRequest {}).await.map_err(Error::from) {

@@ -13,7 +13,7 @@ use super::lookup::{path_walk, permissions, read};
 use super::metadata::extended_attributes;
 use super::namespace::entries::{self, MissingParents};
 use super::namespace::{
-    append_lock, claimed_directories, held_files, large_snapshot, links, object_lock, set_attributes,
+    append_lock, delegated_directories, held_files, large_snapshot, links, object_lock, set_attributes,
     small_files, snapshot, trash, version_commands,
 };
 use super::schema::actor::Actor;
@@ -213,7 +213,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             change.put_min_replicas(*replicas);
             Ok(Applied::Done {})
         }
-        Command::RaiseLevel { level } => version_upgrade::raise_level(change, *level),
+        Command::RaiseLevel { level } => version_upgrade::raise_cluster_version(change, *level),
         Command::ExtendLeases { leases, expires_at } => lease::extend_leases(change, leases, *expires_at),
         Command::RegisterServer { uuid, address, rack } => {
             registration::register_server(change, *uuid, address, rack)
@@ -279,10 +279,10 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         }
         Command::PublishAll { files } => small_files::publish_new_files(change, files),
         Command::Claim { directory, client, ids } => {
-            claimed_directories::claim_directory(change, *directory, *client, *ids)
+            delegated_directories::delegate_directory(change, *directory, *client, *ids)
         }
         Command::Unclaim { client, directories } => {
-            claimed_directories::end_claims(change, *client, directories)
+            delegated_directories::end_delegations(change, *client, directories)
         }
         Command::PublishInto { file, length, handle, members } => {
             small_files::publish_into_empty_file(change, *file, *length, *handle, members)

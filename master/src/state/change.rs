@@ -53,7 +53,7 @@ impl<'a> Change<'a> {
         Self { client, ..self }
     }
     /// Lets claims hold against this command of the leader, as against a client that has none.
-    pub(crate) fn respect_claims(&mut self) {
+    pub(crate) fn respect_delegations(&mut self) {
         self.client.get_or_insert_default();
     }
     pub(crate) fn with_actor(self, actor: Option<&'a Actor>) -> Self {
@@ -111,7 +111,7 @@ impl<'a> Change<'a> {
         self.level
     }
     /// Whether the cluster version allows attributes. If not, we must write the same rows as older releases.
-    pub(crate) fn level_allows_attributes(&self) -> bool {
+    pub(crate) fn cluster_has_attributes(&self) -> bool {
         self.level >= ATTRIBUTES_LEVEL
     }
     /// The new change counter of entries that this command changes. Later commands have higher values.
@@ -120,7 +120,7 @@ impl<'a> Change<'a> {
     }
     /// Whether an entry is counted in the totals of files and bytes (`Sums`) of the directories above it.
     pub(crate) fn is_in_sums(&self, entry: EntryId) -> bool {
-        self.level_allows_attributes()
+        self.cluster_has_attributes()
             && self.filling.is_none_or(|filling| !(filling.next..filling.until).contains(&entry))
     }
 
@@ -172,10 +172,12 @@ impl<'a> Change<'a> {
         })
     }
     /// Sets which session has claimed a directory; `None` ends the claim.
-    pub(crate) fn put_or_remove_claim(&mut self, directory: EntryId, client: Option<ClientId>) {
+    pub(crate) fn put_or_remove_delegation(&mut self, directory: EntryId, client: Option<ClientId>) {
         match client {
-            Some(client) => self.overlay.put(Table::Entry, format::claim_key(directory), encode(&client)),
-            None => self.overlay.remove(Table::Entry, format::claim_key(directory)),
+            Some(client) => {
+                self.overlay.put(Table::Entry, format::delegation_key(directory), encode(&client))
+            }
+            None => self.overlay.remove(Table::Entry, format::delegation_key(directory)),
         }
     }
     /// Assigns the handle of a new chunk, and counts it.
@@ -232,7 +234,7 @@ impl<'a> Change<'a> {
     pub(crate) fn put_entry(&mut self, entry: &Entry) {
         self.overlay.put(Table::Entry, format::entry_key(entry.id), encode(entry));
     }
-    /// Writes a row with a key of `schema/editions.rs`.
+    /// Writes a row with a key of `schema/file_versions.rs`.
     pub(crate) fn put_entry_row(&mut self, key: Vec<u8>, value: &impl Encodable) {
         self.overlay.put(Table::Entry, key, encode(value));
     }
@@ -301,7 +303,7 @@ impl<'a> Change<'a> {
         let key = system::watched_chunk_key(handle, file);
         match noted {
             Some(noted) => self.overlay.put(Table::System, key, encode(noted)),
-            None if self.level_allows_attributes() => self.remove_system_row(key),
+            None if self.cluster_has_attributes() => self.remove_system_row(key),
             None => {}
         }
     }
@@ -331,11 +333,11 @@ impl<'a> Change<'a> {
                 self.overlay.remove(Table::Entry, key);
             }
         }
-        if entry.is_file() && self.level_allows_attributes() {
+        if entry.is_file() && self.cluster_has_attributes() {
             self.put_or_remove_goal_progress(entry.id, None);
         }
         if entry.is_directory() && read::claiming_session(self.view(), entry.id)?.is_some() {
-            self.put_or_remove_claim(entry.id, None);
+            self.put_or_remove_delegation(entry.id, None);
         }
         self.update_counters(|counters| {
             let count = if entry.is_directory() { &mut counters.directories } else { &mut counters.files };
@@ -347,7 +349,7 @@ impl<'a> Change<'a> {
     /// it permanently.
     pub(crate) fn detach_entry(&mut self, entry: &Entry) {
         match &entry.place {
-            // `take_edition` removes the rows of an edition.
+            // `take_file_version` removes the rows of an edition.
             Place::Root {} | Place::Edition { .. } => {}
             Place::In { parent, name } => {
                 self.remove_name(*parent, name);
@@ -436,7 +438,7 @@ impl<'a> Change<'a> {
     pub(crate) fn put_repair_rate(&mut self, bytes_per_second: u64) {
         self.overlay.put(Table::System, system::REPAIR_RATE.to_vec(), encode(&bytes_per_second));
     }
-    pub(crate) fn put_cluster_level(&mut self, level: u32) {
+    pub(crate) fn put_cluster_version(&mut self, level: u32) {
         self.overlay.put(Table::System, system::LEVEL.to_vec(), encode(&level));
     }
     pub(crate) fn put_system_row(&mut self, key: Vec<u8>, value: &impl Encodable) {

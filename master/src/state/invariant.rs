@@ -1,8 +1,8 @@
 //! Invariants that hold after every command. Running masters check those in `rows`. Only tests and simulations
 //! check the others, because they are about totals, and a check reads the whole state.
 
-mod editions;
 mod events;
+mod file_versions;
 mod locks;
 pub(crate) mod rows;
 mod tree;
@@ -42,7 +42,7 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     check_origins(view, &mut references)?;
     check_build(view, &entries)?;
     tree::check(view, &entries)?;
-    editions::check(view, &entries)?;
+    file_versions::check(view, &entries)?;
     check_chunks(view, &references, &counters)?;
     check_drafts(view, &counters)?;
     check_operator_decisions(view)?;

@@ -38,7 +38,7 @@ fn check(script: &str, expected: Expect) {
 }
 
 /// Like [`check`], at level 2; the first line is at log index 8.
-fn check_at_level_2(script: &str, expected: Expect) {
+fn check_at_cluster_version_2(script: &str, expected: Expect) {
     run(World::with_attributes(), script, &expected);
 }
 

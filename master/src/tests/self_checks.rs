@@ -17,7 +17,7 @@ struct Group(Vec<Master>);
 
 impl Group {
     async fn start() -> Self {
-        let (chunk_bytes, trash, session) = (ChunkBytes::DEFAULT, PATIENCE, crate::SESSION_DEFAULT);
+        let (chunk_bytes, trash, session) = (ChunkBytes::DEFAULT, TIMEOUT, crate::SESSION_DEFAULT);
         let first =
             start(StartMode::Bootstrap(BootstrapConfig { chunk_bytes, replication: 3, trash, session }))
                 .await;
@@ -46,7 +46,7 @@ impl Group {
         let mut ticket = 0;
         until("the comparison ends", async || {
             let channel =
-                net::channel(std::sync::Arc::new(TcpNet), &self.leader().await.address, PATIENCE).ok()?;
+                net::channel(std::sync::Arc::new(TcpNet), &self.leader().await.address, TIMEOUT).ok()?;
             let reply =
                 Client::new(channel).checks().compare_all(pb::CompareAllRequest { ticket }).await.ok()?;
             let reply = reply.into_inner();

@@ -48,7 +48,7 @@ impl Lone {
     }
 
     async fn root_group() -> Self {
-        let (chunk_bytes, trash, session) = (ChunkBytes::DEFAULT, PATIENCE, crate::SESSION_DEFAULT);
+        let (chunk_bytes, trash, session) = (ChunkBytes::DEFAULT, TIMEOUT, crate::SESSION_DEFAULT);
         let root = Self::start(StartMode::Bootstrap(BootstrapConfig {
             chunk_bytes,
             replication: 1,
@@ -71,7 +71,7 @@ impl Lone {
     }
 
     fn channel(&self) -> Channel {
-        net::channel(Arc::new(TcpNet), &self.master.address, PATIENCE).unwrap()
+        net::channel(Arc::new(TcpNet), &self.master.address, TIMEOUT).unwrap()
     }
     fn client(&self) -> Client {
         Client::of_cluster(self.channel(), self.master.node.cluster())

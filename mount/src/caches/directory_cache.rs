@@ -162,15 +162,20 @@ impl DirectoryCache {
     }
 
     /// Notes that a directory was empty when this mount claimed it. `asked` is the time before the master was asked.
-    pub(crate) fn record_empty_claim(&self, directory: EntryId, asked: Instant, claimed: Instant) {
-        let names = CachedNames { asked, current: claimed, entries: Some(BTreeMap::new()), end: None };
+    pub(crate) fn record_empty_delegation(&self, directory: EntryId, asked: Instant, delegated: Instant) {
+        let names = CachedNames { asked, current: delegated, entries: Some(BTreeMap::new()), end: None };
         self.0.lock().directory_mut(directory, asked).names = Some(names);
     }
     /// Whether a name certainly doesn't exist in a directory that this mount claimed at the time `claimed`.
-    pub(crate) fn is_free(&self, (directory, name): (EntryId, &str), claimed: Instant, now: Instant) -> bool {
+    pub(crate) fn is_free(
+        &self,
+        (directory, name): (EntryId, &str),
+        delegated: Instant,
+        now: Instant,
+    ) -> bool {
         let state = self.0.lock();
         let names = state.directories.get(&directory).and_then(|directory| directory.names.as_ref());
-        names.is_some_and(|names| names.current >= claimed)
+        names.is_some_and(|names| names.current >= delegated)
             && matches!(state.look_up(directory, name, now), CachedLookup::Missing)
     }
 

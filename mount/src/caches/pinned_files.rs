@@ -17,7 +17,7 @@ use crate::errno::is_not_found;
 /// Maximum number of pinned files. Beyond it, the oldest file loses its pin.
 const PINS_MAX: usize = 1000;
 /// How long a call waits for a hold. Files can be read while the masters can't change anything.
-const HOLD_PATIENCE: Duration = Duration::from_secs(2);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of an attempt to hold a file.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(crate) async fn try_hold(file: File) -> Hold {
     let id = file.id();
     // In a task of its own, a hold that comes too late is released again.
     let holding = tokio::spawn(async move { file.hold().await });
-    match tokio::time::timeout(HOLD_PATIENCE, holding).await {
+    match tokio::time::timeout(HOLD_TIMEOUT, holding).await {
         Ok(Ok(Ok(held))) => Hold::Held(held),
         Ok(Ok(Err(error))) if is_not_found(&error) => Hold::Deleted,
         Ok(Ok(Err(error))) => {

@@ -26,7 +26,7 @@ pub(crate) struct FuseHandler {
     /// Set when the cluster was reached.
     pub(super) tree: Arc<SetOnce<Arc<Tree>>>,
     /// How long a call waits for the first connection to the cluster.
-    patience: Duration,
+    timeout: Duration,
     pub(super) runtime: Handle,
     pub(super) locks: Arc<LockTable>,
     /// Whether the kernel keeps the locks to itself.
@@ -43,12 +43,12 @@ impl FuseHandler {
         tree: Arc<SetOnce<Arc<Tree>>>,
         locks: Arc<LockTable>,
         has_local_locks: bool,
-        patience: Duration,
+        timeout: Duration,
         runtime: Handle,
     ) -> Self {
         Self {
             tree,
-            patience,
+            timeout,
             runtime,
             locks,
             has_local_locks,
@@ -89,11 +89,11 @@ impl FuseHandler {
         F: Future<Output = ()> + Send + 'static,
     {
         let tree = self.tree.clone();
-        let patience = self.patience;
+        let timeout = self.timeout;
         self.runtime.spawn(async move {
             // A call that is dropped without an answer fails with EIO.
             let connected = tokio::select! {
-                connected = tokio::time::timeout(patience, tree.wait()) => connected,
+                connected = tokio::time::timeout(timeout, tree.wait()) => connected,
                 () = wait_until_killed(caller) => return,
             };
             if let Ok(tree) = connected {

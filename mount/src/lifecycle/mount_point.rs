@@ -15,7 +15,7 @@ use crate::options::MountOptions;
 /// How much the kernel reads ahead, in KiB. This is the size of two requests. Only root can raise the value.
 const READ_AHEAD_KIB: u32 = 2 * REQUEST_BYTES_MAX / 1024;
 /// Timeout for probing an existing mount. If it runs out, the mount's process is taken to be slow, not dead.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// At most this many dead mounts (their process has ended) are detached from a mount point before mounting.
 const DEAD_MAX: u32 = 100;
 
@@ -132,7 +132,7 @@ fn call_with_timeout<T: Send + 'static>(
     let (answer, answered) = mpsc::sync_channel(1);
     let point = point.to_owned();
     std::thread::spawn(move || drop(answer.send(question(&point))));
-    answered.recv_timeout(PATIENCE).ok()
+    answered.recv_timeout(TIMEOUT).ok()
 }
 
 /// Whether the process of a mount has ended.

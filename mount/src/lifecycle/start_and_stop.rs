@@ -151,7 +151,7 @@ impl Mount {
     }
 
     /// Mounts a directory of a cluster that can't be reached yet. The future `fs` keeps trying until it has connected.
-    /// Until then, each call of a program waits for at most `patience`.
+    /// Until then, each call of a program waits for at most `timeout`.
     ///
     /// # Errors
     /// If the operating system refuses the mount.
@@ -160,7 +160,7 @@ impl Mount {
         directory: &str,
         point: &Path,
         options: &MountOptions,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Self, MountError> {
         let directory = directory.to_owned();
         let wanted = options.clone();
@@ -174,7 +174,7 @@ impl Mount {
                 tokio::time::sleep(PAUSE).await;
             }
         };
-        Self::serve(Box::pin(tree), point, options, patience).await
+        Self::serve(Box::pin(tree), point, options, timeout).await
     }
 
     #[gfs_proto::boxed]
@@ -182,7 +182,7 @@ impl Mount {
         tree: BoxFuture<'static, Arc<Tree>>,
         point: &Path,
         options: &MountOptions,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Self, MountError> {
         let found = Arc::new(SetOnce::new());
         let locks = Arc::new(LockTable::default());
@@ -190,7 +190,7 @@ impl Mount {
             found.clone(),
             locks.clone(),
             options.has_local_locks,
-            patience,
+            timeout,
             Handle::current(),
         );
         let closes_fast = options.closes_fast;

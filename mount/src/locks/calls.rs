@@ -26,11 +26,11 @@ const WAITS_MAX: usize = 10_000;
 /// Like Linux, the mount finds deadlocks of up to this many programs.
 const DEADLOCK_DEPTH_MAX: usize = 10;
 /// How long a call that does not wait for other programs waits for the mount, which may be saving files to give the lock back.
-const MOUNT_PATIENCE: Duration = Duration::from_secs(30);
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a call waits for the mount to recover from the loss of its locks. That is quick if no program had one.
-const RECOVERY_PATIENCE: Duration = Duration::from_secs(1);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a call waits for holders that may be closing their files. One that closes descriptors all the time must not keep it.
-const CLOSING_PATIENCE: Duration = Duration::from_secs(1);
+const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 /// SQLite's WAL mode maps a file with this ending into all its processes. No lock makes that safe between hosts.
 const SHARED_MEMORY_SUFFIX: &str = "-shm";
 
@@ -164,7 +164,7 @@ impl Locks {
         match (conflict, waiting_request) {
             (Some(_), None) => {
                 let closing = file.programs.closing_until(Some(locker.owner), range, now);
-                let until = closing.filter(|_| began.elapsed() < CLOSING_PATIENCE).ok_or(Errno::EAGAIN)?;
+                let until = closing.filter(|_| began.elapsed() < CLOSING_TIMEOUT).ok_or(Errno::EAGAIN)?;
                 Ok(Step::Wait(changed, Some(until)))
             }
             (Some(conflict), Some(request)) => {
@@ -175,8 +175,8 @@ impl Locks {
                 Ok(Step::Wait(changed, None))
             }
             // Guard locked_while_returned: the masters could apply the two requests in the wrong order.
-            (None, None) if file.is_returning && now >= began + MOUNT_PATIENCE => Err(Errno::EIO),
-            (None, None) if file.is_returning => Ok(Step::Wait(changed, Some(began + MOUNT_PATIENCE))),
+            (None, None) if file.is_returning && now >= began + MOUNT_TIMEOUT => Err(Errno::EIO),
+            (None, None) if file.is_returning => Ok(Step::Wait(changed, Some(began + MOUNT_TIMEOUT))),
             (None, Some(_))
                 if file.is_returning || file.asks.values().any(|ask| ask.waits && ask.range == needed) =>
             {
@@ -201,7 +201,7 @@ impl Locks {
             ))
         };
         let began = Instant::now();
-        while began.elapsed() < CLOSING_PATIENCE {
+        while began.elapsed() < CLOSING_TIMEOUT {
             let Some((until, mut changed)) = closing(&self.table.state.lock()) else { break };
             timeout_at(until, changed.changed()).await.ok();
         }
@@ -295,7 +295,7 @@ impl Locks {
     }
 
     async fn check_may_lock(&self, locker: Locker) -> KernelResult<()> {
-        let until = Instant::now() + RECOVERY_PATIENCE;
+        let until = Instant::now() + RECOVERY_TIMEOUT;
         loop {
             self.tree.files.handle(locker.handle)?.check_lock_not_lost()?;
             if !self.host().is_lost() {
@@ -304,7 +304,7 @@ impl Locks {
             if Instant::now() >= until {
                 return Err(Errno::EIO);
             }
-            tokio::time::sleep(RECOVERY_PATIENCE / 50).await;
+            tokio::time::sleep(RECOVERY_TIMEOUT / 50).await;
         }
     }
 

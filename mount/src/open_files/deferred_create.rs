@@ -17,7 +17,7 @@ pub(crate) struct UnannouncedFile {
     pub(crate) name: String,
     /// Keeps the directory claimed until the first attempt to create this file at the masters. A failed attempt
     /// releases the claim too, so that other hosts don't wait.
-    pub(crate) claim: Mutex<Option<Arc<Claim>>>,
+    pub(crate) delegation: Mutex<Option<Arc<Claim>>>,
     /// The attributes that the program has given the file.
     pub(crate) update: AttributeUpdate,
 }
@@ -35,7 +35,7 @@ impl UnannouncedFile {
         update.merge(later);
         let stored =
             file.publish(self.directory, &self.name, &update.to_changes(update.mode), content.clone()).await;
-        *self.claim.lock() = None;
+        *self.delegation.lock() = None;
         match stored {
             Ok(entry) => {
                 let is_stored = entry.length == Some(content.len() as u64);

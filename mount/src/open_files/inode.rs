@@ -44,7 +44,7 @@ const SOON: Duration = Duration::from_millis(100);
 /// and mapped pages. Such a read asks the masters itself if the attributes are older than this.
 const OLD: Duration = FRESH.saturating_add(Duration::from_millis(200));
 /// How long a read waits for fresh attributes. The chunkservers may still work without the masters.
-const LOOK_PATIENCE: Duration = Duration::from_secs(1);
+const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 /// `is_changing` stays true for this time after an append, or after a change by another host was seen.
 const CHANGING: Duration = Duration::from_secs(3);
 /// Largest hole that one truncate or write past the end may add to a file. The masters create every chunk of a
@@ -382,7 +382,7 @@ impl Inode {
             self.store(&mut content, SaveScope::Data).await.map_err(into_errno)?;
         }
         let is_old = self.state.lock().report_age() >= OLD;
-        if is_old && let Ok(Err(error)) = tokio::time::timeout(LOOK_PATIENCE, self.refresh_attributes()).await
+        if is_old && let Ok(Err(error)) = tokio::time::timeout(LOOK_TIMEOUT, self.refresh_attributes()).await
         {
             tracing::debug!(id = %self.id, %error, "reading without asking for the length");
         }

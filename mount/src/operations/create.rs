@@ -42,7 +42,7 @@ impl Tree {
         if let Some(created) = self.try_create_locally((directory, utf8_name(new_name)?), update).await? {
             return Ok(created);
         }
-        if self.claims.count_file_and_check_claim_due(directory, Instant::now()) {
+        if self.delegations.count_file_and_check_delegation_due(directory, Instant::now()) {
             tokio::spawn(self.clone().claim(directory));
         }
         match self.make_entry((directory, new_name), wanted, None).await {
@@ -69,14 +69,14 @@ impl Tree {
         update: AttributeUpdate,
     ) -> KernelResult<Option<(KernelEntry, u64)>> {
         let asked = Instant::now();
-        let Some((claim, claimed)) = self.claims.find(at.0, asked) else { return Ok(None) };
+        let Some((delegation, delegated)) = self.delegations.find(at.0, asked) else { return Ok(None) };
         if self.files.shared.unannounced.find(at).is_some() {
             return Ok(None);
         }
-        let is_free = self.directory_cache().is_free(at, claimed, asked)
+        let is_free = self.directory_cache().is_free(at, delegated, asked)
             || self.fs.attributes(at).await.is_err_and(|error| is_not_found(&error));
         let drawn = if is_free {
-            claim.create_unpublished(at.1, &update.to_changes(update.mode)).map_err(into_errno)?
+            delegation.create_unpublished(at.1, &update.to_changes(update.mode)).map_err(into_errno)?
         } else {
             None
         };
@@ -86,8 +86,8 @@ impl Tree {
         self.kernel_names.record_made(at, &entry);
         let directory = at.0;
         let name = at.1.to_owned();
-        let claim = Mutex::new(Some(claim));
-        let unannounced = UnannouncedFile { directory, name, claim, update };
+        let delegation = Mutex::new(Some(delegation));
+        let unannounced = UnannouncedFile { directory, name, delegation, update };
         let report = AttributeReport { entry, asked };
         let handle = self.files.create(file, &report, unannounced);
         // Many programs call `fstat` before they write: the kernel answers that from these attributes.
@@ -97,22 +97,22 @@ impl Tree {
     /// Claims a directory, until another host wants to add names or no more files are made there.
     async fn claim(self: Arc<Self>, directory: EntryId) {
         let asked = Instant::now();
-        let claim = match self.fs.claim(directory).await {
-            Ok(Some(claim)) => Arc::new(claim),
+        let delegation = match self.fs.claim(directory).await {
+            Ok(Some(delegation)) => Arc::new(delegation),
             Ok(None) => return,
             Err(error) => return tracing::debug!(%directory, %error, "can't claim a directory"),
         };
-        let claimed = Instant::now();
-        if claim.was_empty() {
-            self.directory_cache().record_empty_claim(directory, asked, claimed);
+        let delegated = Instant::now();
+        if delegation.was_empty() {
+            self.directory_cache().record_empty_delegation(directory, asked, delegated);
         } else {
-            self.directory_cache().begin_listing(directory, claimed);
-            if let Err(error) = self.fetch_and_cache_listing(directory, claimed).await {
+            self.directory_cache().begin_listing(directory, delegated);
+            if let Err(error) = self.fetch_and_cache_listing(directory, delegated).await {
                 tracing::debug!(%directory, ?error, "can't list a claimed directory");
             }
         }
-        self.claims.insert(&claim, claimed);
-        self.claims.release_when_wanted_or_idle(&claim).await;
+        self.delegations.insert(&delegation, delegated);
+        self.delegations.release_when_wanted_or_idle(&delegation).await;
         // Each file that the masters don't know yet keeps the claim alive, so create these files at the masters.
         self.files.announce_new_files(Some(directory)).await;
     }
@@ -180,7 +180,7 @@ impl Tree {
                 self.files.shared.names.insert(entry.id, (directory, utf8_name(new_name)?));
                 self.kernel_names.record_made((directory, utf8_name(new_name)?), &entry);
                 if entry.is_directory() {
-                    self.claims.record_new_directory(entry.id, Instant::now());
+                    self.delegations.record_new_directory(entry.id, Instant::now());
                 }
                 Ok(AttributeReport { entry, asked })
             }

@@ -12,7 +12,7 @@ use super::tree::Tree;
 const FRESH: Duration = Duration::from_secs(1);
 /// After this time without an answer the last known sizes are reported. `df` asks for those of all mounts, one after the
 /// other, and must not hang because of one.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of replicas that is assumed if the masters don't report one.
 const REPLICAS: u32 = 3;
 /// The block size in which sizes are reported.
@@ -67,7 +67,7 @@ impl SpaceCache {
         if at.elapsed() < FRESH {
             return Ok(known);
         }
-        let blocks = match tokio::time::timeout(PATIENCE, fetch_block_counts(fs, directory)).await {
+        let blocks = match tokio::time::timeout(TIMEOUT, fetch_block_counts(fs, directory)).await {
             // While no chunkserver answers, the space is unknown, not zero.
             Ok(Ok(blocks)) if blocks.all > 0 => blocks,
             _ => known,

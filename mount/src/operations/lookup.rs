@@ -50,8 +50,8 @@ impl Tree {
 
     /// Whether there is certainly no entry with this name, because only this mount can add names to the directory.
     pub(super) fn is_free(&self, at: (EntryId, &str)) -> bool {
-        let claimed = self.claims.claimed_since(at.0);
-        claimed.is_some_and(|claimed| self.directory_cache().is_free(at, claimed, Instant::now()))
+        let delegated = self.delegations.delegated_since(at.0);
+        delegated.is_some_and(|delegated| self.directory_cache().is_free(at, delegated, Instant::now()))
     }
 
     /// Fetches and caches the first names of a directory. `asked` is the time given to `begin_listing`.

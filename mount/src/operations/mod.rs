@@ -3,7 +3,7 @@
 //! May use: `attributes`, `caches`, `errno`, `groups`, `killed`, `open_files`, `options`, `unsaved_on_disk`.
 
 pub(crate) mod create;
-mod directory_claims;
+mod directory_delegations;
 mod distrust;
 pub(crate) mod free_space;
 mod lookup;

@@ -93,7 +93,7 @@ impl Tree {
         }
         // Announce the new files of a directory first: its new mode or owner could make the masters refuse them.
         if update.mode.or(update.owner).or(update.group).is_some() && self.files.find(id).is_none() {
-            self.claims.stop_using(id);
+            self.delegations.stop_using(id);
             self.files.announce_new_files(Some(id)).await;
         }
         Ok(())

@@ -22,7 +22,7 @@ use crate::killed::KillableCalls;
 use crate::open_files::handles::OpenFiles;
 use crate::open_files::inode::Inode;
 use crate::open_files::visible_attributes::AttributeReport;
-use crate::operations::directory_claims::Claims;
+use crate::operations::directory_delegations::Delegations;
 use crate::operations::distrust::DistrustedNames;
 use crate::operations::free_space::SpaceCache;
 use crate::operations::volume_tops::VolumeTops;
@@ -47,7 +47,7 @@ pub(crate) struct Tree {
     pub(super) space: PerGroup<SpaceCache>,
     pub(super) tops: VolumeTops,
     pub(crate) rights: Rights,
-    pub(super) claims: Claims,
+    pub(super) delegations: Delegations,
     pub(super) kernel_names: KernelNames,
     pub(crate) pins: Pins,
     /// Locked briefly, never across `.await`.
@@ -108,7 +108,7 @@ impl Tree {
             tops: VolumeTops::default(),
             rights,
             unsaved_directory: options.unsaved_directory.clone(),
-            claims: Claims::default(),
+            delegations: Delegations::default(),
             kernel_names: KernelNames::default(),
             pins: Pins::default(),
             directories: Mutex::new(RecentMap::new(DIRECTORIES_MAX)),

@@ -17,7 +17,7 @@ use crate::caches::timeouts::FRESH;
 use crate::errno::KernelResult;
 
 /// How long a volume may be silent before its top directory gets a stand-in.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The top directories that the kernel was shown: at most one for each volume. Locked briefly, never across `.await`.
 #[derive(Debug, Default)]
@@ -84,7 +84,7 @@ impl Tree {
     /// Returns only if this is the top directory of a volume that is silent.
     pub(super) async fn stand_in_for(&self, id: EntryId) -> KernelEntry {
         if self.tops.contains(id) {
-            self.groups().until_silent(self.groups().of(id), PATIENCE).await;
+            self.groups().until_silent(self.groups().of(id), TIMEOUT).await;
         }
         let Some(mut entry) = self.tops.find(id) else { return std::future::pending().await };
         entry.is_stub = true;
@@ -98,10 +98,10 @@ impl Tree {
                 biased;
                 shown = self.stand_in_for(id) => return shown,
                 // The name may belong to a newer volume.
-                () = tokio::time::sleep(2 * PATIENCE) => {}
+                () = tokio::time::sleep(2 * TIMEOUT) => {}
             }
         }
-        tokio::time::sleep(PATIENCE).await;
+        tokio::time::sleep(TIMEOUT).await;
         match Box::pin(self.stub_at(at)).await {
             Some(stub) => self.to_kernel_entry(stub, Validity::both(FRESH)),
             None => std::future::pending().await,
@@ -125,7 +125,7 @@ impl Tree {
     /// Call this before a name is removed or replaced: the kernel has locked its directory.
     pub(super) async fn refuse_if_silent_volume(&self, at: (EntryId, &str)) -> KernelResult<()> {
         match self.tops.find_named(at) {
-            Some(id) if !self.groups().answers_within(self.groups().of(id), PATIENCE).await => {
+            Some(id) if !self.groups().answers_within(self.groups().of(id), TIMEOUT).await => {
                 Err(Errno::EBUSY)
             }
             Some(_) | None => Ok(()),

@@ -39,7 +39,7 @@ impl FakeMasterConnection {
             registration,
             masters,
             cluster,
-            watcher: None,
+            crash_reporter: None,
         };
         let silence_monitor = Arc::new(Mutex::new(SilenceMonitor::new(server.now())));
         Ok(Self {

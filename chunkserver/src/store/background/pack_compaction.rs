@@ -14,7 +14,7 @@ use gfs_proto::id::ChunkHandle;
 
 use crate::store::Store;
 use crate::store::disk::chunk::Chunk;
-use crate::store::disk::free_space::Claim;
+use crate::store::disk::free_space::Reservation;
 use crate::store::disk::pack::Occupant;
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
 use crate::store::files::File;
@@ -163,7 +163,7 @@ fn copy_to_new_place(disk: &Arc<Disk>, from: PackPlace, occupant: Occupant) -> R
         Err(Error::OutOfRange { .. } | Error::NoSuchChunk { .. }) => return Ok(None),
         read => read?.data,
     };
-    let to = disk.write_to_pack(occupant, &data, Claim::Compaction)?;
+    let to = disk.write_to_pack(occupant, &data, Reservation::Compaction)?;
     Ok(Some(Move { chunk, from, to, length }))
 }
 

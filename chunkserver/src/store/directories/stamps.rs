@@ -13,7 +13,7 @@ use crate::store::formats::stamp_history::History;
 use crate::store::types::error::{Error, Result};
 
 /// How long the server, when it registers, waits for a directory's list of stamps while that list is being saved.
-const HISTORY_PATIENCE: Duration = Duration::from_millis(500);
+const HISTORY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A data directory, as described to the masters.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,7 +36,7 @@ impl Store {
         let working = disks.filter(|(disk, _)| disk.check_not_failed().is_ok());
         let directory = |(disk, uuid): (&std::sync::Arc<Disk>, Uuid)| {
             // The list of stamps is locked while it is saved. If the disk hangs in that write, leave it out.
-            let stamps = disk.history.try_lock_for(HISTORY_PATIENCE)?.stamps().to_vec();
+            let stamps = disk.history.try_lock_for(HISTORY_TIMEOUT)?.stamps().to_vec();
             let own_disk = disk.files.has_own_disk(&disk.directory).unwrap_or_default();
             Some(Directory { uuid, path: disk.directory.clone(), own_disk, stamps })
         };

@@ -55,11 +55,11 @@ impl Store {
     }
 
     /// False if all disks have failed.
-    fn is_true_of_all_disks(&self, claim: impl Fn(&IdentityFile) -> bool) -> bool {
+    fn is_true_of_all_disks(&self, holds: impl Fn(&IdentityFile) -> bool) -> bool {
         let identities = self.inner.identities.lock();
         let has_not_failed = |index: usize| self.inner.disks[index].check_not_failed().is_ok();
         let mut working = identities.iter().filter(|(index, _)| has_not_failed(*index)).peekable();
-        working.peek().is_some() && working.all(|(_, identity)| claim(identity))
+        working.peek().is_some() && working.all(|(_, identity)| holds(identity))
     }
 
     /// Stores these volumes, sorted by number, durably on all disks that have not failed. Older releases refuse the

@@ -19,7 +19,7 @@ use crate::store::types::request_ids::Outcome;
 use crate::store::types::ticket::Completion;
 
 /// Locks are usually released within this time, because a mutation is only written to the page cache.
-const LOCK_PATIENCE: Duration = Duration::from_micros(100);
+const LOCK_TIMEOUT: Duration = Duration::from_micros(100);
 
 pub(crate) struct Chunk {
     pub(crate) handle: ChunkHandle,
@@ -92,7 +92,7 @@ impl Chunk {
     }
     /// Locks the chunk. If the lock is not free soon, first moves this thread's other async tasks to another thread.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.try_lock_for(LOCK_PATIENCE).unwrap_or_else(|| blocking(|| self.state.lock()))
+        self.state.try_lock_for(LOCK_TIMEOUT).unwrap_or_else(|| blocking(|| self.state.lock()))
     }
     pub(crate) fn replica_state(&self) -> ReplicaState {
         self.state.lock().replica_state(self.handle)

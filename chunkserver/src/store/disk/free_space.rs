@@ -16,7 +16,7 @@ pub(crate) const INODES_RESERVED: u64 = 64;
 
 /// What needs space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Claim {
+pub(crate) enum Reservation {
     Replica,
     /// A compaction may use part of the reserves: it frees more than it takes, and a full disk needs it most.
     Compaction,
@@ -89,10 +89,10 @@ impl Disk {
     }
 
     /// Fails if a new file would take an inode of the reserve.
-    pub(crate) fn check_inodes(&self, claim: Claim) -> Result<()> {
-        let kept = match claim {
-            Claim::Replica => INODES_RESERVED,
-            Claim::Compaction => INODES_RESERVED / 2,
+    pub(crate) fn check_inodes(&self, reservation: Reservation) -> Result<()> {
+        let kept = match reservation {
+            Reservation::Replica => INODES_RESERVED,
+            Reservation::Compaction => INODES_RESERVED / 2,
         };
         self.refuse_if(self.space()?.free_inodes.is_some_and(|free| free <= kept))
     }

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use super::free_space::Claim;
+use super::free_space::Reservation;
 use super::state::Disk;
 use crate::store::files::{File, Files, Open};
 use crate::store::formats::records::{CONTENT_BYTES_MAX, PackPlace};
@@ -71,16 +71,21 @@ impl Packs {
 
 impl Disk {
     /// Writes a content to a new place, into the page cache. The caller logs it, or frees the place.
-    pub(crate) fn write_to_pack(&self, occupant: Occupant, data: &[u8], claim: Claim) -> Result<PackPlace> {
-        match claim {
-            Claim::Replica => self.reserve_space(occupant.place_bytes().into())?,
-            Claim::Compaction => self.check_space_for_compaction(occupant.place_bytes().into())?,
+    pub(crate) fn write_to_pack(
+        &self,
+        occupant: Occupant,
+        data: &[u8],
+        reservation: Reservation,
+    ) -> Result<PackPlace> {
+        match reservation {
+            Reservation::Replica => self.reserve_space(occupant.place_bytes().into())?,
+            Reservation::Compaction => self.check_space_for_compaction(occupant.place_bytes().into())?,
         }
         let in_open_pack = self.packs.usage.lock().take_place_in_open_pack(occupant);
         let (place, full) = match in_open_pack {
             Some(place) => (place, None),
             None => {
-                self.quick.run(|| self.check_inodes(claim))?;
+                self.quick.run(|| self.check_inodes(reservation))?;
                 self.packs.usage.lock().take_place(occupant, self.next_generation())
             }
         };

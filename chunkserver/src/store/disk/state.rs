@@ -12,7 +12,7 @@ use gfs_proto::id::ChunkHandle;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::chunk::{Chunk, State, StoredBytes};
-use super::free_space::Claim;
+use super::free_space::Reservation;
 use super::open_files::OpenFiles;
 use super::pack::Packs;
 use super::work_queue::WorkQueue;
@@ -303,7 +303,7 @@ impl Disk {
             return Ok(());
         }
         if !state.created {
-            self.check_inodes(Claim::Replica)?;
+            self.check_inodes(Reservation::Replica)?;
         }
         let failed = |error: io::Error| self.stop_disk_unless_full("writing a chunk", &error);
         let file =

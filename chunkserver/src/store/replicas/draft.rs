@@ -11,7 +11,7 @@ use gfs_proto::pb::MutationKind;
 use super::apply;
 use super::life_cycle;
 use crate::store::disk::chunk::State;
-use crate::store::disk::free_space::Claim;
+use crate::store::disk::free_space::Reservation;
 use crate::store::disk::pack::Occupant;
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
 use crate::store::formats::records::Meta;
@@ -76,7 +76,7 @@ fn create_in_pack(
     data: Bytes,
 ) -> Result<(ReplicaState, Ticket)> {
     let (version, length) = (meta.version, meta.content.length);
-    let place = disk.write_to_pack(Occupant { handle, length }, &data, Claim::Replica)?;
+    let place = disk.write_to_pack(Occupant { handle, length }, &data, Reservation::Replica)?;
     let completion = Completion::default();
     let ticket = Ticket::new(0, length, completion.clone());
     let state = State { meta: Meta { packed: Some(place), ..meta }, ..State::default() };

@@ -8,7 +8,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use parking_lot::MutexGuard;
 
 use crate::store::disk::chunk::{Chunk, LentBlocks, State};
-use crate::store::disk::free_space::Claim;
+use crate::store::disk::free_space::Reservation;
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES, Storage};
 use crate::store::formats::records::{Meta, Record};
 use crate::store::log::{AppendOptions, LogPermit};
@@ -42,7 +42,7 @@ pub(crate) fn create_empty(
     empty: EmptyReplicaKind,
 ) -> Result<Option<ReplicaState>> {
     disk.check_space(0)?;
-    disk.check_inodes(Claim::Replica)?;
+    disk.check_inodes(Reservation::Replica)?;
     let meta = empty.meta(version, disk.next_generation());
     let state = State { meta, ..State::default() };
     let added = add_to_disk(disk, handle, state, SMALL_RECORD_BYTES, AppendOptions::with_sync())?;

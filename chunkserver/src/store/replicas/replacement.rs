@@ -8,7 +8,7 @@ use bytes::Bytes;
 use gfs_proto::id::ChunkHandle;
 
 use crate::store::disk::chunk::{LentBlocks, State};
-use crate::store::disk::free_space::Claim;
+use crate::store::disk::free_space::Reservation;
 use crate::store::disk::pack::Occupant;
 use crate::store::disk::state::Disk;
 use crate::store::files::{File, Open};
@@ -47,7 +47,7 @@ impl Replacement {
             }
             Self::Packed { occupant, place, data } => {
                 debug_assert!(place.is_none() && blocks.len() == occupant.length as usize);
-                *place = Some(disk.write_to_pack(*occupant, blocks, Claim::Replica)?);
+                *place = Some(disk.write_to_pack(*occupant, blocks, Reservation::Replica)?);
                 *data = Bytes::copy_from_slice(blocks);
                 Ok(())
             }
@@ -112,7 +112,7 @@ impl ReplacementFile {
     /// Fails if the disk has no space for a file of `length` bytes.
     pub(crate) fn create(disk: &Disk, handle: ChunkHandle, length: u32) -> Result<Self> {
         disk.check_space(length.into())?;
-        disk.check_inodes(Claim::Replica)?;
+        disk.check_inodes(Reservation::Replica)?;
         let generation = disk.next_generation();
         let path = disk.path_of(handle, generation);
         let file = disk.open_file(&path, Open::Create);

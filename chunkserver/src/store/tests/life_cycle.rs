@@ -260,9 +260,9 @@ fn thread_that_makes_log_space_never_waits_for_space() {
     let disk = store.inner.disks[0].clone();
     let held = found[0].state.lock();
     disk.unlogged_marks.lock().extend(chunks.iter().copied().zip(found.iter().cloned()));
-    let patience = std::time::Instant::now() + Duration::from_secs(30);
+    let timeout = std::time::Instant::now() + Duration::from_secs(30);
     let soon = || {
-        assert!(std::time::Instant::now() < patience, "the keeper does nothing");
+        assert!(std::time::Instant::now() < timeout, "the keeper does nothing");
         std::thread::sleep(Duration::from_millis(5));
     };
     while !disk.unlogged_marks.lock().is_empty() {

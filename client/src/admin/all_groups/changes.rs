@@ -11,7 +11,7 @@ use gfs_proto::pb::MasterMember;
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 
-use super::{SHORT_PATIENCE, Scope, VolumeAnswer};
+use super::{SHORT_TIMEOUT, Scope, VolumeAnswer};
 use crate::admin::access::{AccessChange, User};
 use crate::admin::masters_and_backup::Backup;
 use crate::state::core::Core;
@@ -54,7 +54,7 @@ impl Scope {
             }
             answer.map(drop)
         };
-        match self.root.masters.call(self.root.patience(), ask).await {
+        match self.root.masters.call(self.root.timeout(), ask).await {
             Err(timeout @ Error::DeadlineExceeded { .. }) => Err(lagging.lock().take().unwrap_or(timeout)),
             answer => answer,
         }
@@ -83,7 +83,7 @@ impl Scope {
 
     /// Lets the volumes that answer learn a new token. An error would lose the token, so a silent volume causes none.
     async fn after_short_wait(&self, token: Token) -> Token {
-        tokio::time::timeout(SHORT_PATIENCE, self.await_volumes()).await.ok();
+        tokio::time::timeout(SHORT_TIMEOUT, self.await_volumes()).await.ok();
         token
     }
 

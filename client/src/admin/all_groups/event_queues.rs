@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gfs_proto::{Result, pb};
 
-use super::{SHORT_PATIENCE, Scope};
+use super::{SHORT_TIMEOUT, Scope};
 use crate::state::core::Core;
 
 impl Scope {
@@ -19,7 +19,7 @@ impl Scope {
         let request = pb::ListEventQueuesRequest { only_unattended: true };
         let list = |core: Arc<Core>| async move { core.list_event_queues(request).await };
         let mut all = self.ask_first(list).await?;
-        let of_volumes = self.ask_others(Some(SHORT_PATIENCE), list).await;
+        let of_volumes = self.ask_others(Some(SHORT_TIMEOUT), list).await;
         all.extend(of_volumes.into_iter().filter_map(|volume| volume.answer.ok()).flatten());
         Ok(all)
     }

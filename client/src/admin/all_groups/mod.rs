@@ -3,7 +3,7 @@
 //! The root group is always asked first. It refuses a caller whose list of volumes is outdated, so its answer proves that
 //! no volume is left out.
 //!
-//! May use: `access`, `chunkservers`, `cluster_status`, `diagnosis`, `masters_and_backup`, `orphans`, `trails`.
+//! May use: `access`, `chunkservers`, `cluster_status`, `diagnosis`, `masters_and_backup`, `orphans`, `traces`.
 
 mod changes;
 mod chunks;
@@ -23,7 +23,7 @@ use gfs_proto::{Error, Result, Retry};
 use crate::state::core::Core;
 
 /// How long a call waits for a volume if it can do without. An election takes far less.
-const SHORT_PATIENCE: Duration = Duration::from_secs(4);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The groups that the calls of an `Admin` are about.
 #[derive(Clone, Debug)]
@@ -92,10 +92,10 @@ impl Scope {
         with_last_error(asked).await.map_err(|error| name_silent_volume(volume, error))
     }
 
-    /// Asks the [other volumes](Self::other_volumes) at the same time. Without `patience`, each has the client's.
+    /// Asks the [other volumes](Self::other_volumes) at the same time. Without `timeout`, each has the client's.
     async fn ask_others<T, F>(
         &self,
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
         call: impl Fn(Arc<Core>) -> F,
     ) -> Vec<VolumeAnswer<T>>
     where
@@ -106,8 +106,8 @@ impl Scope {
         for volume in self.other_volumes() {
             asked.push(async move {
                 let answer = self.ask_volume(&volume, call);
-                let answer = match patience {
-                    Some(patience) => tokio::time::timeout(patience, answer).await.unwrap_or_else(|_| {
+                let answer = match timeout {
+                    Some(timeout) => tokio::time::timeout(timeout, answer).await.unwrap_or_else(|_| {
                         Err(name_silent_volume(&volume, Error::unavailable("no leader answers")))
                     }),
                     None => answer.await,

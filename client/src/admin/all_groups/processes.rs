@@ -7,9 +7,9 @@ use gfs_proto::trail::{self, TrailId};
 use gfs_proto::volume::Volume;
 use gfs_proto::{Result, pb};
 
-use super::{SHORT_PATIENCE, Scope, Selection};
+use super::{SHORT_TIMEOUT, Scope, Selection};
 use crate::admin::diagnosis::{ServerProcess, list_processes};
-use crate::admin::trails::TrailNotes;
+use crate::admin::traces::TrailNotes;
 
 impl Scope {
     #[gfs_proto::boxed]
@@ -44,7 +44,7 @@ impl Scope {
             return vec![volume.clone()];
         }
         if self.has_volumes() {
-            tokio::time::timeout(SHORT_PATIENCE, self.volumes()).await.ok();
+            tokio::time::timeout(SHORT_TIMEOUT, self.volumes()).await.ok();
         }
         self.other_volumes()
     }

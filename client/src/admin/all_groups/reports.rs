@@ -6,7 +6,7 @@ use gfs_proto::id::ServerId;
 use gfs_proto::volume::Volume;
 use gfs_proto::{Error, Result, pb};
 
-use super::{SHORT_PATIENCE, Scope, VolumeAnswer};
+use super::{SHORT_TIMEOUT, Scope, VolumeAnswer};
 use crate::admin::chunkservers::{Drain, ListedServer, StopCheck};
 use crate::admin::cluster_status::{ClusterDetails, VolumeDetails};
 use crate::state::core::Core;
@@ -39,7 +39,7 @@ impl Scope {
     pub(crate) async fn partial_cluster_details(&self) -> Result<ClusterDetails> {
         let ask = |core: Arc<Core>| async move { core.cluster_details().await };
         let mut all = self.ask_first(ask).await?;
-        for VolumeAnswer { volume, answer } in self.ask_others(Some(SHORT_PATIENCE), ask).await {
+        for VolumeAnswer { volume, answer } in self.ask_others(Some(SHORT_TIMEOUT), ask).await {
             match answer {
                 Ok(its) => add_details(&mut all, &volume, its),
                 Err(error) => add_silent_volume(&mut all, &volume, error),
@@ -58,7 +58,7 @@ impl Scope {
         let ask = |core: Arc<Core>| async move { core.list_servers().await };
         let mut servers = self.ask_first(ask).await?;
         let mut has_silent = false;
-        for VolumeAnswer { volume, answer } in self.ask_others(Some(SHORT_PATIENCE), ask).await {
+        for VolumeAnswer { volume, answer } in self.ask_others(Some(SHORT_TIMEOUT), ask).await {
             has_silent |= answer.is_err();
             match answer {
                 Ok(its) => add_servers(&mut servers, &its),

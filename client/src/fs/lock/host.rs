@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use crate::fs::{Error, Gfs, Result};
 use crate::namespace::locks::lock_request;
 use crate::state::core::Core;
-use crate::state::session::CLOSE_PATIENCE;
+use crate::state::session::CLOSE_TIMEOUT;
 
 /// While it has locks, the connection keeps its session. If that ends, all changes fail until [`HostLocks::start_over`].
 ///
@@ -191,7 +191,7 @@ impl HostLocks {
         let core = &self.core;
         let saved = saved.get(..UNLOCKED_FILES_MAX).unwrap_or(saved);
         if core.sessions.has_locks()
-            && let Err(error) = core.end_session_with_locks(saved, CLOSE_PATIENCE).await
+            && let Err(error) = core.end_session_with_locks(saved, CLOSE_TIMEOUT).await
         {
             tracing::warn!(%error, "can't give the locks back: other hosts get them after 33 seconds");
         }

@@ -208,7 +208,7 @@ impl Lock {
         let (target, path) = (self.target, self.path.clone());
         // A task of its own finishes the release if this future is dropped.
         let releasing = tokio::spawn(async move {
-            run_change(&path, held.end_session_with_locks(&[target], held.patience())).await
+            run_change(&path, held.end_session_with_locks(&[target], held.timeout())).await
         });
         releasing.await.map_err(|error| Error::from(Cause::internal(error)))?
     }
@@ -224,7 +224,7 @@ impl Drop for Lock {
         };
         let target = self.target;
         runtime.spawn(async move {
-            if let Err(error) = held.end_session_with_locks(&[target], held.patience()).await {
+            if let Err(error) = held.end_session_with_locks(&[target], held.timeout()).await {
                 tracing::debug!(%target, %error, "can't release a lock");
             }
         });

@@ -70,7 +70,7 @@ impl Remove {
             options = options.only_if(seen.condition()?);
         }
         let remove = |core: Arc<Core>, at: At| async move {
-            core.remove_with_patience(&at, options, core.patience()).await
+            core.remove_with_timeout(&at, options, core.timeout()).await
         };
         match fs.change_in_group(&at, remove).await {
             Err(error) if error.version_rule() == Some(VersionRule::WholeTree) => {
@@ -180,7 +180,7 @@ impl Gfs {
     /// # Errors
     /// [`NotFound`](crate::fs::ErrorKind::NotFound) if it is not in the trash.
     pub async fn remove_from_trash(&self, id: EntryId) -> Result<()> {
-        let remove = |core: Arc<Core>, _| async move { core.remove_from_trash(id, core.patience()).await };
+        let remove = |core: Arc<Core>, _| async move { core.remove_from_trash(id, core.timeout()).await };
         run_change("", self.core().route(&id.into(), Effect::Changes, remove)).await
     }
 }

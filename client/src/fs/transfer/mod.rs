@@ -2,7 +2,7 @@
 //!
 //! May use: `content`, `error`, `file`, `version`.
 
-pub(super) mod claimed_directory;
+pub(super) mod delegated_directory;
 pub(super) mod download;
 pub(super) mod new_file;
 pub(super) mod upload;

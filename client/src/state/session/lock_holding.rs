@@ -37,7 +37,7 @@ pub(crate) struct AbandonedSession {
 impl Sessions {
     /// The session for a lock. Opens one if there is none.
     pub(crate) async fn session_for_locks(&self) -> Result<ClientId> {
-        let mut deadline = Backoff::new(&self.environment, self.patience);
+        let mut deadline = Backoff::new(&self.environment, self.timeout);
         self.begin_or_open_session(&mut deadline, || self.window.lock().client).await
     }
 

@@ -67,13 +67,13 @@ impl Sessions {
     /// Calls the leader of this group until it answers.
     pub(crate) fn call_leader<T, F>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         call: impl FnMut(Master) -> F,
     ) -> impl Future<Output = Result<T>>
     where
         F: Future<Output = Result<T>> + Send,
     {
-        self.masters.call(patience, call).map_err(|error| self.name_silent_volume(error))
+        self.masters.call(timeout, call).map_err(|error| self.name_silent_volume(error))
     }
 
     /// If the error means that this group is a volume without a leader, makes it name the volume.

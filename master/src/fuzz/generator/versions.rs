@@ -6,8 +6,8 @@ use gfs_proto::time::UnixMs;
 use gfs_proto::versions::{RetentionMode, VersionId, Versioning};
 
 use super::pick::Pick;
-use crate::state::lookup::{editions, read};
-use crate::state::schema::editions::{
+use crate::state::lookup::{file_versions, read};
+use crate::state::schema::file_versions::{
     DefaultRetention, ObjectLock, ProtectionChange, Retention, VersionRemoval,
 };
 use crate::state::{Address, Changes, Command, Condition, Entry};
@@ -59,11 +59,12 @@ pub(super) fn retention(pick: &mut Pick<'_, '_>) -> Retention {
 
 /// Usually a version that exists.
 fn version(pick: &mut Pick<'_, '_>, top: &Entry) -> (Address, VersionId) {
-    let rows = if pick.one_in(3) { Vec::new() } else { editions::first_rows(pick.view, top.id, 20) };
-    if let Some((at, edition)) = pick.usually_one_of(rows).and_then(|row| editions::decode_edition(&row).ok())
+    let rows = if pick.one_in(3) { Vec::new() } else { file_versions::first_rows(pick.view, top.id, 20) };
+    if let Some((at, file_version)) =
+        pick.usually_one_of(rows).and_then(|row| file_versions::decode_file_version(&row).ok())
         && let Ok(path) = FilePath::parse(&format!("/{}", at.key))
     {
-        return (Address { base: top.id, path, follow: false }, edition.id(&at));
+        return (Address { base: top.id, path, follow: false }, file_version.id(&at));
     }
     let path = pick.existing_path();
     let id = read::stat(pick.view, &path).map_or(VersionId::Null, |entry| VersionId::File(entry.id));

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::grants::options::GrantOptions;
-use crate::leader::grants::start::{GRANT_PATIENCE, Grants};
+use crate::leader::grants::start::{GRANT_TIMEOUT, Grants};
 use crate::leader::leases::primaries::Primaries;
 use crate::leader::leases::writers::Writers;
 use crate::leader::shared::context::Context;
@@ -205,7 +205,7 @@ impl Lengths {
         let unknown = |why: &dyn std::fmt::Display| {
             Error::unavailable(format!("no server can tell what was last written to {file}: {why}"))
         };
-        match tokio::time::timeout(GRANT_PATIENCE, recording).await {
+        match tokio::time::timeout(GRANT_TIMEOUT, recording).await {
             Ok(Err(error @ (Error::NoReplica { .. } | Error::GrantPending { .. }))) => Err(unknown(&error)),
             Ok(recorded) => recorded,
             Err(late) => Err(unknown(&late)),

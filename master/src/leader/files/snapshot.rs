@@ -15,7 +15,7 @@ use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 
 use crate::cluster::Reign;
-use crate::leader::grants::start::{Grants, REVOKE_PATIENCE};
+use crate::leader::grants::start::{Grants, REVOKE_TIMEOUT};
 use crate::leader::leases::writers::{LeaseBlock, Writers};
 use crate::leader::shared::context::Context;
 use crate::state::chunks::copy_on_write::is_read_only;
@@ -70,7 +70,7 @@ impl Snapshots {
         };
         let block = self.writers.block_leases(files);
         let first = chunks.first().copied().unwrap_or_default();
-        match tokio::time::timeout(REVOKE_PATIENCE, self.grants.revoke_leases(reign, chunks)).await {
+        match tokio::time::timeout(REVOKE_TIMEOUT, self.grants.revoke_leases(reign, chunks)).await {
             Ok(revoked) => revoked.map(|()| block).map_err(|(_, error)| error),
             Err(_) => Err(Error::GrantPending { handle: first }),
         }

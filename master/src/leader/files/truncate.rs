@@ -13,7 +13,7 @@ use super::lengths::Lengths;
 use crate::cluster::Reign;
 use crate::leader::busy_error;
 use crate::leader::grants::freeze::FrozenChunks;
-use crate::leader::grants::start::{GRANT_PATIENCE, Grants};
+use crate::leader::grants::start::{GRANT_TIMEOUT, Grants};
 use crate::leader::leases::copy_on_write::{ChunkPosition, Copies, CopySource};
 use crate::leader::leases::writers::Writers;
 use crate::leader::shared::context::Context;
@@ -77,7 +77,7 @@ impl Truncations {
             self.running.join_or_spawn(reign, request.id, |running| running >= TRUNCATIONS_MAX, work);
         let outcome =
             outcome.ok_or_else(|| busy_error("the leader", "too many files are being truncated"))?;
-        let in_time = tokio::time::timeout(GRANT_PATIENCE, wait_for_outcome(outcome)).await;
+        let in_time = tokio::time::timeout(GRANT_TIMEOUT, wait_for_outcome(outcome)).await;
         in_time.unwrap_or_else(|_| Err(busy_error(file, "a truncation is under way")))
     }
     /// Shortens a file in as many steps as it takes. Only the last step answers the client's request.

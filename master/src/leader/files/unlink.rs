@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::grants::driver::LEASE;
-use crate::leader::grants::start::{Grants, REVOKE_PATIENCE};
+use crate::leader::grants::start::{Grants, REVOKE_TIMEOUT};
 use crate::leader::leases::writers::{LEASE_GRACE, LeaseBlock, Writers};
 use crate::leader::shared::context::Context;
 use crate::state::lookup::read;
@@ -51,7 +51,7 @@ impl Unlinks {
     pub(crate) async fn end_and_block_leases(&self, reign: &Reign, file: EntryId) -> Result<LeaseBlock> {
         let block = self.writers.block_leases(BTreeSet::from([file]));
         let ending = self.grants.revoke_leases(reign, self.chunks_in_use(reign, file)?);
-        let left = match tokio::time::timeout(REVOKE_PATIENCE, ending).await {
+        let left = match tokio::time::timeout(REVOKE_TIMEOUT, ending).await {
             Ok(Ok(())) => BTreeSet::new(),
             Ok(Err(_)) | Err(_) => self.chunks_in_use(reign, file)?,
         };
@@ -70,7 +70,7 @@ impl Unlinks {
         let block = self.writers.block_leases(BTreeSet::from([file]));
         let chunks = self.chunks_that(file, |chunk| chunk.lease.is_some() || chunk.pending.is_some())?;
         let handle = chunks.first().copied().unwrap_or_default();
-        match tokio::time::timeout(REVOKE_PATIENCE, self.grants.revoke_leases(reign, chunks)).await {
+        match tokio::time::timeout(REVOKE_TIMEOUT, self.grants.revoke_leases(reign, chunks)).await {
             Ok(revoked) => revoked.map(|()| block).map_err(|(_, error)| error),
             Err(_) => Err(Error::GrantPending { handle }),
         }

@@ -16,7 +16,7 @@ use super::freeze::FreezeGates;
 use super::older_replicas::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
 use crate::cluster::Reign;
-use crate::leader::shared::cluster_version::check_level;
+use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
 use crate::plan::grant_members::ChosenMembers;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
@@ -411,11 +411,12 @@ impl GrantDriver {
         let lease_expires_at = self.context.clock.wall().plus(LEASE);
         // Guard confirm_not_cas: the state refuses the confirm unless this version is still the pending one.
         let version = pending.version;
-        let command = if sources.is_empty() || check_level(&*self.context.log, BEFORE_FILES).is_err() {
-            Command::ConfirmGrant { handle, version, lease_expires_at }
-        } else {
-            Command::ConfirmUnasked { handle, version, lease_expires_at, sources }
-        };
+        let command =
+            if sources.is_empty() || check_cluster_version(&*self.context.log, BEFORE_FILES).is_err() {
+                Command::ConfirmGrant { handle, version, lease_expires_at }
+            } else {
+                Command::ConfirmUnasked { handle, version, lease_expires_at, sources }
+            };
         let applied = self.commit_step(command).await?;
         if applied != (Applied::Confirmed { version }) {
             return Err(Setback::End(Error::internal(applied)));

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::options::GrantOptions;
 use crate::cluster::{Cluster, Reign};
 use crate::leader::shared::chunkserver_calls::is_intact;
-use crate::leader::shared::cluster_version::check_level;
+use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
 use crate::plan::grant_members::WantedMembers;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
@@ -77,7 +77,7 @@ impl OlderReplicas {
         options: &GrantOptions,
         avoid: &BTreeSet<ServerId>,
     ) -> Result<Vec<(ServerId, String)>> {
-        if check_level(&*self.context.log, BEFORE_FILES).is_err() {
+        if check_cluster_version(&*self.context.log, BEFORE_FILES).is_err() {
             return Ok(Vec::new());
         }
         let points = read::older_points(&*self.context.log.view(), chunk.handle)?;

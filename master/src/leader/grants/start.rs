@@ -24,26 +24,26 @@ use crate::state::lookup::read;
 const RUNNING_MAX: usize = 4096;
 /// How long a caller waits for a grant before the caller is told to try again. This is shorter than the
 /// timeout of the caller's request.
-pub(crate) const GRANT_PATIENCE: Duration = Duration::from_millis(1500);
-const _: () = assert!(GRANT_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
+pub(crate) const GRANT_TIMEOUT: Duration = Duration::from_millis(1500);
+const _: () = assert!(GRANT_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// Maximum number of grants that one call waits for.
 pub(crate) const GRANTS_MAX: usize = 3;
 /// How long a request waits for revocations before the client is told to try again.
-pub(crate) const REVOKE_PATIENCE: Duration = Duration::from_millis(1500);
-const _: () = assert!(REVOKE_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
+pub(crate) const REVOKE_TIMEOUT: Duration = Duration::from_millis(1500);
+const _: () = assert!(REVOKE_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// Maximum number of leases that one call revokes at the same time.
 const REVOCATIONS_MAX: usize = 64;
 /// Maximum number of attempts to revoke a chunk's lease. Several may be needed if other grants of the chunk
 /// are under way.
 const ROUNDS_MAX: usize = 4;
 
-/// Runs `work`, which waits for a grant, for at most [`GRANT_PATIENCE`]. After that the grant continues, and the
+/// Runs `work`, which waits for a grant, for at most [`GRANT_TIMEOUT`]. After that the grant continues, and the
 /// caller finds its result at the next attempt.
 pub(crate) async fn wait_for_grant<T>(
     handle: ChunkHandle,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    tokio::time::timeout(GRANT_PATIENCE, work).await.unwrap_or(Err(Error::GrantPending { handle }))
+    tokio::time::timeout(GRANT_TIMEOUT, work).await.unwrap_or(Err(Error::GrantPending { handle }))
 }
 
 pub(crate) struct Grants {

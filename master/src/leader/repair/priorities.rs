@@ -21,7 +21,7 @@ use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 
 /// A repair holds up less urgent repairs for at most this long, so that a stuck repair does not stop all others.
-const STAGE_PATIENCE: Duration = Duration::from_secs(30);
+const STAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of chunks that one step examines. This is twice the number of chunks that can be in backoff
 /// after a failed repair, so a step always gets past those.
 const SEARCHED_MAX: usize = 2 * BACKOFFS_MAX;
@@ -254,7 +254,7 @@ pub(super) fn most_urgent_running(
     under_way: &BTreeMap<ChunkHandle, RepairJob>,
     now: Moment,
 ) -> Option<RepairStage> {
-    let running = under_way.values().filter(|job| now.since(job.began) < STAGE_PATIENCE);
+    let running = under_way.values().filter(|job| now.since(job.began) < STAGE_TIMEOUT);
     running.filter_map(|job| job.purpose.stage()).min()
 }
 

@@ -7,7 +7,7 @@ use crate::state::lookup::read;
 
 /// Checks that the cluster version is at least `version`. The error names what keeps it lower: a master with an
 /// older release, a silent master, or an operator.
-pub(crate) fn check_level(log: &dyn Log, version: u32) -> Result<()> {
+pub(crate) fn check_cluster_version(log: &dyn Log, version: u32) -> Result<()> {
     if read::cluster_level(&*log.view())? >= version {
         Ok(())
     } else {

@@ -6,7 +6,7 @@ use gfs_proto::size::DELETIONS_MAX;
 use gfs_proto::time::UnixMs;
 
 use super::*;
-use crate::cluster::{self, DELETION_PATIENCE, DeletionBacklog};
+use crate::cluster::{self, DELETION_TIMEOUT, DeletionBacklog};
 use crate::leader::garbage::sweep::PAGES_MAX;
 use crate::plan::health::Health;
 use crate::state::lookup::read;
@@ -226,7 +226,7 @@ async fn unresponsive_server_slows_the_trash_only_a_while() {
     stage.servers.set(1, Mood::Deaf);
     sweep(&stage, &duties).await;
     assert_eq!(backlog(&stage), DeletionBacklog::Long, "the server needs time to restart");
-    tokio::time::sleep(DELETION_PATIENCE).await;
+    tokio::time::sleep(DELETION_TIMEOUT).await;
     stage.heartbeat(1);
     assert_eq!(backlog(&stage), DeletionBacklog::Short);
     // Once the server obeys orders again, the trash waits for that server again.

@@ -21,8 +21,8 @@ use crate::state::lookup::read;
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 /// How long the other members may take to answer. This allows for slow disks, and is less than the two
 /// seconds for which clients wait for the leader.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
-const _: () = assert!(ANSWER_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const _: () = assert!(ANSWER_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 
 /// The members and which of them answer, this leader included.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ fn not_found(id: MasterId) -> Error {
 }
 
 impl Members {
-    /// Waits until all members have answered, or for [`ANSWER_PATIENCE`]. Only answers during this call count: a change
+    /// Waits until all members have answered, or for [`ANSWER_TIMEOUT`]. Only answers during this call count: a change
     /// that relies on a member that has just died could cost the group its quorum.
     async fn wait_for_member_answers(&self) -> (GroupHealth, Metrics) {
         let mut waited = Duration::ZERO;
@@ -99,7 +99,7 @@ impl Members {
             let new = times_since_answer(&metrics).into_iter().filter(|(_, silence)| *silence < waited);
             answering.extend(new.map(|(id, _)| id));
             let members = list_members(&metrics);
-            if waited >= ANSWER_PATIENCE || members.iter().all(|member| answering.contains(&member.id)) {
+            if waited >= ANSWER_TIMEOUT || members.iter().all(|member| answering.contains(&member.id)) {
                 return (GroupHealth { members, answering }, metrics);
             }
             tokio::time::sleep(POLL_PERIOD).await;

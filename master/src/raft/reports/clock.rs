@@ -23,7 +23,7 @@ const GROUP_AGE_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of masters whose reported clocks are kept. Reports of voters are always kept.
 pub(crate) const MASTERS_MAX: usize = 64;
 /// How long commands wait for the masters' common time after a start.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// If our own clock is this close to the common time, use our own: the common time lags by a network delay.
 const NEAR: Duration = Duration::from_secs(5);
 /// A clock further than this from the median is logged as wrong. Once within half of this, it is logged as right.
@@ -196,7 +196,7 @@ impl GroupClock {
     /// How much longer to wait for other masters to report their clocks. The first call starts the wait.
     fn start_or_get_wait_left(&self, now: Moment) -> Duration {
         let since = *self.readings.lock().waiting_since.get_or_insert(now);
-        PATIENCE.saturating_sub(now.since(since))
+        TIMEOUT.saturating_sub(now.since(since))
     }
 
     pub(crate) fn common_time(&self) -> Option<UnixMs> {
@@ -221,11 +221,11 @@ impl GroupClock {
         if let Some(time) = self.common_time() {
             return time;
         }
-        let patience = self.start_or_get_wait_left(self.own.moment());
+        let timeout = self.start_or_get_wait_left(self.own.moment());
         // Only the leader waits: commands from other masters are refused anyway.
-        if !patience.is_zero() && (self.voters)().is_some() {
+        if !timeout.is_zero() && (self.voters)().is_some() {
             let mut known = self.known.subscribe();
-            if tokio::time::timeout(patience, known.wait_for(|known| *known)).await.is_err() {
+            if tokio::time::timeout(timeout, known.wait_for(|known| *known)).await.is_err() {
                 tracing::debug!("the masters' common time is unknown: too few clocks known, or two differ");
             }
         }
@@ -349,7 +349,7 @@ mod tests {
             *own.off_ms.lock() = off_ms;
             clock.record_report(MasterId::from_raw(2), right(&own), None);
             assert_eq!(clock.common_time(), None);
-            own.time.advance(PATIENCE - Duration::from_millis(1));
+            own.time.advance(TIMEOUT - Duration::from_millis(1));
             clock.record_report(MasterId::from_raw(2), right(&own), None);
             assert_eq!(clock.common_time(), None);
             if third {

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn common_level_is_the_lowest_of_all_masters() {
+    fn common_version_is_the_lowest_of_all_masters() {
         let levels = VersionReports::default();
         let common =
             |masters: &[u64]| levels.common_level(masters.iter().copied().map(MasterId::from_raw), 3);

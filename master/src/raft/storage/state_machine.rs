@@ -19,7 +19,7 @@ use super::store::{CheckpointHandle, DirectView, StateStore};
 use super::types::{ApplyResult, EncodedProposal, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::raft::ChangedChunks;
 use crate::state::lookup::read;
-use crate::state::schema::command::check_level_is_known;
+use crate::state::schema::command::check_cluster_version_is_known;
 use crate::state::{self, Command, Overlay, Proposal, comparison};
 
 /// Maximum number of entries applied in one write.
@@ -181,7 +181,7 @@ impl StateMachine {
         let proposal = Proposal::decode(&operation.0)
             .map_err(|error| poison.record_failure(format!("can't decode log entry {index}: {error}")))?;
         if let Command::RaiseLevel { level } = proposal.command {
-            check_level_is_known(level).map_err(|why| poison.record_failure(why))?;
+            check_cluster_version_is_known(level).map_err(|why| poison.record_failure(why))?;
         }
         let outcome = state::apply(overlay, index, &proposal);
         if outcome.is_damaged() {
@@ -242,7 +242,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.workers.run(install).await.map_err(io::Error::other)??;
         let level =
             read::cluster_level(&self.store.view()).map_err(|why| self.store.poison.record_failure(why))?;
-        check_level_is_known(level).map_err(|why| self.store.poison.record_failure(why))?;
+        check_cluster_version_is_known(level).map_err(|why| self.store.poison.record_failure(why))?;
         let index = index_of(meta.last_log_id);
         self.notifiers.announce_changed_chunks(ChangedChunks::Everything(index));
         self.notifiers.applied.send_replace(index);

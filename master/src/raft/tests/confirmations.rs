@@ -8,14 +8,14 @@ use gfs_proto::id::LogIndex;
 use gfs_proto::time::UnixMs;
 use tokio::time::Instant;
 
-use super::group::{PATIENCE, bootstrap, exists, group, leader, make, mkdir, start, until};
+use super::group::{TIMEOUT, bootstrap, exists, group, leader, make, mkdir, start, until};
 use crate::raft::Node;
 use crate::raft::node::propose;
 use crate::raft::transport::confirmation::SUCCESSOR_WAIT;
 use crate::state::schema::command::CONFIRMATIONS_LEVEL;
 use crate::state::{Command, Proposal};
 
-async fn raise_level(node: &Node, level: u32) {
+async fn raise_cluster_version(node: &Node, level: u32) {
     let raise = Proposal::internal(UnixMs::from_raw(1), Command::RaiseLevel { level });
     propose(&node.inner.raft, &raise).await.unwrap().1.unwrap();
 }
@@ -23,17 +23,17 @@ async fn raise_level(node: &Node, level: u32) {
 /// Whether a lookup is answered at once, with a confirmation that outlasts any stall of this machine.
 fn answers_at_once(node: &Node) -> bool {
     let network = node.network();
-    network.confirmation.lock().renew(network.environment.clock.moment().plus(PATIENCE), LogIndex::default());
+    network.confirmation.lock().renew(network.environment.clock.moment().plus(TIMEOUT), LogIndex::default());
     node.read_index_for_lookup().now_or_never().is_some()
 }
 
 #[tokio::test]
-async fn only_lookups_skip_the_round_and_only_from_level_14() {
+async fn only_lookups_skip_the_round_and_only_from_version_14() {
     let group = [start(bootstrap()).await];
     let node = &group[leader(&group).await].node;
-    raise_level(node, CONFIRMATIONS_LEVEL - 1).await;
+    raise_cluster_version(node, CONFIRMATIONS_LEVEL - 1).await;
     assert!(!answers_at_once(node));
-    raise_level(node, CONFIRMATIONS_LEVEL).await;
+    raise_cluster_version(node, CONFIRMATIONS_LEVEL).await;
     assert!(answers_at_once(node));
     assert!(node.read_index().now_or_never().is_none());
 }
@@ -43,7 +43,7 @@ async fn lookup_waits_for_what_a_shadow_has_applied() {
     let group = [start(bootstrap()).await];
     let node = group[leader(&group).await].node.clone();
     let shadow = start(group[0].joining(true)).await;
-    raise_level(&node, CONFIRMATIONS_LEVEL).await;
+    raise_cluster_version(&node, CONFIRMATIONS_LEVEL).await;
     let _paused = node.pause_applying().await;
     let proposer = node.clone();
     tokio::spawn(async move { proposer.propose(mkdir("new")).await });

@@ -17,7 +17,7 @@ use openraft::storage::{
 };
 use openraft::type_config::TypeConfigExt;
 
-use crate::raft::start::BOOTSTRAP_PATIENCE;
+use crate::raft::start::BOOTSTRAP_TIMEOUT;
 use crate::raft::storage::log::LogStore;
 use crate::raft::storage::state_machine::{Notifiers, StateMachine};
 use crate::raft::storage::store::StateStore;
@@ -327,7 +327,7 @@ async fn child_process_bootstraps_on_a_failing_disk() {
     let Ok(dir) = std::env::var(DIR) else { return };
     let (start_mode, environment) = (bootstrap(), Environment::real());
     let starting = Node::start(NodeConfig::new(dir, "127.0.0.1:1"), &start_mode, &environment);
-    let ended = tokio::time::timeout(BOOTSTRAP_PATIENCE / 2, starting).await;
+    let ended = tokio::time::timeout(BOOTSTRAP_TIMEOUT / 2, starting).await;
     match ended.expect("the start ends before its timeout") {
         // Under load the log may write two of its records together, and then there is one write less.
         Ok(_) => assert_eq!(super::fault::passes_left(), 1, "the master has started"),

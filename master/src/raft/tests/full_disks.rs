@@ -11,7 +11,7 @@ use openraft::storage::RaftLogStorageExt;
 use openraft::type_config::TypeConfigExt;
 
 use super::ask;
-use super::group::{PATIENCE, Running, bootstrap, group, leader, make, mkdir, start, until};
+use super::group::{Running, TIMEOUT, bootstrap, group, leader, make, mkdir, start, until};
 use crate::raft::storage::log::LogStore;
 use crate::raft::storage::types::{EncodedProposal, Entry, LogId, LogLeader, TypeConfig};
 use crate::raft::{Node, NodeConfig};
@@ -55,7 +55,7 @@ async fn two_full_masters_refuse_growth_but_not_deletion() {
             }
         }
     };
-    let error = tokio::time::timeout(PATIENCE, refused).await.expect("the command is refused in time");
+    let error = tokio::time::timeout(TIMEOUT, refused).await.expect("the command is refused in time");
     let mut full = [second.id(), third.id()];
     full.sort_unstable();
     assert_eq!(error, Error::MastersFull { masters: full.to_vec() });
@@ -73,7 +73,7 @@ async fn two_full_masters_refuse_growth_but_not_deletion() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, again).await.expect("directories can be made again once there is space");
+    tokio::time::timeout(TIMEOUT, again).await.expect("directories can be made again once there is space");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,7 +155,7 @@ fn write_ahead_log_stays_below_the_headroom() {
             log.blocking_append((from..from + 8).map(entry)).await.unwrap();
         }
         // Wait, because RocksDB removes files in the background.
-        let deadline = std::time::Instant::now() + PATIENCE;
+        let deadline = std::time::Instant::now() + TIMEOUT;
         while wal_bytes() > 128 << 20 {
             assert!(std::time::Instant::now() < deadline, "{} bytes of write-ahead log", wal_bytes());
             std::thread::sleep(Duration::from_millis(20));

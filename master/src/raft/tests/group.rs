@@ -29,7 +29,7 @@ use crate::state::lookup::read;
 use crate::state::{Applied, Command, Proposal, Rejected};
 
 /// Timeout for each step on a busy machine.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The calls of the `Peer` service that a group needs.
 struct Peer(Node);
@@ -153,7 +153,7 @@ async fn start_in(environment: &Environment, dir: TempDir, address: &str, start_
             }
         }
     };
-    let node = tokio::time::timeout(PATIENCE, starting).await.unwrap();
+    let node = tokio::time::timeout(TIMEOUT, starting).await.unwrap();
     let stop = CancellationToken::new();
     let server = tokio::spawn(serve(node.clone(), listener, stop.clone()));
     tokio::spawn(tell_clock(node.clone(), stop.clone()));
@@ -199,7 +199,7 @@ impl Running {
     pub(super) async fn applies(&self, index: LogIndex) {
         let mut applied = self.node.watch_applied_index();
         let reached = applied.wait_for(|applied| *applied >= index);
-        tokio::time::timeout(PATIENCE, reached).await.expect("applies in time").unwrap();
+        tokio::time::timeout(TIMEOUT, reached).await.expect("applies in time").unwrap();
     }
 }
 
@@ -237,7 +237,7 @@ pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("not reached in time: {what}"));
+    tokio::time::timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("not reached in time: {what}"));
 }
 
 pub(super) fn mkdir(name: &str) -> Proposal {
@@ -261,7 +261,7 @@ pub(super) async fn make(group: &[Running], name: &str) -> LogIndex {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, trying).await.expect("a command is decided in time")
+    tokio::time::timeout(TIMEOUT, trying).await.expect("a command is decided in time")
 }
 
 pub(super) fn exists(node: &Node, name: &str) -> bool {
@@ -378,9 +378,9 @@ async fn follower_reads_are_linearizable() {
     while group.len() > 1 {
         stopped.push(group.remove(1).kill().await);
     }
-    let read = tokio::time::timeout(PATIENCE, group[0].node.read_index()).await.unwrap();
+    let read = tokio::time::timeout(TIMEOUT, group[0].node.read_index()).await.unwrap();
     assert!(matches!(read, Err(Error::Unavailable { .. } | Error::NotLeader { leader: None })), "{read:?}");
-    let proposed = tokio::time::timeout(PATIENCE, group[0].node.propose(mkdir("never"))).await.unwrap();
+    let proposed = tokio::time::timeout(TIMEOUT, group[0].node.propose(mkdir("never"))).await.unwrap();
     assert!(matches!(proposed, Err(Error::Unavailable { .. } | Error::NotLeader { .. })), "{proposed:?}");
 }
 
@@ -409,7 +409,7 @@ async fn leader_hands_over_on_request_and_on_shutdown() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, removing).await.unwrap();
+    tokio::time::timeout(TIMEOUT, removing).await.unwrap();
     assert!(group[leader(&group).await].node.membership().iter().all(|member| member.id != removed));
     make(&group, "without").await;
 }
@@ -436,9 +436,9 @@ async fn silent_learner_is_not_promoted() {
 async fn failed_node_reports_why_and_acknowledges_nothing() {
     let running = start(bootstrap()).await;
     running.node.poison().record_failure("injected failure");
-    let proposed = tokio::time::timeout(PATIENCE, running.node.propose(mkdir("lost"))).await.unwrap();
+    let proposed = tokio::time::timeout(TIMEOUT, running.node.propose(mkdir("lost"))).await.unwrap();
     assert!(matches!(proposed, Err(Error::Unavailable { .. })), "{proposed:?}");
-    let failed = tokio::time::timeout(PATIENCE, running.node.until_failed()).await.unwrap();
+    let failed = tokio::time::timeout(TIMEOUT, running.node.until_failed()).await.unwrap();
     assert!(failed.to_string().contains("injected failure"), "{failed}");
 }
 

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use super::group::{
-    PATIENCE, Running, bootstrap, exists, group, leader, make, start, start_at, until, voters,
+    Running, TIMEOUT, bootstrap, exists, group, leader, make, start, start_at, until, voters,
 };
 use crate::identity::DataDir;
 use crate::raft::admin::new_group;
@@ -31,7 +31,7 @@ async fn ask_leader(
             }
         }
     };
-    tokio::time::timeout(PATIENCE, asking).await.unwrap()
+    tokio::time::timeout(TIMEOUT, asking).await.unwrap()
 }
 
 async fn remove(group: &[Running], id: MasterId) -> gfs_proto::Result<()> {
@@ -56,7 +56,7 @@ async fn operator_can_add_and_remove_masters() {
         // Repeat the request, as a client does after a lost answer.
         remove(&group, id).await.unwrap();
         let gone = group.remove(leads);
-        tokio::time::timeout(PATIENCE, gone.node.until_removed()).await.expect("the master stops");
+        tokio::time::timeout(TIMEOUT, gone.node.until_removed()).await.expect("the master stops");
         until("no master lists the former leader", || {
             group
                 .iter()
@@ -80,7 +80,7 @@ async fn removal_that_costs_the_quorum_is_refused() {
     remove(&group, dead.id).await.unwrap();
     // The removed master starts again at another address. It must learn that it was removed.
     let back = start_at(dead.dir, "127.0.0.1:0", dead.start_mode).await;
-    let ended = tokio::time::timeout(PATIENCE, back.node.until_failed()).await.unwrap().to_string();
+    let ended = tokio::time::timeout(TIMEOUT, back.node.until_failed()).await.unwrap().to_string();
     assert!(ended.contains("no member of the group any more"), "{ended}");
     assert_eq!(group[0].node.membership().len(), 2);
 }
@@ -217,7 +217,7 @@ async fn surviving_master_founds_a_new_group() {
     let mut formers = vec![stopped.pop().unwrap().restart().await, stopped.pop().unwrap().restart().await];
     while !formers.is_empty() {
         let ends = formers.iter().map(|former| Box::pin(end_of(&former.node)));
-        let ended = tokio::time::timeout(PATIENCE, futures::future::select_all(ends)).await;
+        let ended = tokio::time::timeout(TIMEOUT, futures::future::select_all(ends)).await;
         let (was_removed, at, _) = ended.expect("a former master stops");
         assert!(was_removed && !formers[at].node.leadership().borrow().leading, "a former master leads");
         formers.remove(at).kill().await;

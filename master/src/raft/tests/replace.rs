@@ -9,7 +9,7 @@ use gfs_proto::id::MasterId;
 use gfs_proto::random::SeededRandom;
 
 use super::group::{
-    PATIENCE, Running, Stopped, bootstrap, exists, group, leader, make, start, start_at, until, voters,
+    Running, Stopped, TIMEOUT, bootstrap, exists, group, leader, make, start, start_at, until, voters,
 };
 use crate::identity::{DataDir, MemberIdentity};
 use crate::raft::StartMode;
@@ -35,7 +35,7 @@ async fn new_master_at_same_address_replaces_dead_voter() {
     // Stop another master. The new master and the remaining one are still a majority.
     let next = group.pop().unwrap().kill().await;
     group.push(anew);
-    tokio::time::timeout(PATIENCE, make(&group, "after")).await.unwrap();
+    tokio::time::timeout(TIMEOUT, make(&group, "after")).await.unwrap();
     drop(next);
 }
 
@@ -101,7 +101,7 @@ async fn two_learners_promoted_together_both_vote() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, telling).await.unwrap();
+        tokio::time::timeout(TIMEOUT, telling).await.unwrap();
     }
     let all = BTreeSet::from([group[0].id(), group[1].id(), new.id(), anew.id()]);
     until("both vote", || voters_of(&group[0]) == all).await;
@@ -189,7 +189,7 @@ async fn replaced_master_stops_and_says_what_to_do() {
     until("the new master votes in place of the old one", || voters_of(&group[0]) == all).await;
     let anew = anew.kill().await;
     let back = start_at(lost.dir, &lost.address, lost.start_mode).await;
-    let ended = tokio::time::timeout(PATIENCE, back.node.until_failed()).await.unwrap().to_string();
+    let ended = tokio::time::timeout(TIMEOUT, back.node.until_failed()).await.unwrap().to_string();
     assert!(ended.contains("no member of the group any more") && ended.contains("--join"), "{ended}");
     back.kill().await;
     // Check that the new master works in place of the old one.

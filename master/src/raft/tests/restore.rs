@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gfs_proto::id::Term;
 use gfs_proto::random::SeededRandom;
 
-use super::group::{PATIENCE, Running, Stopped, group, leader, make, until};
+use super::group::{Running, Stopped, TIMEOUT, group, leader, make, until};
 use super::replace::copy_all;
 use crate::identity::DataDir;
 use crate::raft::Node;
@@ -38,7 +38,7 @@ async fn ask_leader(group: &[Running], command: Command) -> Applied {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, asking).await.unwrap()
+    tokio::time::timeout(TIMEOUT, asking).await.unwrap()
 }
 
 /// Makes the masters give out some ids. Returns these ids and the current term.

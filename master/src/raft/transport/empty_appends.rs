@@ -10,7 +10,7 @@ use futures::stream::{self, Stream, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 /// How long an empty message waits for a later one to replace it. Other masters may apply a commit this much later.
-const PATIENCE: Duration = Duration::from_millis(5);
+const TIMEOUT: Duration = Duration::from_millis(5);
 
 /// Drops each message without entries if another message follows soon. The answer to the later message also
 /// answers the dropped one.
@@ -20,7 +20,7 @@ pub(crate) fn drop_redundant_empty_messages<T: Send + 'static>(
 ) -> impl Stream<Item = T> + Send + 'static {
     stream::unfold(messages.fuse(), move |mut messages| async move {
         let mut message = messages.next().await?;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while is_empty(&message)
             && let Ok(Some(next)) = timeout_at(until, messages.next()).await
         {

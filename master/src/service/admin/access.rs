@@ -71,7 +71,7 @@ impl pb::access_server::Access for Service {
         let mut monitors = Vec::new();
         if let Caller::User(caller) = current_call().caller {
             if let (Some(origin), Some(settings)) = (request.extensions().get::<Origin>(), &settings) {
-                self.note_saved_authorities(origin, request.get_ref(), settings).await?;
+                self.note_saved_cas(origin, request.get_ref(), settings).await?;
             }
             if matches!(caller.kind, UserKind::Gateway | UserKind::Admin) {
                 monitors = policy.monitors.iter().map(Fingerprint::to_bytes).collect();

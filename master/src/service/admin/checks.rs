@@ -27,7 +27,7 @@ impl pb::checks_server::Checks for Service {
     }
 
     async fn compare_all(&self, request: Request<pb::CompareAllRequest>) -> Answer<pb::StateComparison> {
-        self.require_leader_at_level(CHECKS_LEVEL).await?;
+        self.require_leader_at_version(CHECKS_LEVEL).await?;
         // Each step of a round adds to the log, so a new ticket is higher than that of any round that has begun.
         let new = self.node.read_index().await?.raw().saturating_add(1);
         let ticket =
@@ -36,7 +36,7 @@ impl pb::checks_server::Checks for Service {
     }
 
     async fn set_deletions(&self, request: Request<pb::SetDeletionsRequest>) -> Answer<pb::RevReply> {
-        self.require_leader_at_level(CHECKS_LEVEL).await?;
+        self.require_leader_at_version(CHECKS_LEVEL).await?;
         if !request.into_inner().allowed {
             note_change("stop deletions");
             let rev = self.propose(None, 0, Command::StopDeletions { faults: Vec::new() }).await?.rev;

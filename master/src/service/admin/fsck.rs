@@ -63,7 +63,7 @@ impl Service {
         for (replica, reply) in checked.replicas.iter_mut().zip(replies) {
             replica.inspected = reply.ok();
         }
-        let passes = self.passes_to_inspect(&checked, chunk.version)?;
+        let passes = self.chunk_tokens_to_inspect(&checked, chunk.version)?;
         Ok(pb::InspectChunkReply { chunk: Some(checked), rev, passes })
     }
 
@@ -101,11 +101,11 @@ impl Service {
         if chunk.version == expected_version
             && self.parts.decisions.check_decision_and_is_older(&reign, &chunk, server, &given_up).await?
         {
-            self.leader.check_level(BEFORE_FILES)?;
+            self.leader.check_cluster_version(BEFORE_FILES)?;
         }
         // Propose the command even if the decision was not checked: if the request is a repeat, the state
         // returns the stored answer.
-        let command = match self.leader.check_level(BEFORE_FILES) {
+        let command = match self.leader.check_cluster_version(BEFORE_FILES) {
             Ok(()) => Command::AcceptOlder { handle, expected_version, server },
             Err(_) => Command::AcceptReplica { handle, expected_version, server },
         };

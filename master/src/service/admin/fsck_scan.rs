@@ -54,7 +54,7 @@ impl SurveyScope {
     /// A name that the file has in one of the checked directories; `None` if it has none there.
     fn name_in_scope(&mut self, view: &dyn View, file: EntryId) -> Result<Option<FileName>, Rejected> {
         let entry = read::entry(view, file).map_err(|_| Rejected::Damaged {})?;
-        let former = entry.edition_key().map(|at| (at.top, format!("{} (version {file})", at.key)));
+        let former = entry.file_version_key().map(|at| (at.top, format!("{} (version {file})", at.key)));
         for (directory, name) in read::names_of(view, &entry)?.into_iter().chain(former) {
             if self.contains_directory(view, directory)? {
                 return Ok(Some(FileName { directory, name }));
@@ -139,7 +139,7 @@ impl Service {
         let cursor =
             |(file, index): (EntryId, ChunkIndex)| pb::SurveyCursor { file: file.raw(), index: index.raw() };
         Ok(pb::SurveyReply {
-            chunks: survey.found.into_iter().filter_map(|found| self.describe_finding(found)).collect(),
+            chunks: survey.found.into_iter().filter_map(|found| self.describe_problem(found)).collect(),
             checked: survey.checked,
             next: survey.from.map(cursor),
             counted,
@@ -148,7 +148,7 @@ impl Service {
     }
 
     /// Describes a chunk; `None` if a closer check finds it healthy, undamaged and not misplaced.
-    fn describe_finding(&self, found: Finding) -> Option<pb::SurveyedChunk> {
+    fn describe_problem(&self, found: Finding) -> Option<pb::SurveyedChunk> {
         let Finding { path, index, chunk, is_misplaced } = found;
         let (health, replicas) = self.health_and_replicas(&chunk);
         let healthy = is_healthy_and_undamaged(health, &replicas);

@@ -4,12 +4,12 @@
 
 pub(crate) mod access;
 pub(crate) mod checks;
-pub(crate) mod close_and_renew;
 pub(crate) mod diagnosis;
 pub(crate) mod explain;
 pub(crate) mod fsck;
 pub(crate) mod fsck_scan;
 pub(crate) mod masters;
 pub(crate) mod overview;
+pub(crate) mod secure_and_rotate;
 pub(crate) mod servers;
 pub(crate) mod status;

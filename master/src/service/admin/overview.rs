@@ -16,9 +16,9 @@ use tonic::{Request, Response};
 
 use crate::leader::FAILING_AFTER;
 use crate::overview::Measured;
-use crate::overview::finding_history::{FILE_NAME, FindingHistory};
+use crate::overview::health_check_history::{FILE_NAME, HealthCheckHistory};
 use crate::overview::traffic_meter::Source;
-use crate::plan::findings::{self, Facts, HeardVolume, MasterFaults, ServedVolume};
+use crate::plan::health_checks::{self, Facts, HeardVolume, MasterFaults, ServedVolume};
 use crate::service::{Answer, Service, to_millis};
 use crate::state::Rejected;
 use crate::state::lookup::volumes::own_volume;
@@ -163,9 +163,9 @@ impl Service {
         facts.webhooks = self.measure_webhooks()?;
         let stored = events::totals(&self.node.view())?.unwrap_or_default();
         facts.checks = self.check_status()?;
-        self.add_facts_of_doors(&mut overview, &mut facts);
+        self.add_facts_of_interfaces(&mut overview, &mut facts);
         self.add_facts_of_volumes(&mut facts, now)?;
-        findings::judge(&mut overview, &facts);
+        health_checks::judge(&mut overview, &facts);
         let changes = self.overview.history.lock().update(&mut overview.findings, date);
         changes.iter().filter_map(|change| change.finding.as_ref()).for_each(log_change);
         Ok(Measured {
@@ -221,8 +221,8 @@ impl Service {
         }
     }
 
-    fn add_facts_of_doors(&self, overview: &mut ClusterOverview, facts: &mut Facts) {
-        for reporting in self.reporting_doors() {
+    fn add_facts_of_interfaces(&self, overview: &mut ClusterOverview, facts: &mut Facts) {
+        for reporting in self.reporting_interfaces() {
             let pb::DoorReport { kind, name, release, calls, errors, .. } = reporting.report.clone();
             let mut door = pb::DoorOverview::default();
             (door.kind, door.name, door.release) = (kind, name, release);
@@ -251,7 +251,7 @@ impl Service {
         }
         if !facts.volumes.is_empty() {
             facts.earlier = self.overview.history.lock().current().to_vec();
-            self.overview.traffic.lock().record_volumes(findings::calls_at_masters(&facts.volumes), now);
+            self.overview.traffic.lock().record_volumes(health_checks::calls_at_masters(&facts.volumes), now);
         }
         Ok(())
     }
@@ -284,7 +284,9 @@ impl Service {
     pub(crate) async fn keep_overview(&self, stop: CancellationToken) {
         let (path, started) = (self.access.dir.join(FILE_NAME), self.moment());
         let loaded_from = path.clone();
-        if let Ok(history) = self.environment.workers.run(move || FindingHistory::load(&loaded_from)).await {
+        if let Ok(history) =
+            self.environment.workers.run(move || HealthCheckHistory::load(&loaded_from)).await
+        {
             *self.overview.history.lock() = history;
         }
         let tick = || async {

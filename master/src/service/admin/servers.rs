@@ -13,7 +13,7 @@ use crate::leader::busy_error;
 use crate::plan::drain_space::FreeSpace;
 use crate::service::{Answer, Service};
 use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::lookup::editions;
+use crate::state::lookup::file_versions;
 use crate::state::lookup::read;
 use crate::state::{Chunk, Command, Rejected, Server, View};
 
@@ -217,7 +217,7 @@ impl AffectedChunks {
                 Err(damaged) => return Err(damaged),
                 Ok(file) => {
                     let former =
-                        editions::former_path(view, &file)?.map(|path| format!("{path} (version {id})"));
+                        file_versions::former_path(view, &file)?.map(|path| format!("{path} (version {id})"));
                     read::path_of_entry(view, &file)?.or(former)
                 }
             };

@@ -17,8 +17,8 @@ use crate::state::schema::address::Address;
 use crate::state::{Applied, Command, Condition, Entry, Proposal, Rejected};
 
 /// How long one request waits for a large snapshot before the client is told to try again.
-const BUILD_PATIENCE: Duration = Duration::from_millis(1500);
-const _: () = assert!(BUILD_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
+const BUILD_TIMEOUT: Duration = Duration::from_millis(1500);
+const _: () = assert!(BUILD_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// Maximum number of attempts for one snapshot request. After a failed attempt, the master ends leases or
 /// builds a large snapshot, so that the next attempt can succeed.
 const TURNS_MAX: usize = 4;
@@ -169,7 +169,7 @@ impl Service {
             }
             Ok(())
         };
-        match tokio::time::timeout(BUILD_PATIENCE, built).await {
+        match tokio::time::timeout(BUILD_TIMEOUT, built).await {
             Ok(built) => built,
             Err(_) => match under_way()? {
                 Some(entry) => Err(explain_if_frozen(&self.caller_view(), Rejected::Frozen { entry })),

@@ -5,7 +5,7 @@ use gfs_proto::{Error, Result, pb, trail};
 use tonic::{Request, Response};
 
 use crate::service::messages::attributes;
-use crate::service::messages::convert::{self, check_group_size, trail_of_part};
+use crate::service::messages::convert::{self, check_group_size, trace_of_part};
 use crate::service::{Answer, CommittedCommand, Service};
 use crate::state::namespace::small_files;
 use crate::state::schema::command::ATTRIBUTES_LEVEL;
@@ -20,7 +20,7 @@ const PLACED_TOGETHER: usize = 16;
 impl pb::drafts_server::Drafts for Service {
     async fn begin(&self, request: Request<pb::BeginRequest>) -> Answer<pb::BeginReply> {
         let request = request.into_inner();
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         self.check_servers_support_drafts()?;
         let at = attributes::parse_address(request.at.as_ref())?;
         // An outdated state is good enough to choose the number of replicas: the number is checked again when
@@ -40,7 +40,7 @@ impl pb::drafts_server::Drafts for Service {
             };
             drafts.extend(together.iter().map(draft));
         }
-        Ok(Response::new(pb::BeginReply { drafts: self.with_draft_passes(drafts)?, can_inherit: true }))
+        Ok(Response::new(pb::BeginReply { drafts: self.with_draft_chunk_tokens(drafts)?, can_inherit: true }))
     }
 
     async fn publish_all(&self, request: Request<pb::PublishAllRequest>) -> Answer<pb::PublishAllReply> {
@@ -68,7 +68,7 @@ impl pb::drafts_server::Drafts for Service {
         unaudited.files = &[];
         let published =
             || files.iter().enumerate().zip(&made).filter(|(_, entry)| entry.is_some()).map(|(file, _)| file);
-        published().for_each(|(at, file)| self.record_publication(file, trail_of_part(trails, at), Ok(rev)));
+        published().for_each(|(at, file)| self.record_publication(file, trace_of_part(trails, at), Ok(rev)));
         self.parts.drafts.record_published(published().map(|(_, file)| (file.handle, &*file.members)));
         let view = self.caller_view();
         let describe = |entry: &Option<Framed<Entry>>| {
@@ -156,7 +156,7 @@ struct UnauditedFiles<'a> {
 impl Drop for UnauditedFiles<'_> {
     fn drop(&mut self) {
         for (at, file) in self.files.iter().enumerate() {
-            self.service.record_publication(file, trail_of_part(self.trails, at), Err(&self.error));
+            self.service.record_publication(file, trace_of_part(self.trails, at), Err(&self.error));
         }
     }
 }

@@ -112,7 +112,7 @@ impl pb::files_server::Files for Service {
 
     async fn remove(&self, request: Request<pb::RemoveRequest>) -> Answer<pb::RemoveReply> {
         let request = request.into_inner();
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
         let only = attributes::parse_removable_kinds(&request)?;
         let pb::RemoveRequest { recursive, forever, .. } = request;
@@ -138,7 +138,7 @@ impl pb::files_server::Files for Service {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
         let condition = attributes::parse_condition(request.condition);
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let file = self.file_with_undecided_condition(request.request, &at, condition).await?;
         let command = Command::Change { at, condition, changes: attributes::parse_changes(request.changes) };
         if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
@@ -149,7 +149,7 @@ impl pb::files_server::Files for Service {
 
     async fn truncate(&self, request: Request<pb::TruncateRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let _permit = self.acquire_call_permit()?;
         let reign = self.leader.require_leadership()?;
         let first_unacked = request.request.map_or(0, |request| request.first_unacked);
@@ -175,7 +175,7 @@ impl pb::files_server::Files for Service {
 
     async fn settle(&self, request: Request<pb::SettleRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let reign = self.leader.require_leadership()?;
         let file = EntryId::from_raw(request.file);
         let index = ChunkIndex::from_raw(request.index);
@@ -328,7 +328,7 @@ impl Service {
         request: pb::MoveRequest,
         source_condition: Option<Condition>,
     ) -> Answer<pb::FileReply> {
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let pb::MoveRequest { replace, length, .. } = request;
         let source = Address { follow: false, ..attributes::parse_address(request.source.as_ref())? };
         let at = attributes::parse_address(request.target.as_ref())?;

@@ -72,7 +72,7 @@ impl Service {
             file.name = String::new();
         }
         let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
-        let chunks = self.with_read_passes(chunks)?;
+        let chunks = self.with_read_chunk_tokens(chunks)?;
         Ok(pb::FileReply { file: Some(file), rev, chunks })
     }
 
@@ -83,7 +83,7 @@ impl Service {
         self.wait_until_fresh(pb::Freshness::default()).await?;
         let mut results = Vec::new();
         for (at, lookup) in request.lookups.into_iter().enumerate() {
-            let trail = convert::trail_of_part(&request.trails, at);
+            let trail = convert::trace_of_part(&request.trails, at);
             let (found, notes) = with_own_notes(trail, self.look_up(lookup, StateAge::Checked)).await;
             if let Some(notes) = notes {
                 let error = found.as_ref().err().map(Refusal::error);

@@ -257,7 +257,7 @@ impl pb::master_server::Master for Service {
         };
         let position = ChunkPosition { file, index };
         let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, None).await?;
-        let lease = Some(self.with_write_passes(self.lease_message(&leased), position.file)?);
+        let lease = Some(self.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
         let rev = self.applied_rev();
         Ok(Response::new(pb::AddChunkReply { index: index.raw(), lease, rev }))
     }
@@ -295,7 +295,7 @@ impl pb::master_server::Master for Service {
             return Ok(Response::new(pb::FindLeaseReply { lease: None, rev: self.applied_rev() }));
         }
         let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, hint).await?;
-        let lease = Some(self.with_write_passes(self.lease_message(&leased), position.file)?);
+        let lease = Some(self.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
         Ok(Response::new(pb::FindLeaseReply { lease, rev: self.applied_rev() }))
     }
 
@@ -308,7 +308,7 @@ impl pb::master_server::Master for Service {
         let found = |view: &ReadView| read_chunk_page(view, file, first, count);
         let ((chunk_count, chunks), rev) = self.read_state(request.freshness, found).await?;
         let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
-        let chunks = self.with_read_passes(chunks)?;
+        let chunks = self.with_read_chunk_tokens(chunks)?;
         let slow =
             self.soft.with(|cluster, _, _| cluster.slow_or_draining_servers().map(ServerId::raw).collect());
         Ok(Response::new(pb::LocateReply { chunks, chunk_count, rev, slow }))

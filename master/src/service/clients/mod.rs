@@ -3,12 +3,12 @@
 //! May use: `admin`, `audit`, `messages`.
 
 pub(crate) mod caller;
-pub(crate) mod claims;
+pub(crate) mod chunk_tokens;
+pub(crate) mod delegations;
 pub(crate) mod delete_and_replace;
 pub(crate) mod drafts;
 pub(crate) mod files;
 mod inherit;
 pub(crate) mod lookup;
 pub(crate) mod master;
-pub(crate) mod passes;
 pub(crate) mod versions;

@@ -10,13 +10,13 @@ use crate::raft::ReadView;
 use crate::service::messages::attributes;
 use crate::service::{Answer, CommittedCommand, Service};
 use crate::state::admin::version_upgrade::FILL_ROWS_MAX;
-use crate::state::lookup::edition_list::{self, Selection};
-use crate::state::lookup::editions::{self, Version, VersionPath};
+use crate::state::lookup::file_version_list::{self, Selection};
+use crate::state::lookup::file_versions::{self, Version, VersionPath};
 use crate::state::lookup::read;
 use crate::state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
 use crate::state::schema::attributes::to_nanoseconds;
 use crate::state::schema::command::VERSIONS_LEVEL;
-use crate::state::schema::editions::{Edition, EditionKey, ProtectionChange, VersionRemoval, refusal};
+use crate::state::schema::file_versions::{Edition, EditionKey, ProtectionChange, VersionRemoval, refusal};
 use crate::state::{Applied, Command, Entry, Proposal, Rejected};
 
 #[tonic::async_trait]
@@ -27,7 +27,7 @@ impl pb::versions_server::Versions for Service {
         let versioning = request.versioning.map(pb::Versioning::try_from).transpose();
         let versioning = versioning.map_err(Error::bad_argument)?.map(Into::into);
         let lock = request.lock.map(attributes::parse_object_lock).transpose()?;
-        self.require_leader_at_level(VERSIONS_LEVEL).await?;
+        self.require_leader_at_version(VERSIONS_LEVEL).await?;
         // The command needs complete totals. A cluster that was just created lacks one step, which the leader takes only later.
         let is_counting = read::uncounted_entries(&self.node.view()).map_err(Error::from)?.is_some();
         if is_counting {
@@ -50,9 +50,16 @@ impl pb::versions_server::Versions for Service {
         let look = |view: &ReadView| {
             let path = VersionPath::find(view, &at)?;
             match path.version(view, request.version.map(Into::into), &at)? {
-                Version::Old(place, edition) => {
-                    let file = edition.file.map(|id| read::entry(view, id)).transpose()?;
-                    describe_edition(view, &place, &edition, file.as_ref(), names, EXTENDED_BYTES_MAX)
+                Version::Old(place, file_version) => {
+                    let file = file_version.file.map(|id| read::entry(view, id)).transpose()?;
+                    describe_file_version(
+                        view,
+                        &place,
+                        &file_version,
+                        file.as_ref(),
+                        names,
+                        EXTENDED_BYTES_MAX,
+                    )
                 }
                 Version::Current(file) => {
                     let id = Some(path.id_of_current(view, &file).into());
@@ -76,19 +83,27 @@ impl pb::versions_server::Versions for Service {
         let names = attributes::check_extended_names(&request.extended)?;
         let selection = parse_selection(&request)?;
         let list = |view: &ReadView| {
-            let page = edition_list::list(view, &at, &selection)?;
-            let files =
-                read::referenced_entries(view, page.editions.iter().filter_map(|(_, edition)| edition.file))?;
+            let page = file_version_list::list(view, &at, &selection)?;
+            let files = read::referenced_entries(
+                view,
+                page.file_versions.iter().filter_map(|(_, file_version)| file_version.file),
+            )?;
             let mut files = files.iter();
-            let describe = |(place, edition): &(EditionKey, Edition)| {
+            let describe = |(place, file_version): &(EditionKey, Edition)| {
                 let key = place.key.get(page.base.len()..).unwrap_or_default().to_owned();
-                let file = edition.file.and_then(|_| files.next());
-                let version =
-                    describe_edition(view, place, edition, file, names, attributes::PAGED_VALUE_BYTES_MAX)?;
+                let file = file_version.file.and_then(|_| files.next());
+                let version = describe_file_version(
+                    view,
+                    place,
+                    file_version,
+                    file,
+                    names,
+                    attributes::PAGED_VALUE_BYTES_MAX,
+                )?;
                 Ok(pb::FileVersion { key, ..version })
             };
             Ok(pb::ListVersionsReply {
-                versions: page.editions.iter().map(describe).collect::<Result<_, Rejected>>()?,
+                versions: page.file_versions.iter().map(describe).collect::<Result<_, Rejected>>()?,
                 common_prefixes: page.common_prefixes,
                 more: page.more,
                 skip_to: page.skip_to.map(Into::into),
@@ -101,7 +116,7 @@ impl pb::versions_server::Versions for Service {
 
     async fn mark(&self, request: Request<pb::MarkDeletedRequest>) -> Answer<pb::RemoveReply> {
         let request = request.into_inner();
-        self.require_leader_at_level(VERSIONS_LEVEL).await?;
+        self.require_leader_at_version(VERSIONS_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
         let command = Command::MarkDeleted { at: at.clone() };
         Ok(Response::new(removal_reply(
@@ -111,7 +126,7 @@ impl pb::versions_server::Versions for Service {
 
     async fn remove(&self, request: Request<pb::RemoveVersionRequest>) -> Answer<pb::RevReply> {
         let request = request.into_inner();
-        self.require_leader_at_level(VERSIONS_LEVEL).await?;
+        self.require_leader_at_version(VERSIONS_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
         let version =
             request.version.ok_or_else(|| Error::bad_argument("the request lacks the version"))?.into();
@@ -142,7 +157,7 @@ impl pb::versions_server::Versions for Service {
 
     async fn restore(&self, request: Request<pb::RestoreVersionRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
-        self.require_leader_at_level(VERSIONS_LEVEL).await?;
+        self.require_leader_at_version(VERSIONS_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
         let command = Command::RestoreVersion { at: at.clone(), version: request.version.map(Into::into) };
         self.file_reply(self.end_leases_and_propose_unlink(request.request, &at, command).await?)
@@ -204,10 +219,10 @@ fn parse_selection(request: &pb::ListVersionsRequest) -> Result<Selection<'_>> {
     })
 }
 
-fn describe_edition(
+fn describe_file_version(
     view: &ReadView,
     place: &EditionKey,
-    edition: &Edition,
+    file_version: &Edition,
     file: Option<&Entry>,
     names: &[String],
     bytes_max: usize,
@@ -216,10 +231,10 @@ fn describe_edition(
     let file = file.map(describe).transpose()?;
     Ok(pb::FileVersion {
         key: String::new(),
-        id: Some(edition.id(place).into()),
-        modified_ns: file.as_ref().map_or(to_nanoseconds(edition.made_at), |file| file.modified_ns),
+        id: Some(file_version.id(place).into()),
+        modified_ns: file.as_ref().map_or(to_nanoseconds(file_version.made_at), |file| file.modified_ns),
         file,
-        old_since_ns: editions::old_since(view, place, edition)?.map(to_nanoseconds),
+        old_since_ns: file_versions::old_since(view, place, file_version)?.map(to_nanoseconds),
         order: place.order,
     })
 }

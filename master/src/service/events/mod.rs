@@ -21,12 +21,12 @@ use crate::state::{Command, Proposal};
 impl pb::events_server::Events for Service {
     async fn watch(&self, request: Request<pb::WatchDirectoryRequest>) -> Answer<pb::WatchDirectoryReply> {
         let at = attributes::parse_address(request.into_inner().at.as_ref())?;
-        self.require_leader_at_level(EVENTS_LEVEL).await?;
+        self.require_leader_at_version(EVENTS_LEVEL).await?;
         Ok(Response::new(self.watch_directory(&at).await?))
     }
 
     async fn read(&self, request: Request<pb::ReadEventsRequest>) -> Answer<pb::ReadEventsReply> {
-        self.require_leader_at_level(EVENTS_LEVEL).await?;
+        self.require_leader_at_version(EVENTS_LEVEL).await?;
         Ok(Response::new(self.read_events(&request.into_inner()).await?))
     }
 

@@ -8,7 +8,7 @@ use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
 
 use super::{describe_position, open_queue_command, parse_position};
-use crate::plan::findings::WebhookFacts;
+use crate::plan::health_checks::WebhookFacts;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{Service, audit, to_millis};
 use crate::state::lookup::{events, path_walk, read};

@@ -82,7 +82,7 @@ impl pb::locks_server::Locks for Service {
 
     async fn end_holder(&self, request: Request<pb::EndHolderRequest>) -> Answer<pb::RevReply> {
         let client = ClientId::from_raw(request.into_inner().client);
-        self.require_leader_at_level(LOCKS_LEVEL).await?;
+        self.require_leader_at_version(LOCKS_LEVEL).await?;
         self.catch_up_with_leader().await?;
         let Some(holder) = locks::holder(&self.node.view(), client).map_err(Error::from)? else {
             return Err(Error::NotFound { what: format!("a lock of session {client}") }.into());

@@ -20,8 +20,8 @@ use crate::state::schema::locks::HolderInfo;
 use crate::state::{Applied, Command};
 
 /// How long a call that does not wait gives the holders to save and give back. After that the lock counts as in use.
-const RECALL_PATIENCE: Duration = Duration::from_millis(1500);
-const _: () = assert!(RECALL_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
+const RECALL_TIMEOUT: Duration = Duration::from_millis(1500);
+const _: () = assert!(RECALL_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// A waiting call looks again after this time, for changes that wake nobody: a holder falls silent, or is freed.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum length of what a holder says about itself.
@@ -49,10 +49,10 @@ impl Service {
             about: holder_info(&request),
         };
         self.check_wait(&wait).await?;
-        let patience = if wait.waits {
+        let timeout = if wait.waits {
             LOCK_POLL.min(Duration::from_millis(request.wait_ms.into()))
         } else {
-            RECALL_PATIENCE
+            RECALL_TIMEOUT
         };
         let mut queued = self.lock_queues.join(wait.clone(), &reign)?;
         // A client that met a holder gets only what it wants. Otherwise two hosts would take the whole file from each other.
@@ -75,7 +75,7 @@ impl Service {
                 }
             }
             widens = false;
-            let left = patience.saturating_sub(self.environment.clock.moment().since(began));
+            let left = timeout.saturating_sub(self.environment.clock.moment().since(began));
             if left.is_zero() || (!wait.waits && obstacle.as_ref().is_some_and(|obstacle| obstacle.is_in_use))
             {
                 return Ok(pb::LockReply { grant: None, obstacle: obstacle.map(|obstacle| obstacle.found) });

@@ -221,7 +221,7 @@ impl Service {
         let address = request.address.clone();
         let rack = request.rack.clone();
         let is_lost = by_uuid.is_none() && request.server != 0;
-        let command = if is_lost && self.leader.check_level(BEFORE_FILES).is_ok() {
+        let command = if is_lost && self.leader.check_cluster_version(BEFORE_FILES).is_ok() {
             Command::ReadmitServer { server: stated_id, uuid, address, rack }
         } else {
             Command::RegisterServer { uuid, address, rack }

@@ -13,7 +13,7 @@ use crate::state::metadata::extended_attributes;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition, to_nanoseconds};
 use crate::state::schema::command::KindFilter;
-use crate::state::schema::editions::{DefaultRetention, ObjectLock, Retention};
+use crate::state::schema::file_versions::{DefaultRetention, ObjectLock, Retention};
 use crate::state::{Entry, EntryKind, Rejected};
 
 /// Largest number of extended attributes that a lookup returns with an entry.
@@ -178,7 +178,7 @@ fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
         versioning: pb::Versioning::from(more.versioning).into(),
         lock: more.lock.map(describe_object_lock),
         has_version_id: more.has_version_id,
-        is_old_version: entry.edition_key().is_some(),
+        is_old_version: entry.file_version_key().is_some(),
         is_immutable: more.is_immutable,
         retention: more.retention.map(|retention| pb::Retention {
             is_compliance: retention.mode == RetentionMode::Compliance,

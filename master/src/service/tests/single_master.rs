@@ -57,7 +57,7 @@ impl Alone {
     async fn lead(&self) -> u64 {
         let mut leadership = self.node.leadership();
         let leading = leadership.wait_for(|leadership| leadership.leading);
-        let term = tokio::time::timeout(PATIENCE, leading).await.unwrap().unwrap().term.raw();
+        let term = tokio::time::timeout(TIMEOUT, leading).await.unwrap().unwrap().term.raw();
         self.reign(term);
         term
     }

@@ -23,10 +23,10 @@ use crate::state::schema::command::VOLUMES_LEVEL;
 use crate::state::schema::volumes::{VolumeList, VolumeRefusal, VolumeRow};
 
 /// How long a volume's masters may take to answer: well below the time that a caller waits for the leader.
-const ASK_PATIENCE: Duration = Duration::from_millis(1200);
-const _: () = assert!(ASK_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
+const ASK_TIMEOUT: Duration = Duration::from_millis(1200);
+const _: () = assert!(ASK_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// How long a master tries to catch up before it answers with the list that it has.
-const CATCH_UP_PATIENCE: Duration = Duration::from_millis(300);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 /// Maximum number of addresses at which an operator lets the leader look for a volume.
 const ADDRESSES_MAX: usize = 64;
 /// The first release whose chunkservers serve volumes.
@@ -35,7 +35,7 @@ const FIRST_RELEASE: [u32; 2] = [0, 6];
 impl Service {
     pub(super) async fn list_volumes(&self) -> Result<pb::ListVolumesReply> {
         // Without a leader, clients must still find the volumes.
-        drop(tokio::time::timeout(CATCH_UP_PATIENCE, self.catch_up_with_leader()).await);
+        drop(tokio::time::timeout(CATCH_UP_TIMEOUT, self.catch_up_with_leader()).await);
         let list = volume_list(&self.node.view())?;
         let unlisted = self.unlisted_volumes()?.iter().map(pb::Volume::from).collect();
         let mut reply = pb::ListVolumesReply { serial: list.serial, volumes: to_messages(&list), unlisted };
@@ -54,7 +54,7 @@ impl Service {
     }
 
     async fn newest_list(&self) -> Result<VolumeList> {
-        self.require_leader_at_level(VOLUMES_LEVEL).await?;
+        self.require_leader_at_version(VOLUMES_LEVEL).await?;
         self.catch_up_with_leader().await?;
         Ok(volume_list(&self.node.view())?)
     }
@@ -142,7 +142,7 @@ impl Service {
     async fn describe_volume_at(&self, masters: &[String]) -> Result<(Volume, String)> {
         let net = self.access.environment_for_keys().net;
         let ask = async |address: &str| {
-            let mut volumes = Master::new(net::channel(net.clone(), address, ASK_PATIENCE)?).volumes();
+            let mut volumes = Master::new(net::channel(net.clone(), address, ASK_TIMEOUT)?).volumes();
             Ok::<_, Error>(volumes.describe(pb::DescribeVolumeRequest {}).await?.into_inner())
         };
         let ask = &ask;
@@ -158,7 +158,7 @@ impl Service {
         if asked.is_empty() {
             return Err(Error::bad_argument("no master of the volume is known"));
         }
-        let answer = tokio::time::timeout(ASK_PATIENCE, futures::future::select_ok(asked)).await;
+        let answer = tokio::time::timeout(ASK_TIMEOUT, futures::future::select_ok(asked)).await;
         let (reply, _) = answer.map_err(|_| Error::unavailable("its masters don't answer"))??;
         Ok((Volume::try_from(&reply.volume.unwrap_or_default())?, reply.root_cluster))
     }
@@ -270,7 +270,7 @@ impl Service {
                 answer => answer.map(|_| Ok(())),
             }
         };
-        self.channel_to(row)?.call(ASK_PATIENCE, retire).await.map_err(|error| {
+        self.channel_to(row)?.call(ASK_TIMEOUT, retire).await.map_err(|error| {
             let is_silence = matches!(error, Error::DeadlineExceeded { .. });
             if is_silence { unavailable_error(&row.path, &error) } else { error }
         })?

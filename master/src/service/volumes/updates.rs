@@ -31,11 +31,11 @@ use crate::state::{Command, Framed, Server};
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long one call of an update looks for the volume's leader. It is longer than the timeout of a request, so that a
 /// frozen master is passed over.
-const CALL_PATIENCE: Duration = Duration::from_secs(3);
-const _: () = assert!(CALL_PATIENCE.as_millis() > REQUEST_TIMEOUT.as_millis());
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+const _: () = assert!(CALL_TIMEOUT.as_millis() > REQUEST_TIMEOUT.as_millis());
 /// How long an operator's call waits for the volumes: well below the time that it waits for the leader.
-const WAIT_PATIENCE: Duration = Duration::from_secs(1);
-const _: () = assert!(WAIT_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+const _: () = assert!(WAIT_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// Users or chunkservers in one call. Even with the longest lists of groups, a page fits into one command.
 const PAGE_ROWS: usize = 500;
 
@@ -119,7 +119,7 @@ impl Service {
     pub(in crate::service) async fn update_all_volumes(&self) -> Result<()> {
         let rows = self.volumes_as_leader()?.into_iter().filter(|row| row.state == VolumeState::Serving);
         let updates = rows.map(|row| async move {
-            let updated = tokio::time::timeout(WAIT_PATIENCE, self.update_and_note(row.group)).await;
+            let updated = tokio::time::timeout(WAIT_TIMEOUT, self.update_and_note(row.group)).await;
             updated.map_or_else(
                 |_| {
                     let problem = self.with_contact(row.group, |contact| contact.problem.clone());
@@ -319,7 +319,7 @@ impl Service {
             let request = request.clone();
             async move { Ok(master.volumes().update(request).await?.into_inner()) }
         };
-        self.channel_to(row)?.call(CALL_PATIENCE, update).await
+        self.channel_to(row)?.call(CALL_TIMEOUT, update).await
     }
 
     /// A root group that was restored from a backup has an older access policy than its volumes, whose masters never go back

@@ -6,10 +6,10 @@ use gfs_proto::volume::Group;
 
 use crate::state::admin::access;
 use crate::state::change::Change;
-use crate::state::lookup::editions;
+use crate::state::lookup::file_versions;
 use crate::state::lookup::read;
 use crate::state::lookup::volumes::{group_with_range, own_volume};
-use crate::state::namespace::claimed_directories;
+use crate::state::namespace::delegated_directories;
 use crate::state::namespace::entries::{self, BorderDirectory};
 use crate::state::schema::access::UserRow;
 use crate::state::schema::attributes::Changes;
@@ -173,10 +173,10 @@ pub(crate) fn shared_settings(view: &dyn View) -> Result<SharedSettings, Rejecte
 pub(crate) fn retire(change: &mut Change<'_>) -> Result<Applied, Rejected> {
     let mut own = own_volume(change.view())?.ok_or(VolumeRefusal::WrongGroup {})?;
     let mut top = read::entry(change.view(), own.group.top_directory())?;
-    change.respect_claims();
-    claimed_directories::check_not_claimed(change, top.id)?;
+    change.respect_delegations();
+    delegated_directories::check_not_delegated(change, top.id)?;
     let (counters, path) = (read::counters(change.view())?, own.path.clone());
-    if !editions::is_empty(change.view(), &top) {
+    if !file_versions::is_empty(change.view(), &top) {
         return Err(VolumeRefusal::HasEntries { path }.into());
     }
     if read::count_restorable(change.view(), change.now(), read::PAGE_ROWS_MAX)?.0 > 0 {

@@ -16,9 +16,9 @@ use crate::state::schema::table::Table;
 pub(crate) const FILL_ROWS_MAX: u32 = 1000;
 
 /// Raises the cluster's level. On reaching level 2, marks all existing entries as missing in the directory totals.
-pub(crate) fn raise_level(change: &mut Change<'_>, level: u32) -> Result<Applied, Rejected> {
-    change.put_cluster_level(change.level().max(level));
-    if !change.level_allows_attributes() && level >= ATTRIBUTES_LEVEL {
+pub(crate) fn raise_cluster_version(change: &mut Change<'_>, level: u32) -> Result<Applied, Rejected> {
+    change.put_cluster_version(change.level().max(level));
+    if !change.cluster_has_attributes() && level >= ATTRIBUTES_LEVEL {
         let until = read::counters(change.view())?.next_entry;
         change.put_or_remove_uncounted(Some(UncountedEntries { next: EntryId::ROOT, until }));
     }

@@ -11,11 +11,11 @@ use crate::state::id_skip;
 use crate::state::lookup::volumes::{own_volume, volume_list};
 use crate::state::lookup::{frozen, path_permissions, path_walk, read};
 use crate::state::metadata::{directory_sums, extended_attributes};
-use crate::state::namespace::claimed_directories;
+use crate::state::namespace::delegated_directories;
 use crate::state::namespace::entries::{self, NameSlot};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, SEARCH_FOR_ALL};
-use crate::state::schema::editions::refusal;
+use crate::state::schema::file_versions::refusal;
 use crate::state::schema::format::{Entry, system};
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::View;
@@ -98,7 +98,7 @@ fn check_ids_are_in_range(change: &Change<'_>) -> Result<(), Rejected> {
 /// Puts a stub at `path`, and makes missing parents. An empty directory there is replaced, and passes on its attributes.
 fn make_stub(change: &mut Change<'_>, group: Group, path: &FilePath) -> Result<(), Rejected> {
     // The holder of a claim may have promised names in the directory, or the name of the stub.
-    change.respect_claims();
+    change.respect_delegations();
     let through_link = || VolumeRefusal::ThroughLink { path: path.clone() }.into();
     let (parent, _) = path.split().ok_or(VolumeRefusal::ReservedPath {})?;
     match entries::mkdir(change, &parent, true) {
@@ -126,7 +126,7 @@ fn make_stub(change: &mut Change<'_>, group: Group, path: &FilePath) -> Result<(
             entries::unlink_and_trash_if_last(change, &slot, old.clone(), true)?;
         }
         Some(_) => return Err(VolumeRefusal::DirectoryInUse { path: path.clone() }.into()),
-        None => claimed_directories::check_not_claimed(change, slot.parent)?,
+        None => delegated_directories::check_not_delegated(change, slot.parent)?,
     }
     let stub = entries::BorderDirectory { id: group.top_directory(), stands_for: Some(group), attributes };
     entries::insert_border_directory(change, slot.parent, &slot.name, &stub)?;

@@ -43,7 +43,7 @@ pub(crate) fn add_chunk(
         return Err(Rejected::BadGrant { rule: GrantRule::Primary {} });
     }
 
-    if change.level_allows_attributes() {
+    if change.cluster_has_attributes() {
         // The quotas must allow at least one more byte.
         quota::check_growth(change.view(), &entry, 1)?;
     }
@@ -73,7 +73,7 @@ pub(crate) fn add_chunk(
     write_tracking::watch_chunk(change, file, index, &chunk);
     entry.chunk_count += 1;
     extended_attributes::mark_file_written(change, &mut entry)?;
-    if change.level_allows_attributes() && index == ChunkIndex::default() {
+    if change.cluster_has_attributes() && index == ChunkIndex::default() {
         entry.more.length = Some(0);
     }
     change.put_entry(&entry);

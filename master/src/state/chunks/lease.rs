@@ -12,7 +12,7 @@ use crate::state::change::Change;
 use crate::state::chunks::copy_on_write;
 use crate::state::chunks::write_tracking;
 use crate::state::id_skip;
-use crate::state::lookup::{editions, read};
+use crate::state::lookup::{file_versions, read};
 use crate::state::schema::command::VERSIONS_LEVEL;
 use crate::state::schema::format::{AcceptedReplica, Chunk, Lease, PendingGrant, Point};
 use crate::state::schema::reply::{Applied, GrantRule, Limit, Rejected};
@@ -61,7 +61,7 @@ pub(crate) fn prepare_grant(change: &mut Change<'_>, grant: &GrantRequest<'_>) -
     // Guard leased_after_lock: the leader may have begun this grant before the file became immutable.
     if grant.writer
         && change.level() >= VERSIONS_LEVEL
-        && let Some(file) = editions::immutable_file_of(change.view(), &chunk)?
+        && let Some(file) = file_versions::immutable_file_of(change.view(), &chunk)?
     {
         file.check_is_mutable()?;
     }

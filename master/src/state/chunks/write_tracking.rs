@@ -15,7 +15,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 
 use crate::state::change::Change;
 use crate::state::events::note;
-use crate::state::lookup::editions;
+use crate::state::lookup::file_versions;
 use crate::state::lookup::read::{self, Page};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
@@ -90,7 +90,7 @@ pub(crate) fn watched_chunks_of(
 
 /// Puts a chunk on the list of watched chunks, because a client may write it from now on.
 pub(crate) fn watch_chunk(change: &mut Change<'_>, file: EntryId, index: ChunkIndex, chunk: &Chunk) {
-    if change.level_allows_attributes() {
+    if change.cluster_has_attributes() {
         let point = Point { version: chunk.version, serial: 0 };
         change.put_or_remove_watched_chunk(chunk.handle, file, Some(&WatchedChunk { index, point }));
     }
@@ -138,7 +138,7 @@ pub(crate) fn expect_writes(
     // `chunk.file` may still name a file that shared this chunk through a snapshot and no longer has it.
     if chunk.file != file {
         // The guards of an immutable file find it by its chunk.
-        if editions::immutable_file_of(change.view(), &chunk)?.is_some() {
+        if file_versions::immutable_file_of(change.view(), &chunk)?.is_some() {
             return Err(Rejected::Shared { handle });
         }
         chunk.file = file;
@@ -164,7 +164,7 @@ pub(crate) fn update_point_after_grant(
     chunk: &Chunk,
     sources: &[Point],
 ) -> Result<(), Rejected> {
-    if !change.level_allows_attributes() || sources.is_empty() {
+    if !change.cluster_has_attributes() || sources.is_empty() {
         return Ok(());
     }
     let key = system::watched_chunk_key(chunk.handle, chunk.file);
@@ -301,7 +301,7 @@ pub(crate) fn set_length_of_copy(
     original: &Entry,
     copy: &mut Entry,
 ) -> Result<(), Rejected> {
-    let Some(last) = original.chunk_count.checked_sub(1).filter(|_| change.level_allows_attributes()) else {
+    let Some(last) = original.chunk_count.checked_sub(1).filter(|_| change.cluster_has_attributes()) else {
         return Ok(());
     };
     let handle = read::file_chunk(change.view(), original.id, ChunkIndex::from_raw(last))?;

@@ -6,7 +6,7 @@ use gfs_proto::versions::{VersionId, is_hidden_name};
 
 use crate::state::change::Change;
 use crate::state::events::queues;
-use crate::state::lookup::editions::VersionedName;
+use crate::state::lookup::file_versions::VersionedName;
 use crate::state::lookup::{events, path_permissions, path_walk, read};
 use crate::state::schema::attributes::{FormerDirectory, SEARCH_FOR_ALL};
 use crate::state::schema::command::EVENTS_LEVEL;

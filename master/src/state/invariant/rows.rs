@@ -9,7 +9,7 @@ use gfs_proto::size::REPLICATION_MAX;
 
 use crate::state::lookup::read;
 use crate::state::schema::codec::{Encodable, decode};
-use crate::state::schema::editions::{self, Edition, EditionKey};
+use crate::state::schema::file_versions::{self, Edition, EditionKey};
 use crate::state::schema::format::{
     self, Chunk, CopyOrigin, Counters, Entry, Place, Session, StoredReply, TrashRecord, system,
 };
@@ -76,7 +76,8 @@ impl<'a> Rules<'a> {
             }
             Place::In { parent, name } => self.check_is_named(entry.id, *parent, name)?,
             Place::Edition { at } => {
-                let is_kept = self.edition(at).is_some_and(|edition| edition.file == Some(entry.id));
+                let is_kept =
+                    self.file_version(at).is_some_and(|file_version| file_version.file == Some(entry.id));
                 require(is_kept, "the old version is not among those of its directory")?;
             }
             Place::Trash { collect_at } => {
@@ -103,22 +104,25 @@ impl<'a> Rules<'a> {
         require(self.has(Table::Entry, &format::entry_key(id)), "the row belongs to no entry")?;
         let rest = key.get(9..).unwrap_or_default();
         match key.get(8) {
-            Some(&editions::EDITIONS) => {
-                return self.check_edition(&EditionKey::parse(key).ok_or(WRONG_KEY)?, &decoded(value)?);
+            Some(&file_versions::FILE_VERSIONS) => {
+                return self.check_file_version(&EditionKey::parse(key).ok_or(WRONG_KEY)?, &decoded(value)?);
             }
-            Some(&editions::NULL_EDITIONS) => {
+            Some(&file_versions::NULL_FILE_VERSIONS) => {
                 let key = std::str::from_utf8(rest).map_err(|_| WRONG_KEY)?.to_owned();
-                let found = self.edition(&EditionKey { top: id, key, order: decoded(value)? });
+                let found = self.file_version(&EditionKey { top: id, key, order: decoded(value)? });
                 return require(
-                    found.is_some_and(|edition| edition.is_null),
+                    found.is_some_and(|file_version| file_version.is_null),
                     "the null version does not exist",
                 );
             }
-            Some(&editions::MARKERS) => {
-                let found =
-                    self.edition(&EditionKey { top: id, key: decoded(value)?, order: leading_number(rest)? });
+            Some(&file_versions::MARKERS) => {
+                let found = self.file_version(&EditionKey {
+                    top: id,
+                    key: decoded(value)?,
+                    order: leading_number(rest)?,
+                });
                 return require(
-                    found.is_some_and(|edition| edition.file.is_none()),
+                    found.is_some_and(|file_version| file_version.file.is_none()),
                     "the delete marker does not exist",
                 );
             }
@@ -131,19 +135,22 @@ impl<'a> Rules<'a> {
         self.check_is_named(id, parent, name)
     }
 
-    fn edition(&self, at: &EditionKey) -> Option<Edition> {
+    fn file_version(&self, at: &EditionKey) -> Option<Edition> {
         read::row(self.view, Table::Entry, &at.row_key()).ok().flatten()
     }
 
-    fn check_edition(&self, at: &EditionKey, edition: &Edition) -> Result<(), Broken> {
-        let null = read::row(self.view, Table::Entry, &editions::null_key(at.top, &at.key));
-        require(edition.is_null == (null == Ok(Some(at.order))), "the null version is not found by its id")?;
-        let Some(file) = edition.file else {
-            let is_found = self.has(Table::Entry, &editions::marker_key(at.top, at.order));
+    fn check_file_version(&self, at: &EditionKey, file_version: &Edition) -> Result<(), Broken> {
+        let null = read::row(self.view, Table::Entry, &file_versions::null_key(at.top, &at.key));
+        require(
+            file_version.is_null == (null == Ok(Some(at.order))),
+            "the null version is not found by its id",
+        )?;
+        let Some(file) = file_version.file else {
+            let is_found = self.has(Table::Entry, &file_versions::marker_key(at.top, at.order));
             return require(is_found, "the delete marker is not found by its id");
         };
         let file = self.entry(file, "the old version has no file")?;
-        require(file.edition_key() == Some(at), "the file of the old version is elsewhere")
+        require(file.file_version_key() == Some(at), "the file of the old version is elsewhere")
     }
 
     fn check_name(&self, key: &[u8], id: EntryId) -> Result<(), Broken> {

@@ -32,7 +32,7 @@ pub(super) fn check_link_counts(view: &dyn View, entries: &Entries) -> Result<()
 pub(super) fn check(view: &dyn View, entries: &Entries) -> Result<(), String> {
     let level = read::cluster_level(view).map_err(|error| error.to_string())?;
     if level < ATTRIBUTES_LEVEL {
-        return check_below_level_2(view, entries);
+        return check_below_cluster_version_2(view, entries);
     }
     let filling = read::uncounted_entries(view).map_err(|error| error.to_string())?;
     let is_counted =
@@ -54,10 +54,10 @@ pub(super) fn check(view: &dyn View, entries: &Entries) -> Result<(), String> {
             above = entries.get(&directory.raw()).and_then(Entry::parent);
         }
     }
-    for (top, edition) in super::editions::sums(view, entries)? {
+    for (top, file_version) in super::file_versions::sums(view, entries)? {
         for directory in std::iter::successors(Some(top), |id| entries.get(&id.raw())?.parent()) {
             let known = sums.entry(directory).or_default();
-            *known = known.plus(edition);
+            *known = known.plus(file_version);
         }
     }
     check_watched_chunks(view, entries, &is_counted)?;
@@ -162,7 +162,7 @@ fn check_extra_rows(view: &dyn View, entries: &Entries) -> Result<(), String> {
 }
 
 /// Below level 2, the state only has rows that release 0.1 (commit 5ff9131) also writes.
-fn check_below_level_2(view: &dyn View, entries: &Entries) -> Result<(), String> {
+fn check_below_cluster_version_2(view: &dyn View, entries: &Entries) -> Result<(), String> {
     let rows = all_rows(view, Table::Entry);
     ensure(rows.len() == entries.len(), || "an entry has further rows below level 2".to_owned())?;
     let is_plain = |entry: &Entry| entry.more == Attributes::default();

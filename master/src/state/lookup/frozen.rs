@@ -2,7 +2,7 @@
 
 use gfs_proto::id::EntryId;
 
-use crate::state::lookup::{editions, read};
+use crate::state::lookup::{file_versions, read};
 use crate::state::schema::format::{Entry, Place};
 use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::View;
@@ -48,7 +48,7 @@ fn is_at_or_below(view: &dyn View, entry: EntryId, above: EntryId) -> Result<boo
 
 /// Reads the stored row of an entry that was looked up, or refuses if the entry can't be changed.
 pub(crate) fn read_changeable_entry(view: &dyn View, named: &Entry) -> Result<Entry, Rejected> {
-    if !read::has_path_or_is_held(view, named.id)? && !editions::is_kept(view, named)? {
+    if !read::has_path_or_is_held(view, named.id)? && !file_versions::is_kept(view, named)? {
         return Err(Rejected::NoSuchEntry { entry: named.id });
     }
     // While a snapshot of a tree is built, attributes in the tree are frozen: entries that are already copied

@@ -4,9 +4,9 @@
 
 pub(crate) mod checksum;
 pub(crate) mod confinement;
-pub(crate) mod edition_list;
-pub(crate) mod editions;
 pub(crate) mod events;
+pub(crate) mod file_version_list;
+pub(crate) mod file_versions;
 pub(crate) mod find;
 pub(crate) mod frozen;
 pub(crate) mod holders;

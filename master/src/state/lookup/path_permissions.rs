@@ -5,10 +5,10 @@ use gfs_proto::access::Confinement;
 use gfs_proto::id::EntryId;
 
 use crate::state::lookup::read;
-use crate::state::lookup::{confinement, editions, holders};
+use crate::state::lookup::{confinement, file_versions, holders};
 use crate::state::schema::actor::{Actor, SEARCH, STICKY};
 use crate::state::schema::command::USER_TRASH_LEVEL;
-use crate::state::schema::editions::EditionKey;
+use crate::state::schema::file_versions::EditionKey;
 use crate::state::schema::format::{self, Entry, Place, TrashRecord, system};
 use crate::state::schema::reply::{Denial, Rejected};
 use crate::state::schema::table::{Table, View};
@@ -57,7 +57,7 @@ pub(crate) fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejecte
         Place::In { .. } if confinement::is_top(view, id) => reach_of_top(view)?,
         Place::Trash { .. } => reach_of_deleted(view, &entry)?,
         Place::In { parent, name } => reach_of_name(view, actor, *parent, name)?,
-        Place::Edition { at } => reach_of_edition(view, actor, at)?,
+        Place::Edition { at } => reach_of_file_version(view, actor, at)?,
     };
     if best == Reach::Open {
         return Ok(entry);
@@ -164,10 +164,11 @@ fn reach_of_deleted(view: &dyn View, entry: &Entry) -> Result<Reach, Rejected> {
     Ok(if may_use_deleted(view, &trashed, entry)? { Reach::Open } else { Reach::Deleted })
 }
 
-fn reach_of_edition(view: &dyn View, actor: &Actor, at: &EditionKey) -> Result<Reach, Rejected> {
+fn reach_of_file_version(view: &dyn View, actor: &Actor, at: &EditionKey) -> Result<Reach, Rejected> {
     let top = read::entry(view, at.top).map_err(|_| Rejected::Damaged {})?;
-    let edition = read::row(view, Table::Entry, &at.row_key())?.ok_or(Rejected::Damaged {})?;
-    let below_top = if editions::may_see(view, &top, &edition, None)? { Reach::Open } else { Reach::Deleted };
+    let file_version = read::row(view, Table::Entry, &at.row_key())?.ok_or(Rejected::Damaged {})?;
+    let below_top =
+        if file_versions::may_see(view, &top, &file_version, None)? { Reach::Open } else { Reach::Deleted };
     let of_top = reach_of_name(view, actor, at.top, "")?;
     // The versions may be kept above the directory of a confined actor.
     Ok(if of_top == Reach::Outside && below_top == Reach::Open { Reach::Open } else { of_top.max(below_top) })

@@ -5,7 +5,7 @@ use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 
 use crate::state::lookup::path_permissions;
-use crate::state::lookup::{confinement, editions, read, volumes};
+use crate::state::lookup::{confinement, file_versions, read, volumes};
 use crate::state::schema::address::Address;
 use crate::state::schema::format::{self, Entry, EntryKind, Place, TrashRecord};
 use crate::state::schema::reply::{Denial, Rejected};
@@ -351,7 +351,8 @@ pub(crate) fn real_path(view: &dyn View, at: &Address) -> Option<String> {
 }
 
 fn present_or_former_path(view: &dyn View, entry: &Entry) -> Option<String> {
-    if let Some(path) = read::path_of(view, entry.id).ok()?.or(editions::former_path(view, entry).ok()?) {
+    if let Some(path) = read::path_of(view, entry.id).ok()?.or(file_versions::former_path(view, entry).ok()?)
+    {
         return Some(path);
     }
     let entries = directories_down_to(view, entry.id).ok()?;

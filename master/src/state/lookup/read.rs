@@ -630,5 +630,5 @@ pub fn next_trash_expiry(view: &dyn View) -> Result<Option<UnixMs>, Rejected> {
 
 /// The session that has claimed a directory. The session may have ended since.
 pub fn claiming_session(view: &dyn View, directory: EntryId) -> Result<Option<ClientId>, Rejected> {
-    row(view, Table::Entry, &format::claim_key(directory))
+    row(view, Table::Entry, &format::delegation_key(directory))
 }

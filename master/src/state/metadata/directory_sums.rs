@@ -49,7 +49,7 @@ pub(crate) fn update_sums(
     ancestors: &[Entry],
     by: SumsChange,
 ) -> Result<(), Rejected> {
-    if !change.level_allows_attributes() || by.removed == by.added {
+    if !change.cluster_has_attributes() || by.removed == by.added {
         return Ok(());
     }
     for directory in ancestors {
@@ -65,7 +65,7 @@ pub(crate) fn update_ancestors_after_add(
     ancestors: &[Entry],
     entry: &Entry,
 ) -> Result<(), Rejected> {
-    if !change.level_allows_attributes() {
+    if !change.cluster_has_attributes() {
         return Ok(());
     }
     let sums = subtree_sums(change, entry)?;
@@ -79,7 +79,7 @@ pub(crate) fn update_ancestors_after_removal(
     ancestors: &[Entry],
     entry: &Entry,
 ) -> Result<(), Rejected> {
-    if !change.level_allows_attributes() {
+    if !change.cluster_has_attributes() {
         return Ok(());
     }
     let sums = subtree_sums(change, entry)?;
@@ -94,7 +94,7 @@ pub(crate) fn update_ancestors_after_move(
     to: &[Entry],
     entry: &Entry,
 ) -> Result<(), Rejected> {
-    if !change.level_allows_attributes() {
+    if !change.cluster_has_attributes() {
         return Ok(());
     }
     let sums = subtree_sums(change, entry)?;
@@ -163,8 +163,8 @@ pub(crate) fn update_sums_for_new_length(
     if by.removed == by.added || !change.is_in_sums(new.id) {
         return Ok(());
     }
-    let by = match new.edition_key() {
-        Some(_) => SumsChange::replacing(Sums::of_edition(Some(old)), Sums::of_edition(Some(new))),
+    let by = match new.file_version_key() {
+        Some(_) => SumsChange::replacing(Sums::of_file_version(Some(old)), Sums::of_file_version(Some(new))),
         None => by,
     };
     for directory in directories_counting(change.view(), new)? {
@@ -178,7 +178,7 @@ pub(crate) fn update_sums_for_new_length(
 /// The directories of a file's names; for an old version, the one that keeps it.
 pub(crate) fn directories_counting(view: &dyn View, file: &Entry) -> Result<Vec<EntryId>, Rejected> {
     let names = read::names_of(view, file)?.into_iter().map(|(directory, _)| directory);
-    Ok(names.chain(file.edition_key().map(|at| at.top)).collect())
+    Ok(names.chain(file.file_version_key().map(|at| at.top)).collect())
 }
 
 /// The directories from the root, or from the trash, down to `directory`, which must exist.
@@ -193,7 +193,7 @@ pub(crate) fn check_quotas_and_sum_copied_tree(
     ancestors: &[Entry],
     made: &mut [(EntryId, Entry)],
 ) -> Result<(), Rejected> {
-    if !change.level_allows_attributes() {
+    if !change.cluster_has_attributes() {
         return Ok(());
     }
     let mut below: BTreeMap<EntryId, (Sums, u32)> = BTreeMap::new();
@@ -217,7 +217,7 @@ pub(crate) fn check_quotas_and_sum_copied_tree(
 /// Adds a new entry of an unfinished snapshot to the totals of the directories above it. Their times don't change:
 /// they are copied from the original directories.
 pub(crate) fn add_copied_entry_to_sums(change: &mut Change<'_>, copy: &Entry) -> Result<(), Rejected> {
-    if !change.level_allows_attributes() {
+    if !change.cluster_has_attributes() {
         return Ok(());
     }
     let ancestors = directories_down_to(change.view(), copy.parent().ok_or(Rejected::Damaged {})?)?;

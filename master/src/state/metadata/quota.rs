@@ -137,7 +137,7 @@ pub(crate) fn check_move(
     to: &[Entry],
     entry: &Entry,
 ) -> Result<(), Rejected> {
-    if !change.level_allows_attributes() {
+    if !change.cluster_has_attributes() {
         return Ok(());
     }
     let entered = to.get(directory_sums::common_prefix_length(from, to)..).unwrap_or_default();

@@ -16,11 +16,11 @@ use crate::state::events::note;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
-use crate::state::lookup::{confinement, editions, frozen, path_walk, volumes};
+use crate::state::lookup::{confinement, file_versions, frozen, path_walk, volumes};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
-use crate::state::namespace::claimed_directories;
+use crate::state::namespace::delegated_directories;
 use crate::state::namespace::links;
 use crate::state::namespace::versions::{self, Arrival};
 use crate::state::namespace::{object_lock, set_attributes, trash};
@@ -240,7 +240,7 @@ fn make_directories(change: &mut Change<'_>, at: &Address, changes: &Changes) ->
 /// Checks that a new file's id was reserved and never used, and increments the number of files.
 fn check_and_count_reserved_id(change: &mut Change<'_>, id: EntryId) -> Result<EntryId, Rejected> {
     let is_reserved =
-        id < read::counters(change.view())?.next_entry && claimed_directories::may_use_id(change, id)?;
+        id < read::counters(change.view())?.next_entry && delegated_directories::may_use_id(change, id)?;
     if !is_reserved || !matches!(read::entry(change.view(), id), Err(Rejected::NoSuchEntry { .. })) {
         return Err(Rejected::Changed { entry: id });
     }
@@ -278,7 +278,7 @@ pub(crate) fn insert_entry(
     let changes = &*permissions::initial_changes(change.view(), directory, &kind, changes, name)?;
     let parent = directory.id;
     frozen::check_not_frozen(change.view(), parent)?;
-    claimed_directories::check_not_claimed(change, parent)?;
+    delegated_directories::check_not_delegated(change, parent)?;
     let is_file = kind == EntryKind::File {};
     let replication = match changes.replication {
         Some(replication) if is_file && replication > 0 => replication,
@@ -297,7 +297,7 @@ pub(crate) fn insert_entry(
         Entry { id, kind, place, created_at: now, modified_at: now, replication, chunk_count, more };
     versions::note_arrival(change, (ancestors, name), &mut entry, arrival)?;
     object_lock::protect_if_locked(change, (ancestors, name), &mut entry, changes)?;
-    if change.level_allows_attributes() {
+    if change.cluster_has_attributes() {
         entry.apply_changes(changes, now)?;
         extended_attributes::put_attributes(change, &mut entry, &changes.extended)?;
         quota::check_addition(change.view(), ancestors, entry.own_sums())?;
@@ -391,11 +391,14 @@ pub(crate) fn remove(
         }
         KindFilter::Any {} | KindFilter::Directory {} | KindFilter::File {} => {}
     }
-    if !options.recursive && entry.is_directory() && !editions::is_empty(change.view(), &entry) {
+    if !options.recursive && entry.is_directory() && !file_versions::is_empty(change.view(), &entry) {
         return Err(Rejected::NotEmpty { path: at.path.clone() });
     }
     versions::check_removal(change.view(), &slot, &entry, options, at)?;
-    if change.view().actor().is_some() && entry.is_directory() && !editions::is_empty(change.view(), &entry) {
+    if change.view().actor().is_some()
+        && entry.is_directory()
+        && !file_versions::is_empty(change.view(), &entry)
+    {
         permissions::check_whole_tree(change.view(), &entry, at)?;
     }
     frozen::check_not_frozen(change.view(), slot.parent)?;
@@ -422,7 +425,7 @@ pub(crate) fn unlink_and_trash_if_last(
     if entry.is_directory() {
         check_name_may_end(change.view(), slot, &entry)?;
         object_lock::check_tree_removal(change, &entry, &slot.name)?;
-        claimed_directories::check_not_claimed(change, entry.id)?;
+        delegated_directories::check_not_delegated(change, entry.id)?;
     }
     change.raise_epoch_if_directory(&entry);
     directory_sums::update_ancestors_after_removal(change, &slot.ancestors, &entry)?;
@@ -505,14 +508,14 @@ pub(crate) fn move_entry(
     }
     frozen::check_not_frozen(change.view(), from.parent)?;
     frozen::check_not_frozen(change.view(), to.parent)?;
-    claimed_directories::check_not_claimed(change, to.parent)?;
+    delegated_directories::check_not_delegated(change, to.parent)?;
     quota::check_move(change, &from.ancestors, &to.ancestors, &entry)?;
     let replaced = match to.entry.clone() {
         Some(_) if !replace => return Err(Rejected::AlreadyExists { path: target.path.clone() }),
         Some(old) => Some((old.id, remove_replaced_entry(change, &to, old, &entry, &target.path)?)),
         None => None,
     };
-    if change.level_allows_attributes() {
+    if change.cluster_has_attributes() {
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
     change.raise_epoch_if_directory(&entry);
@@ -552,7 +555,7 @@ fn remove_replaced_entry(
     match (old.is_directory(), new.is_directory()) {
         (false, true) => return Err(Rejected::NotADirectory { path: path.clone() }),
         (true, false) => return Err(Rejected::IsADirectory { path: path.clone() }),
-        (true, true) if !editions::is_empty(change.view(), &old) => {
+        (true, true) if !file_versions::is_empty(change.view(), &old) => {
             return Err(Rejected::NotEmpty { path: path.clone() });
         }
         (false, false) | (true, true) => {}

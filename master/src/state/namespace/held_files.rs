@@ -27,7 +27,7 @@ pub(crate) fn hold_file(
     read::session(change.view(), client)?;
     let mut entry = permissions::file_for(change.view(), file, DataUse::Hold)?;
     // An old version stays without a hold, which would make it writable.
-    if entry.edition_key().is_some() {
+    if entry.file_version_key().is_some() {
         return Ok(Applied::Entry { entry });
     }
     // Refuse a deleted file that has expired: garbage collection may have removed some of its chunks already.

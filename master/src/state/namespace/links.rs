@@ -10,7 +10,7 @@ use crate::state::lookup::read;
 use crate::state::lookup::{frozen, path_walk};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::quota;
-use crate::state::namespace::claimed_directories;
+use crate::state::namespace::delegated_directories;
 use crate::state::namespace::entries::NameSlot;
 use crate::state::namespace::versions::{self, Arrival};
 use crate::state::schema::address::Address;
@@ -37,7 +37,7 @@ pub(crate) fn add_hard_link(
     permissions::check_hard_link(change.view(), &entry, at)?;
     permissions::check_add(change.view(), slot.directory()?, target)?;
     frozen::check_not_frozen(change.view(), slot.parent)?;
-    claimed_directories::check_not_claimed(change, slot.parent)?;
+    delegated_directories::check_not_delegated(change, slot.parent)?;
     frozen::check_not_frozen(change.view(), entry.id)?;
     quota::check_addition(change.view(), &slot.ancestors, entry.own_sums())?;
     entry.check_is_mutable()?;

@@ -11,7 +11,7 @@ use gfs_proto::versions::{RetentionMode, VersionId, VersionRule, is_hidden_name}
 
 use crate::state::change::Change;
 use crate::state::events::note;
-use crate::state::lookup::editions::{self, Version, VersionPath, VersionedName};
+use crate::state::lookup::file_versions::{self, Version, VersionPath, VersionedName};
 use crate::state::lookup::{frozen, permissions, read};
 use crate::state::metadata::directory_sums;
 use crate::state::namespace::entries::NameSlot;
@@ -19,7 +19,7 @@ use crate::state::namespace::versions::Arrival;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::Changes;
 use crate::state::schema::command::VERSIONS_LEVEL;
-use crate::state::schema::editions::{ObjectLock, ProtectionChange, Retention, refusal};
+use crate::state::schema::file_versions::{ObjectLock, ProtectionChange, Retention, refusal};
 use crate::state::schema::format::{Chunk, Entry, system};
 use crate::state::schema::reply::{Applied, Denial, Rejected};
 use crate::state::schema::table::Table;
@@ -117,7 +117,7 @@ pub(crate) fn check_may_lose_data(change: &Change<'_>, handle: ChunkHandle) -> R
     if change.level() < VERSIONS_LEVEL {
         return Ok(());
     }
-    let file = editions::immutable_file_of(change.view(), &read::chunk(change.view(), handle)?)?;
+    let file = file_versions::immutable_file_of(change.view(), &read::chunk(change.view(), handle)?)?;
     file.map_or(Ok(()), |file| check_is_unprotected(change, &file, false, file.id))
 }
 
@@ -222,7 +222,7 @@ pub(crate) fn retain(
             read::entry(view, marker.file.ok_or_else(|| refusal(VersionRule::IsMarker, at))?)?
         }
     };
-    let owns_top = editions::acts_as_owner(view, top)?;
+    let owns_top = file_versions::acts_as_owner(view, top)?;
     permissions::require(view, at, Denial::Owner {}, |actor| actor.owns(&file) || owns_top)?;
     let ends_hold = file.more.legal_hold == Some(true) && wanted.legal_hold == Some(false);
     permissions::require(view, at, Denial::Versions {}, |_| !ends_hold || owns_top)?;

@@ -11,7 +11,7 @@ use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
-use crate::state::namespace::claimed_directories;
+use crate::state::namespace::delegated_directories;
 use crate::state::namespace::entries::{self, MovedEntry};
 use crate::state::namespace::object_lock;
 use crate::state::schema::address::Address;
@@ -56,7 +56,7 @@ fn names_of_extended(changes: &Changes) -> impl Iterator<Item = &str> + Clone {
 fn apply_changes(change: &mut Change<'_>, entry: &mut Entry, changes: &Changes) -> Result<(), Rejected> {
     entries::check_replication(changes)?;
     if entry.is_directory() && changes.mode.or(changes.owner).or(changes.group).is_some() {
-        claimed_directories::check_not_claimed_by_actor(change, entry.id)?;
+        delegated_directories::check_not_delegated_to_actor(change, entry.id)?;
         change.raise_epoch_if_directory(entry);
     }
     entry.apply_changes(changes, change.date())?;

@@ -15,7 +15,7 @@ use crate::state::lookup::permissions;
 use crate::state::lookup::{read, volumes};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
-use crate::state::namespace::claimed_directories;
+use crate::state::namespace::delegated_directories;
 use crate::state::namespace::entries::NameSlot;
 use crate::state::namespace::versions::{self, Arrival};
 use crate::state::schema::address::Address;
@@ -94,7 +94,7 @@ pub(crate) fn make_snapshot(
     permissions::check_copy(change.view(), &root, source)?;
     permissions::check_add(change.view(), slot.directory()?, target)?;
     frozen::check_not_frozen(change.view(), slot.parent)?;
-    claimed_directories::check_not_claimed(change, slot.parent)?;
+    delegated_directories::check_not_delegated(change, slot.parent)?;
     let content = list_snapshot_content(change.view(), root)?;
     for (_, chunk) in &content.chunks {
         // Guard snapshot_under_lease: a mutation under an old lease would change both the original and the

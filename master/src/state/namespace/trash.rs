@@ -13,14 +13,14 @@ use gfs_proto::time::UnixMs;
 use crate::state::change::Change;
 use crate::state::chunks::copy_on_write;
 use crate::state::events::note;
-use crate::state::lookup::editions;
+use crate::state::lookup::file_versions;
 use crate::state::lookup::frozen;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::quota;
-use crate::state::namespace::claimed_directories;
+use crate::state::namespace::delegated_directories;
 use crate::state::namespace::entries::NameSlot;
 use crate::state::namespace::held_files;
 use crate::state::namespace::links;
@@ -57,7 +57,7 @@ pub(crate) fn move_to_trash(
     entry.more.forget_version();
     let directory = directory_sums::path_text(&slot.ancestors);
     let path = format!("{}/{}", directory.trim_end_matches('/'), slot.name);
-    if change.level_allows_attributes() {
+    if change.cluster_has_attributes() {
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
     if change.level() >= USER_TRASH_LEVEL {
@@ -97,12 +97,12 @@ pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) 
     let slot = NameSlot::find_free(change, &Address::from(target))?;
     permissions::check_add(change.view(), slot.directory()?, target)?;
     frozen::check_not_frozen(change.view(), slot.parent)?;
-    claimed_directories::check_not_claimed(change, slot.parent)?;
+    delegated_directories::check_not_delegated(change, slot.parent)?;
     quota::uncount_deleted(change, &entry)?;
     entry.more.forget_deletion();
     quota::check_move(change, &[], &slot.ancestors, &entry)?;
     change.detach_entry(&entry);
-    if change.level_allows_attributes() {
+    if change.cluster_has_attributes() {
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
     versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
@@ -193,7 +193,7 @@ fn delete_directory_step(
     limit: u32,
 ) -> Result<(u32, ExpiredEntries), Rejected> {
     if directory.has_versions() {
-        let (taken, parts) = delete_editions_step(change, directory, trashed, limit)?;
+        let (taken, parts) = delete_file_versions_step(change, directory, trashed, limit)?;
         if taken > 0 {
             return Ok((taken, parts));
         }
@@ -207,7 +207,7 @@ fn delete_directory_step(
     for (key, id) in &names {
         let id: EntryId = decode(id).map_err(|_| Rejected::Damaged {})?;
         let mut entry = read::entry(change.view(), id).map_err(|_| Rejected::Damaged {})?;
-        if change.level_allows_attributes() {
+        if change.cluster_has_attributes() {
             lost = lost.plus(directory_sums::subtree_sums(change, &entry)?);
             subdirectories += directory_sums::one_if_counted_directory(change, &entry);
         }
@@ -238,17 +238,19 @@ fn delete_directory_step(
 }
 
 /// Like [`delete_directory_step`], for the old versions that the directory keeps. Takes no step if none is left.
-fn delete_editions_step(
+fn delete_file_versions_step(
     change: &mut Change<'_>,
     directory: &Entry,
     trashed: &TrashRecord,
     limit: u32,
 ) -> Result<(u32, ExpiredEntries), Rejected> {
-    let rows = editions::first_rows(change.view(), directory.id, limit as usize);
+    let rows = file_versions::first_rows(change.view(), directory.id, limit as usize);
     let mut parts = ExpiredEntries::new();
     for row in &rows {
-        let (at, edition) = editions::decode_edition(row)?;
-        if let Some(file) = versions::take_edition(change, std::slice::from_ref(directory), &at, &edition)? {
+        let (at, file_version) = file_versions::decode_file_version(row)?;
+        if let Some(file) =
+            versions::take_file_version(change, std::slice::from_ref(directory), &at, &file_version)?
+        {
             put_part_in_trash(change, directory, trashed, file, &mut parts);
         }
     }

@@ -4,17 +4,17 @@ use gfs_proto::versions::{VersionId, VersionRule, Versioning};
 
 use crate::state::change::Change;
 use crate::state::events::note;
-use crate::state::lookup::editions::{self, Version, VersionPath, VersionedName};
+use crate::state::lookup::file_versions::{self, Version, VersionPath, VersionedName};
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::{frozen, path_permissions, path_walk, read};
 use crate::state::metadata::directory_sums::{self, SumsChange};
 use crate::state::metadata::quota;
 use crate::state::namespace::entries::{self, NameSlot, NewEntry, RemoveOptions};
-use crate::state::namespace::{claimed_directories, object_lock, trash, versions};
+use crate::state::namespace::{delegated_directories, object_lock, trash, versions};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition, Sums};
 use crate::state::schema::command::KindFilter;
-use crate::state::schema::editions::{Edition, EditionKey, ObjectLock, VersionRemoval, refusal};
+use crate::state::schema::file_versions::{Edition, EditionKey, ObjectLock, VersionRemoval, refusal};
 use crate::state::schema::format::{Entry, EntryKind};
 use crate::state::schema::reply::{Applied, Denial, Rejected};
 
@@ -66,7 +66,7 @@ pub(crate) fn configure(
         return Err(refusal(rule, at));
     }
     if let Some(lock) = lock {
-        claimed_directories::check_not_claimed(change, old.id)?;
+        delegated_directories::check_not_delegated(change, old.id)?;
         new.more.lock = Some(object_lock::checked_settings(change, lock, old.more.lock, at)?);
     }
     new.mark_attributes_changed(change.date(), change.change_counter());
@@ -105,7 +105,7 @@ pub(crate) fn mark_deleted(change: &mut Change<'_>, at: &Address) -> Result<Appl
         }
     } else {
         permissions::check_add(change.view(), path.ancestors.last().ok_or(Rejected::Damaged {})?, at)?;
-        quota::check_addition(change.view(), name.down_to_top, Sums::of_edition(None))?;
+        quota::check_addition(change.view(), name.down_to_top, Sums::of_file_version(None))?;
     }
     let marker = versions::add_marker(change, &name, deleted)?;
     note::marked(change, path.as_name(), None, marker)?;
@@ -121,17 +121,17 @@ pub(crate) fn remove_version(
     let view = change.view();
     let path = VersionPath::find(view, at)?;
     let name = path.require_name(at)?;
-    let is_owner = editions::acts_as_owner(view, name.top)?;
+    let is_owner = file_versions::acts_as_owner(view, name.top)?;
     permissions::require(view, at, Denial::Versions {}, |_| is_owner)?;
     let version = path.version(view, Some(id), at)?;
     let (file, is_latest) = match &version {
         Version::Current(file) => (Some(file.clone()), true),
-        Version::Old(place, edition) => (
-            edition.file.map(|id| read::entry(view, id)).transpose()?,
-            editions::old_since(view, place, edition)?.is_none(),
+        Version::Old(place, file_version) => (
+            file_version.file.map(|id| read::entry(view, id)).transpose()?,
+            file_versions::old_since(view, place, file_version)?.is_none(),
         ),
     };
-    let count = editions::newest(view, &name, 2)?.len() + usize::from(path.current().is_some());
+    let count = file_versions::newest(view, &name, 2)?.len() + usize::from(path.current().is_some());
     if (options.only_if_old && is_latest) || (options.only_if_alone && count > 1) {
         return Err(Rejected::Changed { entry: path.current().unwrap_or(name.top).id });
     }
@@ -147,10 +147,10 @@ pub(crate) fn remove_version(
                 trash::move_to_trash(change, file, &slot, false)?;
             }
         }
-        Version::Old(place, edition) => {
-            let version = edition.id(&place);
-            note::version_removed(change, path.as_name(), file.as_ref(), version, &edition.directories)?;
-            versions::discard_edition(change, &name, &place, &edition)?;
+        Version::Old(place, file_version) => {
+            let version = file_version.id(&place);
+            note::version_removed(change, path.as_name(), file.as_ref(), version, &file_version.directories)?;
+            versions::discard_file_version(change, &name, &place, &file_version)?;
         }
     }
     if is_latest {
@@ -183,17 +183,25 @@ fn promote_newest(
     options: &VersionRemoval,
 ) -> Result<(), Rejected> {
     let name = path.require_name(at)?;
-    let Some((place, edition)) = editions::newest(change.view(), &name, 1)?.pop() else { return Ok(()) };
-    if edition.file.is_none() {
-        change.put_entry_row(place.row_key(), &Edition { old_since: None, ..edition });
+    let Some((place, file_version)) = file_versions::newest(change.view(), &name, 1)?.pop() else {
+        return Ok(());
+    };
+    if file_version.file.is_none() {
+        change.put_entry_row(place.row_key(), &Edition { old_since: None, ..file_version });
         return Ok(());
     }
-    if !editions::may_see(change.view(), name.top, &edition, None)? {
+    if !file_versions::may_see(change.view(), name.top, &file_version, None)? {
         return Ok(());
     }
     let promoted = change.try_part(|change| {
-        let file = versions::take_edition(change, name.down_to_top, &place, &edition)?;
-        name_again(change, path, at, (file.ok_or(Rejected::Damaged {})?, &edition), &options.for_directories)
+        let file = versions::take_file_version(change, name.down_to_top, &place, &file_version)?;
+        name_again(
+            change,
+            path,
+            at,
+            (file.ok_or(Rejected::Damaged {})?, &file_version),
+            &options.for_directories,
+        )
     });
     match promoted {
         Ok(_)
@@ -212,9 +220,9 @@ pub(crate) fn restore_version(
     let view = change.view();
     let path = VersionPath::find(view, at)?;
     let name = path.require_name(at)?;
-    let (place, edition) = match id.map(|id| path.version(view, Some(id), at)).transpose()? {
+    let (place, file_version) = match id.map(|id| path.version(view, Some(id), at)).transpose()? {
         Some(Version::Current(entry)) => return Ok(Applied::Moved { replaced: None, entry }),
-        Some(Version::Old(place, edition)) => (place, edition),
+        Some(Version::Old(place, file_version)) => (place, file_version),
         None => {
             let newest = newest_file(change, &name, at)?;
             path.entry
@@ -222,7 +230,7 @@ pub(crate) fn restore_version(
                 .map_or(Ok(newest), |_| Err(Rejected::AlreadyExists { path: at.path.clone() }))?
         }
     };
-    let file = versions::take_edition(change, name.down_to_top, &place, &edition)?;
+    let file = versions::take_file_version(change, name.down_to_top, &place, &file_version)?;
     let file = file.ok_or_else(|| refusal(VersionRule::IsMarker, at))?;
     permissions::check_data(change.view(), &file, DataUse::Read)?;
     versions::outdate_marker(change, &name)?;
@@ -231,7 +239,7 @@ pub(crate) fn restore_version(
     {
         versions::keep(change, &name, current)?;
     }
-    let entry = name_again(change, &path, at, (file, &edition), &[])?;
+    let entry = name_again(change, &path, at, (file, &file_version), &[])?;
     Ok(Applied::Moved { replaced: path.entry.map(|old| old.id), entry })
 }
 
@@ -240,9 +248,9 @@ fn newest_file(
     name: &VersionedName<'_>,
     at: &Address,
 ) -> Result<(EditionKey, Edition), Rejected> {
-    let all = editions::newest(change.view(), name, MARKERS_SKIPPED_MAX)?;
-    match all.into_iter().find(|(_, edition)| edition.file.is_some()) {
-        Some(found) if editions::may_see(change.view(), name.top, &found.1, None)? => Ok(found),
+    let all = file_versions::newest(change.view(), name, MARKERS_SKIPPED_MAX)?;
+    match all.into_iter().find(|(_, file_version)| file_version.file.is_some()) {
+        Some(found) if file_versions::may_see(change.view(), name.top, &found.1, None)? => Ok(found),
         Some(_) | None => Err(refusal(VersionRule::NoSuchVersion, at)),
     }
 }
@@ -252,11 +260,12 @@ fn name_again(
     change: &mut Change<'_>,
     path: &VersionPath,
     at: &Address,
-    (mut file, edition): (Entry, &Edition),
+    (mut file, file_version): (Entry, &Edition),
     extended: &[(String, Vec<u8>)],
 ) -> Result<Entry, Rejected> {
     let depth = path.require_name(at)?.down_to_top.len();
-    let former = edition.directories.iter().map(|former| editions::present_or_former(change.view(), former));
+    let former =
+        file_version.directories.iter().map(|former| file_versions::present_or_former(change.view(), former));
     let former = former.collect::<Result<Vec<_>, _>>()?;
     let mut ancestors = path.ancestors.clone();
     let mut names = path.rest.split('/');
@@ -281,7 +290,7 @@ fn name_again(
     };
     permissions::check_add(change.view(), parent, at)?;
     frozen::check_not_frozen(change.view(), parent.id)?;
-    claimed_directories::check_not_claimed(change, parent.id)?;
+    delegated_directories::check_not_delegated(change, parent.id)?;
     let below_top = ancestors.get(depth..).unwrap_or_default();
     quota::check_addition(change.view(), below_top, file.own_sums())?;
     // Guard version_escapes: another directory may have the name of a private one by now.

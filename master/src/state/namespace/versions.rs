@@ -4,14 +4,16 @@
 use gfs_proto::versions::{VersionId, VersionRule, Versioning};
 
 use crate::state::change::Change;
-use crate::state::lookup::editions::{self, VersionedName};
+use crate::state::lookup::file_versions::{self, VersionedName};
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums::{self, SumsChange};
 use crate::state::namespace::entries::{NameSlot, RemoveOptions};
 use crate::state::namespace::trash;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{FormerDirectory, Sums};
-use crate::state::schema::editions::{Edition, EditionKey, marker_key, null_key, order_of_marker, refusal};
+use crate::state::schema::file_versions::{
+    Edition, EditionKey, marker_key, null_key, order_of_marker, refusal,
+};
 use crate::state::schema::format::{Entry, Place};
 use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::View;
@@ -104,8 +106,8 @@ pub(crate) fn keep(
     change.detach_entry(&file);
     // A key has one `null` version at most, but a moved directory can bring a second one.
     file.more.has_version_id |=
-        editions::by_id(change.view(), name.top.id, &name.key, VersionId::Null)?.is_some();
-    let edition = Edition {
+        file_versions::by_id(change.view(), name.top.id, &name.key, VersionId::Null)?.is_some();
+    let file_version = Edition {
         file: Some(file.id),
         is_null: !file.more.has_version_id,
         made_at: change.date(),
@@ -113,7 +115,7 @@ pub(crate) fn keep(
         directories: name.below_top.iter().map(FormerDirectory::of).collect(),
         is_private: false,
     };
-    file.place = Place::Edition { at: add_edition(change, name, &edition, Some(&file))? };
+    file.place = Place::Edition { at: add_file_version(change, name, &file_version, Some(&file))? };
     change.put_entry(&file);
     Ok(())
 }
@@ -134,38 +136,38 @@ pub(crate) fn add_marker(
     };
     // A repeated deletion must not show a name that the first one kept private.
     if deleted.is_none()
-        && let Some((_, last)) = editions::newest(change.view(), name, 1)?.pop()
+        && let Some((_, last)) = file_versions::newest(change.view(), name, 1)?.pop()
     {
-        marker.is_private = editions::is_private(change.view(), &last)?;
+        marker.is_private = file_versions::is_private(change.view(), &last)?;
         marker.directories.extend(last.directories.into_iter().skip(name.below_top.len()));
     }
     discard_null_if_suspended(change, name)?;
-    Ok(marker.id(&add_edition(change, name, &marker, None)?))
+    Ok(marker.id(&add_file_version(change, name, &marker, None)?))
 }
 
-fn add_edition(
+fn add_file_version(
     change: &mut Change<'_>,
     name: &VersionedName<'_>,
-    edition: &Edition,
+    file_version: &Edition,
     file: Option<&Entry>,
 ) -> Result<EditionKey, Rejected> {
     outdate_marker(change, name)?;
     let order = order_of_marker(change.change_counter()) - u64::from(file.is_some());
     let at = EditionKey { top: name.top.id, key: name.key.clone(), order };
-    change.put_entry_row(at.row_key(), edition);
-    if edition.is_null {
+    change.put_entry_row(at.row_key(), file_version);
+    if file_version.is_null {
         change.put_entry_row(null_key(at.top, &at.key), &order);
     }
     if file.is_none() {
         change.put_entry_row(marker_key(at.top, order), &at.key);
     }
-    directory_sums::update_sums(change, name.down_to_top, SumsChange::adding(Sums::of_edition(file)))?;
+    directory_sums::update_sums(change, name.down_to_top, SumsChange::adding(Sums::of_file_version(file)))?;
     Ok(at)
 }
 
 /// Notes that a version has come after the newest edition, if that is a marker.
 pub(crate) fn outdate_marker(change: &mut Change<'_>, name: &VersionedName<'_>) -> Result<(), Rejected> {
-    if let Some((at, marker)) = editions::newest(change.view(), name, 1)?.pop()
+    if let Some((at, marker)) = file_versions::newest(change.view(), name, 1)?.pop()
         && marker.old_since.is_none()
     {
         change.put_entry_row(at.row_key(), &Edition { old_since: Some(change.date()), ..marker });
@@ -174,35 +176,39 @@ pub(crate) fn outdate_marker(change: &mut Change<'_>, name: &VersionedName<'_>) 
 }
 
 /// Removes the rows of an edition, and returns its file. The caller gives that a new place.
-pub(crate) fn take_edition(
+pub(crate) fn take_file_version(
     change: &mut Change<'_>,
     down_to_top: &[Entry],
     at: &EditionKey,
-    edition: &Edition,
+    file_version: &Edition,
 ) -> Result<Option<Entry>, Rejected> {
-    let file = edition
+    let file = file_version
         .file
         .map(|id| read::entry(change.view(), id).map_err(|_| Rejected::Damaged {}))
         .transpose()?;
     change.remove_entry_row(at.row_key());
-    if edition.is_null {
+    if file_version.is_null {
         change.remove_entry_row(null_key(at.top, &at.key));
     }
     if file.is_none() {
         change.remove_entry_row(marker_key(at.top, at.order));
     }
-    directory_sums::update_sums(change, down_to_top, SumsChange::removing(Sums::of_edition(file.as_ref())))?;
+    directory_sums::update_sums(
+        change,
+        down_to_top,
+        SumsChange::removing(Sums::of_file_version(file.as_ref())),
+    )?;
     Ok(file)
 }
 
 /// Removes an edition. Its file goes to the trash. The caller has checked that no lock protects it.
-pub(crate) fn discard_edition(
+pub(crate) fn discard_file_version(
     change: &mut Change<'_>,
     name: &VersionedName<'_>,
     at: &EditionKey,
-    edition: &Edition,
+    file_version: &Edition,
 ) -> Result<(), Rejected> {
-    let Some(file) = take_edition(change, name.down_to_top, at, edition)? else { return Ok(()) };
+    let Some(file) = take_file_version(change, name.down_to_top, at, file_version)? else { return Ok(()) };
     // The trash needs only the path and the directories that are certain to exist.
     let slot =
         NameSlot { ancestors: name.down_to_top.to_vec(), parent: at.top, name: at.key.clone(), entry: None };
@@ -212,9 +218,10 @@ pub(crate) fn discard_edition(
 /// While versions are suspended, a new version replaces the `null` one. A locked directory can't suspend them.
 fn discard_null_if_suspended(change: &mut Change<'_>, name: &VersionedName<'_>) -> Result<(), Rejected> {
     if name.top.more.versioning == Versioning::Suspended
-        && let Some((at, edition)) = editions::by_id(change.view(), name.top.id, &name.key, VersionId::Null)?
+        && let Some((at, file_version)) =
+            file_versions::by_id(change.view(), name.top.id, &name.key, VersionId::Null)?
     {
-        discard_edition(change, name, &at, &edition)?;
+        discard_file_version(change, name, &at, &file_version)?;
     }
     Ok(())
 }

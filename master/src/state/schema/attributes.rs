@@ -8,7 +8,7 @@ use gfs_proto::versions::Versioning;
 use gfs_proto::volume::Group;
 
 use crate::state::schema::codec::{record, sparse};
-use crate::state::schema::editions::{ObjectLock, Retention};
+use crate::state::schema::file_versions::{ObjectLock, Retention};
 use crate::state::schema::format::{Entry, EntryKind, Place};
 use crate::state::schema::reply::Rejected;
 

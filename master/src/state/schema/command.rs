@@ -20,8 +20,8 @@ use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition};
 use crate::state::schema::checks::{Fault, Round};
 use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
-use crate::state::schema::editions::{ObjectLock, ProtectionChange, VersionRemoval};
 use crate::state::schema::events::EventPosition;
+use crate::state::schema::file_versions::{ObjectLock, ProtectionChange, VersionRemoval};
 use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
 use crate::state::schema::locks::HolderInfo;
 use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow};
@@ -90,7 +90,7 @@ pub const CLAIMS_LEVEL: u32 = 4;
 pub const ATTRIBUTES_LEVEL: u32 = 2;
 
 /// Refuses the level of a later release. A master that went on would break the rules of that level.
-pub(crate) fn check_level_is_known(level: u32) -> Result<(), String> {
+pub(crate) fn check_cluster_version_is_known(level: u32) -> Result<(), String> {
     if level <= LEVEL {
         return Ok(());
     }

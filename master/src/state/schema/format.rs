@@ -56,7 +56,7 @@
 //!             id(8) 03 directory(8) name            nothing: a further name of a file
 //!             id(8) 04 client(8)                    nothing: a session that holds the file
 //!             id(8) 06                              Sums of the deleted entries that count for a directory's quota
-//!             id(8) 07 to 09                        old versions below a directory (`editions.rs`)
+//!             id(8) 07 to 09                        old versions below a directory (`file_versions.rs`)
 //! name        directory(8) name                     id of the entry
 //! file_chunk  file(8) index(4)                      handle
 //! chunk       handle(8)                             Chunk
@@ -65,7 +65,7 @@
 //! trash       collect_at(8) id(8)                   TrashRecord
 //! ```
 //! Values are records of `codec.rs`; "nothing" is an empty value. Keys and values are persisted, and masters
-//! compare them, so their bytes must not change. `tests/compatibility/golden_level_1.rs` checks this.
+//! compare them, so their bytes must not change. `tests/compatibility/golden_version_1.rs` checks this.
 
 use std::fmt;
 
@@ -79,7 +79,7 @@ use gfs_proto::time::UnixMs;
 use crate::state::schema::actor::Ownership;
 pub use crate::state::schema::attributes::{Attributes, Sums};
 use crate::state::schema::codec::{record, sparse, tagged};
-use crate::state::schema::editions::EditionKey;
+use crate::state::schema::file_versions::EditionKey;
 use crate::state::schema::reply::Reply;
 
 record! {
@@ -461,7 +461,7 @@ pub(crate) mod system {
     pub(crate) const REVOKED: [u8; 2] = [0x0d, 0x01];
     pub(crate) const MONITORS: [u8; 2] = [0x0d, 0x02];
     pub(crate) const REVOKED_EARLIER: [u8; 2] = [0x0d, 0x03];
-    pub(crate) const CONFIRMED_AUTHORITIES: [u8; 2] = [0x0d, 0x04];
+    pub(crate) const CONFIRMED_CAS: [u8; 2] = [0x0d, 0x04];
     pub(crate) const ALARM: [u8; 1] = [0x0e];
     pub(crate) const ACQUITTAL: [u8; 2] = [0x0e, 0x01];
     pub(crate) const ROUND: [u8; 2] = [0x0e, 0x02];
@@ -620,7 +620,7 @@ pub(crate) fn parse_holder_key(key: &[u8]) -> Option<ClientId> {
     Some(ClientId::from_raw(u64::from_be_bytes(key.get(9..)?.try_into().ok()?)))
 }
 /// Key of the session that has claimed a directory.
-pub(crate) fn claim_key(directory: EntryId) -> Vec<u8> {
+pub(crate) fn delegation_key(directory: EntryId) -> Vec<u8> {
     concat(&entry_key(directory), &[0x05])
 }
 pub(crate) fn parse_name_key(key: &[u8]) -> Option<&str> {

@@ -10,10 +10,12 @@ pub mod attributes;
 pub mod checks;
 pub(crate) mod codec;
 pub mod command;
-pub mod editions;
 pub mod events;
+pub mod file_versions;
 pub mod format;
 pub mod locks;
 pub mod reply;
 pub mod table;
 pub mod volumes;
+
+pub use file_versions as editions;

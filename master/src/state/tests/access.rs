@@ -7,7 +7,7 @@ use gfs_proto::access::{Fingerprint, User, UserKind};
 use gfs_proto::id::Uuid;
 use gfs_proto::time::UnixMs;
 
-use super::compatibility::golden_level_1::golden_enum;
+use super::compatibility::golden_version_1::golden_enum;
 use super::script::World;
 use crate::state::admin::access::{self, renewal};
 use crate::state::schema::access::{AccessChange, AccessRefusal, KeyProof, SecretBytes};
@@ -137,7 +137,7 @@ fn invited(world: &World) -> [bool; 2] {
 }
 
 #[test]
-fn renewal_ends_invitations_from_its_level_on() {
+fn ca_rotation_ends_invitations_from_its_version_on() {
     for (level, are_kept) in [("level 8", true), ("level 9", false)] {
         let mut world = prepared();
         world.line(level);
@@ -164,7 +164,7 @@ fn ended_invitation_leaves_no_certificate_behind() {
 }
 
 #[test]
-fn user_lacks_a_new_authority_until_it_confirms() {
+fn user_lacks_a_new_ca_until_it_confirms() {
     let mut world = prepared();
     let lacking = |world: &World, number| {
         renewal::unconfirmed_users(&world.memory, authority(number).fingerprint(), 1).unwrap()

@@ -7,7 +7,7 @@ use gfs_proto::id::{LogIndex, MasterId};
 use gfs_proto::time::UnixMs;
 
 use super::World;
-use super::generated::invariants::world_at_level;
+use super::generated::invariants::world_at_cluster_version;
 use crate::state::admin::checks;
 use crate::state::comparison::{add_writes, describe_row, examine_page};
 use crate::state::schema::checks::{Alarm, FAULTS_MAX, Fault, Round};
@@ -31,7 +31,7 @@ fn stop(world: &mut World, fault: Fault) -> Option<Alarm> {
 }
 
 fn world_with_files() -> World {
-    let mut world = world_at_level(CHECKS_LEVEL.into());
+    let mut world = world_at_cluster_version(CHECKS_LEVEL.into());
     for line in ["mkdir /d", "create /d/secret", "add e3 0 1 1", "add e3 1 1 1", "create /gone", "rm /gone"] {
         let answer = world.line(line);
         assert!(!answer.contains("rejected"), "{line}: {answer}");
@@ -40,8 +40,8 @@ fn world_with_files() -> World {
 }
 
 #[test]
-fn commands_of_the_checks_wait_for_their_level() {
-    let mut world = world_at_level((CHECKS_LEVEL - 1).into());
+fn commands_of_the_checks_wait_for_their_version() {
+    let mut world = world_at_cluster_version((CHECKS_LEVEL - 1).into());
     for command in [Command::Compare { with_cache: true }, Command::NoteBackup {}] {
         assert_eq!(run(&mut world, command), Err(Rejected::TooEarly {}));
     }

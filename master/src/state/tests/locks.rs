@@ -60,10 +60,10 @@ const IN_USE: Result<Applied, Rejected> = Ok(Applied::LockInUse {});
 
 impl Locking {
     fn new() -> Self {
-        Self::at_level(LOCKS_LEVEL)
+        Self::at_cluster_version(LOCKS_LEVEL)
     }
-    fn at_level(level: u32) -> Self {
-        let mut users = Users::at_level(level);
+    fn at_cluster_version(level: u32) -> Self {
+        let mut users = Users::at_cluster_version(level);
         let target = LockTarget { file: users.add("/f", 0, 0o666), kind: LockKind::Fcntl };
         let sessions = [1, 2, 3, 4, 5].map(|uid| users.session(&user(uid, &[])));
         Self { users, sessions, target }
@@ -124,8 +124,8 @@ impl Locking {
 }
 
 #[test]
-fn commands_of_locks_wait_for_their_level() {
-    let mut state = Locking::at_level(LOCKS_LEVEL - 1);
+fn commands_of_locks_wait_for_their_version() {
+    let mut state = Locking::at_cluster_version(LOCKS_LEVEL - 1);
     let client = state.sessions[0];
     let commands = [
         lock_command(client, state.target, whole(Exclusive), false),

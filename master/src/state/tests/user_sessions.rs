@@ -33,9 +33,9 @@ pub(super) struct Users {
 
 impl Users {
     pub(super) fn new() -> Self {
-        Self::at_level(LEVEL)
+        Self::at_cluster_version(LEVEL)
     }
-    pub(super) fn at_level(level: u32) -> Self {
+    pub(super) fn at_cluster_version(level: u32) -> Self {
         let mut world = World::with_attributes();
         world.line(&format!("level {level}"));
         Self { world, sessions: BTreeMap::new() }

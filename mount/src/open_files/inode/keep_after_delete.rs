@@ -56,7 +56,7 @@ impl ContentCopy {
         let Some(length) = length.filter(|length| *length <= COPY_BYTES_MAX) else { return Ok(None) };
         let Ok(room) = shared.copies.clone().try_acquire_many_owned(length) else { return Ok(None) };
         let (version, change) = (ContentVersion::from_attributes(entry), entry.change);
-        match tokio::time::timeout(super::LOOK_PATIENCE, file.read_at(0, length.into())).await {
+        match tokio::time::timeout(super::LOOK_TIMEOUT, file.read_at(0, length.into())).await {
             Ok(Ok(data)) => Ok(Some(Self { data, version, change, _room: room })),
             Ok(Err(error)) if is_not_found(&error) => Err(Errno::ENOENT),
             Ok(Err(_)) | Err(_) => Ok(None),

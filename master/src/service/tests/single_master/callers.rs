@@ -8,7 +8,7 @@ use gfs_proto::pb::access_server::Access;
 
 use super::*;
 use crate::leader::{ClientRequest, Truncation};
-use crate::new_keys::{new_pass_root, prepare_with_new_keys, prepare_with_temporary_authority};
+use crate::new_keys::{new_chunk_token_root, prepare_with_new_keys, prepare_with_temporary_ca};
 use crate::state::admin::access;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::schema::access::{AccessChange, AccessRefusal};
@@ -159,13 +159,13 @@ async fn truncation_begins_only_for_a_writer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn passes_have_the_callers_right_and_the_newest_key() {
+async fn chunk_tokens_have_the_callers_right_and_the_newest_key() {
     let alone = Alone::with_keys(true).await;
     let file = alone.make("/f", EntryKind::File {}, ALICE, 0o622).await;
     let replicas = vec![pb::Replica { server: 1, ..Default::default() }];
     let lease = pb::Lease { handle: 5, version: 1, replicas: replicas.clone(), ..Default::default() };
     let given =
-        async |caller| by(caller, async { alone.service.with_write_passes(lease.clone(), file) }).await;
+        async |caller| by(caller, async { alone.service.with_write_chunk_tokens(lease.clone(), file) }).await;
     let expected = |right| {
         let settings = access::settings(&alone.node.view()).unwrap().unwrap();
         let (handle, version) = (ChunkHandle::from_raw(5), ChunkVersion::from_raw(1));
@@ -176,7 +176,7 @@ async fn passes_have_the_callers_right_and_the_newest_key() {
     assert_eq!(given(user(BOB)).await.unwrap().passes, expected(Right::Write));
     let authority = gfs_proto::access::certificate::Authority::generate().unwrap();
     alone.change(AccessChange::AddAuthority { authority }).await;
-    alone.change(AccessChange::DropOldAuthority { pass_root: new_pass_root().unwrap() }).await;
+    alone.change(AccessChange::DropOldAuthority { pass_root: new_chunk_token_root().unwrap() }).await;
     assert_eq!(given(user(ALICE)).await.unwrap().passes, expected(Right::ReadAndWrite));
 }
 
@@ -185,7 +185,8 @@ async fn receipt_is_good_only_for_the_user_who_got_it() {
     let alone = Alone::with_keys(true).await;
     let servers = vec![pb::Replica { server: 1, ..Default::default() }];
     let drafts = vec![pb::Draft { handle: 5, servers, ..Default::default() }];
-    let draft = by(user(ALICE), async { alone.service.with_draft_passes(drafts) }).await.unwrap().remove(0);
+    let draft =
+        by(user(ALICE), async { alone.service.with_draft_chunk_tokens(drafts) }).await.unwrap().remove(0);
     for uid in [ALICE, BOB] {
         let handle = by(user(uid), async { alone.service.verified_handle_or_dummy(5, &[1], &draft.receipt) });
         assert_eq!(handle.await.unwrap().raw() == 5, uid == ALICE);
@@ -234,7 +235,7 @@ async fn certificate_is_renewed_only_for_its_own_unrevoked_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn chunkserver_gets_only_its_own_key_for_passes() {
+async fn chunkserver_gets_only_its_own_key_for_chunk_tokens() {
     let alone = Alone::with_keys(false).await;
     let server = ServerId::from_raw(alone.register(1, None).await);
     let is_proved = async |caller| by(caller, async { alone.service.check_caller_is_server(server) }).await;
@@ -322,11 +323,11 @@ async fn proof_of_access_to_the_directory_must_exist() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn temporary_authority_certifies_nobody() {
+async fn temporary_ca_certifies_nobody() {
     let alone = Alone::start(tempfile::tempdir().unwrap()).await;
     alone.lead().await;
     alone.propose(Command::RaiseLevel { level: LEVEL }).await;
-    alone.change(prepare_with_temporary_authority(vec![LISTED]).unwrap()).await;
+    alone.change(prepare_with_temporary_ca(vec![LISTED]).unwrap()).await;
     let refused = alone.enroll(Caller::Stranger, &application(LISTED).0).await;
     assert!(matches!(refused, Err(Error::Unavailable { .. })), "{refused:?}");
 }

@@ -48,7 +48,7 @@ pub(super) fn finish(
 }
 
 fn confirmation_key(user: &str) -> Vec<u8> {
-    [&system::CONFIRMED_AUTHORITIES[..], user.as_bytes()].concat()
+    [&system::CONFIRMED_CAS[..], user.as_bytes()].concat()
 }
 
 /// Does nothing if the token or the renewal has ended.

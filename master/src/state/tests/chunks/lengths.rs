@@ -3,11 +3,11 @@
 use expect_test::expect;
 
 use crate::state::schema::command::LATE_REPORTS_LEVEL;
-use crate::state::tests::{World, check_at_level_2};
+use crate::state::tests::{World, check_at_cluster_version_2};
 
 #[test]
 fn each_change_updates_times_and_change_counter() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "now 10
          mkdir /a
          now 20
@@ -69,7 +69,7 @@ fn each_change_updates_times_and_change_counter() {
 
 #[test]
 fn lengths_are_known_after_the_lease_has_ended() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "make file /f
          add e2 0 1 1
          inexact
@@ -127,7 +127,7 @@ fn lengths_are_known_after_the_lease_has_ended() {
 
 #[test]
 fn copy_gets_its_length_when_a_replica_reports_it() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "make file /f
          add e2 0 1 1
          add e2 1 1 1
@@ -224,7 +224,7 @@ fn write_raises_the_change_counter_while_the_end_of_a_snapshot_is_searched() {
 
 #[test]
 fn truncation_replaces_the_last_chunk_by_a_copy() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "make file /f
          add e2 0 1 1
          add e2 1 1 1

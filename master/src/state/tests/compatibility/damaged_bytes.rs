@@ -4,7 +4,7 @@ use gfs_proto::id::LogIndex;
 use gfs_proto::time::UnixMs;
 use proptest::prelude::*;
 
-use super::{golden_later_levels, golden_level_1};
+use super::{golden_later_versions, golden_version_1};
 use crate::state::schema::codec::DecodeError;
 use crate::state::tests::script::{self, World};
 use crate::state::{Command, MemoryState, Overlay, Proposal, Reply, Table, View, apply, invariant};
@@ -42,7 +42,7 @@ fn newer_record_format_is_reported_as_unknown() {
 #[test]
 fn command_that_ends_its_session_stores_no_answer() {
     let mut memory = MemoryState::default();
-    let commands = golden_level_1::commands();
+    let commands = golden_version_1::commands();
     let client = gfs_proto::id::ClientId::from_raw(2);
     let request = gfs_proto::id::RequestId { client, sequence: 1 };
     let gone = Proposal {
@@ -69,7 +69,7 @@ fn command_that_ends_its_session_stores_no_answer() {
 #[test]
 fn deleted_entry_is_not_taken_for_a_hidden_copy() {
     let mut memory = MemoryState::default();
-    let commands = golden_level_1::commands();
+    let commands = golden_version_1::commands();
     let mkdir = Command::Mkdir { path: script::path("/a"), parents: false };
     for (index, command) in (1..).zip([commands[0].clone(), mkdir, commands[6].clone()]) {
         let proposal = Proposal::internal(UnixMs::from_raw(u64::MAX), command);
@@ -81,7 +81,7 @@ fn deleted_entry_is_not_taken_for_a_hidden_copy() {
 }
 
 fn commands_harm_nothing(view: &dyn View) {
-    for command in golden_level_1::commands().into_iter().chain(golden_later_levels::commands()) {
+    for command in golden_version_1::commands().into_iter().chain(golden_later_versions::commands()) {
         let proposal = Proposal::internal(UnixMs::from_raw(1 << 40), command);
         let outcome = apply(view, LogIndex::from_raw(99), &proposal);
         assert!(!outcome.is_damaged() || outcome.writes.is_empty());
@@ -112,9 +112,9 @@ fn damaged_rows_never_panic() {
 }
 
 fn mutated() -> impl Strategy<Value = Vec<u8>> {
-    let samples: Vec<Vec<u8>> = golden_level_1::commands()
+    let samples: Vec<Vec<u8>> = golden_version_1::commands()
         .into_iter()
-        .chain(golden_later_levels::commands())
+        .chain(golden_later_versions::commands())
         .map(|command| Proposal::internal(UnixMs::from_raw(5), command).encode())
         .collect();
     (proptest::sample::select(samples), proptest::collection::vec((any::<u16>(), any::<u8>()), 0..4))

@@ -43,7 +43,7 @@ impl Numbers {
 }
 
 #[test]
-fn rows_below_level_2_equal_those_of_release_5ff9131() {
+fn rows_below_version_2_equal_those_of_release_5ff9131() {
     let (mut numbers, mut world) = (Numbers(1), World::with_servers());
     let (mut answers_crc, mut done) = (crc32fast::Hasher::new(), 0);
     for line in ["open 1", "mkdir -p /a/b", "mkdir /b"] {

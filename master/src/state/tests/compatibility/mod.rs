@@ -2,6 +2,6 @@
 
 pub(crate) mod damaged_bytes;
 pub(crate) mod first_release;
-pub(crate) mod golden_later_levels;
-pub(crate) mod golden_level_1;
+pub(crate) mod golden_later_versions;
+pub(crate) mod golden_version_1;
 pub(crate) mod recorded_logs;

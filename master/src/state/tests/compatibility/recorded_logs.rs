@@ -7,15 +7,17 @@ use gfs_proto::id::LogIndex;
 
 use crate::state::lookup::checksum::hash;
 use crate::state::schema::command::LEVEL;
-use crate::state::tests::generated::invariants::{apply_random_commands, bytes_of_seed, world_at_level};
+use crate::state::tests::generated::invariants::{
+    apply_random_commands, bytes_of_seed, world_at_cluster_version,
+};
 use crate::state::{MemoryState, Proposal, apply};
 
 /// Logs of random commands, recorded by [`record_logs`] with release bc98d5d7. Each log begins with an empty state. It
 /// consists of proposals, each after its length (4 bytes, little endian). After the last one there is a length of 0, then
 /// the checksum of the state and the answers.
-const UP_TO_LEVEL_4: &[u8] = include_bytes!("../../../../../tests/releases/bc98d5d7.log");
+const UP_TO_CLUSTER_VERSION_4: &[u8] = include_bytes!("../../../../../tests/releases/bc98d5d7.log");
 /// The same with release 5e3f40ee.
-const UP_TO_LEVEL_8: &[u8] = include_bytes!("../../../../../tests/releases/5e3f40ee.log");
+const UP_TO_CLUSTER_VERSION_8: &[u8] = include_bytes!("../../../../../tests/releases/5e3f40ee.log");
 /// Number of logs to record.
 const LOGS: u64 = 48;
 /// Longer commands are left out, to keep the file small.
@@ -70,14 +72,17 @@ fn check_recorded(recorded: &[u8], all: impl Iterator<Item = u8>) {
 #[test]
 fn log_of_release_bc98d5d7_leads_to_the_same_state() {
     // No large snapshot is built in these logs.
-    check_recorded(UP_TO_LEVEL_4, (1..=21).chain(24..=33).chain([40]).chain(50..=66).chain(70..=74));
+    check_recorded(
+        UP_TO_CLUSTER_VERSION_4,
+        (1..=21).chain(24..=33).chain([40]).chain(50..=66).chain(70..=74),
+    );
 }
 
 #[test]
 fn log_of_release_5e3f40ee_leads_to_the_same_state() {
     // Tags 83 and 84 are unused.
     check_recorded(
-        UP_TO_LEVEL_8,
+        UP_TO_CLUSTER_VERSION_8,
         (1..=21).chain(24..=33).chain([40]).chain(50..=66).chain(70..=74).chain([80, 81, 82, 85, 86]),
     );
 }
@@ -88,7 +93,7 @@ fn log_of_release_5e3f40ee_leads_to_the_same_state() {
 fn record_logs() {
     let mut file = Vec::new();
     for seed in 0..LOGS {
-        let mut world = world_at_level((seed % 12).min(LEVEL.into()));
+        let mut world = world_at_cluster_version((seed % 12).min(LEVEL.into()));
         let is_short = |proposal: &Proposal| proposal.encode().len() < COMMAND_BYTES_MAX;
         apply_random_commands(&mut world, &bytes_of_seed(seed), is_short);
         for proposal in &world.log {

@@ -10,7 +10,7 @@ use crate::fuzz::generator::{Generator, Scope, small_tree, versioned_trees};
 use crate::state::lookup::read::{self, NameFilter};
 use crate::state::schema::command::LEVEL;
 use crate::state::schema::events::EventKind;
-use crate::state::tests::generated::invariants::{bytes_of_seed, world_at_level};
+use crate::state::tests::generated::invariants::{bytes_of_seed, world_at_cluster_version};
 use crate::state::{Address, Entry, Proposal};
 
 /// Each entry by its path from the root, without a slash at the start.
@@ -86,7 +86,7 @@ fn check_knows(known: &Tree, actual: &Tree, proposal: &Proposal) {
 fn events_of_random_commands_tell_exactly_what_changed() {
     let mut kinds = BTreeSet::new();
     for seed in 0..80 {
-        let mut world = world_at_level(LEVEL.into());
+        let mut world = world_at_cluster_version(LEVEL.into());
         let bytes = bytes_of_seed(seed);
         let mut tree = if seed < 60 { small_tree() } else { versioned_trees() };
         // Hidden names give no events.

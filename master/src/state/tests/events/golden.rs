@@ -9,7 +9,7 @@ use crate::state::schema::attributes::FormerDirectory;
 use crate::state::schema::events::{
     Delivery, EventDetails, EventKind, EventName, EventPosition, EventTotals, TOTALS, event_key,
 };
-use crate::state::tests::compatibility::golden_level_1::{golden, golden_enum};
+use crate::state::tests::compatibility::golden_version_1::{golden, golden_enum};
 use crate::state::{Attributes, EntryKind};
 
 const DIRECTORY: EntryId = EntryId::from_raw(4);

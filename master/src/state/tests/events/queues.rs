@@ -27,7 +27,7 @@ fn delivery(directory: EntryId, sender: u64, sent: EventPosition, made_up_for: u
 
 #[test]
 fn queues_wait_for_their_cluster_version() {
-    let mut users = Users::at_level(EVENTS_LEVEL - 1);
+    let mut users = Users::at_cluster_version(EVENTS_LEVEL - 1);
     assert_eq!(users.admin(open(EntryId::ROOT, "", ROOM)), Err(Rejected::TooEarly {}));
 }
 

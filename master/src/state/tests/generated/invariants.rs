@@ -49,7 +49,7 @@ pub(in crate::state::tests) fn bytes_of_seed(seed: u64) -> Vec<u8> {
     (0..1300).map(|_| u8::try_from(numbers.below(256)).unwrap()).collect()
 }
 
-pub(in crate::state::tests) fn world_at_level(level: u64) -> World {
+pub(in crate::state::tests) fn world_at_cluster_version(level: u64) -> World {
     let mut world = World::with_servers();
     if level > 0 {
         world.line(&format!("level {level}"));
@@ -64,7 +64,7 @@ fn generator_makes_every_command_succeed() {
     let mut commands = BTreeSet::new();
     let mut results = BTreeSet::new();
     for seed in 0..300 {
-        let mut world = world_at_level(LEVEL.into());
+        let mut world = world_at_cluster_version(LEVEL.into());
         let opening = match seed {
             0..240 => small_tree(),
             240..270 => empty_volume(),
@@ -84,8 +84,12 @@ fn generator_makes_every_command_succeed() {
         }
         let opening = if seed % 2 == 0 { empty_volume() } else { Vec::new() };
         let is_wanted = |proposal: &Proposal| VOLUME_TAGS.contains(&proposal.command.tag());
-        let answers =
-            apply_after_opening(opening, &mut world_at_level(LEVEL.into()), &bytes_of_seed(seed), is_wanted);
+        let answers = apply_after_opening(
+            opening,
+            &mut world_at_cluster_version(LEVEL.into()),
+            &bytes_of_seed(seed),
+            is_wanted,
+        );
         commands.extend(answers.into_iter().filter(|(_, answer)| answer.is_ok()).map(|(tag, _)| tag));
     }
     let missing = |all: &[(u8, &'static str)], seen: &BTreeSet<u8>| -> Vec<&str> {
@@ -103,7 +107,7 @@ proptest! {
         bytes in proptest::collection::vec(any::<u8>(), 0..1500),
         level in prop_oneof![Just(0), Just(2), Just(LEVEL)],
     ) {
-        let mut world = world_at_level(level.into());
+        let mut world = world_at_cluster_version(level.into());
         apply_random_commands(&mut world, &bytes, |_| true);
         // Delete everything and collect the trash. `World::line` checks the invariants here, too.
         for name in ["a", "b", "c", "é"] {

@@ -9,13 +9,13 @@ use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::{VersionId, Versioning};
 
-use crate::state::lookup::edition_list::{self, Selection};
+use crate::state::lookup::file_version_list::{self, Selection};
 use crate::state::lookup::{events, path_permissions, path_walk, read};
 use crate::state::schema::access::AccessChange;
 use crate::state::schema::actor::{Actor, ActorKind};
 use crate::state::schema::codec::{decode, encode};
 use crate::state::schema::command::CONFINEMENT_LEVEL;
-use crate::state::schema::editions::VersionRemoval;
+use crate::state::schema::file_versions::VersionRemoval;
 use crate::state::schema::reply::Denial;
 use crate::state::tests::Counting;
 use crate::state::tests::script::path;
@@ -225,8 +225,8 @@ fn versions_that_are_kept_above_show_only_the_own_directory() {
     users.run(&host, delete("/k/a/f")).unwrap();
     users.admin(delete("/k/b/f")).unwrap();
     assert_eq!([own, other].map(|id| look(&users, &host, by_id(id))), [None, OUTSIDE]);
-    let list = |text| edition_list::list(&users.view(&host), &at(text), &Selection::default());
-    assert_eq!(list("/k/a").unwrap().editions.len(), 2, "the file and its marker");
+    let list = |text| file_version_list::list(&users.view(&host), &at(text), &Selection::default());
+    assert_eq!(list("/k/a").unwrap().file_versions.len(), 2, "the file and its marker");
     assert_eq!([denial(list("/k")), denial(list("/k/b"))], [OUTSIDE; 2]);
     assert_eq!(denial(users.run(&host, Command::MarkDeleted { at: at("/k/a") })), OUTSIDE);
     let removal = Command::RemoveVersion {
@@ -271,7 +271,7 @@ fn confinement_costs_a_path_no_row_and_other_users_nothing() {
 }
 
 #[test]
-fn newer_limits_keep_their_golden_bytes_and_need_their_level() {
+fn newer_limits_keep_their_golden_bytes_and_need_their_version() {
     let actor = confined(user(5, &[]), "/a", EntryId::from_raw(9));
     assert_eq!(encode(&actor), [1, 5, 0x80, 2, b'/', b'a', 9, 1, 5, 5, 0]);
     assert_eq!(decode(&encode(&actor)), Ok(actor.clone()));
@@ -286,6 +286,9 @@ fn newer_limits_keep_their_golden_bytes_and_need_their_level() {
         change: AccessChange::PutUser { user, token: Fingerprint([1; 32]), replace: false },
     };
     for command in [put(host), put(backup), Command::OpenUserSession { nonce: [1; 16], actor }] {
-        assert_eq!(Users::at_level(CONFINEMENT_LEVEL - 1).admin(command), Err(Rejected::TooEarly {}));
+        assert_eq!(
+            Users::at_cluster_version(CONFINEMENT_LEVEL - 1).admin(command),
+            Err(Rejected::TooEarly {})
+        );
     }
 }

@@ -6,13 +6,13 @@ use expect_test::expect;
 use gfs_proto::id::LogIndex;
 use gfs_proto::time::UnixMs;
 
-use crate::state::tests::check_at_level_2;
+use crate::state::tests::check_at_cluster_version_2;
 use crate::state::tests::script::{Counting, World, path};
 use crate::state::{Command, Proposal, apply};
 
 #[test]
 fn directories_count_the_entries_below_them() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "make -p directory /a/b/c
          make file /a/b/f
          make link:/a /a/b/c/l
@@ -72,7 +72,7 @@ fn directories_count_the_entries_below_them() {
 
 #[test]
 fn held_file_can_be_written_after_its_deletion() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "open 1
          make file /f
          hold e2 k9
@@ -134,7 +134,7 @@ fn held_file_can_be_written_after_its_deletion() {
 
 #[test]
 fn quotas_limit_names_and_bytes() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "make directory /q entries=3 bytes=100
          make file /q/a
          make -p directory /q/b/c
@@ -178,7 +178,7 @@ fn quotas_limit_names_and_bytes() {
 
 #[test]
 fn files_inherit_replication_and_trash_time() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "make directory /a replication=2 trash=5
          make -p directory /a/b
          make file /a/b/f
@@ -244,7 +244,7 @@ fn extended_attributes_have_limits() {
 
 #[test]
 fn conditional_removal_needs_a_matching_entry() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "make file /f
          make directory /d
          remove e9 /f
@@ -269,7 +269,7 @@ fn conditional_removal_needs_a_matching_entry() {
 }
 
 #[test]
-fn entries_from_before_level_2_are_counted_in_steps() {
+fn entries_from_before_version_2_are_counted_in_steps() {
     crate::state::tests::run(
         World::with_servers(),
         "make file /early

@@ -298,7 +298,7 @@ fn trash_opens_no_closed_directory() {
 #[test]
 fn trash_follows_the_present_modes_above_it() {
     for level in [USER_TRASH_LEVEL - 1, USER_TRASH_LEVEL] {
-        let (mut users, bob) = (Users::at_level(level), user(BOB, &[]));
+        let (mut users, bob) = (Users::at_cluster_version(level), user(BOB, &[]));
         team_without_bob(&mut users);
         users.admin(delete_tree("/team/d")).unwrap();
         // Older masters apply the same log, so the rule waits for the cluster version.

@@ -23,8 +23,8 @@ struct Home {
 }
 
 impl Home {
-    fn at_level(level: u32) -> Self {
-        let mut users = Users::at_level(level);
+    fn at_cluster_version(level: u32) -> Self {
+        let mut users = Users::at_cluster_version(level);
         users.add("/q/", ALICE, 0o700);
         users.world.line("change /q bytes=100 entries=5");
         Self { users, alice: user(ALICE, &[]) }
@@ -67,7 +67,7 @@ fn with_trash(trash_ms: u64) -> Changes {
 
 #[test]
 fn trash_counts_for_users_until_it_is_gone() {
-    let mut home = Home::at_level(USER_TRASH_LEVEL);
+    let mut home = Home::at_cluster_version(USER_TRASH_LEVEL);
     let tree = home.users.add("/q/d/", ALICE, 0o700);
     home.add_file("/q/d/f", 60);
     let (file, other) = (home.add_file("/q/f", 30), home.add_file("/q/g", 1));
@@ -94,7 +94,7 @@ fn trash_counts_for_users_until_it_is_gone() {
 #[test]
 fn deleted_file_counts_while_it_is_held() {
     for deleted in ["/q/d/f", "/q/d"] {
-        let mut home = Home::at_level(USER_TRASH_LEVEL);
+        let mut home = Home::at_cluster_version(USER_TRASH_LEVEL);
         home.users.world.line("change /q trash=0");
         home.users.add("/q/d/", ALICE, 0o700);
         let (file, client) = (home.add_file("/q/d/f", 60), home.users.session(&home.alice));
@@ -115,7 +115,7 @@ fn deleted_file_counts_while_it_is_held() {
 
 #[test]
 fn deleted_entry_may_outlast_its_quota() {
-    let mut home = Home::at_level(USER_TRASH_LEVEL);
+    let mut home = Home::at_cluster_version(USER_TRASH_LEVEL);
     let file = home.add_file("/q/f", 60);
     home.run(remove(at("/q/f"), KindFilter::Any {})).unwrap();
     home.users.world.line("remove --forever /q");
@@ -135,13 +135,13 @@ fn upload_that_exceeds_the_quota_gets_no_name() {
         length: Some(length),
         changes: Changes::default(),
     };
-    let mut home = Home::at_level(USER_TRASH_LEVEL);
+    let mut home = Home::at_cluster_version(USER_TRASH_LEVEL);
     let entry = home.add_file("/q/hidden", 50);
     assert_eq!(home.run(finish(101)), Err(over(Quota::Bytes {}, 100)));
     assert_eq!(home.run(finish(49)), Err(Rejected::Changed { entry }));
     home.run(finish(100)).unwrap();
 
-    let mut older = Home::at_level(USER_TRASH_LEVEL - 1);
+    let mut older = Home::at_cluster_version(USER_TRASH_LEVEL - 1);
     let file = older.add_file("/q/hidden", 50);
     older.run(finish(101)).unwrap();
     older.run(delete("/q/f")).unwrap();
@@ -151,7 +151,7 @@ fn upload_that_exceeds_the_quota_gets_no_name() {
 
 #[test]
 fn users_lengthen_no_trash_time_under_a_quota() {
-    let mut home = Home::at_level(USER_TRASH_LEVEL);
+    let mut home = Home::at_cluster_version(USER_TRASH_LEVEL);
     home.users.world.line("change /q trash=10 entries=0");
     home.users.add("/q/f", ALICE, 0o600);
     let longer = || with_trash(11);
@@ -183,7 +183,7 @@ fn users_lengthen_no_trash_time_under_a_quota() {
     home.run(publish("/q/f")).unwrap();
     home.users.world.line("change /q bytes=0");
     home.run(change(at("/q"), longer())).unwrap();
-    Home::at_level(USER_TRASH_LEVEL - 1).run(change(at("/q"), with_trash(TRASH_MS + 1))).unwrap();
+    Home::at_cluster_version(USER_TRASH_LEVEL - 1).run(change(at("/q"), with_trash(TRASH_MS + 1))).unwrap();
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::state::{Changes, Command, Condition, EntryKind, KindFilter};
 
 #[test]
 fn only_writers_of_a_file_use_its_border_lock() {
-    let mut users = Users::at_level(BORDER_LOCKS_LEVEL - 1);
+    let mut users = Users::at_cluster_version(BORDER_LOCKS_LEVEL - 1);
     let (alice, bob) = (user(2001, &[]), user(2002, &[]));
     let lock = format!("/.gfs-put-{:016x}", users.add("/f", 2001, 0o644).raw());
     let take = make(&lock, EntryKind::File {}, Changes::default());

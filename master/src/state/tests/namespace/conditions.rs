@@ -7,7 +7,7 @@ use crate::state::tests::script::files::at;
 use crate::state::tests::script::{World, path};
 use crate::state::{Applied, Changes, Command, Condition, Proposal, Rejected};
 
-fn world_at_level(level: u32) -> World {
+fn world_at_cluster_version(level: u32) -> World {
     let mut world = World::with_attributes();
     for line in [&format!("level {level}"), "create /f", "add e2 0 1 1", "create /old", "make link:/f /link"]
     {
@@ -37,7 +37,7 @@ fn move_if(world: &mut World, source: &str, source_condition: Condition) -> Resu
 
 #[test]
 fn unchanged_source_is_moved_once() {
-    let mut world = world_at_level(6);
+    let mut world = world_at_cluster_version(6);
     let seen = unchanged(&world, "/f");
     move_if(&mut world, "/f", seen).unwrap();
     assert_eq!(unchanged(&world, "/old").id, seen.id);
@@ -52,7 +52,7 @@ fn changed_source_stays_and_so_does_the_target() {
         &["rm /f", "create /f"],
         &["mv /f /g", "mv /g /f"],
     ] {
-        let mut world = world_at_level(6);
+        let mut world = world_at_cluster_version(6);
         let seen = unchanged(&world, "/f");
         for line in changes {
             world.line(line);
@@ -65,14 +65,14 @@ fn changed_source_stays_and_so_does_the_target() {
 
 #[test]
 fn condition_is_on_a_link_and_not_on_its_target() {
-    let mut world = world_at_level(6);
+    let mut world = world_at_cluster_version(6);
     let file = unchanged(&world, "/f");
     assert!(matches!(move_if(&mut world, "@/link", file), Err(Rejected::Changed { .. })));
 }
 
 #[test]
-fn condition_on_the_source_needs_level_6() {
-    let mut world = world_at_level(5);
+fn condition_on_the_source_needs_version_6() {
+    let mut world = world_at_cluster_version(5);
     let seen = unchanged(&world, "/f");
     assert_eq!(move_if(&mut world, "/f", seen), Err(Rejected::TooEarly {}));
 }

@@ -2,12 +2,12 @@
 
 use expect_test::expect;
 
-use crate::state::tests::check_at_level_2;
+use crate::state::tests::check_at_cluster_version_2;
 use crate::state::tests::script::World;
 
 #[test]
 fn file_exists_until_its_last_name_is_removed() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "mkdir /a
          make file /a/f mode=600
          link /a/f /g
@@ -69,7 +69,7 @@ fn file_exists_until_its_last_name_is_removed() {
 
 #[test]
 fn links_in_paths_are_followed() {
-    check_at_level_2(
+    check_at_cluster_version_2(
         "make -p directory /a/b
          make file /a/b/f
          make link:a/b /l

@@ -1,8 +1,8 @@
 //! Tests of commands that change files and directories.
 
 pub(crate) mod append_lock;
-pub(crate) mod claims;
 pub(crate) mod conditions;
+pub(crate) mod delegations;
 pub(crate) mod file_times;
 pub(crate) mod large_snapshot;
 pub(crate) mod links;

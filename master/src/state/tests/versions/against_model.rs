@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::state::lookup::editions::{Version, VersionPath};
+use crate::state::lookup::file_versions::{Version, VersionPath};
 use crate::state::tests::config;
 
 /// `-` sorts before the slash, and `0` after it.
@@ -33,7 +33,7 @@ impl Bucket {
         stack.push(ModelVersion { id, file });
         id
     }
-    fn editions(&self) -> Vec<String> {
+    fn file_versions(&self) -> Vec<String> {
         let of_key = |(key, stack): (&&str, &Vec<ModelVersion>)| {
             let current = usize::from(stack.last().is_some_and(|latest| latest.file.is_some()));
             stack
@@ -87,13 +87,13 @@ fn step(world: &mut World, bucket: &mut Bucket, (verb, key, choice): (u8, usize,
 }
 
 fn compare(world: &World, bucket: &Bucket) {
-    let expected = bucket.editions();
-    assert_eq!(world.all_editions("/v"), expected);
+    let expected = bucket.file_versions();
+    assert_eq!(world.all_file_versions("/v"), expected);
     let mut paged: Vec<String> = Vec::new();
     for _ in 0..=expected.len() {
         let after = paged.last().and_then(|last| last.split_once(' '));
         let (after_key, after_version) = after.map_or(("", None), |(key, id)| (key, id.parse().ok()));
-        let page = world.editions(
+        let page = world.file_versions(
             None,
             "/v",
             &Selection { after_key, after_version, limit: 2, ..Selection::default() },
@@ -103,9 +103,12 @@ fn compare(world: &World, bucket: &Bucket) {
     assert_eq!(paged, expected);
     let (below, mut beside): (Vec<String>, Vec<String>) =
         expected.into_iter().partition(|line| line.starts_with("d/"));
-    assert_eq!(world.all_editions("/v/d"), below.iter().map(|line| &line[2..]).collect::<Vec<_>>());
+    assert_eq!(world.all_file_versions("/v/d"), below.iter().map(|line| &line[2..]).collect::<Vec<_>>());
     beside.extend(below.first().map(|_| "d/".to_owned()));
-    assert_eq!(world.editions(None, "/v", &Selection { delimiter: "/", ..Selection::default() }), beside);
+    assert_eq!(
+        world.file_versions(None, "/v", &Selection { delimiter: "/", ..Selection::default() }),
+        beside
+    );
     for (key, stack) in &bucket.stacks {
         let at = at(&format!("/v/{key}"));
         let path = VersionPath::find(&world.memory, &at).unwrap();
@@ -113,7 +116,9 @@ fn compare(world: &World, bucket: &Bucket) {
             Version::Current(file) => {
                 Some(ModelVersion { id: path.id_of_current(&world.memory, &file), file: Some(file.id) })
             }
-            Version::Old(place, edition) => Some(ModelVersion { id: edition.id(&place), file: edition.file }),
+            Version::Old(place, file_version) => {
+                Some(ModelVersion { id: file_version.id(&place), file: file_version.file })
+            }
         };
         assert_eq!(find(None).as_ref(), stack.last(), "the latest of {key}");
         assert!(stack.iter().all(|version| find(Some(version.id)) == Some(*version)), "{key}: {stack:?}");

@@ -7,10 +7,10 @@ use gfs_proto::versions::RetentionMode;
 
 use super::*;
 use crate::state::schema::attributes::FormerDirectory;
-use crate::state::schema::editions::{
+use crate::state::schema::file_versions::{
     self, DefaultRetention, Edition, EditionKey, ObjectLock, ProtectionChange, Retention,
 };
-use crate::state::tests::compatibility::golden_level_1::golden;
+use crate::state::tests::compatibility::golden_version_1::golden;
 use crate::state::{Attributes, Place, Sums};
 
 const ID: EntryId = EntryId::from_raw(4);
@@ -48,7 +48,7 @@ pub(in crate::state::tests) fn rejected() -> Vec<Rejected> {
 fn rows_of_versions_keep_their_golden_bytes() {
     let at = EditionKey { top: ID, key: "d/f".to_owned(), order: 301 };
     let directories = vec![FormerDirectory { id: ID, owner: 1, group: 2, mode: 0o700, had_quota: false }];
-    let edition = Edition {
+    let file_version = Edition {
         file: Some(ID),
         is_null: true,
         made_at: TIME,
@@ -65,9 +65,9 @@ fn rows_of_versions_keep_their_golden_bytes() {
         legal_hold: Some(false),
         ..Attributes::default()
     };
-    let keys = [at.row_key(), editions::null_key(ID, "d/f"), editions::marker_key(ID, 301)];
+    let keys = [at.row_key(), file_versions::null_key(ID, "d/f"), file_versions::marker_key(ID, 301)];
     let encoded = [
-        golden("edition", &edition),
+        golden("edition", &file_version),
         golden("place", &Place::Edition { at }),
         golden("attributes", &attributes),
         golden("changes", &Changes { retention: RETENTION, legal_hold: Some(true), ..Changes::default() }),

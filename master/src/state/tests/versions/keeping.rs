@@ -16,8 +16,8 @@ fn user(uid: u32) -> Actor {
 }
 
 #[test]
-fn versions_and_lock_fields_wait_for_their_level() {
-    let mut world = world_at_level(12);
+fn versions_and_lock_fields_wait_for_their_cluster_version() {
+    let mut world = world_at_cluster_version(12);
     world.run_lines("mkdir /v");
     let held = Changes { legal_hold: Some(true), ..Changes::default() };
     for command in golden::commands().into_iter().chain([publish("/v/f", held)]) {
@@ -37,7 +37,7 @@ fn rename_over_a_file_makes_one_version_and_uploads_none() {
          make -p file /v/.gfs-uploads/u/part
          remove -r --forever /v/.gfs-uploads",
     );
-    assert_eq!(world.all_editions("/v"), [format!("f {first}")]);
+    assert_eq!(world.all_file_versions("/v"), [format!("f {first}")]);
     world.put("/v/.gfs-x");
     world.assert_refuses("remove --forever /v/.gfs-x", VersionRule::Forever);
 }
@@ -49,12 +49,12 @@ fn old_versions_outlast_the_trash_and_go_with_their_top() {
     world.run_lines("mkdir /v/d; create /v/d/f; add e4 0 1 1; confirm c1 v1 9");
     world.assert_refuses("rm -r /v/d", VersionRule::WholeTree);
     world.run_lines("rm /v/d/f; finish c1 v1/1 700; rm /v/d; now 5000; collect 100");
-    assert_eq!((world.all_editions("/v/d").len(), world.trash_paths().len()), (2, 0));
+    assert_eq!((world.all_file_versions("/v/d").len(), world.trash_paths().len()), (2, 0));
     assert_eq!(read::directory_sums(&world.memory, EntryId::ROOT).unwrap().version_bytes, 700);
     assert!(world.line("rm /v").contains("not empty"));
     assert_eq!(rule(world.propose_own(set_versions("/v", Versioning::Off))), Some(VersionRule::HasVersions));
     world.run_lines("rm -r /v; undelete e2 /w");
-    assert_eq!(world.all_editions("/w").len(), 2);
+    assert_eq!(world.all_file_versions("/w").len(), 2);
     world.run_lines("rm -r /w; now 9000; collect 1; collect 1; collect 100");
     assert_eq!(
         (rows(&world), world.line("counters").as_str()),
@@ -115,7 +115,7 @@ fn versions_of_a_private_directory_stay_private() {
     let seen = |world: &World, actor: &Actor| {
         let view = Overlay::new(&world.memory).acting_for(Some(actor));
         let folders =
-            world.editions(Some(actor), "/v", &Selection { delimiter: "/", ..Selection::default() });
+            world.file_versions(Some(actor), "/v", &Selection { delimiter: "/", ..Selection::default() });
         let by_id = [private, public].map(|id| path_permissions::entry_by_id(&view, id).is_ok());
         (folders.join(" "), by_id)
     };
@@ -151,7 +151,7 @@ fn public_list_hides_removed_private_files() {
         world.propose_own(Command::MarkDeleted { at: at(path) }).unwrap();
     }
     let keys = |selection: Selection<'_>| {
-        let lines = world.editions(None, "/v", &selection);
+        let lines = world.file_versions(None, "/v", &selection);
         lines.iter().map(|line| line.split(' ').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
     let public = Selection { only_public: true, ..Selection::default() };
@@ -164,7 +164,7 @@ fn public_list_hides_removed_private_files() {
 #[test]
 fn commands_beside_versions_read_and_write_as_without_them() {
     let costs = |has_versions: bool| {
-        let mut world = world_at_level(if has_versions { VERSIONS_LEVEL.into() } else { 12 });
+        let mut world = world_at_cluster_version(if has_versions { VERSIONS_LEVEL.into() } else { 12 });
         world.run_lines("now 1; mkdir -p /a/b; mkdir /v; create /a/b/f; create /a/b/g");
         assert_eq!(world.propose_own(set_versions("/v", Versioning::On)).is_ok(), has_versions);
         let (file, server) = (world.entry_at("/a/b/f").unwrap().id, ServerId::from_raw(1));
@@ -246,7 +246,7 @@ fn page_reads_as_many_rows_whatever_the_number_of_versions() {
         ];
         selections.map(|selection| {
             let view = Counting { base: &world.memory, rows: Cell::new(0) };
-            assert!(edition_list::list(&view, &at("/v"), &selection).unwrap().more);
+            assert!(file_version_list::list(&view, &at("/v"), &selection).unwrap().more);
             view.rows.get()
         })
     };
@@ -262,9 +262,9 @@ fn list_passes_many_private_versions_without_naming_them() {
     add_markers(&mut world, (0..5000).map(|number| format!("/v/p/{number}")).chain(["/v/q".to_owned()]));
     let bob = user(1001);
     let view = Overlay::new(&world.memory).acting_for(Some(&bob));
-    let first = edition_list::list(&view, &at("/v"), &Selection::default()).unwrap();
-    assert!(first.editions.is_empty() && first.more);
+    let first = file_version_list::list(&view, &at("/v"), &Selection::default()).unwrap();
+    assert!(first.file_versions.is_empty() && first.more);
     let rest =
-        world.editions(Some(&bob), "/v", &Selection { skip_to: first.skip_to, ..Selection::default() });
+        world.file_versions(Some(&bob), "/v", &Selection { skip_to: first.skip_to, ..Selection::default() });
     assert_eq!(rest, [format!("q d{}", world.index)]);
 }

@@ -11,13 +11,13 @@ use gfs_proto::time::UnixMs;
 use gfs_proto::versions::{VersionId, VersionRule, Versioning};
 
 use super::World;
-use super::generated::invariants::world_at_level;
+use super::generated::invariants::world_at_cluster_version;
 use super::script::files::at;
-use crate::state::lookup::edition_list::{self, Selection};
+use crate::state::lookup::file_version_list::{self, Selection};
 use crate::state::lookup::{path_walk, read};
 use crate::state::schema::actor::Actor;
 use crate::state::schema::command::VERSIONS_LEVEL;
-use crate::state::schema::editions::VersionRemoval;
+use crate::state::schema::file_versions::VersionRemoval;
 use crate::state::{Applied, Changes, Command, Condition, Entry, Overlay, Proposal, Rejected};
 
 type Answer = Result<Applied, Rejected>;
@@ -47,7 +47,7 @@ fn rule(answer: Answer) -> Option<VersionRule> {
 impl World {
     /// A cluster whose directory `/v` has versions.
     fn with_versions() -> Self {
-        let mut world = world_at_level(VERSIONS_LEVEL.into());
+        let mut world = world_at_cluster_version(VERSIONS_LEVEL.into());
         world.run_lines("now 1; make directory /v mode=777");
         world.propose_own(set_versions("/v", Versioning::On)).unwrap();
         world
@@ -75,17 +75,22 @@ impl World {
     }
 
     /// The editions below a directory that this user sees, as "key id", and then the common prefixes.
-    fn editions(&self, actor: Option<&Actor>, directory: &str, selection: &Selection<'_>) -> Vec<String> {
+    fn file_versions(
+        &self,
+        actor: Option<&Actor>,
+        directory: &str,
+        selection: &Selection<'_>,
+    ) -> Vec<String> {
         let view = Overlay::new(&self.memory).acting_for(actor);
-        let page = edition_list::list(&view, &at(directory), selection).unwrap();
-        let editions = page
-            .editions
+        let page = file_version_list::list(&view, &at(directory), selection).unwrap();
+        let file_versions = page
+            .file_versions
             .iter()
-            .map(|(at, edition)| format!("{} {}", &at.key[page.base.len()..], edition.id(at)));
-        editions.chain(page.common_prefixes.iter().cloned()).collect()
+            .map(|(at, file_version)| format!("{} {}", &at.key[page.base.len()..], file_version.id(at)));
+        file_versions.chain(page.common_prefixes.iter().cloned()).collect()
     }
-    fn all_editions(&self, directory: &str) -> Vec<String> {
-        self.editions(None, directory, &Selection::default())
+    fn all_file_versions(&self, directory: &str) -> Vec<String> {
+        self.file_versions(None, directory, &Selection::default())
     }
     fn trash_paths(&self) -> Vec<String> {
         read::trash(&self.memory, None, 100).unwrap().items.into_iter().map(|row| row.path).collect()

@@ -8,10 +8,10 @@ use gfs_proto::versions::RetentionMode::{self, Compliance, Governance};
 
 use super::*;
 use crate::fuzz::generator::{Generator, Scope, versioned_trees};
-use crate::state::lookup::editions;
+use crate::state::lookup::file_versions;
 use crate::state::metadata::extended_attributes;
 use crate::state::schema::codec::decode;
-use crate::state::schema::editions::{DefaultRetention, ObjectLock, ProtectionChange, Retention};
+use crate::state::schema::file_versions::{DefaultRetention, ObjectLock, ProtectionChange, Retention};
 use crate::state::tests::generated::invariants::bytes_of_seed;
 use crate::state::tests::user_sessions::user;
 use crate::state::{Chunk, Table, View};
@@ -195,7 +195,7 @@ fn retained_versions(view: &dyn View) -> BTreeMap<EntryId, Retained> {
     let entries = rows.iter().filter(|(key, _)| key.len() == 8).map(|(_, row)| decode::<Entry>(row).unwrap());
     let describe = |file: Entry| {
         let until = file.more.retention.filter(|retention| retention.mode == Compliance)?.until;
-        let path = read::path_of(view, file.id).unwrap().or(editions::former_path(view, &file).unwrap());
+        let path = read::path_of(view, file.id).unwrap().or(file_versions::former_path(view, &file).unwrap());
         let chunks = read::file_chunks(view, file.id, ChunkIndex::default(), 100).unwrap();
         let is_writable =
             |chunk: &Chunk| chunk.lease.is_some() || chunk.pending.as_ref().is_some_and(|grant| grant.writer);
@@ -213,7 +213,7 @@ fn retained_versions(view: &dyn View) -> BTreeMap<EntryId, Retained> {
 fn random_commands_never_change_a_version_under_compliance() {
     let (mut refusals, mut commands) = (Vec::new(), BTreeSet::new());
     for seed in 0..150 {
-        let mut world = world_at_level(VERSIONS_LEVEL.into());
+        let mut world = world_at_cluster_version(VERSIONS_LEVEL.into());
         let bytes = bytes_of_seed(seed);
         let (mut dice, mut generator) =
             (Dice::new(&bytes), Generator::new(Scope::AllCommands, versioned_trees()));

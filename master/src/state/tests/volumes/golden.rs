@@ -12,7 +12,7 @@ use crate::state::schema::format::system;
 use crate::state::schema::volumes::{
     NewVolume, OwnVolume, RootNews, RootPosition, SharedHashes, SharedSettings, VolumeList, VolumeRefusal,
 };
-use crate::state::tests::compatibility::golden_level_1::{golden, golden_enum};
+use crate::state::tests::compatibility::golden_version_1::{golden, golden_enum};
 use crate::state::{Attributes, Framed, Server, ServerPlans};
 
 const POSITION: RootPosition = RootPosition { term: 2, index: 300 };
@@ -103,7 +103,7 @@ fn refusals() -> [VolumeRefusal; 15] {
 }
 
 #[test]
-fn rows_and_news_of_level_12_keep_their_golden_bytes() {
+fn rows_and_news_of_version_12_keep_their_golden_bytes() {
     let listed = VolumeRow { state: VolumeState::Serving, ..row(1, "/v") };
     let own = OwnVolume {
         group: listed.group,

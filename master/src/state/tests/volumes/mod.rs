@@ -9,7 +9,7 @@ use gfs_proto::id::{ClusterId, MasterId};
 use gfs_proto::time::UnixMs;
 use gfs_proto::volume::{Group, VolumeState};
 
-use super::generated::invariants::world_at_level;
+use super::generated::invariants::world_at_cluster_version;
 use super::script::{World, path};
 use crate::state::admin::volume_list::describe_new_volume;
 use crate::state::schema::command::LEVEL;
@@ -37,7 +37,7 @@ fn link(name: &str, target: &str) -> Command {
 }
 
 fn root_group() -> World {
-    world_at_level(LEVEL.into())
+    world_at_cluster_version(LEVEL.into())
 }
 
 impl World {

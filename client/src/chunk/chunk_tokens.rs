@@ -1,0 +1,44 @@
+//! The passes that come with the locations of chunks (docs/develop/protocol.md, Passes).
+
+use gfs_proto::access::pass::Passes;
+use gfs_proto::id::EntryId;
+use gfs_proto::leader::Master;
+use gfs_proto::{Result, pb};
+
+use crate::state::core::Core;
+use crate::state::file_state::FileState;
+use crate::state::location_cache::ListedChunk;
+use crate::values::entry::{Chunk, ChunkTokens};
+
+impl Core {
+    /// Caches the passes of chunks that are listed for the caller, who may then read single replicas of them.
+    pub(crate) fn remember_listed_chunks(&self, file: EntryId, passes: ChunkTokens) {
+        for (handle, passes) in passes.0 {
+            self.cache.put_listed_chunk(handle, ListedChunk { file: Some(file), passes }, self.now());
+        }
+    }
+
+    /// Asks the masters for new passes to read a chunk that was listed for the caller. Without `file`, the chunk
+    /// is looked up by its handle, which only an administrator may do.
+    #[gfs_proto::boxed]
+    pub(crate) async fn renew_listed_chunk_tokens(
+        &self,
+        chunk: &Chunk,
+        file: Option<EntryId>,
+    ) -> Result<Passes> {
+        let passes = match file {
+            Some(file) => {
+                let located =
+                    self.locate_chunks(&FileState::new(file, 0), chunk.index, self.timeout()).await?;
+                located.passes.of(chunk.handle)
+            }
+            None => {
+                let request = pb::InspectChunkRequest { handle: chunk.handle.raw() };
+                let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
+                self.ask_leader(self.timeout(), ask).await?.passes.into()
+            }
+        };
+        self.cache.put_listed_chunk(chunk.handle, ListedChunk { file, passes: passes.clone() }, self.now());
+        Ok(passes)
+    }
+}

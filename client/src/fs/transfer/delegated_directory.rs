@@ -1,0 +1,84 @@
+//! Claimed directories, in which a client makes files before the masters know them.
+
+use crate::fs::{Attributes, Changes, Content, EntryId, Error, File, Gfs, Result, run_change};
+use crate::transfer::delegated_directory::DirectoryDelegation;
+
+/// A directory to which only this client can add names. Dropping the value gives the directory back.
+///
+/// Other clients that want to add a name wait until the directory is given back: see [`Claim::wait_until_wanted`].
+#[derive(Debug)]
+pub struct Claim {
+    inner: DirectoryDelegation,
+    /// Keeps the login fresh.
+    _fs: Gfs,
+}
+
+impl Gfs {
+    /// Claims a directory, to make many small files there with one request each. Returns `None` if another client has
+    /// claimed it.
+    ///
+    /// # Errors
+    /// [`NotFound`](crate::fs::ErrorKind::NotFound), [`Unsupported`](crate::fs::ErrorKind::Unsupported).
+    pub async fn claim(&self, directory: EntryId) -> Result<Option<Claim>> {
+        let claimed = self
+            .change_in_group(&directory.into(), |core, _| async move { core.claim(directory).await })
+            .await?;
+        Ok(claimed.map(|inner| Claim { inner, _fs: self.clone() }))
+    }
+}
+
+impl Claim {
+    /// The claimed directory.
+    pub fn directory(&self) -> EntryId {
+        self.inner.directory
+    }
+    /// Whether the directory had no entries when it was claimed.
+    pub fn was_empty(&self) -> bool {
+        self.inner.was_empty
+    }
+    /// Whether the claim still holds, and no other client is waiting to add a name.
+    pub fn is_valid(&self) -> bool {
+        self.inner.is_valid()
+    }
+    /// Waits until another client wants to add a name to the directory, or the claim is lost.
+    pub async fn wait_until_wanted(&self) {
+        self.inner.wait_until_wanted().await;
+    }
+
+    /// Makes a file locally; [`File::publish`] tells the masters later. The caller must have seen, since the claim
+    /// began, that the name is free. Returns `None` if the claim is not valid, or no reserved file id is left.
+    ///
+    /// # Errors
+    /// [`InvalidInput`](crate::fs::ErrorKind::InvalidInput) if the name is not allowed.
+    pub fn create_unpublished(&self, name: &str, changes: &Changes) -> Result<Option<(File, Attributes)>> {
+        let created = self
+            .inner
+            .create_unpublished(name, changes)
+            .map_err(|cause| Error::from(cause).with_path(name))?;
+        Ok(created.map(|(file, attributes)| (File::without_attributes(file, name), attributes)))
+    }
+}
+
+impl File {
+    /// Gives a file from [`Claim::create_unpublished`] its name, attributes and content in one step, also after the
+    /// claim was dropped. If the content is too long for that, or a chunkserver fails, the file is made empty: the
+    /// length in the result shows this.
+    ///
+    /// # Errors
+    /// [`AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if the claim was lost, and another client has used the name;
+    /// [`Full`](crate::fs::ErrorKind::Full).
+    pub async fn publish(
+        &self,
+        directory: EntryId,
+        name: &str,
+        changes: &Changes,
+        content: impl Into<Content>,
+    ) -> Result<Attributes> {
+        let content = content.into().0;
+        run_change(
+            name,
+            self.inner.publish_with_content_or_empty(&(directory, name).into(), changes, &content),
+        )
+        .await
+    }
+}

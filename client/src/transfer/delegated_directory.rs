@@ -1,0 +1,298 @@
+//! Claimed directories: as long as a client has claimed a directory, no other client can add names there. So the
+//! client can make a file before the masters know it (docs/develop/protocol.md, Claimed directories).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use gfs_proto::id::EntryId;
+use gfs_proto::leader::Master;
+use gfs_proto::limits::RESERVED_IDS_MAX;
+use gfs_proto::path::Name;
+use gfs_proto::time::VALIDITY;
+use gfs_proto::versions::{VersionId, Versioning};
+use gfs_proto::{Error, Result, pb};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::file::open_file::OpenFile;
+use crate::state::core::{Core, old_masters_error, unimplemented_to_not_upgraded};
+use crate::state::delegations::{DelegatedDirectories, DelegationState};
+use crate::values::address::At;
+use crate::values::attributes::{Attributes, Kind};
+use crate::values::changes::{Changes, MoveOptions};
+
+/// Number of ids for new files that are reserved at once.
+const IDS: u32 = RESERVED_IDS_MAX / 4;
+/// When fewer reserved ids than this are left, the next claim request also reserves new ones.
+const IDS_LOW: u64 = IDS as u64 / 8;
+/// Pause after a failed call, before the next one.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// A directory to which only this client can add names. Dropping the value gives the directory back.
+#[derive(Debug)]
+pub(crate) struct DirectoryDelegation {
+    core: Arc<Core>,
+    pub(crate) directory: EntryId,
+    pub(crate) was_empty: bool,
+    state: watch::Receiver<DelegationState>,
+}
+
+impl Core {
+    /// Claims a directory: until the result is dropped, only this client can add names there. Returns `None` if
+    /// another client has claimed the directory.
+    pub(crate) async fn claim(self: &Arc<Self>, directory: EntryId) -> Result<Option<DirectoryDelegation>> {
+        let core = self;
+        if core.delegations_support.is_missing(core.now()) {
+            return Err(old_masters_error());
+        }
+        let ids = {
+            let mut delegations = core.delegations.lock();
+            let is_known = delegations.directories.contains_key(&directory)
+                || delegations.returning.contains(&directory);
+            if is_known || !delegations.asked.insert(directory) {
+                return Ok(None);
+            }
+            if delegations.ids.end - delegations.ids.start < IDS_LOW { IDS } else { 0 }
+        };
+        let _asked = PendingDelegation { core, directory };
+        let sent = core.now();
+        let session = AtomicU64::new(0);
+        let call = |master: Master, request: pb::RequestId| {
+            session.store(request.client, Ordering::Relaxed);
+            let request = pb::ClaimRequest { request: Some(request), directory: directory.raw(), ids };
+            let mut delegations = master.claims();
+            async move { unimplemented_to_not_upgraded(delegations.claim(request).await) }
+        };
+        let reply = core.sessions.change_once(core.timeout(), call).await;
+        if matches!(reply, Err(Error::NotUpgraded { .. })) {
+            core.delegations_support.mark_missing(core.now());
+        }
+        let reply = reply?;
+        core.observe_rev(reply.rev);
+        if !reply.granted {
+            return Ok(None);
+        }
+        let state = watch::Sender::new(DelegationState::Ours);
+        let receiver = state.subscribe();
+        let mut delegations = core.delegations.lock();
+        delegations.extend_validity(session.into_inner(), sent, core.now());
+        if ids > 0 {
+            delegations.ids = reply.first..reply.first + u64::from(ids);
+        }
+        delegations.directories.insert(directory, state);
+        if !std::mem::replace(&mut delegations.is_watched, true) {
+            tokio::spawn(renew_and_watch_delegations(Arc::downgrade(core)));
+        }
+        drop(delegations);
+        let was_empty = reply.is_empty;
+        Ok(Some(DirectoryDelegation { core: core.clone(), directory, was_empty, state: receiver }))
+    }
+}
+
+/// Removes the directory from the pending claims when the claim request ends or is cancelled.
+struct PendingDelegation<'a> {
+    core: &'a Core,
+    directory: EntryId,
+}
+
+impl Drop for PendingDelegation<'_> {
+    fn drop(&mut self) {
+        self.core.delegations.lock().asked.remove(&self.directory);
+    }
+}
+
+impl DirectoryDelegation {
+    /// Whether the claim still holds, and no other client is waiting to add a name.
+    pub(crate) fn is_valid(&self) -> bool {
+        *self.state.borrow() == DelegationState::Ours && self.core.now() < self.core.delegations.lock().until
+    }
+    /// Waits until another client wants to add a name to the directory, or the claim is lost.
+    pub(crate) async fn wait_until_wanted(&self) {
+        let mut state = self.state.clone();
+        // An error means that the claim is lost.
+        if state.wait_for(|state| *state != DelegationState::Ours).await.is_err() {
+            tracing::trace!(directory = %self.directory, "the claim is over");
+        }
+    }
+
+    /// Makes a file locally; [`OpenFile::publish_with_content_or_empty`] tells the masters later. The caller must
+    /// have seen, since the claim began, that the name is free. `None` if the claim is invalid or no reserved id
+    /// is left.
+    pub(crate) fn create_unpublished(
+        &self,
+        name: &str,
+        changes: &Changes,
+    ) -> Result<Option<(OpenFile, Attributes)>> {
+        Name::parse(name).map_err(|reason| Error::bad_path(name, reason))?;
+        if !self.is_valid() {
+            return Ok(None);
+        }
+        let Some(id) = self.core.delegations.lock().ids.next() else { return Ok(None) };
+        let now = UNIX_EPOCH + Duration::from_millis(self.core.environment.clock.wall().raw());
+        let changes = &changes.0;
+        let entry = Attributes {
+            id: EntryId::from_raw(id),
+            kind: Kind::File,
+            name: name.to_owned(),
+            parent: Some(self.directory),
+            length: Some(0),
+            settled: true,
+            created: now,
+            modified: now,
+            changed: now,
+            accessed: None,
+            change: 0,
+            mode: changes.mode.unwrap_or(crate::values::attributes::FILE_MODE),
+            owner: changes.owner,
+            group: changes.group,
+            links: 1,
+            chunk_count: 0,
+            replication: None,
+            trash: None,
+            target: String::new(),
+            device: None,
+            extended: BTreeMap::new(),
+            is_stub: false,
+            versioning: Versioning::Off,
+            object_lock: None,
+            version_id: VersionId::Null,
+            is_old_version: false,
+            is_immutable: false,
+            retention: None,
+            legal_hold: None,
+        };
+        let file = self.core.file_from_attributes(&entry)?;
+        Ok(Some((file, entry)))
+    }
+}
+
+impl OpenFile {
+    /// Creates a file from `create_unpublished` at the masters, with content and attributes, in one commit. If the
+    /// content is too long for that or a chunkserver fails, the file is created empty.
+    pub(crate) async fn publish_with_content_or_empty(
+        &self,
+        target: &At,
+        changes: &Changes,
+        content: &Bytes,
+    ) -> Result<Attributes> {
+        let core = &self.core;
+        let options =
+            MoveOptions { changes: changes.clone(), reserved: Some(self.id()), ..MoveOptions::new() };
+        let mut stored = core.try_store_in_one_step(target, &options, content).await?;
+        if stored.is_none() {
+            stored = core.try_store_in_one_step(target, &options, &Bytes::new()).await?;
+        }
+        let stored = stored.ok_or_else(|| Error::unavailable("the masters can't make the file now"))?;
+        core.cache.purge(self.id());
+        self.state.update_chunk_count(stored.chunk_count, core.sessions.min_rev());
+        Ok(stored)
+    }
+}
+
+impl Drop for DirectoryDelegation {
+    fn drop(&mut self) {
+        let mut delegations = self.core.delegations.lock();
+        // If the directory was claimed again meanwhile, leave the newer claim alone.
+        let is_this = |state: &watch::Sender<DelegationState>| state.subscribe().same_channel(&self.state);
+        if !delegations.directories.get(&self.directory).is_some_and(is_this) {
+            return;
+        }
+        delegations.directories.remove(&self.directory);
+        give_back_in_background(&mut delegations, &self.core, self.directory);
+    }
+}
+
+/// Gives a directory back in the background.
+fn give_back_in_background(delegations: &mut DelegatedDirectories, core: &Arc<Core>, directory: EntryId) {
+    // Without a tokio runtime the program is about to end. The claim then ends with the session.
+    if let Ok(runtime) = Handle::try_current() {
+        delegations.returning.insert(directory);
+        if !std::mem::replace(&mut delegations.is_returning, true) {
+            runtime.spawn(give_back_dropped_delegations(Arc::downgrade(core)));
+        }
+    }
+}
+
+/// Gives back all directories whose claims were dropped.
+async fn give_back_dropped_delegations(core: Weak<Core>) {
+    loop {
+        let Some(core) = core.upgrade() else { return };
+        let (session, directories): (u64, Vec<EntryId>) = {
+            let mut delegations = core.delegations.lock();
+            delegations.is_returning = !delegations.returning.is_empty();
+            if !delegations.is_returning {
+                return;
+            }
+            (delegations.session, delegations.returning.iter().copied().collect())
+        };
+        let raw: Vec<u64> = directories.iter().map(|directory| directory.raw()).collect();
+        let call = |master: Master, request: pb::RequestId| {
+            let mut delegations = master.claims();
+            let directories = raw.clone();
+            async move { delegations.unclaim(pb::UnclaimRequest { request: Some(request), directories }).await }
+        };
+        match core.sessions.change_once(core.timeout(), call).await {
+            Ok(reply) => core.observe_rev(reply.rev),
+            // The end of the session has also ended its claims.
+            Err(_) if !core.sessions.is_current(session) => {}
+            Err(error) => {
+                tracing::debug!(%error, "can't give directories back");
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+        }
+        let mut delegations = core.delegations.lock();
+        delegations.returning.retain(|directory| !directories.contains(directory));
+    }
+}
+
+/// Keeps the claims of a client valid, and notes which directories others want. Ends when there are no claims.
+async fn renew_and_watch_delegations(core: Weak<Core>) {
+    loop {
+        let Some(core) = core.upgrade() else { return };
+        let request = {
+            let mut delegations = core.delegations.lock();
+            delegations.is_watched = !delegations.directories.is_empty();
+            if !delegations.is_watched {
+                return;
+            }
+            let is_wanted =
+                |state: &watch::Sender<DelegationState>| *state.borrow() == DelegationState::Wanted;
+            let wanted =
+                delegations.directories.iter().filter(|(_, state)| is_wanted(state)).map(|(id, _)| *id);
+            let returning = wanted.chain(delegations.returning.iter().copied()).map(EntryId::raw).collect();
+            pb::WatchRequest { client: delegations.session, returning }
+        };
+        let sent = core.now();
+        let client = request.client;
+        let ask = |master: Master| {
+            let mut delegations = master.claims();
+            let request = request.clone();
+            async move { Ok(delegations.watch(request).await?.into_inner()) }
+        };
+        match core.masters.call(VALIDITY, ask).await {
+            Ok(reply) => {
+                let mut delegations = core.delegations.lock();
+                delegations.extend_validity(client, sent, core.now());
+                for directory in reply.wanted.into_iter().map(EntryId::from_raw) {
+                    if let Some(state) = delegations.directories.get(&directory) {
+                        state.send_replace(DelegationState::Wanted);
+                    } else if !delegations.asked.contains(&directory) {
+                        // This client missed the reply that granted this claim. Give it back.
+                        give_back_in_background(&mut delegations, &core, directory);
+                    }
+                }
+            }
+            Err(error) => {
+                tracing::debug!(%error, "can't keep claimed directories");
+                if matches!(error, Error::SessionExpired { .. }) {
+                    core.delegations.lock().mark_all_lost();
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,403 @@
+//! Closes a running cluster to callers without credentials, and renews its certificate authority. Before either
+//! change, reports which servers and clients it would lock out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use gfs_proto::access::certificate::{Authority, LIFETIME};
+use gfs_proto::access::table::Method;
+use gfs_proto::access::{Credential, Fingerprint, Mode, current_call, proof_path};
+use gfs_proto::id::{ServerId, shorten_server_id};
+use gfs_proto::leader::{Master, REQUEST_TIMEOUT};
+use gfs_proto::net::Origin;
+use gfs_proto::pb::change_access_request::Change;
+use gfs_proto::{Error, Result, net, pb};
+
+use crate::access::{LISTED_USERS_MAX, QUESTION_PERIOD_MAX};
+use crate::new_keys::{new_chunk_token_root, prepare_with_new_keys, prepare_with_temporary_ca};
+use crate::raft::Member;
+use crate::service::{Service, to_millis};
+use crate::state::admin::access::{self, renewal};
+use crate::state::schema::access::{AccessChange, AccessSettings, PASS_EPOCHS};
+use crate::state::schema::command::{ACCESS_LEVEL, KEY_CHANGES_LEVEL};
+
+/// How long the other masters may take to answer: well below the time that a client waits for the leader.
+const ASK_TIMEOUT: Duration = Duration::from_millis(1200);
+const _: () = assert!(ASK_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
+/// How often the pass epoch, a counter in the state, rises. A pass is valid for two to three of these epochs.
+const CHUNK_TOKEN_EPOCH: Duration = Duration::from_secs(120);
+/// Maximum number of strangers (callers without credentials) that a status lists.
+const STRANGERS_MAX: usize = 1000;
+const PROOF_BYTES_MIN: usize = 16;
+/// For this time after the cluster has got an authority, changes wait for running servers to fetch a certificate.
+const SERVERS_TIMEOUT: Duration = Duration::from_secs(15);
+/// Likewise for running programs to ask for it. Those of older releases ask once a minute.
+const PROGRAMS_TIMEOUT: Duration = Duration::from_secs(75);
+const _: () = assert!(PROGRAMS_TIMEOUT.as_millis() > QUESTION_PERIOD_MAX.as_millis());
+/// A program that has just connected again is known only after its next question, which comes within this time.
+const RECONNECTED_TIMEOUT: Duration = Duration::from_secs(7);
+const NOT_FETCHED: &str = "it has not fetched its certificate yet: see its log";
+const SILENT_MASTER: &str = "it does not answer: start it, or remove it";
+const OUTDATED_MASTER: &str =
+    "it has missed a renewal: save `gfs invite master` in the file of its flag --invited FILE";
+
+impl Service {
+    /// Calls each other master and shadow at the same time, also those of the volumes.
+    async fn ask_other_masters<T, F>(&self, call: impl Fn(Master) -> F) -> Result<Vec<(Member, Result<T>)>>
+    where
+        F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    {
+        let others = self.node.membership().into_iter().filter(|member| member.id != self.node.id());
+        let asked = others.chain(self.masters_of_volumes()?).map(|member| {
+            let channel = net::channel(self.environment.net.clone(), &member.address, ASK_TIMEOUT);
+            let answer = channel.map(|channel| tokio::time::timeout(ASK_TIMEOUT, call(Master::new(channel))));
+            async move {
+                let answer = async {
+                    let answer = answer?.await.map_err(Error::unavailable)?;
+                    Ok::<_, Error>(answer?.into_inner())
+                };
+                (member, answer.await)
+            }
+        });
+        Ok(futures::future::join_all(asked).await)
+    }
+
+    async fn reports_of_other_masters(&self) -> Result<Vec<(Member, Result<pb::AccessReport>)>> {
+        let ask = |master: Master| async move { master.access().report(pb::AccessReportRequest {}).await };
+        self.ask_other_masters(ask).await
+    }
+
+    pub(crate) async fn prepare_access(&self, request: pb::PrepareAccessRequest) -> Result<u64> {
+        self.require_leader_at_version(ACCESS_LEVEL).await?;
+        let ask = |master: Master| {
+            let request = request.clone();
+            async move { master.access().find_proof(request).await }
+        };
+        let asked_at = self.environment.clock.moment();
+        let others = self.ask_other_masters(ask).await?;
+        let was_slow = self.environment.clock.moment().since(asked_at) >= ASK_TIMEOUT / 2;
+        // Guard prepare_by_stranger: the caller must prove that it can write to a master's data directory, because
+        // preparing a cluster decides which servers get certificates.
+        let is_proved = request.proof.len() >= PROOF_BYTES_MIN
+            && (proof_path(&self.access.dir, &request.proof).exists()
+                || others.iter().any(|(_, reply)| reply.as_ref().is_ok_and(|reply| reply.found)));
+        if !is_proved {
+            let what = "this is not the directory of a running master of this cluster: give that with --data";
+            return Err(Error::Denied { what: what.to_owned() });
+        }
+        let servers = request.servers.iter().map(|server| self.uuid_of_server(ServerId::from_raw(*server)));
+        let servers = servers.collect::<Result<_>>()?;
+        if others.is_empty() || self.access.settings()?.is_some() {
+            return self.change_access(prepare_with_new_keys(false, servers)?).await;
+        }
+        self.require_leader_at_version(KEY_CHANGES_LEVEL).await?;
+        if let Some((Member { id, address, .. }, _)) = others.iter().find(|(_, reply)| reply.is_err()) {
+            let what = format!("{} at {address} does not answer: start it, or remove it", id.name());
+            // Let the caller try again only if that master may just be busy.
+            return Err(if was_slow { Error::unavailable(what) } else { Error::bad_argument(what) });
+        }
+        self.change_access(prepare_with_temporary_ca(servers)?).await
+    }
+
+    /// Takes the next step of the renewal that replaces the temporary authority, if all masters are ready for it.
+    async fn replace_temporary_ca(&self, settings: &AccessSettings) -> Result<()> {
+        let Some(newest) = settings.authorities.last().map(Authority::fingerprint) else { return Ok(()) };
+        let is_ready = |report: &pb::AccessReport| report.certified_by.contains(&newest.to_bytes());
+        if !self
+            .reports_of_other_masters()
+            .await?
+            .iter()
+            .all(|(_, report)| report.as_ref().is_ok_and(is_ready))
+        {
+            return Ok(());
+        }
+        let change = match settings.coming_authority() {
+            Some(_) => AccessChange::DropOldAuthority { pass_root: new_chunk_token_root()? },
+            // Guard keys_in_plain: end the plain connections a tick before the lasting key enters the log.
+            None if self.access.gate.note_masters_certified() => {
+                AccessChange::AddAuthority { authority: Authority::generate()? }
+            }
+            None => return Ok(()),
+        };
+        self.change_access(change).await.map(drop)
+    }
+
+    /// Notes which authorities a program has saved with its token. During a renewal, the new one confirms its user.
+    pub(crate) async fn note_saved_cas(
+        &self,
+        origin: &Origin,
+        request: &pb::IdentifyRequest,
+        settings: &AccessSettings,
+    ) -> Result<()> {
+        // Use the token of the connection: a gateway's caller is the user that it acts for.
+        if let (Credential::Secret { hash: token, .. }, Some(authority)) =
+            (&origin.credential, settings.coming_authority())
+            && request.saved_authorities.contains(&authority.to_bytes())
+            && self.lacks_confirmation(*token, authority)?
+        {
+            match self.leader.require_leadership().map(drop) {
+                Ok(()) => {
+                    self.change_access(AccessChange::ConfirmAuthority { token: *token, authority }).await?;
+                }
+                Err(error @ Error::NotLeader { leader: Some(_) }) => return Err(error),
+                // Without a leader, clients may still read. They confirm with their next question.
+                Err(_) => {}
+            }
+        }
+        let told = settings.authorities.last().map(Authority::fingerprint);
+        self.access.programs.lock().record(origin, request, told, self.environment.clock.moment());
+        Ok(())
+    }
+
+    fn lacks_confirmation(&self, token: Fingerprint, authority: Fingerprint) -> Result<bool> {
+        let view = self.node.view();
+        let Some(user) = access::user_with_token(&view, token)? else { return Ok(false) };
+        Ok(renewal::lacks_confirmation(&view, &user.name, authority)?)
+    }
+
+    pub(crate) async fn access_status(&self) -> Result<pb::AccessStatusReply> {
+        self.leader.require_leadership()?;
+        self.catch_up_with_leader().await?;
+        let settings = self.access.settings()?;
+        Method::AccessStatus
+            .check(&current_call().caller, settings.as_ref().map_or(Mode::Open, |found| found.mode()))?;
+        Ok(self.collect_access_status(settings.as_deref()).await?.reply)
+    }
+
+    async fn collect_access_status(&self, settings: Option<&AccessSettings>) -> Result<Status> {
+        let newest = settings.and_then(|settings| settings.authorities.last()).map(Authority::fingerprint);
+        let mut status = StatusBuilder { newest, ..StatusBuilder::default() };
+        let mut masters = self.reports_of_other_masters().await?;
+        let own = self.node.membership().into_iter().find(|member| member.id == self.node.id());
+        masters.extend(own.map(|member| (member, self.access.report())));
+        masters.sort_by_key(|(member, _)| member.id);
+        for (member, report) in masters {
+            let report = report.map_err(|error| match matches!(error, Error::NotLoggedIn { .. }) {
+                true => OUTDATED_MASTER,
+                false => SILENT_MASTER,
+            });
+            status.add_server(member.id.to_string(), member.address, report, 0);
+        }
+        if let Some(authority) = settings.and_then(AccessSettings::coming_authority) {
+            let view = self.node.view();
+            status.outdated_users.extend(renewal::unconfirmed_users(&view, authority, LISTED_USERS_MAX)?);
+            view.check()?;
+        }
+        let now = self.environment.clock.moment();
+        let is_renewing = settings.is_some_and(|settings| settings.authorities.len() > 1);
+        for server in self.server_statuses()? {
+            let id = ServerId::from_raw(server.id);
+            let keys = access::server_keys(&self.node.view(), self.uuid_of_server(id)?)?;
+            let last = self.access.reports.lock().get(&id).cloned();
+            let age_ms = last.as_ref().map_or(0, |(_, at)| to_millis(now.since(*at)));
+            let report = match last {
+                None if server.alive => Err("it runs an older release: upgrade it"),
+                _ if keys.is_none() && settings.is_some() => {
+                    Err("it has no key, or a revoked one: start it with an invitation, or forget it")
+                }
+                Some((report, _)) if !server.alive && !status.is_certified(&report) => Err(
+                    "it does not answer: start it, with an invitation if it has missed a renewal, or forget it",
+                ),
+                Some((report, _)) => Ok(report),
+                // The server is down, but has got a certificate before: assume that it still has it.
+                None if keys.is_some_and(|keys| !keys.is_empty()) && !is_renewing => Ok(pb::AccessReport {
+                    certified_by: newest.iter().map(Fingerprint::to_bytes).collect(),
+                    ..Default::default()
+                }),
+                None => Err("it does not answer: start it, or forget it"),
+            };
+            status.add_server(id.to_string(), server.address, report, age_ms);
+        }
+        let mut strangers: Vec<_> = status.strangers.into_values().collect();
+        strangers.sort_by_key(|stranger| stranger.age_ms);
+        strangers.truncate(STRANGERS_MAX);
+        let reply = pb::AccessStatusReply {
+            mode: settings.map_or(Mode::Open, AccessSettings::mode).to_wire(),
+            open_metrics: settings.is_some_and(|settings| settings.open_metrics),
+            plain_data: settings.is_some_and(|settings| settings.plain_data),
+            contact: Some(self.access.contact(settings)),
+            servers: status.servers,
+            strangers,
+            outdated_users: status.outdated_users.into_iter().collect(),
+        };
+        Ok(Status { reply, uninformed_user: status.uninformed_users.pop_first() })
+    }
+
+    /// Refuses a change that would lock out servers, or the `clients` that a status names, unless the request allows
+    /// it. The error is temporary while those that run are about to get the newest authority, so the caller waits.
+    async fn check_lock_out(
+        &self,
+        request: &pb::ChangeAccessRequest,
+        settings: &AccessSettings,
+        clients: impl FnOnce(&pb::AccessStatusReply) -> Vec<String> + Send,
+    ) -> Result<()> {
+        if request.anyway {
+            return Ok(());
+        }
+        let Status { reply: status, uninformed_user } = self.collect_access_status(Some(settings)).await?;
+        let age = self.environment.clock.wall().since(settings.newest_authority_at);
+        let name =
+            |server: &pb::ServerAccess| format!("{} at {}", shorten_server_id(&server.name), server.address);
+        let refuse = |names: Vec<String>, flag: &str| {
+            let Some(first) = names.first() else { return Ok(()) };
+            let more = if names.len() > 1 { format!(" and {} more", names.len() - 1) } else { String::new() };
+            Err(Error::bad_argument(format!(
+                "this would lock out {first}{more}: `gfs access status` lists them, and {flag} does it all the same"
+            )))
+        };
+        let late = status.servers.iter().find(|server| server.problem == NOT_FETCHED);
+        if let Some(server) = late.filter(|_| age < SERVERS_TIMEOUT) {
+            return Err(Error::unavailable(format!(
+                "{} has yet to fetch its certificate: try again",
+                name(server)
+            )));
+        }
+        // When the temporary authority is dropped, the masters end their connections and make new ones.
+        let is_changing_over = age < SERVERS_TIMEOUT && settings.coming_authority().is_none();
+        let absent =
+            status.servers.iter().find(|server| [SILENT_MASTER, OUTDATED_MASTER].contains(&&*server.problem));
+        if let Some(server) = absent.filter(|_| is_changing_over) {
+            return Err(Error::unavailable(format!(
+                "{} has yet to answer with the new authority: try again",
+                name(server)
+            )));
+        }
+        let unconfirmed_user = status.outdated_users.first().filter(|_| age < RECONNECTED_TIMEOUT);
+        if let Some(user) = uninformed_user.as_ref().filter(|_| age < PROGRAMS_TIMEOUT).or(unconfirmed_user) {
+            return Err(Error::unavailable(format!(
+                "the programs of {user} have yet to ask for the new authority: try again in a minute"
+            )));
+        }
+        refuse(
+            status.servers.iter().filter(|server| !server.problem.is_empty()).map(name).collect(),
+            "--anyway",
+        )?;
+        if request.lock_out_clients { Ok(()) } else { refuse(clients(&status), "--lock-out-clients") }
+    }
+
+    /// Converts an operator's request to a change.
+    pub(crate) async fn check_access_change(
+        &self,
+        request: pb::ChangeAccessRequest,
+        settings: &AccessSettings,
+    ) -> Result<AccessChange> {
+        Ok(match request.change {
+            Some(Change::Close(pb::CloseAccess { open_metrics })) => {
+                let clients = |status: &pb::AccessStatusReply| {
+                    let strangers = status.strangers.iter();
+                    let locked_out =
+                        strangers.filter(|stranger| !(open_metrics && stranger.last_call == "/metrics"));
+                    locked_out.map(|stranger| format!("a client at {}", stranger.address)).collect()
+                };
+                if !settings.is_closed {
+                    self.check_lock_out(&request, settings, clients).await?;
+                }
+                AccessChange::SetClosed { is_closed: true, open_metrics }
+            }
+            Some(Change::Open(_)) => AccessChange::SetClosed { is_closed: false, open_metrics: false },
+            Some(Change::PlainData(is_plain)) => AccessChange::SetPlainData { is_plain },
+            Some(Change::RenewPasses(_)) => AccessChange::RaisePassEpoch { by: PASS_EPOCHS },
+            Some(Change::RenewAuthority(_)) => {
+                AccessChange::AddAuthority { authority: Authority::generate()? }
+            }
+            Some(Change::FinishRenewal(_)) => {
+                let users = |status: &pb::AccessStatusReply| {
+                    status.outdated_users.iter().map(|name| format!("the user {name}")).collect()
+                };
+                if settings.coming_authority().is_some() {
+                    self.check_lock_out(&request, settings, users).await?;
+                }
+                AccessChange::DropOldAuthority { pass_root: new_chunk_token_root()? }
+            }
+            Some(Change::EndInvitations(_)) => AccessChange::EndInvitations {},
+            None => return Err(Error::bad_argument("the masters don't know this change of access")),
+        })
+    }
+
+    /// Puts the state's access settings into effect on this master. On the root group's leader, also raises the pass epoch when
+    /// due, and drops the old certificate authority a month after a new one was added.
+    pub(crate) async fn tick_access(&self) -> Result<()> {
+        self.access.follow_state().await?;
+        let Some(settings) = self.access.settings()? else { return Ok(()) };
+        if !self.group()?.is_root() {
+            return Ok(());
+        }
+        if settings.is_temporary() && self.leader.require_leadership().is_ok() {
+            return self.replace_temporary_ca(&settings).await;
+        }
+        if self.access.age_of_chunk_token_epoch(settings.pass_epoch) < CHUNK_TOKEN_EPOCH
+            || self.leader.require_leadership().is_err()
+        {
+            return Ok(());
+        }
+        self.change_access(AccessChange::RaisePassEpoch { by: 1 }).await?;
+        if settings.authorities.len() > 1
+            && self.environment.clock.wall().since(settings.newest_authority_at) > LIFETIME
+        {
+            let status = self.collect_access_status(Some(&settings)).await?.reply;
+            if status.servers.iter().all(|server| server.problem.is_empty()) {
+                self.change_access(AccessChange::DropOldAuthority { pass_root: new_chunk_token_root()? })
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+struct Status {
+    reply: pb::AccessStatusReply,
+    /// A user with a running program that has yet to ask for the new authority.
+    uninformed_user: Option<String>,
+}
+
+#[derive(Default)]
+struct StatusBuilder {
+    /// The authority from which every server needs a certificate.
+    newest: Option<Fingerprint>,
+    servers: Vec<pb::ServerAccess>,
+    strangers: BTreeMap<String, pb::Stranger>,
+    outdated_users: BTreeSet<String>,
+    uninformed_users: BTreeSet<String>,
+}
+
+impl StatusBuilder {
+    fn is_certified(&self, report: &pb::AccessReport) -> bool {
+        self.newest.is_none_or(|newest| report.certified_by.contains(&newest.to_bytes()))
+    }
+
+    /// Adds a server with its access report, which is `age_ms` old, or with the reason why there is no report.
+    fn add_server(
+        &mut self,
+        name: String,
+        address: String,
+        report: Result<pb::AccessReport, &str>,
+        age_ms: u64,
+    ) {
+        let problem = match &report {
+            Err(problem) => problem,
+            Ok(report) if self.is_certified(report) => "",
+            Ok(_) => NOT_FETCHED,
+        };
+        let problem = problem.to_owned();
+        let report = report.unwrap_or_default();
+        self.servers.push(pb::ServerAccess {
+            name,
+            address,
+            problem,
+            readable_by_others: report.readable_by_others,
+        });
+        self.outdated_users.extend(report.outdated_users);
+        self.uninformed_users.extend(report.uninformed_users);
+        for mut stranger in report.strangers {
+            stranger.age_ms = stranger.age_ms.saturating_add(age_ms);
+            if let Some(known) = self.strangers.remove(&stranger.address) {
+                let calls = known.calls.saturating_add(stranger.calls);
+                // Of two reports about one address, prefer one whose last call is not `/metrics`: a machine that also
+                // uses files must not look as if it only read metrics.
+                let rank = |seen: &pb::Stranger| (seen.last_call == "/metrics", seen.age_ms);
+                stranger = pb::Stranger { calls, ..std::cmp::min_by_key(known, stranger, rank) };
+            }
+            self.strangers.insert(stranger.address.clone(), stranger);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Adds passes to the answers that name chunkservers to a client. A pass shows a chunkserver that the client may read
+//! or write a chunk (docs/develop/protocol.md, Passes).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gfs_proto::access::pass::{PassIssuer, Right, Terms};
+use gfs_proto::access::{Caller, current_call};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
+use gfs_proto::{Result, pb};
+use parking_lot::Mutex;
+
+use crate::service::Service;
+use crate::state::lookup::permissions::{self, DataUse};
+
+/// A handle that no draft can have: ranges of draft handles exclude their end, so none contains `u64::MAX`.
+const NO_DRAFT: ChunkHandle = ChunkHandle::from_raw(u64::MAX);
+
+/// Caches the `PassIssuer` until the root secret that passes derive from changes. Locked only briefly.
+pub(crate) type LastIssuer = Mutex<Option<Arc<PassIssuer>>>;
+
+/// Makes the passes of one call.
+struct CallersChunkTokens {
+    issuer: Arc<PassIssuer>,
+    epoch: u64,
+    transport: pb::Transport,
+    /// The id of the caller's token; 0 for a master.
+    user: u64,
+}
+
+impl CallersChunkTokens {
+    fn issue(
+        &self,
+        right: Right,
+        handle: u64,
+        version: ChunkVersion,
+        servers: &[pb::Replica],
+    ) -> Vec<pb::Pass> {
+        let terms = Terms { epoch: self.epoch, handle: ChunkHandle::from_raw(handle), version, right };
+        self.issuer.issue(terms, servers, self.transport)
+    }
+}
+
+impl Service {
+    /// Prepares to issue passes to the caller. `None` for a caller without credentials: it needs no passes while the
+    /// cluster is open, and must not hold any once the cluster is closed.
+    fn callers_chunk_tokens(&self) -> Result<Option<CallersChunkTokens>> {
+        let user = match current_call().caller {
+            Caller::Stranger | Caller::Invited(_) => return Ok(None),
+            Caller::User(user) => user.id,
+            Caller::Server(_) => 0,
+        };
+        let Some(settings) = self.access.settings()? else { return Ok(None) };
+        let root = &settings.pass_root.0;
+        let issuer = {
+            let mut last = self.last_issuer.lock();
+            last.take_if(|issuer| !issuer.has_root(root));
+            last.get_or_insert_with(|| Arc::new(PassIssuer::new(root))).clone()
+        };
+        let transport = match (settings.plain_data, settings.is_closed) {
+            (true, _) => pb::Transport::Plain,
+            (false, true) => pb::Transport::Tls,
+            (false, false) => pb::Transport::Either,
+        };
+        Ok(Some(CallersChunkTokens { issuer, epoch: settings.pass_epoch, transport, user }))
+    }
+
+    /// Adds read passes to these chunks. The caller must have the right to read them.
+    pub(crate) fn with_read_chunk_tokens(
+        &self,
+        mut chunks: Vec<pb::ChunkLocation>,
+    ) -> Result<Vec<pb::ChunkLocation>> {
+        if !chunks.is_empty()
+            && let Some(passes) = self.callers_chunk_tokens()?
+        {
+            for chunk in &mut chunks {
+                let version = ChunkVersion::from_raw(chunk.version);
+                chunk.passes = passes.issue(Right::Read, chunk.handle, version, &chunk.replicas);
+            }
+        }
+        Ok(chunks)
+    }
+
+    /// Issues read passes for all replicas of a chunk. Only for administrators, who may read any chunk.
+    pub(crate) fn chunk_tokens_to_inspect(
+        &self,
+        chunk: &pb::CheckedChunk,
+        version: ChunkVersion,
+    ) -> Result<Vec<pb::Pass>> {
+        let Some(passes) = self.callers_chunk_tokens()? else { return Ok(Vec::new()) };
+        let servers: Vec<_> = chunk.replicas.iter().filter_map(|checked| checked.replica.clone()).collect();
+        Ok(passes.issue(Right::Read, chunk.handle, version, &servers))
+    }
+
+    /// Adds write passes to a lease; the caller must have the right to write the file. If the caller may also read
+    /// the file, the passes allow that too, because clients also read from the servers of a lease.
+    pub(crate) fn with_write_chunk_tokens(&self, mut lease: pb::Lease, file: EntryId) -> Result<pb::Lease> {
+        if let Some(passes) = self.callers_chunk_tokens()? {
+            let may_read = permissions::check_file(&self.caller_view(), file, DataUse::Read).is_ok();
+            let right = if may_read { Right::ReadAndWrite } else { Right::Write };
+            lease.passes =
+                passes.issue(right, lease.handle, ChunkVersion::from_raw(lease.version), &lease.replicas);
+        }
+        Ok(lease)
+    }
+
+    pub(crate) fn with_draft_chunk_tokens(&self, mut drafts: Vec<pb::Draft>) -> Result<Vec<pb::Draft>> {
+        if let Some(passes) = self.callers_chunk_tokens()? {
+            for draft in &mut drafts {
+                draft.passes =
+                    passes.issue(Right::Draft, draft.handle, ChunkVersion::NONE.next(), &draft.servers);
+                let servers: Vec<u64> = draft.servers.iter().map(|replica| replica.server).collect();
+                draft.receipt =
+                    passes.issuer.receipt(passes.user, ChunkHandle::from_raw(draft.handle), &servers);
+            }
+        }
+        Ok(drafts)
+    }
+
+    /// Returns `handle` if `receipt`, which the masters issued with the draft, proves that the caller got this draft.
+    /// Otherwise returns `NO_DRAFT`, so that the state refuses the command. Unlike an error, this lets a repeated
+    /// request get its stored answer, even if a new root secret has made its receipt invalid.
+    // Guard draft_of_another: handles can be guessed, and a user who published another's draft could read its data.
+    pub(crate) fn verified_handle_or_dummy(
+        &self,
+        handle: u64,
+        servers: &[u64],
+        receipt: &Bytes,
+    ) -> Result<ChunkHandle> {
+        let handle = ChunkHandle::from_raw(handle);
+        let is_given =
+            |passes: CallersChunkTokens| passes.issuer.is_receipt(receipt, passes.user, handle, servers);
+        let is_allowed = servers.is_empty() || self.callers_chunk_tokens()?.is_none_or(is_given);
+        Ok(if is_allowed { handle } else { NO_DRAFT })
+    }
+}

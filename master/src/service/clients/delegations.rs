@@ -1,0 +1,249 @@
+//! The service `Claims` lets one client at a time add files to a directory, and tell the masters of them later
+//! (docs/develop/protocol.md, Claimed directories).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs_proto::id::{ClientId, EntryId};
+use gfs_proto::leader::REQUEST_TIMEOUT;
+use gfs_proto::time::{Moment, VALIDITY};
+use gfs_proto::{Error, Result, pb};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tonic::{Request, Response};
+
+use crate::cluster::FENCE;
+use crate::service::messages::refusal::Refusal;
+use crate::service::{Answer, Service, parse_request_id};
+use crate::state::lookup::read;
+use crate::state::{Applied, Command, Rejected};
+
+/// How long a call to `Watch` waits for another client that wants a directory.
+const WATCH: Duration = Duration::from_secs(1);
+const _: () = assert!(WATCH.as_millis() < REQUEST_TIMEOUT.as_millis());
+/// A client has certainly stopped using its claims after this time without an answer to `Watch`. It trusts an answer
+/// for as long as a chunkserver trusts a validation, so the same margin for slow clocks applies.
+const SILENCE: Duration = FENCE;
+// A client gets the next answer while it still trusts the last one.
+const _: () = assert!(2 * WATCH.as_millis() < VALIDITY.as_millis());
+/// How long a call waits for a live client to give a directory back. After that, the caller has to try again.
+const TIMEOUT: Duration = Duration::from_millis(1500);
+const _: () = assert!(TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
+/// If more clients than this are tracked, the silent ones are forgotten.
+const CLIENTS: usize = 1000;
+
+/// The clients that have claimed directories, as far as this leader knows.
+#[derive(Debug)]
+pub(crate) struct DelegationHolders {
+    state: Mutex<HolderState>,
+    /// Notified when a client is asked to give a directory back.
+    recall_started: watch::Sender<()>,
+}
+
+#[derive(Debug, Default)]
+struct HolderState {
+    /// Directories to give back, each with the number of callers that wait for it.
+    wanted: BTreeMap<(ClientId, EntryId), usize>,
+    /// When each client was last told that its claims are valid.
+    renewed: BTreeMap<ClientId, Moment>,
+}
+
+impl Default for DelegationHolders {
+    fn default() -> Self {
+        Self { state: Mutex::default(), recall_started: watch::Sender::new(()) }
+    }
+}
+
+impl DelegationHolders {
+    /// Call this before telling a client that its claims are valid. Returns the directories that the client must give
+    /// back. From now on, the leader ends none of its claims by force until the client has been silent for
+    /// [`SILENCE`].
+    fn renew_delegations(&self, client: ClientId, now: Moment) -> Vec<EntryId> {
+        let mut state = self.state.lock();
+        if state.renewed.len() > CLIENTS {
+            state.renewed.retain(|_, renewed| now.since(*renewed) < SILENCE);
+        }
+        state.renewed.insert(client, now);
+        state.recalled_directories(client).collect()
+    }
+    /// Whether a client may still use its claims. Earlier leaders may have renewed them until this reign started.
+    fn may_use_delegations(&self, client: ClientId, reign_started: Moment, now: Moment) -> bool {
+        let renewed = self.state.lock().renewed.get(&client).copied();
+        now.since(renewed.map_or(reign_started, |renewed| renewed.max(reign_started))) < SILENCE
+    }
+    /// Waits until a caller wants one of `client`'s directories. Ignores those that it is already `returning`.
+    async fn wait_for_recall(&self, client: ClientId, returning: &[EntryId]) {
+        let mut recall_started = self.recall_started.subscribe();
+        let is_new = |directory: EntryId| !returning.contains(&directory);
+        while !self.state.lock().recalled_directories(client).any(is_new) {
+            if recall_started.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+    fn start_recall(&self, client: ClientId, directory: EntryId) -> RecallGuard<'_> {
+        *self.state.lock().wanted.entry((client, directory)).or_default() += 1;
+        self.recall_started.send_replace(());
+        RecallGuard { delegation_holders: self, delegation: (client, directory) }
+    }
+}
+
+impl HolderState {
+    fn recalled_directories(&self, client: ClientId) -> impl Iterator<Item = EntryId> {
+        let range = (client, EntryId::from_raw(0))..=(client, EntryId::from_raw(u64::MAX));
+        self.wanted.range(range).map(|((_, directory), _)| *directory)
+    }
+}
+
+/// Asks a client to give a directory back, until this value is dropped.
+struct RecallGuard<'a> {
+    delegation_holders: &'a DelegationHolders,
+    delegation: (ClientId, EntryId),
+}
+
+impl Drop for RecallGuard<'_> {
+    fn drop(&mut self) {
+        let mut state = self.delegation_holders.state.lock();
+        if let Some(count) = state.wanted.get_mut(&self.delegation) {
+            *count -= 1;
+            if *count == 0 {
+                state.wanted.remove(&self.delegation);
+            }
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::claims_server::Claims for Service {
+    async fn claim(&self, request: Request<pb::ClaimRequest>) -> Answer<pb::ClaimReply> {
+        let request = request.into_inner();
+        self.leader.require_leadership()?;
+        let _permit = self.acquire_call_permit()?;
+        let id = parse_request_id(request.request)?;
+        let directory = EntryId::from_raw(request.directory);
+        let first_unacked = request.request.map_or(0, |request| request.first_unacked);
+        let command = Command::Claim { directory, client: id.client, ids: request.ids };
+        self.note_command(&command);
+        // If another client has the claim, don't end it: the two would keep taking the directory from each other.
+        match self.propose_once(Some(id), first_unacked, command).await? {
+            (rev, Ok(Applied::Claimed { first, is_empty })) => {
+                self.delegation_holders.renew_delegations(id.client, self.environment.clock.moment());
+                Ok(Response::new(pb::ClaimReply {
+                    granted: true,
+                    first: first.raw(),
+                    is_empty,
+                    rev: rev.raw(),
+                }))
+            }
+            (rev, Err(Rejected::Claimed { .. })) => {
+                Ok(Response::new(pb::ClaimReply { rev: rev.raw(), ..pb::ClaimReply::default() }))
+            }
+            (rev, Err(rejected)) => Err(Refusal::at_rev(rejected, rev).into()),
+            (_, Ok(other)) => Err(crate::service::messages::convert::unexpected_answer_error(&other).into()),
+        }
+    }
+
+    async fn unclaim(&self, request: Request<pb::UnclaimRequest>) -> Answer<pb::RevReply> {
+        let request = request.into_inner();
+        let client = parse_request_id(request.request)?.client;
+        let directories = request.directories.into_iter().map(EntryId::from_raw).collect();
+        let rev = self.propose_mutation(request.request, Command::Unclaim { client, directories }).await?.rev;
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn watch(&self, request: Request<pb::WatchRequest>) -> Answer<pb::WatchReply> {
+        let request = request.into_inner();
+        self.leader.require_leadership()?;
+        let client = ClientId::from_raw(request.client);
+        self.check_session_is_callers(client).await?;
+        let returning: Vec<EntryId> = request.returning.into_iter().map(EntryId::from_raw).collect();
+        // A timeout is no error: the answer is then empty.
+        let waited =
+            tokio::time::timeout(WATCH, self.delegation_holders.wait_for_recall(client, &returning)).await;
+        tracing::trace!(%client, is_wanted = waited.is_ok(), "a client asks for its claims");
+        // A leader that was replaced must not keep claims valid: the next one may have ended them.
+        self.node.leader_read_index().await?;
+        // The end of a session also ends its claims. So don't renew claims that could outlast the session.
+        let session = read::session(&self.node.view(), client).map_err(Error::from)?;
+        if Duration::from_millis(self.millis_until(session.expires_at)) < SILENCE {
+            return Err(Error::SessionExpired { client }.into());
+        }
+        let wanted = self.delegation_holders.renew_delegations(client, self.environment.clock.moment());
+        Ok(Response::new(pb::WatchReply { wanted: wanted.into_iter().map(EntryId::raw).collect() }))
+    }
+}
+
+impl Service {
+    /// Waits until a client has given a directory back. Ends the claim if the client is silent.
+    pub(crate) async fn recall_delegation(&self, directory: EntryId, client: ClientId) -> Result<()> {
+        let reign = self.leader.require_leadership()?;
+        let _recall = self.delegation_holders.start_recall(client, directory);
+        let began = self.environment.clock.moment();
+        let mut applied = self.node.watch_applied_index();
+        loop {
+            if read::claiming_session(&self.node.view(), directory)? != Some(client) {
+                return Ok(());
+            }
+            let now = self.environment.clock.moment();
+            if !self.delegation_holders.may_use_delegations(client, reign.started, now) {
+                break;
+            }
+            if now.since(began) >= TIMEOUT {
+                return Err(Rejected::Claimed { directory, client }.into());
+            }
+            let change = tokio::time::timeout(Duration::from_millis(100), applied.changed()).await;
+            if matches!(change, Ok(Err(_))) {
+                return Err(Error::unavailable("this master is stopping"));
+            }
+        }
+        tracing::info!(%client, %directory, "ended the claim of a silent client");
+        let command = Command::Unclaim { client, directories: vec![directory] };
+        self.propose_once(None, 0, command).await?.1?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_with_slow_clocks_are_waited_for() {
+        assert!(SILENCE >= VALIDITY + VALIDITY / 10);
+    }
+
+    fn at(millis: u64) -> Moment {
+        Moment::from_start(Duration::from_millis(millis))
+    }
+
+    #[test]
+    fn delegations_can_be_used_until_the_client_is_silent() {
+        let (delegation_holders, client) = (DelegationHolders::default(), ClientId::from_raw(7));
+        assert!(
+            delegation_holders.may_use_delegations(client, at(1000), at(4299)),
+            "the last leader may have told the client"
+        );
+        assert!(!delegation_holders.may_use_delegations(client, at(1000), at(4300)));
+        delegation_holders.renew_delegations(client, at(5000));
+        assert!(delegation_holders.may_use_delegations(client, at(1000), at(8299)));
+        assert!(!delegation_holders.may_use_delegations(client, at(1000), at(8300)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_are_asked_for_directories_that_others_wait_for() {
+        let (delegation_holders, client) = (DelegationHolders::default(), ClientId::from_raw(7));
+        let directory = EntryId::from_raw(3);
+        let first = delegation_holders.start_recall(client, directory);
+        let second = delegation_holders.start_recall(client, directory);
+        delegation_holders.wait_for_recall(client, &[]).await;
+        assert_eq!(delegation_holders.renew_delegations(client, at(0)), [directory]);
+        assert_eq!(delegation_holders.renew_delegations(ClientId::from_raw(8), at(0)), []);
+        let waits =
+            tokio::time::timeout(WATCH, delegation_holders.wait_for_recall(client, &[directory])).await;
+        assert!(waits.is_err(), "the client knows already");
+        drop(first);
+        assert_eq!(delegation_holders.renew_delegations(client, at(0)), [directory]);
+        drop(second);
+        assert_eq!(delegation_holders.renew_delegations(client, at(0)), []);
+    }
+}

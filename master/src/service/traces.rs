@@ -1,0 +1,80 @@
+//! The service `Trails`: keeps what clients tell, and collects notes for `gfs slow`.
+
+mod told;
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use gfs_proto::access::{Caller, current_call};
+use gfs_proto::id::ServerId;
+use gfs_proto::trail::{TRAILS_ASKED_MAX, keep_worst};
+use gfs_proto::{Error, Result, pb};
+use tonic::{Request, Response};
+
+pub(crate) use told::{ReportingInterface, Told};
+
+use super::{Answer, Service};
+
+/// Maximum number of notes in an answer.
+const NOTES_MAX: usize = 2000;
+
+#[tonic::async_trait]
+impl pb::trails_server::Trails for Service {
+    async fn tell(&self, request: Request<pb::TellRequest>) -> Answer<pb::TellReply> {
+        self.leader.require_leadership()?;
+        let token = if let Caller::User(user) = current_call().caller { user.id } else { 0 };
+        self.told.lock().add(token, request.into_inner())?;
+        Ok(Response::new(pb::TellReply {}))
+    }
+
+    async fn calls(&self, request: Request<pb::CallsRequest>) -> Answer<pb::CallsReply> {
+        let request = request.into_inner();
+        if request.trails.len() > TRAILS_ASKED_MAX {
+            let (size, limit) = (request.trails.len() as u64, TRAILS_ASKED_MAX as u64);
+            return Err(Error::TooLarge { what: "the list of trails".into(), size, limit }.into());
+        }
+        let mut reply = pb::CallsReply { name: self.node.id().name().to_string(), ..Default::default() };
+        if request.relay {
+            self.add_notes_of_chunkservers(&request, &mut reply).await?;
+        }
+        reply.notes.extend(self.notebook.find(&request, &reply.name));
+        reply.notes.extend(self.told.lock().notes(&request.trails, Duration::from_millis(request.age_ms)));
+        reply.left_out += keep_worst(&mut reply.notes, NOTES_MAX) as u64;
+        Ok(Response::new(reply))
+    }
+}
+
+impl Service {
+    /// The gateways and mounts that have reported to this master lately, by kind and name.
+    pub(crate) fn reporting_interfaces(&self) -> Vec<ReportingInterface> {
+        self.told.lock().doors()
+    }
+
+    async fn add_notes_of_chunkservers(
+        &self,
+        request: &pb::CallsRequest,
+        reply: &mut pb::CallsReply,
+    ) -> Result<()> {
+        self.leader.require_leadership()?;
+        let ask = |status: pb::ServerStatus| async move {
+            let server = ServerId::from_raw(status.id);
+            let asked = if status.alive {
+                self.parts.servers.calls(server, request.clone()).await.ok()
+            } else {
+                None
+            };
+            (server, asked)
+        };
+        for (server, answer) in join_all(self.server_statuses()?.into_iter().map(ask)).await {
+            match answer {
+                Some(Some(theirs)) => {
+                    reply.notes.extend(theirs.notes);
+                    reply.left_out = reply.left_out.saturating_add(theirs.left_out);
+                }
+                Some(None) => reply.older.push(server.to_string()),
+                None => reply.silent.push(server.to_string()),
+            }
+        }
+        Ok(())
+    }
+}
