@@ -10,7 +10,7 @@ use kube::api::{ObjectMeta, PostParams};
 use crate::error::{Error, Result};
 use crate::release::Release;
 
-/// With this label, the token in the key `token` is kept up to date when authorities or masters change.
+/// With this label, the token in the key `token` is kept up to date when CAs or masters change.
 pub(crate) const TOKEN_LABEL: &str = "gfs/token";
 /// The component of the Secrets of volumes. They get [`TOKEN_LABEL`].
 pub(crate) const VOLUME: &str = "volume";

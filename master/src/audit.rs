@@ -129,7 +129,7 @@ fn count_lost_lines(count: u64) {
 pub(crate) struct AuditLog {
     config: AuditConfig,
     clock: Arc<dyn Clock>,
-    /// The queue to the writer thread, which the first line starts. So an open cluster has no audit thread or
+    /// The queue to the writer thread, which the first line starts. So an unsecured cluster has no audit thread or
     /// directory.
     queue: OnceLock<mpsc::Sender<Message>>,
     strangers: Mutex<StrangerLimit>,
@@ -185,7 +185,7 @@ impl AuditLog {
         if !(is_change || result == Outcome::Refused || (audited == Audited::AsLookup && self.config.reads)) {
             return;
         }
-        // Until the cluster is closed, unauthenticated callers can change files. Never rate-limit those lines.
+        // Until the cluster is secured, unauthenticated callers can change files. Never rate-limit those lines.
         let is_limited = matches!(call.caller, Caller::Stranger | Caller::Invited(_))
             && !(is_change && matches!(result, Outcome::Ok | Outcome::Unknown));
         let skipped = if is_limited { self.strangers.lock().admit(self.clock.moment()) } else { Some(0) };

@@ -17,7 +17,7 @@ pub(crate) fn prepare_with_new_keys(is_closed: bool, servers: Vec<Uuid>) -> Resu
     })
 }
 
-/// The change that gives a cluster a temporary authority, which may travel to the other masters without TLS.
+/// The change that gives a cluster a temporary CA, which may travel to the other masters without TLS.
 pub(crate) fn prepare_with_temporary_ca(servers: Vec<Uuid>) -> Result<AccessChange> {
     let pass_root = SecretBytes(Vec::new());
     Ok(AccessChange::Prepare { authority: Authority::generate()?, pass_root, is_closed: false, servers })

@@ -24,7 +24,7 @@ const SLOW_WITHIN: Duration = Duration::from_secs(900);
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MountStatistics {
-    /// As in the notes of `gfs slow`.
+    /// As in the spans of `gfs slow`.
     pub name: String,
     pub release: String,
     /// Since the start, by kind.

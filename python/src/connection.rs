@@ -144,7 +144,7 @@ struct LockOptions {
     range: Option<(u64, Option<u64>)>,
 }
 
-/// A user of a closed cluster, as a `dict`.
+/// A user of a secured cluster, as a `dict`.
 #[derive(IntoPyObject)]
 struct User {
     kind: &'static str,

@@ -46,12 +46,12 @@ def is_stopped(process_id):
 class Cluster:
     """Servers that are killed start again by themselves."""
 
-    def __init__(self, masters, chunkservers, chunk_size="1MiB", closed=False, volumes=0):
+    def __init__(self, masters, chunkservers, chunk_size="1MiB", secured=False, volumes=0):
         self._directory = tempfile.TemporaryDirectory(prefix="gfs-python-")
         self._path = Path(self._directory.name)
         self._count = masters * (1 + volumes) + chunkservers
         self._flags = [f"--masters={masters}", f"--chunkservers={chunkservers}", f"--chunk-size={chunk_size}"]
-        self._flags += ["--closed"] if closed else []
+        self._flags += ["--closed"] if secured else []
         self._flags += [f"--volumes={volumes}"] if volumes else []
         self.token_file = self._path / "token"
 

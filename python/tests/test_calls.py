@@ -248,7 +248,7 @@ def test_cluster_without_chunkservers_stores_no_file():
 
 
 def test_secured_cluster_wants_a_token(monkeypatch):
-    with Cluster(masters=1, chunkservers=1, closed=True) as cluster:
+    with Cluster(masters=1, chunkservers=1, secured=True) as cluster:
         with pytest.raises(PermissionError, match="closed") as refused:
             gfs.Gfs(cluster.masters).exists("/")
         assert refused.value.kind == gfs.ErrorKind.PERMISSION_DENIED

@@ -1,4 +1,4 @@
-"""A closed cluster, for a user who does not own the files."""
+"""A secured cluster, for a user who does not own the files."""
 
 import io
 import itertools
@@ -17,25 +17,25 @@ numbers = itertools.count()
 
 
 @pytest.fixture(scope="module")
-def closed():
-    with Cluster(masters=1, chunkservers=3, closed=True) as cluster:
+def secured():
+    with Cluster(masters=1, chunkservers=3, secured=True) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
-def token(closed):
-    command = [os.environ["GFS_BIN"], "user", "add", "alice", "--uid=1001", f"--masters={closed.masters}"]
-    return subprocess.check_output([*command, f"--token-file={closed.token_file}"], text=True)
+def token(secured):
+    command = [os.environ["GFS_BIN"], "user", "add", "alice", "--uid=1001", f"--masters={secured.masters}"]
+    return subprocess.check_output([*command, f"--token-file={secured.token_file}"], text=True)
 
 
 @pytest.fixture
-def admin(closed):
-    return gfs.Gfs(closed.masters, token_file=closed.token_file)
+def admin(secured):
+    return gfs.Gfs(secured.masters, token_file=secured.token_file)
 
 
 @pytest.fixture
-def files(closed, token):
-    return GfsFileSystem(closed.masters, token=token)
+def files(secured, token):
+    return GfsFileSystem(secured.masters, token=token)
 
 
 @pytest.fixture
@@ -50,15 +50,15 @@ def home(admin):
     return path
 
 
-def test_token_names_its_masters(closed, token, home, tmp_path, monkeypatch):
+def test_token_names_its_masters(secured, token, home, tmp_path, monkeypatch):
     monkeypatch.delenv("GFS_MASTERS")
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "token").write_text(token)
     for fs in gfs.Gfs(token=token), gfs.Gfs(token_file="~/token"), GfsFileSystem(token_file="~/token").gfs:
-        assert (fs.masters, fs.exists(home)) == (closed.masters, True)
+        assert (fs.masters, fs.exists(home)) == (secured.masters, True)
 
 
-def test_file_that_is_replaced_is_always_there(closed, admin, user, files, token, home, tmp_path):
+def test_file_that_is_replaced_is_always_there(secured, admin, user, files, token, home, tmp_path):
     path, stop = f"{home}/a", threading.Event()
     (tmp_path / "token").write_text(token)
 
@@ -67,7 +67,7 @@ def test_file_that_is_replaced_is_always_there(closed, admin, user, files, token
             admin.write(path, "text")
 
     def shell(*arguments):
-        options = [f"--masters={closed.masters}", f"--token-file={tmp_path}/token"]
+        options = [f"--masters={secured.masters}", f"--token-file={tmp_path}/token"]
         return subprocess.check_output([os.environ["GFS_BIN"], *arguments, *options])
 
     admin.change(home, permissions=0o777)

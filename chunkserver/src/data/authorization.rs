@@ -1,5 +1,5 @@
-//! Decides which frames of a connection are served, and ends connections that don't authenticate with a pass or a
-//! certificate (docs/develop/protocol.md, Passes).
+//! Decides which frames of a connection are served, and ends connections that don't authenticate with a chunk access
+//! token or a certificate (docs/develop/protocol.md, Chunk access tokens).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::handler::Handler;
 
-/// Limit on unauthenticated connections in a closed cluster. At the limit, a new connection ends the oldest one. Real
-/// clients show their pass at once, so idle unauthenticated connections can't lock them out.
+/// Limit on unauthenticated connections in a secured cluster. At the limit, a new connection ends the oldest one. Real
+/// clients show their chunk access token at once, so idle unauthenticated connections can't lock them out.
 pub(super) const NEWCOMERS_MAX: usize = 512;
-/// In a closed cluster, how long a new connection may stay open without a valid pass or certificate.
+/// In a secured cluster, how long a new connection may stay open without a valid chunk access token or certificate.
 pub(super) const UNPROVED_MAX: Duration = Duration::from_secs(6);
 /// How long an authenticated connection stays open after its latest frame was refused. This is long enough for its
 /// earlier requests to finish.
@@ -29,7 +29,7 @@ pub(super) const REFUSED_MAX: Duration = Duration::from_secs(120);
 /// How often `UNPROVED_MAX` and `REFUSED_MAX` are checked.
 const WATCH_PERIOD: Duration = Duration::from_secs(2);
 
-/// The connections that have not shown a valid pass or certificate yet, the oldest first.
+/// The connections that have not shown a valid chunk access token or certificate yet, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Newcomers {
     next: AtomicU64,
@@ -75,7 +75,8 @@ const PROVED: u8 = 1;
 const REFUSED: u8 = 2;
 
 impl Standing {
-    /// Returns when the cluster is closed and the connection has lacked a valid pass or certificate for too long.
+    /// Returns when the cluster is secured and the connection has lacked a valid chunk access token or certificate for
+    /// too long.
     pub(super) async fn wait_until_overdue(&self, gate: &Gate) {
         let mut waited = Duration::ZERO;
         loop {
@@ -90,7 +91,7 @@ impl Standing {
     }
 }
 
-/// Checks the greeting and the frames of one connection for a valid pass or certificate.
+/// Checks the greeting and the frames of one connection for a valid chunk access token or certificate.
 pub(super) struct Guard<'a, H> {
     handler: &'a H,
     standing: &'a Standing,
@@ -190,7 +191,7 @@ impl<'a, H: Handler> Guard<'a, H> {
         }
         let Head { handle, version, .. } = frame.head;
         match (sender_of(frame.head.kind), self.certified_peer()) {
-            // The peer was admitted as a chunkserver, but since then its key was revoked or the cluster was closed.
+            // The peer was admitted as a chunkserver, but since then its key was revoked or the cluster was secured.
             (_, None) if self.claims_to_be_server => Err(io::ErrorKind::PermissionDenied.into()),
             (Sender::Anybody | Sender::Nobody, _) => Err(io::ErrorKind::InvalidInput.into()),
             (Sender::Member, Some(server)) => Ok(self.handler.check_member(server, handle, version)),
@@ -216,9 +217,9 @@ impl<'a, H: Handler> Guard<'a, H> {
         check.is_some_and(|check| self.passes.admits(frame, &check.key, check.oldest_epoch))
     }
 
-    /// In a prepared cluster, records clients that show no pass: closing the cluster would lock them out. Clients
-    /// with an outdated pass are not recorded, since they can get a new one. Nor are chunkservers: the masters
-    /// track those.
+    /// In a prepared cluster, records clients that show no chunk access token: securing the cluster would lock them
+    /// out. Clients with an outdated chunk access token are not recorded, since they can get a new one. Nor are
+    /// chunkservers: the masters track those.
     fn note_credentials(&mut self, frame: &Frame) {
         if self.has_valid_chunk_token(frame) {
             self.mark_proved();

@@ -104,7 +104,7 @@ impl<H> std::fmt::Debug for DataPlane<H> {
 
 /// State shared by the requests of one connection.
 struct PeerState {
-    /// Whether the peer says that it is a chunkserver. In a closed cluster, the [`Guard`] then requires a certificate.
+    /// Whether the peer says that it is a chunkserver. In a secured cluster, the [`Guard`] then requires a certificate.
     is_member: bool,
     signs: Arc<RequestTracker>,
     answers: mpsc::Sender<Answer>,
@@ -228,7 +228,7 @@ impl<H: Handler> DataPlane<H> {
         }
     }
 
-    /// `None` for a request without a trail, which gets no note.
+    /// `None` for a request without a trace, which gets no span.
     fn begin_timing(&self, frame: &Frame) -> Option<Timing> {
         let timing = Timing::of_call(self.links.notebook()?, Some(frame.trail()?), frame.head.kind.name());
         timing.set_chunk(frame.head.handle, frame.head.length);

@@ -28,7 +28,8 @@ pub(crate) struct PushBuffer {
     inner: Mutex<Inner>,
 }
 
-/// The key includes the chunk, so that a client with a pass for another chunk can't use or replace the data.
+/// The key includes the chunk, so that a client with a chunk access token for another chunk can't use or replace the
+/// data.
 type Key = (ChunkHandle, DataId);
 
 #[derive(Default)]

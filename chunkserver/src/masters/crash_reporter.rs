@@ -1,8 +1,9 @@
-//! The watcher: a small process beside a chunkserver that tells the leader when the server has ended. Otherwise writes
-//! to the chunks of a killed server would wait for its fence (docs/develop/decisions/0039).
+//! The crash reporter: a small process beside a chunkserver that tells the leader when the server has ended. Otherwise
+//! writes to the chunks of a killed server would wait for its fence (docs/develop/decisions/0039).
 //!
-//! The server writes a line to the watcher's standard input whenever its epoch or the leader of a group changes. The
-//! kernel closes that pipe after the server's last thread has ended. A watcher that ends before its server is replaced.
+//! The server writes a line to the crash reporter's standard input whenever its epoch or the leader of a group changes.
+//! The kernel closes that pipe after the server's last thread has ended. A crash reporter that ends before its server
+//! is replaced.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -24,11 +25,12 @@ use tokio_util::sync::CancellationToken;
 
 /// How long the leader may take to answer. A later report would save writers little time.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// How often the server checks that its watcher runs. While watchers keep ending, the pause doubles up to the maximum.
+/// How often the server checks that its crash reporter runs. While crash reporters keep ending, the pause doubles up to
+/// the maximum.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// What the watcher will report, and to whom.
+/// What the crash reporter will report, and to whom.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Farewell {
     pub(crate) leader: String,
@@ -53,7 +55,7 @@ impl Farewell {
 /// The latest farewell for each group, by its cluster id.
 type Farewells = BTreeMap<String, Farewell>;
 
-/// The watcher of this process.
+/// The crash reporter of this process.
 #[derive(Debug)]
 pub(crate) struct CrashReporter {
     program: OsString,
@@ -72,8 +74,8 @@ struct State {
 #[derive(Debug)]
 struct Running {
     process: Child,
-    // Guard left_reported_early: the pipe stays open while the watcher runs, because its end proves that this process
-    // has ended.
+    // Guard left_reported_early: the pipe stays open while the crash reporter runs, because its end proves that this
+    // process has ended.
     pipe: ManuallyDrop<ChildStdin>,
     last_written: Farewells,
 }
@@ -88,7 +90,7 @@ impl State {
             // A pipe takes a short line whole or not at all.
             match running.pipe.write_all(farewell.to_line().as_bytes()) {
                 Ok(()) => drop(running.last_written.insert(cluster.clone(), farewell.clone())),
-                Err(error) => tracing::debug!(%error, "could not write to the watcher"),
+                Err(error) => tracing::debug!(%error, "could not write to the crash reporter"),
             }
         }
     }
@@ -97,7 +99,7 @@ impl State {
         if let Some(Running { mut process, .. }) = self.running.take_if(|_| self.is_dismissed)
             && let Err(error) = process.kill().and_then(|()| process.wait())
         {
-            tracing::debug!(%error, "could not end the watcher");
+            tracing::debug!(%error, "could not end the crash reporter");
         }
     }
 }
@@ -109,11 +111,11 @@ impl CrashReporter {
         Some(Self { program: program.clone(), arguments: arguments.to_vec(), state: Mutex::default() })
     }
 
-    /// Returns whether a watcher was missing. Only one thread may call this.
+    /// Returns whether a crash reporter was missing. Only one thread may call this.
     fn start_unless_running(&self) -> bool {
         let mut state = self.state.lock();
         if let Some(Ok(Some(status))) = state.running.as_mut().map(|running| running.process.try_wait()) {
-            tracing::warn!(%status, "the watcher has ended: starting another");
+            tracing::warn!(%status, "the crash reporter has ended: starting another");
             drop(state.running.take().map(|ended| ManuallyDrop::into_inner(ended.pipe)));
         }
         if state.running.is_some() || state.is_dismissed {
@@ -121,7 +123,7 @@ impl CrashReporter {
         }
         drop(state);
         let started = self.spawn().inspect_err(|error| {
-            tracing::warn!(%error, "can't start the watcher: if this server crashes, writes wait three seconds");
+            tracing::warn!(%error, "can't start the crash reporter: if this server crashes, writes wait three seconds");
         });
         let mut state = self.state.lock();
         state.running = started.ok();
@@ -132,7 +134,7 @@ impl CrashReporter {
 
     fn spawn(&self) -> io::Result<Running> {
         let mut command = Command::new(&self.program);
-        // Settings for this server, such as that it ends with its parent, are not meant for the watcher.
+        // Settings for this server, such as that it ends with its parent, are not meant for the crash reporter.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"GFS_"))
         {
             command.env_remove(name);
@@ -150,7 +152,7 @@ impl CrashReporter {
         state.write_new_farewells();
     }
 
-    /// Ends the watcher without a report, because the server has told the leader itself.
+    /// Ends the crash reporter without a report, because the server has told the leader itself.
     pub(crate) fn dismiss(&self) {
         let mut state = self.state.lock();
         state.is_dismissed = true;
@@ -158,7 +160,7 @@ impl CrashReporter {
     }
 }
 
-/// Starts the watcher, and another one whenever it has ended, until `stop`.
+/// Starts the crash reporter, and another one whenever it has ended, until `stop`.
 pub(crate) async fn keep_running(reporter: Arc<CrashReporter>, stop: CancellationToken) {
     let mut pause = CHECK_PAUSE;
     loop {
@@ -170,8 +172,8 @@ pub(crate) async fn keep_running(reporter: Arc<CrashReporter>, stop: Cancellatio
     }
 }
 
-/// The work of the watcher: reads what a chunkserver writes to `input`, and tells the leader of each group when that
-/// ends. The server's certificate is in its `data` directories.
+/// The work of the crash reporter: reads what a chunkserver writes to `input`, and tells the leader of each group when
+/// that ends. The server's certificate is in its `data` directories.
 pub async fn report_end_of_chunkserver(
     input: impl AsyncBufRead + Unpin,
     data: &[PathBuf],
@@ -232,7 +234,7 @@ mod tests {
     fn ended_crash_reporter_is_replaced_and_told_the_farewell() {
         let directory = tempfile::tempdir().unwrap();
         let heard = directory.path().join("heard");
-        // This watcher ends after one line.
+        // This crash reporter ends after one line.
         let command = ["sh".into(), "-c".into(), r#"head -n 1 >>"$0""#.into(), heard.clone().into()];
         let reporter = CrashReporter::new(&command).unwrap();
         let wait_for_its_end = || reporter.state.lock().running.as_mut().unwrap().process.wait().unwrap();

@@ -22,7 +22,7 @@ const RENEW_PAUSE: Duration = Duration::from_secs(600);
 /// Pause after the masters have refused this server's key or invitation, so that retries don't flood their audit
 /// log.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
-/// A refusal counts only if the leader has not answered for this long: a single master may lack the newest authority.
+/// A refusal counts only if the leader has not answered for this long: a single master may lack the newest CA.
 const ACCEPTED_FOR: Duration = Duration::from_secs(2);
 /// How often a failure is logged.
 const REMINDER: Duration = Duration::from_secs(30);
@@ -45,8 +45,8 @@ impl Chunkserver {
         }
     }
 
-    /// Applies the access settings in the answer of the root group's leader: the key for checking passes, and any new
-    /// policy.
+    /// Applies the access settings in the answer of the root group's leader: the key for checking chunk access tokens,
+    /// and any new policy.
     pub(crate) fn take_access_update(&self, update: pb::AccessUpdate, masters: &[String]) {
         *self.policy_inbox.accepted_at.lock() = Some(self.now());
         match update.pass_key[..].try_into() {
@@ -59,7 +59,7 @@ impl Chunkserver {
         }
     }
 
-    /// A leader sends no pass key if it has not seen this server's certificate: reconnect with TLS.
+    /// A leader sends no key for chunk access tokens if it has not seen this server's certificate: reconnect with TLS.
     fn reconnect_to_show_certificate(&self, without_key: &pb::AccessUpdate) {
         if self.gate.has_certificate() && without_key.policy.is_none() {
             self.gate.end_plain_connections();
@@ -89,7 +89,8 @@ impl Groups {
         if root.fence.lock().is_valid(root.now()) {
             return Ok(());
         }
-        // Guard volume_outlives_revocation: a server that only a volume reaches would honour old passes for ever.
+        // Guard volume_outlives_revocation: a server that only a volume reaches would honour old chunk access tokens
+        // for ever.
         if volume.has_newer_access.load(Ordering::Relaxed) {
             return Err(Error::unavailable(
                 "the access settings have changed, and the root group does not answer",
@@ -97,7 +98,7 @@ impl Groups {
         }
         if root.gate.mode() == Mode::Closed && root.gate.pass_check().is_none() {
             return Err(Error::unavailable(
-                "only the root group gives the key for passes, and it does not answer",
+                "only the root group gives the key for chunk access tokens, and it does not answer",
             ));
         }
         Ok(())

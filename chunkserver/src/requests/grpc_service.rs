@@ -13,7 +13,7 @@ use crate::state::groups::Groups;
 #[derive(Clone, Debug)]
 pub(crate) struct ControlService(pub(crate) Arc<Groups>);
 
-/// Maximum number of notes in an answer. The leader joins the answers of all chunkservers.
+/// Maximum number of spans in an answer. The leader joins the answers of all chunkservers.
 const NOTES_MAX: usize = 256;
 
 type Reply<T> = Result<Response<T>, Status>;

@@ -300,7 +300,7 @@ impl Chunkserver {
         match current_call().caller {
             _ if self.gate.mode() != Mode::Closed => Ok(()),
             Caller::Server(server) => chunk.check_member(server.uuid, version),
-            // The call was admitted while the cluster was still open, and the cluster has been closed since.
+            // The call was admitted while the cluster was still unsecured, and the cluster has been secured since.
             Caller::Stranger | Caller::Invited(_) | Caller::User(_) => {
                 Err(Error::unavailable(closed_error()))
             }

@@ -220,7 +220,7 @@ impl Chunkserver {
             let result = self.forward_mutation_with_retries(member, request, sent).await;
             has_answered(server);
             if matches!(result, Err(Error::NotPrimary { .. })) {
-                // The member has restarted and forgotten the grant, so in a closed cluster it refuses this
+                // The member has restarted and forgotten the grant, so in a secured cluster it refuses this
                 // primary's mutations. Its replica is good, so don't report it as failed: resign, which leads to a
                 // new grant.
                 chunk.with_state_inline(|state| resign(state, sent.version));

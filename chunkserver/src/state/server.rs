@@ -303,7 +303,7 @@ impl Chunkserver {
 
     /// Checks that an order is meant for this server and comes from the newest leader. Remembers the order's term.
     pub(crate) fn check_order_and_note_term(&self, head: Option<pb::OrderHead>) -> Result<ServerId> {
-        let head = head.ok_or_else(|| Error::bad_argument("the order names no cluster, server and term"))?;
+        let head = head.ok_or_else(|| Error::bad_argument("the master's request has no header"))?;
         let us = self.check_recipient(&head.cluster, head.server)?;
         let term = gfs_proto::id::Term::from_raw(head.term);
         let mut fence = self.fence.lock();

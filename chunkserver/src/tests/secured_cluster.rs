@@ -1,4 +1,4 @@
-//! In a closed cluster, only the members of a grant reach a replica.
+//! In a secured cluster, only the members of a grant reach a replica.
 
 use gfs_proto::access::{Call, Caller, Fingerprint, Mode, Role, ServerIdentity};
 use gfs_proto::id::{ChunkVersion, Uuid};

@@ -1,4 +1,4 @@
-//! Users, invitations, and the closing of a cluster: the values, and the requests to the masters.
+//! Users, invitations, and securing a cluster: the values, and the requests to the masters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub enum AccessMode {
     /// Everybody. The cluster has no keys.
     #[default]
     Open,
-    /// Everybody, but the cluster has keys and users, and can be closed.
+    /// Everybody, but the cluster has keys and users, and can be secured.
     Prepared,
     /// Only servers with certificates and clients with tokens.
     Closed,
@@ -36,7 +36,7 @@ impl AccessMode {
         }
     }
 
-    /// Converts the masters' value. An unknown mode, added by a later release, counts as closed.
+    /// Converts the masters' value. An unknown mode, added by a later release, counts as secured.
     fn from_wire(mode: i32) -> Self {
         match pb::AccessMode::try_from(mode) {
             Ok(pb::AccessMode::Open) => Self::Open,
@@ -141,7 +141,7 @@ pub struct Identity {
     pub mode: AccessMode,
     /// `None` for a client without a token.
     pub user: Option<User>,
-    /// The cluster's CA certificates in DER, the newest last. An open cluster has none.
+    /// The cluster's CA certificates in DER, the newest last. An unsecured cluster has none.
     pub authorities: Vec<Vec<u8>>,
     /// Whether `/metrics` needs no token.
     pub open_metrics: bool,
@@ -157,7 +157,7 @@ impl Identity {
     }
 }
 
-/// Whom a cluster lets in, and who would be locked out by closing it.
+/// Whom a cluster lets in, and who would be locked out by securing it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct AccessStatus {
@@ -167,13 +167,13 @@ pub struct AccessStatus {
     pub open_metrics: bool,
     /// Whether clients exchange data with chunkservers without TLS.
     pub plain_data: bool,
-    /// Whether the certificate authority is being replaced: the old and the new one are both trusted.
+    /// Whether the CA is being rotated: the old and the new one are both trusted.
     pub is_renewing: bool,
     /// The masters, shadows and chunkservers.
     pub servers: Vec<ServerAccess>,
     /// Machines from which clients came without a token, the latest first.
     pub strangers: Vec<Stranger>,
-    /// While the certificate authority is replaced: users who have not saved the new one with their token, or who
+    /// While the CA is rotated: users who have not saved the new one with their token, or who
     /// run a program that has not.
     pub outdated_users: Vec<String>,
 }
@@ -186,7 +186,7 @@ pub struct ServerAccess {
     pub name: String,
     /// Its `host:port`.
     pub address: String,
-    /// Why the server would be locked out if the cluster were closed, or stopped trusting its old authority.
+    /// Why the server would be locked out if the cluster were secured, or stopped trusting its old CA.
     pub problem: Option<String>,
     /// Whether other users of the server's machine can read its data directory.
     pub readable_by_others: bool,
@@ -214,7 +214,7 @@ pub enum AccessChange {
     Close {
         /// Whether `/metrics` still needs no token.
         open_metrics: bool,
-        /// Close even if that locks out servers or clients that the [`AccessStatus`] names.
+        /// Secure the cluster even if that locks out servers or clients that the [`AccessStatus`] names.
         anyway: bool,
     },
     /// Like `Close`: locks out the clients that the [`AccessStatus`] names, but no server.
@@ -226,11 +226,12 @@ pub enum AccessChange {
     Open,
     /// Whether clients exchange data with chunkservers without TLS.
     PlainData(bool),
-    /// Revokes all passes (the permits to read or write chunks). Clients that still have access fetch new ones.
+    /// Revokes all chunk access tokens (the permits to read or write chunks). Clients that still have access fetch new
+    /// ones.
     RenewPasses,
-    /// Adds a new certificate authority beside the current one.
+    /// Adds a new CA beside the current one.
     RenewAuthority,
-    /// Stops trusting the old authority, and ends all invitations. Waits until running programs know the new one.
+    /// Stops trusting the old CA, and ends all invitations. Waits until running programs know the new one.
     FinishRenewal {
         /// Finish even if that locks out servers or users that the [`AccessStatus`] names.
         anyway: bool,
@@ -258,7 +259,7 @@ impl Core {
     #[gfs_proto::boxed]
     pub(crate) async fn identify(&self, request: pb::IdentifyRequest) -> Result<pb::IdentifyReply> {
         match ask!(self.identify(request)) {
-            // Masters that are too old for this call have no access control: report an open cluster.
+            // Masters that are too old for this call have no access control: report an unsecured cluster.
             Err(Error::NotUpgraded { .. }) => Ok(pb::IdentifyReply::default()),
             answer => answer,
         }

@@ -109,8 +109,8 @@ impl Core {
                     backoff.pause(&refused).await?;
                     passes = self.renew_listed_chunk_tokens(chunk, file).await?;
                     if passes.for_server(server.id).is_none() {
-                        // No new pass for this server: the chunk was replaced in the file, or has moved to other
-                        // servers.
+                        // No new chunk access token for this server: the chunk was replaced in the file, or has moved
+                        // to other servers.
                         return Err(Error::NoSuchChunk { handle: chunk.handle });
                     }
                 }

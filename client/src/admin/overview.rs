@@ -1,4 +1,4 @@
-//! The overview of a cluster: its findings, their history, and its traffic.
+//! The overview of a cluster: its health checks, their history, and its traffic.
 
 use std::time::Duration;
 

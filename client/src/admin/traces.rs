@@ -1,4 +1,4 @@
-//! Collects the notes of all servers about slow and failed calls, or about some trails.
+//! Collects the spans of all servers about slow and failed calls, or about some traces.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use gfs_proto::{Error, Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 
-/// Without a leader for this long, the notes of the other masters are all there is.
+/// Without a leader for this long, the spans of the other masters are all there is.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The notes of the servers, with those that clients have told the masters.
+/// The spans of the servers, with those that clients have told the masters.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct TrailNotes {
@@ -23,9 +23,9 @@ pub struct TrailNotes {
     pub notes: Vec<TrailNote>,
     /// The servers that did not answer.
     pub silent: Vec<String>,
-    /// The servers whose release keeps no notes.
+    /// The servers whose release keeps no spans.
     pub older: Vec<String>,
-    /// The number of notes that did not fit into the answers: the least slow ones.
+    /// The number of spans that did not fit into the answers: the least slow ones.
     pub left_out: u64,
 }
 

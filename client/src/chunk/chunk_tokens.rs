@@ -1,4 +1,4 @@
-//! The passes that come with the locations of chunks (docs/develop/protocol.md, Passes).
+//! The chunk access tokens that come with the locations of chunks (docs/develop/protocol.md, Chunk access tokens).
 
 use gfs_proto::access::pass::Passes;
 use gfs_proto::id::EntryId;
@@ -11,15 +11,15 @@ use crate::state::location_cache::ListedChunk;
 use crate::values::entry::{Chunk, ChunkTokens};
 
 impl Core {
-    /// Caches the passes of chunks that are listed for the caller, who may then read single replicas of them.
+    /// Caches the access tokens of chunks that are listed for the caller, who may then read single replicas of them.
     pub(crate) fn remember_listed_chunks(&self, file: EntryId, passes: ChunkTokens) {
         for (handle, passes) in passes.0 {
             self.cache.put_listed_chunk(handle, ListedChunk { file: Some(file), passes }, self.now());
         }
     }
 
-    /// Asks the masters for new passes to read a chunk that was listed for the caller. Without `file`, the chunk
-    /// is looked up by its handle, which only an administrator may do.
+    /// Asks the masters for new chunk access tokens to read a chunk that was listed for the caller. Without `file`, the
+    /// chunk is looked up by its handle, which only an administrator may do.
     #[gfs_proto::boxed]
     pub(crate) async fn renew_listed_chunk_tokens(
         &self,

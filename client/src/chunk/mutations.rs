@@ -397,7 +397,8 @@ pub(crate) async fn push_along_chain(
     match core.links.showing(&lease.passes).push(&chain, lease.handle, data, payload, timeout).await {
         Ok(()) => Ok(data),
         Err(error) => {
-            // A full buffer or an expired pass is no failure of the chain. After any other error, avoid the chain.
+            // A full buffer or an expired chunk access token is no failure of the chain. After any other error, avoid
+            // the chain.
             if !matches!(error, Error::Busy { .. } | Error::PassRefused { .. }) {
                 file.mark_chain_broken(lease, core.now());
             }

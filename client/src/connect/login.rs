@@ -1,4 +1,4 @@
-//! Connects with the right token, and keeps the token up to date when the cluster's masters or authorities change.
+//! Connects with the right token, and keeps the token up to date when the cluster's masters or CAs change.
 //! A client whose token is refused looks for a new one in the same file.
 
 use std::io;
@@ -22,7 +22,7 @@ use crate::connect::tokens::{self, Candidates, TokenSource};
 use crate::state::core::Core;
 use crate::values::client_options::Options;
 
-/// How often a client asks for the cluster's certificate authorities. The end of a renewal waits for that.
+/// How often a client asks for the cluster's CAs. The end of a rotation waits for that.
 const IDENTIFY_PERIOD: Duration = Duration::from_secs(5);
 /// How long a refused call waits while a new token is read and tried.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -78,7 +78,7 @@ pub(crate) async fn connect_and_log_in(
     })
 }
 
-/// Whether a master's certificate is signed by the authority of one of the tokens. Only makes a TLS handshake:
+/// Whether a master's certificate is signed by the CA of one of the tokens. Only makes a TLS handshake:
 /// after a plain request, the masters would list this machine as a client without a token.
 async fn is_known_cluster(net: &TokenNet, masters: &[String]) -> bool {
     let probes: FuturesUnordered<_> = masters.iter().map(|address| net.connect(address)).collect();
@@ -176,12 +176,12 @@ impl Login {
                     );
                     tracing::warn!(%error, step, "the masters refuse the token");
                 }
-                Err(error) => tracing::debug!(%error, "asking for the authorities failed"),
+                Err(error) => tracing::debug!(%error, "asking for the CAs failed"),
             }
         }
     }
 
-    /// Asks for the masters and authorities, and saves them with the token. Returns the token's user.
+    /// Asks for the masters and CAs, and saves them with the token. Returns the token's user.
     async fn refresh(&self, core: &Core, file: Option<&Path>) -> Result<Option<pb::UserRecord>> {
         let current = self.current.lock().clone();
         let token = current.token()?;
@@ -190,7 +190,7 @@ impl Login {
             return Ok(user);
         };
         let new = token.clone().with_contact(&contact);
-        // Ignore an answer that lacks the token's newest authority: it comes from a master that lags behind.
+        // Ignore an answer that lacks the token's newest CA: it comes from a master that lags behind.
         if new.authorities.len() < token.authorities.len() && token.authorities.starts_with(&new.authorities)
         {
             return Ok(user);
@@ -204,7 +204,7 @@ impl Login {
             Ok(()) => {
                 self.change_unless_replaced(&current, |current| current.saved = Some(new.clone()));
                 if lacks_ca {
-                    // Confirm the new authority: until then the masters list this user as outdated.
+                    // Confirm the new CA: until then the masters list this user as outdated.
                     identify(core, &new).await?;
                 }
             }
@@ -212,7 +212,7 @@ impl Login {
                 self.change_unless_replaced(&current, |current| current.has_warned = true);
                 tracing::warn!(
                     %error,
-                    "can't save the cluster's new authority with the token: replace the token before this program starts again"
+                    "can't save the cluster's new CA with the token: replace the token before this program starts again"
                 );
             }
             Err(error) => tracing::debug!(%error, "can't update the token"),
@@ -241,7 +241,7 @@ impl Login {
         let (source, masters) = (TokenSource::File(file.clone()), core.masters.addresses());
         let reading = tokio::task::spawn_blocking(move || source.candidates(&masters));
         let found = reading.await.map_err(Error::internal)??.tokens;
-        // `gfs login` puts a new token first. After a missed renewal, only its addresses show its cluster.
+        // `gfs login` puts a new token first. After a missed CA rotation, only its addresses show its cluster.
         let old = current.token()?;
         let is_of_cluster = |token: &Token| {
             token.authorities.iter().any(|one| old.authorities.contains(one))

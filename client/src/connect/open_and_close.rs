@@ -158,7 +158,7 @@ fn start(
 }
 
 impl Core {
-    /// Tells the masters the last notes. Closes the sessions of all groups. The next call opens a new one.
+    /// Tells the masters the last spans. Closes the sessions of all groups. The next call opens a new one.
     pub(crate) async fn close(self: &Arc<Self>) {
         let cores = self.used_cores();
         tokio::join!(join_all(cores.iter().map(|core| core.close_session())), self.tell(None));

@@ -1,5 +1,5 @@
-//! Tells the leader the notes of slow and failed operations, and the reports of a gateway or mount. Nothing waits for that
-//! but [`Core::close`], and notes that can't be told are dropped.
+//! Tells the leader the spans of slow and failed operations, and the reports of a gateway or mount. Nothing waits for
+//! that but [`Core::close`], and spans that can't be told are dropped.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::state::core::{Core, unimplemented_to_not_upgraded};
 
 /// A client waits this long after a report, however much goes wrong.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How often a door reports without news: while it has recent errors or losses, so that a new leader hears of them; and else.
+/// How often a gateway or mount reports without news: while it has recent errors or losses, so that a new leader hears
+/// of them; and else.
 const TROUBLED_PERIOD: Duration = Duration::from_secs(10);
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 /// How long a report may take. After a failure the masters may be silent, and a program should not wait long for its end.
@@ -26,7 +27,7 @@ pub(crate) async fn keep_telling(core: Weak<Core>, notebook: Arc<Notebook>) {
     loop {
         let began = Instant::now();
         timeout(period, notebook.until_news()).await.ok();
-        // A command that is about to end tells its own note, and waits for the answer.
+        // A command that is about to end tells its own span, and waits for the answer.
         sleep(PAUSE.saturating_sub(began.elapsed()).max(PAUSE / 10)).await;
         let Some(core) = core.upgrade() else { return };
         let door = core.door_report();
@@ -52,13 +53,13 @@ impl Core {
         })
     }
 
-    /// This client's name in its notes.
+    /// This client's name in its spans.
     pub(crate) fn name_in_notes(&self) -> String {
         let door = self.door.lock().as_ref().map(|door| format!("{} {}", door.kind, door.name));
         door.unwrap_or_else(|| format!("client {}", host_name()))
     }
 
-    /// Sends the untold notes and this report, if there is anything to send. False if that is worth another try.
+    /// Sends the untold spans and this report, if there is anything to send. False if that is worth another try.
     #[gfs_proto::boxed]
     pub(crate) async fn tell(&self, door: Option<pb::DoorReport>) -> bool {
         let request = pb::TellRequest { notes: self.notebook.take_untold(&self.name_in_notes()), door };

@@ -79,7 +79,7 @@ impl TokenSource {
     }
 
     /// The tokens to try for these masters, first those that name one of them. The others are included, as a
-    /// master may have several addresses. That is safe: a token is sent only to a master that its own authority
+    /// master may have several addresses. That is safe: a token is sent only to a master that its own CA
     /// has certified.
     ///
     /// # Errors
@@ -121,7 +121,7 @@ fn read_named_file(path: &Path) -> Result<Vec<FoundToken>> {
 }
 
 /// Reads a default token file. It may be missing or belong to other users: neither is an error, because clients of an
-/// open cluster need no token.
+/// unsecured cluster need no token.
 fn read_usual_file(path: &Path, problems: &mut Vec<String>) -> Vec<FoundToken> {
     match read_text(path) {
         Ok(text) => return parse_tokens(path, &text, problems),

@@ -130,19 +130,19 @@ impl Admin {
         /// The leader and all masters, from the first master that knows a leader.
         leader() -> LeaderReply, fails "`Unavailable` at once if no master knows a leader.";
         /// What is wrong with the cluster and what to do about it, with its servers, space and traffic. If no leader answers
-        /// within a few seconds, that is the only finding. All tokens may call this, and the next two.
+        /// within a few seconds, that is the only failed health check. All tokens may call this, and the next two.
         @root overview() -> ClusterOverview, fails "`PermissionDenied` without a valid token.";
         /// The bytes and calls of clients over the last hour or day.
         @root traffic(span: Span) -> TrafficCurve, fails "`Unsupported`.";
-        /// When findings began and ended within the last `age`, the oldest first.
+        /// When health checks began and ceased to fail within the last `age`, the oldest first.
         @root finding_changes(age: Duration) -> Vec<FindingChange>, fails "`Unsupported`.";
         /// The paths of the directories whose quotas have refused a change lately, and still would.
         full_quotas() -> Vec<String>, fails "`Unsupported`.";
-        /// The notes about the slowest and the failed calls that ended within `age`, at most an hour. Monitors may call this,
-        /// and the next one.
+        /// The spans of the slowest and the failed calls that ended within `age`, at most an hour. Monitors may call
+        /// this, and the next one.
         slow_calls(age: Duration) -> TrailNotes, fails "`Unsupported`.";
         /// All spans that are left of these traces.
-        calls_of_trails(trails: &[TrailId]) -> TrailNotes, fails "`InvalidInput` for more than 64 traces; `Unsupported`.";
+        calls_of_traces(trails: &[TrailId]) -> TrailNotes, fails "`InvalidInput` for more than 64 traces; `Unsupported`.";
         /// The state of the cluster as the leader sees it.
         cluster_status() -> ClusterStatusReply, fails "`Unavailable`.";
         /// The state of the cluster with its disks, silent masters and misplaced chunks. Older masters report only the
@@ -193,7 +193,7 @@ impl Admin {
         compare_states() -> StateComparison, fails "`Unsupported`.";
         /// Whom the cluster lets in, and who still comes without credentials.
         @root access_status() -> AccessStatus, fails "`Unsupported`.";
-        /// Issues an HTTPS certificate for these host names and addresses. Returns it and its authority's certificate,
+        /// Issues an HTTPS certificate for these host names and addresses. Returns it and its CA's certificate,
         /// in DER. `public_key` is an uncompressed P-256 point. Gateways may call this, too.
         @root certify_https(public_key: &[u8], names: &[String]) -> Vec<Vec<u8>>,
             fails "`InvalidInput` for a bad name, or if the cluster has no keys; `Unsupported`.";
@@ -259,12 +259,12 @@ impl Admin {
         /// master is upgraded.
         hold_version(hold: bool) -> u32,
             fails "`Unsupported` if all masters are too old; `Unavailable` if a silent master may still hold the version.";
-        /// Gives an open cluster its keys, and lets these chunkservers fetch a certificate. To prove its right,
+        /// Gives an unsecured cluster its keys, and lets these chunkservers fetch a certificate. To prove its right,
         /// the caller first creates the file that [`proof_path`](gfs_proto::access::proof_path) names for the
         /// random bytes `proof`, in a master's data directory.
         @root prepare_access(proof: &[u8], servers: &[ServerId]) -> (),
             fails "`PermissionDenied` without that file; `Unsupported`.";
-        /// Closes or opens the cluster, or changes how it is protected.
+        /// Secures the cluster, makes it unsecured, or changes how it is protected.
         change_access(change: AccessChange) -> (),
             fails "`InvalidInput` if the cluster has no keys, or somebody would be locked out; `Unsupported`.";
         /// Makes a user, and returns its token. The cluster keeps only a hash of it.

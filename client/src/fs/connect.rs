@@ -104,7 +104,7 @@ impl Connect {
         self.options.max_staleness = age;
         self
     }
-    /// Logs in with this token instead of a saved one. If the cluster replaces its certificate authority, this
+    /// Logs in with this token instead of a saved one. If the cluster rotates its CA, this
     /// connection keeps working, but the program's token becomes outdated. Prefer [`Connect::token_file`], which
     /// is updated.
     pub fn token(mut self, token: Token) -> Self {
@@ -161,7 +161,7 @@ impl Gfs {
     /// # }
     /// ```
     ///
-    /// A closed cluster wants a token. The client takes it from the file that `GFS_TOKEN_FILE` names, or else from
+    /// A secured cluster wants a token. The client takes it from the file that `GFS_TOKEN_FILE` names, or else from
     /// `~/.config/gfs/token` or `/etc/gfs/token`, where `gfs login` saves it.
     ///
     /// The connection belongs to the tokio runtime in which it is made, and can't be used after the end of that
@@ -169,7 +169,7 @@ impl Gfs {
     ///
     /// # Errors
     /// [`InvalidInput`](super::ErrorKind::InvalidInput) for a bad address or option,
-    /// [`PermissionDenied`](super::ErrorKind::PermissionDenied) without a valid token for a closed cluster,
+    /// [`PermissionDenied`](super::ErrorKind::PermissionDenied) without a valid token for a secured cluster,
     /// [`Unavailable`](super::ErrorKind::Unavailable) if no master answers in time.
     pub fn connect(masters: impl Into<Masters>) -> Connect {
         Connect {

@@ -141,8 +141,8 @@ impl Error {
     pub fn record_id(&self) -> Option<RecordId> {
         self.0.record
     }
-    /// The id under which the servers have noted the call: `gfs slow TRAIL` shows their notes. `None` if no server was
-    /// called. The text of the error ends with it if the cluster is at fault.
+    /// The trace id under which the servers have recorded the call: `gfs slow TRACE` shows their spans. `None` if no
+    /// server was called. The text of the error ends with it if the cluster is at fault.
     pub fn trail(&self) -> Option<TrailId> {
         self.0.trail
     }
@@ -243,7 +243,7 @@ impl Error {
         }
         self
     }
-    /// If the error is a refusal that names the entry at this path in another way, makes it name the path.
+    /// Puts the caller's path into a permission error.
     pub(super) fn with_refusal_of(mut self, path: &str) -> Self {
         if let ErrorSource::Cluster(Cause::Denied { what }) = &mut self.0.cause
             && let Some(reason) = reason_of_refusal(what, path)
@@ -386,7 +386,7 @@ impl fmt::Display for Error {
         }
         let is_fault =
             matches!(self.kind(), ErrorKind::Unavailable | ErrorKind::Damaged | ErrorKind::Internal);
-        self.0.trail.filter(|_| is_fault).map_or(Ok(()), |trail| write!(f, " (trail {trail})"))
+        self.0.trail.filter(|_| is_fault).map_or(Ok(()), |trail| write!(f, " (trace {trail})"))
     }
 }
 

@@ -25,7 +25,7 @@ pub enum DoorKind {
 pub struct Door(Gfs);
 
 impl Door {
-    /// Sets the release and commit that the doors of this process report.
+    /// Sets the release and commit that the gateways and mounts of this process report.
     pub fn set_release(release: &'static str) {
         RELEASE.get_or_init(|| release);
     }
@@ -56,7 +56,7 @@ impl Door {
         self.0.core().name_in_notes()
     }
 
-    /// Begins a request of this kind, with a new trail.
+    /// Begins a request of this kind, with a new trace.
     pub fn begin_request(&self, request: &'static str) -> Timing {
         Timing::of_request(&self.0.core().notebook, request)
     }
@@ -71,7 +71,7 @@ impl Door {
         self.0.core().notebook.request_counts()
     }
 
-    /// The notes of the slowest and the failed requests within this time.
+    /// The spans of the slowest and the failed requests within this time.
     pub fn worst(&self, age: Duration) -> Vec<TrailNote> {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         self.0.core().notebook.find(&pb::CallsRequest { age_ms, ..Default::default() }, &self.name())

@@ -22,7 +22,8 @@
 //! made its change, too.
 //!
 //! Each call names the [kinds](ErrorKind) of its errors. All calls can also fail with `Unavailable` if the cluster does not
-//! answer, `InvalidInput` for a bad path, `PermissionDenied` in a closed cluster, and `Unsupported` if the servers are too old for them.
+//! answer, `InvalidInput` for a bad path, `PermissionDenied` in a secured cluster, and `Unsupported` if the servers are
+//! too old for them.
 //!
 //! <!-- May use: `values`, `state`, `namespace`, `chunk`, `file`, `record`, `transfer`, `admin`, `connect`, `tree`. -->
 
@@ -163,7 +164,7 @@ impl Gfs {
     pub fn chunk_bytes(&self) -> ChunkBytes {
         self.core().chunk_bytes
     }
-    /// This client's identity at the masters, and whether the cluster is closed. Older masters count as open.
+    /// This client's identity at the masters, and whether the cluster is secured. Older masters count as unsecured.
     ///
     /// # Errors
     /// [`PermissionDenied`](ErrorKind::PermissionDenied) if the token is no longer valid.

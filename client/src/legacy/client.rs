@@ -368,8 +368,8 @@ impl Client {
         let (file, attributes) = self.core.open_with_exact_version(&source.into()).await?;
         file.copy_to(attributes, sink, progress).await
     }
-    /// Claims a directory: until the result is dropped, only this client can add names there. Returns `None` if
-    /// another client has claimed the directory.
+    /// Acquires the delegation of a directory: until the result is dropped, only this client can add names there.
+    /// Returns `None` if another client holds the delegation of the directory.
     #[deprecated(note = "use `Gfs::claim`")]
     pub async fn claim(&self, directory: EntryId) -> Result<Option<Claim>> {
         Ok(self.core.claim(directory).await?.map(|inner| Claim { inner }))

@@ -1,4 +1,4 @@
-//! The older calls for open files and claimed directories.
+//! The older calls for open files and delegated directories.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl File {
         Self { inner }
     }
 
-    /// Does the same as [`Claim::store`], also after the claim was dropped.
+    /// Does the same as [`Claim::store`], also after the delegation was dropped.
     #[deprecated(note = "use `fs::File::publish`")]
     pub async fn store_new(
         &self,
@@ -229,27 +229,28 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// The claimed directory.
+    /// The delegated directory.
     #[deprecated(note = "use `fs::Claim::directory`")]
     pub fn directory(&self) -> EntryId {
         self.inner.directory
     }
-    /// Whether the directory had no entries when it was claimed.
+    /// Whether the directory had no entries when it was delegated.
     #[deprecated(note = "use `fs::Claim::was_empty`")]
     pub fn was_empty(&self) -> bool {
         self.inner.was_empty
     }
-    /// Whether the claim still holds, and no other client is waiting to add a name.
+    /// Whether the delegation still holds, and no other client is waiting to add a name.
     #[deprecated(note = "use `fs::Claim::is_valid`")]
     pub fn is_valid(&self) -> bool {
         self.inner.is_valid()
     }
-    /// Waits until another client wants to add a name to the directory, or the claim is lost.
+    /// Waits until another client wants to add a name to the directory, or the delegation is lost.
     #[deprecated(note = "use `fs::Claim::wait_until_wanted`")]
     pub async fn wanted(&self) {
         self.inner.wait_until_wanted().await;
     }
-    /// Makes a file that the masters don't know before [`Claim::store`]. `None` if the claim is not valid any more.
+    /// Makes a file that the masters don't know before [`Claim::store`]. `None` if the delegation is not valid any
+    /// more.
     #[deprecated(note = "use `fs::Claim::create_unpublished`")]
     pub fn draw(&self, name: &str, changes: &Changes) -> Result<Option<(File, Attributes)>> {
         let created = self.inner.create_unpublished(name, changes)?;

@@ -14,7 +14,7 @@ impl Core {
             .await
     }
 
-    /// A wait is no slow operation, so it has no trail.
+    /// A wait is no slow operation, so it has no trace.
     #[gfs_proto::boxed]
     pub(crate) async fn read_events(&self, request: &pb::ReadEventsRequest) -> Result<pb::ReadEventsReply> {
         let ask = |master: Master| async move { master.events().read(request.clone()).await };

@@ -24,7 +24,8 @@ const _: () = assert!(10 * OLD_MARK_LASTS.as_millis() >= 13 * VALIDITY.as_millis
 const KEEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Core {
-    /// Asks once for a lock; `request` gets the session and the client's names here. A wait is no slow operation, so it has no trail.
+    /// Asks once for a lock; `request` gets the session and the client's names here. A wait is no slow operation, so it
+    /// has no trace.
     #[gfs_proto::boxed]
     pub(crate) async fn request_lock(&self, mut request: pb::LockRequest) -> Result<pb::LockReply> {
         request.process = this_process().unwrap_or_default();

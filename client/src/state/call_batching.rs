@@ -35,7 +35,7 @@ pub(crate) type Caller<Answer> = oneshot::Sender<Option<Answer>>;
 /// The requests of a group, and where their answers go.
 pub(crate) struct Group<Request, Answer> {
     pub(crate) requests: Vec<Request>,
-    /// The trail of each request, or 0.
+    /// The trace of each request, or 0.
     pub(crate) trails: Vec<u64>,
     pub(crate) callers: Vec<Caller<Answer>>,
     pub(crate) turn: Turn,
@@ -165,7 +165,7 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
             members.retain(|member| !member.caller.is_closed());
             let trace_of = |member: &Member<_, _>| member.timing.as_ref()?.trail();
             let trails = members.iter().map(|member| trace_of(member).map_or(0, TrailId::raw)).collect();
-            // The group's call has no trail of its own. Its time counts for each member.
+            // The group's call has no trace of its own. Its time counts for each member.
             let timing =
                 Timing::of_group(members.iter_mut().filter_map(|member| member.timing.take()).collect());
             let (requests, callers): (Vec<_>, _) =

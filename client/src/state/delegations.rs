@@ -1,4 +1,4 @@
-//! What a client knows about the directories that it has claimed.
+//! What a client knows about the directories that are delegated to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -20,15 +20,15 @@ pub(crate) enum DelegationState {
 #[derive(Debug, Default)]
 pub(crate) struct DelegatedDirectories {
     pub(crate) directories: BTreeMap<EntryId, watch::Sender<DelegationState>>,
-    /// Directories that are being claimed.
+    /// Directories whose delegation was requested.
     pub(crate) asked: BTreeSet<EntryId>,
     /// Directories to give back.
     pub(crate) returning: BTreeSet<EntryId>,
     /// Reserved ids that were not used yet.
     pub(crate) ids: Range<u64>,
-    /// The session that has the claims.
+    /// The session that has the delegations.
     pub(crate) session: u64,
-    /// Until when the claims are valid. After that, the masters let other clients add names.
+    /// Until when the delegations are valid. After that, the masters let other clients add names.
     pub(crate) until: Moment,
     /// Whether `renew_and_watch_delegations` runs. `is_returning`: whether `give_back_dropped_delegations` runs.
     pub(crate) is_watched: bool,
@@ -36,8 +36,8 @@ pub(crate) struct DelegatedDirectories {
 }
 
 impl DelegatedDirectories {
-    /// Extends the claims after the masters have answered a request that was sent at `sent`. If the claims had expired
-    /// before, they are lost: other clients may have added names.
+    /// Extends the delegations after the masters have answered a request that was sent at `sent`. If the delegations
+    /// had expired before, they are lost: other clients may have added names.
     pub(crate) fn extend_validity(&mut self, session: u64, sent: Moment, now: Moment) {
         if now >= self.until || session != self.session {
             self.mark_all_lost();

@@ -16,7 +16,8 @@ use crate::values::entry::Server;
 
 /// How long a location is kept.
 const LOCATION_LIFE: Duration = Duration::from_secs(60);
-/// How long a `ListedChunk` is cached. This is long, because renewing the chunk's passes needs the file id in it.
+/// How long a `ListedChunk` is cached. This is long, because renewing the chunk's access tokens needs the file id in
+/// it.
 const LISTED_LIFE: Duration = Duration::from_secs(24 * 3600);
 /// After a server has not answered, it is tried last for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
@@ -53,7 +54,7 @@ pub(crate) struct Lease {
     pub(crate) passes: Passes,
 }
 
-/// The file and passes of a [`crate::Chunk`] given to the caller. That public type has no fields for them.
+/// The file and chunk access tokens of a [`crate::Chunk`] given to the caller. That public type has no fields for them.
 #[derive(Clone, Debug)]
 pub(crate) struct ListedChunk {
     /// The chunk's file, if it is known.

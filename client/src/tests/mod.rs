@@ -53,7 +53,7 @@ async fn put(client: &Client, path: &str, bytes: &[u8]) -> Result<u64, TransferE
     client.put(bytes, path, PutOptions { replication: 0, replace: true }, |_| {}).await
 }
 
-/// Creates `count` files concurrently, and checks that all calls fail together when the client's patience
+/// Creates `count` files concurrently, and checks that all calls fail together when the client's timeout
 /// ends.
 async fn creations_give_up_together(client: &Client, count: u32) {
     let began = Instant::now();

@@ -288,7 +288,7 @@ async fn read_reports_damage_if_all_replicas_are_damaged() {
     assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error}");
     fake.with(|cluster| cluster.dead.clear());
 
-    // A replica may be repaired before the patience ends.
+    // A replica may be repaired before the timeout ends.
     let until = tokio::time::Instant::now() + Duration::from_secs(20);
     fake.judge(move |call, _| match call.contains(" read ") && tokio::time::Instant::now() < until {
         true => damaged(&mut true),

@@ -493,7 +493,7 @@ async fn failed_members_are_retried_until_the_timeout_ends() {
     });
     file.write_at(1, Bytes::from_static(b"b")).await.unwrap();
     assert_eq!(fake.with(|cluster| cluster.content("/a")), b"ab");
-    // If the failures never end, the client gets an error when its patience ends, not earlier.
+    // If the failures never end, the client gets an error when its timeout ends, not earlier.
     fake.judge(move |call, _| match call.contains(" write ") {
         true => Verdict::Refuse(Error::MemberFailed { handle, server }),
         false => Verdict::Go,

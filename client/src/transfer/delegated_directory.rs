@@ -1,5 +1,5 @@
-//! Claimed directories: as long as a client has claimed a directory, no other client can add names there. So the
-//! client can make a file before the masters know it (docs/develop/protocol.md, Claimed directories).
+//! Directory delegations: as long as a directory is delegated to a client, no other client can add names there. So the
+//! client can make a file before the masters know it (docs/develop/protocol.md, Directory delegations).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,7 @@ use crate::values::changes::{Changes, MoveOptions};
 
 /// Number of ids for new files that are reserved at once.
 const IDS: u32 = RESERVED_IDS_MAX / 4;
-/// When fewer reserved ids than this are left, the next claim request also reserves new ones.
+/// When fewer reserved ids than this are left, the next delegation request also reserves new ones.
 const IDS_LOW: u64 = IDS as u64 / 8;
 /// Pause after a failed call, before the next one.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -41,8 +41,8 @@ pub(crate) struct DirectoryDelegation {
 }
 
 impl Core {
-    /// Claims a directory: until the result is dropped, only this client can add names there. Returns `None` if
-    /// another client has claimed the directory.
+    /// Acquires the delegation of a directory: until the result is dropped, only this client can add names there.
+    /// Returns `None` if another client holds the delegation of the directory.
     pub(crate) async fn claim(self: &Arc<Self>, directory: EntryId) -> Result<Option<DirectoryDelegation>> {
         let core = self;
         if core.delegations_support.is_missing(core.now()) {
@@ -92,7 +92,7 @@ impl Core {
     }
 }
 
-/// Removes the directory from the pending claims when the claim request ends or is cancelled.
+/// Removes the directory from the pending delegations when the delegation request ends or is cancelled.
 struct PendingDelegation<'a> {
     core: &'a Core,
     directory: EntryId,
@@ -105,22 +105,22 @@ impl Drop for PendingDelegation<'_> {
 }
 
 impl DirectoryDelegation {
-    /// Whether the claim still holds, and no other client is waiting to add a name.
+    /// Whether the delegation still holds, and no other client is waiting to add a name.
     pub(crate) fn is_valid(&self) -> bool {
         *self.state.borrow() == DelegationState::Ours && self.core.now() < self.core.delegations.lock().until
     }
-    /// Waits until another client wants to add a name to the directory, or the claim is lost.
+    /// Waits until another client wants to add a name to the directory, or the delegation is lost.
     pub(crate) async fn wait_until_wanted(&self) {
         let mut state = self.state.clone();
-        // An error means that the claim is lost.
+        // An error means that the delegation is lost.
         if state.wait_for(|state| *state != DelegationState::Ours).await.is_err() {
-            tracing::trace!(directory = %self.directory, "the claim is over");
+            tracing::trace!(directory = %self.directory, "the delegation is over");
         }
     }
 
     /// Makes a file locally; [`OpenFile::publish_with_content_or_empty`] tells the masters later. The caller must
-    /// have seen, since the claim began, that the name is free. `None` if the claim is invalid or no reserved id
-    /// is left.
+    /// have seen, since the delegation began, that the name is free. `None` if the delegation is invalid or no reserved
+    /// id is left.
     pub(crate) fn create_unpublished(
         &self,
         name: &str,
@@ -195,7 +195,7 @@ impl OpenFile {
 impl Drop for DirectoryDelegation {
     fn drop(&mut self) {
         let mut delegations = self.core.delegations.lock();
-        // If the directory was claimed again meanwhile, leave the newer claim alone.
+        // If the directory was delegated again meanwhile, leave the newer delegation alone.
         let is_this = |state: &watch::Sender<DelegationState>| state.subscribe().same_channel(&self.state);
         if !delegations.directories.get(&self.directory).is_some_and(is_this) {
             return;
@@ -207,7 +207,7 @@ impl Drop for DirectoryDelegation {
 
 /// Gives a directory back in the background.
 fn give_back_in_background(delegations: &mut DelegatedDirectories, core: &Arc<Core>, directory: EntryId) {
-    // Without a tokio runtime the program is about to end. The claim then ends with the session.
+    // Without a tokio runtime the program is about to end. The delegation then ends with the session.
     if let Ok(runtime) = Handle::try_current() {
         delegations.returning.insert(directory);
         if !std::mem::replace(&mut delegations.is_returning, true) {
@@ -216,7 +216,7 @@ fn give_back_in_background(delegations: &mut DelegatedDirectories, core: &Arc<Co
     }
 }
 
-/// Gives back all directories whose claims were dropped.
+/// Gives back all directories whose delegations were dropped.
 async fn give_back_dropped_delegations(core: Weak<Core>) {
     loop {
         let Some(core) = core.upgrade() else { return };
@@ -236,7 +236,7 @@ async fn give_back_dropped_delegations(core: Weak<Core>) {
         };
         match core.sessions.change_once(core.timeout(), call).await {
             Ok(reply) => core.observe_rev(reply.rev),
-            // The end of the session has also ended its claims.
+            // The end of the session has also ended its delegations.
             Err(_) if !core.sessions.is_current(session) => {}
             Err(error) => {
                 tracing::debug!(%error, "can't give directories back");
@@ -249,7 +249,8 @@ async fn give_back_dropped_delegations(core: Weak<Core>) {
     }
 }
 
-/// Keeps the claims of a client valid, and notes which directories others want. Ends when there are no claims.
+/// Keeps the delegations of a client valid, and notes which directories others want. Ends when there are no
+/// delegations.
 async fn renew_and_watch_delegations(core: Weak<Core>) {
     loop {
         let Some(core) = core.upgrade() else { return };
@@ -281,13 +282,13 @@ async fn renew_and_watch_delegations(core: Weak<Core>) {
                     if let Some(state) = delegations.directories.get(&directory) {
                         state.send_replace(DelegationState::Wanted);
                     } else if !delegations.asked.contains(&directory) {
-                        // This client missed the reply that granted this claim. Give it back.
+                        // This client missed the reply that granted this delegation. Give it back.
                         give_back_in_background(&mut delegations, &core, directory);
                     }
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "can't keep claimed directories");
+                tracing::debug!(%error, "can't keep delegated directories");
                 if matches!(error, Error::SessionExpired { .. }) {
                     core.delegations.lock().mark_all_lost();
                 }

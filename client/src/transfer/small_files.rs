@@ -77,7 +77,7 @@ impl Core {
         options: &MoveOptions,
         content: &Bytes,
     ) -> Result<Option<Attributes>> {
-        // A file with a reserved id (claimed directory) can only be made this way, so try even if the masters
+        // A file with a reserved id (delegated directory) can only be made this way, so try even if the masters
         // seemed too old.
         let is_older = options.reserved.is_none() && self.drafts_support.is_missing(self.now());
         if is_older || content.len() > self.chunk_bytes.raw().min(DRAFT_BYTES_MAX) as usize {
@@ -116,7 +116,7 @@ impl Core {
         let draft = self.take_or_request_draft(&at, replication).await?;
         match self.fill_draft(draft, content).await {
             Err(Error::PassRefused { .. }) => {
-                // The spare drafts' passes are just as old, so they would be refused too.
+                // The spare drafts' access tokens are just as old, so they would be refused too.
                 self.spare_drafts.drop_all();
                 self.fill_draft(self.take_or_request_draft(&at, replication).await?, content).await
             }

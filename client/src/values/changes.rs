@@ -289,7 +289,7 @@ pub struct MoveOptions {
     pub(crate) source_condition: Option<Condition>,
     pub(crate) changes: Changes,
     pub(crate) length: Option<u64>,
-    /// The reserved id of a new file in a claimed directory.
+    /// The reserved id of a new file in a delegated directory.
     pub(crate) reserved: Option<EntryId>,
     /// Of a small file: the leader may replace a file, if it keeps its attributes.
     pub(crate) inherits: bool,

@@ -119,12 +119,12 @@ impl From<pb::ChunkLocation> for Chunk {
     }
 }
 
-/// The passes for the chunks of one answer of a master; none in an open cluster.
+/// The chunk access tokens for the chunks of one answer of a master; none in an unsecured cluster.
 #[derive(Debug, Default)]
 pub(crate) struct ChunkTokens(pub(crate) BTreeMap<ChunkHandle, Passes>);
 
 impl ChunkTokens {
-    /// Moves the passes out of these locations.
+    /// Moves the chunk access tokens out of these locations.
     pub(crate) fn take_from(chunks: &mut [pb::ChunkLocation]) -> Self {
         let with_chunk_tokens = chunks.iter_mut().filter(|chunk| !chunk.passes.is_empty());
         let take = |chunk: &mut pb::ChunkLocation| {

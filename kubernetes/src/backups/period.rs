@@ -1,4 +1,4 @@
-//! Tells the cluster how often a backup is due, so that a late one is a finding, and an alert.
+//! Tells the cluster how often a backup is due, so that a late one fails a health check, and raises an alert.
 
 use std::time::Duration;
 

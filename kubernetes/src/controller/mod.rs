@@ -94,7 +94,7 @@ async fn lead(context: &Context, disk: &Disk) {
     let mut topics = None;
     loop {
         let next = Instant::now() + PERIOD;
-        // The leader must answer. A master that has missed a renewal of the authority still takes the old token.
+        // The leader must answer. A master that has missed a CA rotation still takes the old token.
         if topics.is_some() && context.gfs.run(&["key", "list"]).await.is_ok() {
             sleep(LOGIN_PERIOD).await;
             continue;
@@ -109,7 +109,7 @@ async fn lead(context: &Context, disk: &Disk) {
 }
 
 async fn log_in(context: &Context, disk: &Disk) -> Result<()> {
-    // A token of an earlier authority would stay in the file beside the new one.
+    // A token of an earlier CA would stay in the file beside the new one.
     let file = context.scratch.join("controller.token");
     let new = context.scratch.join("login.token");
     tokio::fs::write(&new, "").await.map_err(Error::io(format!("write {}", new.display())))?;

@@ -16,7 +16,7 @@ use crate::release::Role;
 use crate::topic::{Context, Topic};
 use crate::{pods, secrets};
 
-/// A server with data that is unready for longer may have missed a renewal of the authority.
+/// A server with data that is unready for longer may have missed a CA rotation.
 const RESTART_TIME: SignedDuration = SignedDuration::from_secs(30);
 /// An invitation lasts a day, but operators can end it unnoticed. More frequent ones would push theirs out of the
 /// masters' list.

@@ -1,6 +1,6 @@
-//! Writes new authorities and masters into the tokens of volumes, which may be thousands.
+//! Writes new CAs and masters into the tokens of volumes, which may be thousands.
 //!
-//! A label on each Secret says for which authorities and masters its token was last brought up to date. So Kubernetes
+//! A label on each Secret says for which CAs and masters its token was last brought up to date. So Kubernetes
 //! finds the outdated ones, and a new leader goes on where the former has stopped.
 
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,6 +1,6 @@
 //! Tries a token, and brings it up to date.
 //!
-//! A token names the masters and their authorities. Clients rewrite their file when these change, but a Secret is
+//! A token names the masters and their CAs. Clients rewrite their file when these change, but a Secret is
 //! mounted read-only. So the controller lets `gfs whoami` rewrite a copy.
 
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::gfs::{Exit, Gfs};
 
 #[derive(Deserialize)]
 struct Identity {
-    /// Missing if the cluster is open, and has not taken the token.
+    /// Missing if the cluster is unsecured, and has not taken the token.
     kind: Option<String>,
 }
 

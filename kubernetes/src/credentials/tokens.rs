@@ -48,7 +48,7 @@ struct NewUser {
     token: String,
 }
 
-/// A token that the cluster has taken while it had this authority.
+/// A token that the cluster has taken while it had this CA.
 struct Checked {
     token: String,
     authority: String,

@@ -29,7 +29,7 @@ struct Written {
 
 impl Access {
     /// Keeps valid invitations in the files at `path`; never returns. Writes new ones when they are old or have been
-    /// ended, and when masters or authorities have changed.
+    /// ended, and when masters or CAs have changed.
     pub(crate) async fn keep_invitations(&self, path: &Path) {
         let mut written: Option<Written> = None;
         loop {

@@ -1,4 +1,4 @@
-//! Which authorities the connected programs know. A user's confirmation is not enough to finish a renewal: other
+//! Which CAs the connected programs know. A user's confirmation is not enough to finish a rotation: other
 //! programs may run with copies of the same token.
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ struct Program {
     token: Fingerprint,
     closed: CancellationToken,
     expires_at: Moment,
-    /// The newest authority in its saved token, in the last answer, and in the answer before that.
+    /// The newest CA in its saved token, in the last answer, and in the answer before that.
     saved: Fingerprint,
     told: Option<Fingerprint>,
     told_before: Option<Fingerprint>,
@@ -43,7 +43,7 @@ impl Program {
 }
 
 impl Programs {
-    /// Records a question, and the newest authority in its answer.
+    /// Records a question, and the newest CA in its answer.
     pub(crate) fn record(
         &mut self,
         origin: &Origin,
@@ -77,7 +77,7 @@ impl Programs {
         self.by_address.insert(address, program);
     }
 
-    /// The tokens of running programs that have not saved this authority. The value is true if one of them has had no
+    /// The tokens of running programs that have not saved this CA. The value is true if one of them has had no
     /// chance yet: a program that could save it says so with its next question.
     pub(crate) fn tokens_without(&self, authority: Fingerprint, now: Moment) -> BTreeMap<Fingerprint, bool> {
         let mut tokens = BTreeMap::new();

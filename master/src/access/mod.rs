@@ -49,7 +49,8 @@ pub(crate) struct Access {
     following: tokio::sync::Mutex<Option<Moment>>,
     /// The last report of each chunkserver; only the leader gets them.
     pub(crate) reports: Mutex<BTreeMap<ServerId, (pb::AccessReport, Moment)>>,
-    /// The current epoch of chunk passes (raising it revokes older passes), and when this master first saw it.
+    /// The current epoch of chunk access tokens (raising it revokes older ones), and when this master
+    /// first saw it.
     pass_epoch: Mutex<(u64, Moment)>,
     pub(crate) programs: Mutex<Programs>,
 }
@@ -122,7 +123,7 @@ impl Access {
         Ok(cache)
     }
 
-    /// The settings in this master's state; `None` in an open cluster.
+    /// The settings in this master's state; `None` in an unsecured cluster.
     pub(crate) fn settings(&self) -> Result<Option<Arc<AccessSettings>>> {
         Ok(self.current_cache()?.settings.clone())
     }
@@ -165,7 +166,7 @@ impl Access {
             .or(Ok(()))
     }
 
-    /// How long ago this master first saw `epoch`, the counter that is raised to revoke all older passes.
+    /// How long ago this master first saw `epoch`, the counter that is raised to revoke all older chunk access tokens.
     pub(crate) fn age_of_chunk_token_epoch(&self, epoch: u64) -> Duration {
         let now = self.environment.clock.moment();
         let mut seen = self.pass_epoch.lock();
@@ -256,8 +257,8 @@ impl Access {
     pub(crate) fn warn_if_open(&self) {
         if self.gate.mode() != Mode::Closed {
             tracing::warn!(
-                "this cluster is open: whoever reaches its ports can read and delete everything; `gfs access --help` shows \
-                 how to close it"
+                "this cluster is unsecured: whoever reaches its ports can read and delete everything; `gfs access --help` shows \
+                 how to secure it"
             );
         }
     }

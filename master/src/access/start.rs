@@ -1,5 +1,5 @@
 //! Sets up a master's `Gate` (its access control), and fetches a certificate with an invitation: its first one, or
-//! one of an authority that it has missed.
+//! one of a CA that it has missed.
 
 use std::io;
 use std::path::Path;
@@ -28,7 +28,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(2);
 const REMINDER: Duration = Duration::from_secs(30);
 
 impl Access {
-    /// Notices if this master has missed a renewal of the authority, and then fetches a certificate with the invitation
+    /// Notices if this master has missed a CA rotation, and then fetches a certificate with the invitation
     /// from `source`. Never returns. The network of `plain` shows no certificate.
     pub(crate) async fn keep_accepted(&self, source: &InvitationSource, plain: &Environment) {
         let mut warned_at = None;
@@ -46,7 +46,7 @@ impl Access {
                 tracing::warn!(
                     master,
                     %error,
-                    "another master has another authority: if this one has missed a renewal, save a new invitation \
+                    "another master has another CA: if this one has missed a CA rotation, save a new invitation \
                      (`gfs invite master`) in the file of its flag --invited FILE"
                 );
             }
@@ -91,7 +91,7 @@ fn new_master(masters: &[String]) -> Applicant {
 }
 
 /// Fetches the root group's certificate and policy for the master of a restored volume, if there is an invitation. So a
-/// backup from the time when the cluster was open gives a closed volume.
+/// backup from the time when the cluster was unsecured gives a secured volume.
 pub(crate) async fn enroll_restored_master(
     dir: &Path,
     root_masters: &[String],
@@ -134,7 +134,7 @@ pub(crate) async fn open_gate(
         access::enroll(&gate, environment, &applicant, Some(&invitation), &invitation.authorities).await
     };
     if !is_new {
-        // Try the invitation, as the cluster may have been closed, or its authority renewed, while this master was
+        // Try the invitation, as the cluster may have been secured, or its CA rotated, while this master was
         // down. If that fails, start anyway: the invitation may just be outdated.
         if let Ok(Some(invitation)) = source.load()
             && let Err(error) = enroll(invitation).await
@@ -155,7 +155,7 @@ pub(crate) async fn open_gate(
                     if matches!(error, Error::NotLoggedIn { .. }) {
                         let path = path.display();
                         Error::unavailable(format!(
-                            "the cluster is closed: save the output of `gfs invite master` in {path}"
+                            "the cluster is secured: save the output of `gfs invite master` in {path}"
                         ))
                     } else {
                         error

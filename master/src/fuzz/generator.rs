@@ -94,7 +94,7 @@ impl Generator {
     }
 }
 
-/// An opening for an empty state. It usually creates a cluster of a random level, with chunkservers s1 to s4.
+/// An opening for an empty state. It usually creates a cluster of a random cluster version, with chunkservers s1 to s4.
 pub(crate) fn random_cluster(dice: &mut Dice<'_>, view: &dyn View) -> Vec<Command> {
     let mut pick = Pick { dice, view, now: UnixMs::default(), sequence: 0, is_extreme: true };
     if pick.one_in(16) {

@@ -1,5 +1,6 @@
-//! When findings began and ended. Each master keeps the newest changes in the file `findings.jsonl` of its directory, a
-//! line of JSON for each. The file is only for people: it is not synced, and a line that can't be read is skipped.
+//! When health checks began and ceased to fail. Each master keeps the newest changes in the file `findings.jsonl` of
+//! its directory, a line of JSON for each. The file is only for people: it is not synced, and a line that can't be read
+//! is skipped.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -72,7 +73,7 @@ pub(crate) enum Unsaved {
 
 #[derive(Debug, Default)]
 pub(crate) struct HealthCheckHistory {
-    /// The findings that have begun and not ended.
+    /// The health checks that still fail.
     current: Vec<Finding>,
     changes: VecDeque<FindingChange>,
     /// How many of the newest changes are not in the file.
@@ -87,7 +88,7 @@ impl HealthCheckHistory {
         let mut bytes = Vec::new();
         match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(%error, "can't read the history of findings")
+                tracing::warn!(%error, "can't read the history of health checks")
             }
             Ok(_) | Err(_) => {}
         }
@@ -111,8 +112,8 @@ impl HealthCheckHistory {
         self.unsaved = (self.unsaved + 1).min(CHANGES_MAX);
     }
 
-    /// Takes the findings of this moment, and gives each that has no date that of its beginning. Returns what has changed.
-    /// Grey findings come and go with each restart of a server, and are not kept.
+    /// Takes the health checks that fail now, and gives each that has no date that of its beginning. Returns what has
+    /// changed. Grey health checks come and go with each restart of a server, and are not kept.
     pub(crate) fn update(&mut self, findings: &mut [Finding], now: UnixMs) -> Vec<FindingChange> {
         for finding in findings.iter_mut().filter(|finding| finding.since_ms == 0) {
             let known = self.current.iter().find(|known| known.is_same_fault(finding));
@@ -128,7 +129,7 @@ impl HealthCheckHistory {
         changes
     }
 
-    /// The findings that have begun and not ended.
+    /// The health checks that still fail.
     pub(crate) fn current(&self) -> &[Finding] {
         &self.current
     }

@@ -1,4 +1,4 @@
-//! What a master remembers for the overview of the cluster: traffic, the history of findings, and what others have
+//! What a master remembers for the overview of the cluster: traffic, the history of health checks, and what others have
 //! reported. Every master and shadow has it, so the next leader goes on with the same curves and dates. None of it is in
 //! the log. `plan/health_checks/` judges, and `service/admin/overview.rs` measures and answers.
 //!

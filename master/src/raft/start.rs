@@ -373,7 +373,7 @@ async fn make_cluster(
         propose_at_first_start(inner, Command::RaiseLevel { level: VOLUMES_LEVEL }, environment).await?;
         return propose_at_first_start(inner, Command::BecomeVolume { new }, environment).await;
     }
-    // Close the cluster before it serves its first call.
+    // Secure the cluster before it serves its first call.
     if config.access.closed {
         let change = crate::new_keys::prepare_with_new_keys(true, Vec::new())?;
         propose_at_first_start(inner, Command::RaiseLevel { level: LEVEL }, environment).await?;

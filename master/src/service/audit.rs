@@ -1,5 +1,5 @@
 //! What the audit log says about the calls of each service. Handlers add notes to their call, and one line is
-//! written when the call ends. An open cluster has no audit log, so no notes are formatted for its calls.
+//! written when the call ends. An unsecured cluster has no audit log, so no notes are formatted for its calls.
 
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
@@ -221,7 +221,7 @@ fn named_entries(command: &Command) -> NamedEntries {
     }
 }
 
-/// Notes, for the audit log and the trail, the index of the log entry that decided the call.
+/// Notes, for the audit log and the trace, the index of the log entry that decided the call.
 pub(super) fn note_index(index: LogIndex) {
     trail::with_timing(|timing| timing.set_index(index));
     with_call_notes(|notes| notes.index.store(index.raw(), Ordering::Relaxed));

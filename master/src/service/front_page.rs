@@ -1,4 +1,4 @@
-//! What a master offers to a browser: the overview of its cluster, as long as that is open.
+//! What a master offers to a browser: the overview of its cluster, as long as that is unsecured.
 
 use std::sync::Arc;
 use std::time::Duration;

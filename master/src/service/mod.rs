@@ -74,7 +74,7 @@ const REQUEST_BYTES_MAX: usize = 80 * 1024;
 const _: () = assert!(REQUEST_BYTES_MAX > EXTENDED_BYTES_MAX + EXTENDED_NAME_MAX + 2 * PATH_BYTES_MAX);
 /// Maximum number of concurrent HTTP/2 streams on one connection.
 const STREAMS_MAX: u32 = 4096;
-/// Maximum number of claimed directories that one call takes back from other clients. Then the caller must retry.
+/// Maximum number of delegated directories that one call takes back from other clients. Then the caller must retry.
 const RECALLS_MAX: usize = 4;
 /// How long a lookup waits until this master has applied the log up to the index that the client has seen.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -265,7 +265,7 @@ impl Service {
         self.propose(Some(parse_request_id(request)?), first_unacked, command).await
     }
 
-    /// Proposes a command. If it would add a name to a directory that another client has claimed, first asks that
+    /// Proposes a command. If it would add a name to a directory that is delegated to another client, first asks that
     /// client to give the directory back. If it would make a file immutable, first revokes the file's leases.
     async fn propose(
         &self,
@@ -366,8 +366,8 @@ impl Service {
         messages::convert::check_cluster(self.node.cluster(), theirs)
     }
 
-    /// Checks that this master leads, and that the cluster has this version. Each proposal checks its own level, so
-    /// this is only for calls that do other work first.
+    /// Checks that this master leads, and that the cluster has this version. Each proposal checks its own cluster
+    /// version, so this is only for calls that do other work first.
     async fn require_leader_at_version(&self, version: u32) -> Result<()> {
         self.leader.require_leadership()?;
         self.node.require_level(version).await

@@ -50,7 +50,8 @@ impl Monitored for Service {
             gauge!("gfs_master_leads").set(gauge_value(leads.into()));
             match measured {
                 Some(measured) => update_cluster_metrics(&measured),
-                // A former leader must not go on showing its findings. Each master knows whether it reaches a leader.
+                // A former leader must not go on showing its health checks. Each master knows whether it reaches a
+                // leader.
                 None if self.reaches_leader() => update_health_check_metrics(&[]),
                 None => update_health_check_metrics(&[Finding::new(Light::NoLeader, Color::Red, "")]),
             }
@@ -98,7 +99,7 @@ impl Service {
     }
 }
 
-/// For each kind of finding, its worst color: 0 green, 1 grey, 2 yellow, 3 red.
+/// For each kind of health check, its worst color: 0 green, 1 grey, 2 yellow, 3 red.
 fn update_health_check_metrics(findings: &[Finding]) {
     for light in Light::ALL {
         let worst = findings.iter().filter(|finding| finding.is(*light)).map(|finding| finding.color).max();

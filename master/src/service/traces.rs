@@ -1,4 +1,4 @@
-//! The service `Trails`: keeps what clients tell, and collects notes for `gfs slow`.
+//! The service `Trails`: keeps what clients tell, and collects spans for `gfs slow`.
 
 mod told;
 
@@ -15,7 +15,7 @@ pub(crate) use told::{ReportingInterface, Told};
 
 use super::{Answer, Service};
 
-/// Maximum number of notes in an answer.
+/// Maximum number of spans in an answer.
 const NOTES_MAX: usize = 2000;
 
 #[tonic::async_trait]
@@ -31,7 +31,7 @@ impl pb::trails_server::Trails for Service {
         let request = request.into_inner();
         if request.trails.len() > TRAILS_ASKED_MAX {
             let (size, limit) = (request.trails.len() as u64, TRAILS_ASKED_MAX as u64);
-            return Err(Error::TooLarge { what: "the list of trails".into(), size, limit }.into());
+            return Err(Error::TooLarge { what: "the list of traces".into(), size, limit }.into());
         }
         let mut reply = pb::CallsReply { name: self.node.id().name().to_string(), ..Default::default() };
         if request.relay {

@@ -110,7 +110,7 @@ impl MasterConfig {
 /// The access control options with which a master is started.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AccessConfig {
-    /// Whether the cluster starts closed. Used only when this master creates a new cluster.
+    /// Whether the cluster starts secured. Used only when this master creates a new cluster.
     pub closed: bool,
     /// Where to get the invitation for joining a cluster that has keys.
     pub invitation: InvitationSource,

@@ -92,7 +92,7 @@ pub(crate) async fn check_no_cluster_at_address(
     }
     let Some(ExistingCluster { cluster, server }) = found else { return Ok(()) };
     let cluster =
-        cluster.map_or_else(|| "a closed cluster".to_owned(), |cluster| format!("cluster {cluster}"));
+        cluster.map_or_else(|| "a secured cluster".to_owned(), |cluster| format!("cluster {cluster}"));
     Err(Error::bad_argument(format!(
         "a cluster exists already: {server} belongs to {cluster}, which has a master at {address}. If the disk of this \
          master is not mounted, mount it. If its data is lost, start it with --join and the address of another master instead \

@@ -52,7 +52,7 @@ impl<'a> Change<'a> {
     pub(crate) fn with_client(self, client: Option<ClientId>) -> Self {
         Self { client, ..self }
     }
-    /// Lets claims hold against this command of the leader, as against a client that has none.
+    /// Lets delegations hold against this command of the leader, as against a client that has none.
     pub(crate) fn respect_delegations(&mut self) {
         self.client.get_or_insert_default();
     }
@@ -171,7 +171,7 @@ impl<'a> Change<'a> {
             Some(())
         })
     }
-    /// Sets which session has claimed a directory; `None` ends the claim.
+    /// Sets which session holds the delegation of a directory; `None` ends the delegation.
     pub(crate) fn put_or_remove_delegation(&mut self, directory: EntryId, client: Option<ClientId>) {
         match client {
             Some(client) => {
@@ -349,7 +349,7 @@ impl<'a> Change<'a> {
     /// it permanently.
     pub(crate) fn detach_entry(&mut self, entry: &Entry) {
         match &entry.place {
-            // `take_file_version` removes the rows of an edition.
+            // `take_file_version` removes the rows of a file version.
             Place::Root {} | Place::Edition { .. } => {}
             Place::In { parent, name } => {
                 self.remove_name(*parent, name);

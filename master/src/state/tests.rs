@@ -37,7 +37,7 @@ fn check(script: &str, expected: Expect) {
     run(World::with_servers(), script, &expected);
 }
 
-/// Like [`check`], at level 2; the first line is at log index 8.
+/// Like [`check`], at cluster version 2; the first line is at log index 8.
 fn check_at_cluster_version_2(script: &str, expected: Expect) {
     run(World::with_attributes(), script, &expected);
 }

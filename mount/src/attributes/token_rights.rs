@@ -17,7 +17,7 @@ const NOBODY: u32 = 65_534;
 
 #[derive(Debug)]
 pub(crate) enum Rights {
-    /// No restrictions: the cluster is open, or the token is exempt from permission checks.
+    /// No restrictions: the cluster is unsecured, or the token is exempt from permission checks.
     Full,
     User(User),
     /// A host token that may not act for root.

@@ -75,7 +75,7 @@ struct CachedAttributes {
 struct CachedNames {
     /// When a master was asked.
     asked: Instant,
-    /// The listing has all names that existed at this time. If the directory has been claimed since then or
+    /// The listing has all names that existed at this time. If the directory has been delegated since then or
     /// earlier, no other host can have added a name.
     current: Instant,
     /// `None` while the answer is awaited.
@@ -161,12 +161,13 @@ impl DirectoryCache {
         }
     }
 
-    /// Notes that a directory was empty when this mount claimed it. `asked` is the time before the master was asked.
+    /// Notes that a directory was empty when it was delegated to this mount. `asked` is the time before the master was
+    /// asked.
     pub(crate) fn record_empty_delegation(&self, directory: EntryId, asked: Instant, delegated: Instant) {
         let names = CachedNames { asked, current: delegated, entries: Some(BTreeMap::new()), end: None };
         self.0.lock().directory_mut(directory, asked).names = Some(names);
     }
-    /// Whether a name certainly doesn't exist in a directory that this mount claimed at the time `claimed`.
+    /// Whether a name certainly doesn't exist in a directory that was delegated to this mount at the time `delegated`.
     pub(crate) fn is_free(
         &self,
         (directory, name): (EntryId, &str),

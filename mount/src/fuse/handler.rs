@@ -627,7 +627,7 @@ impl Filesystem for FuseHandler {
                 if ino == INodeNo::ROOT {
                     return tree.files.save_all().await;
                 }
-                // Only new files in claimed directories need saving: other changes of names are already durable.
+                // Only new files in delegated directories need saving: other changes of names are already durable.
                 tree.files.announce_new_files(Some(tree.view.entry_id(ino))).await;
                 Ok(())
             };

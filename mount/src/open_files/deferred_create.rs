@@ -1,4 +1,4 @@
-//! Files that this mount has made in claimed directories, and that the masters don't know yet.
+//! Files that this mount has made in delegated directories, and that the masters don't know yet.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -15,8 +15,8 @@ use crate::open_files::inode::Inode;
 pub(crate) struct UnannouncedFile {
     pub(crate) directory: EntryId,
     pub(crate) name: String,
-    /// Keeps the directory claimed until the first attempt to create this file at the masters. A failed attempt
-    /// releases the claim too, so that other hosts don't wait.
+    /// Keeps the directory delegated until the first attempt to create this file at the masters. A failed attempt
+    /// releases the delegation too, so that other hosts don't wait.
     pub(crate) delegation: Mutex<Option<Arc<Claim>>>,
     /// The attributes that the program has given the file.
     pub(crate) update: AttributeUpdate,

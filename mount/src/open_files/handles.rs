@@ -28,7 +28,7 @@ use crate::open_files::visible_attributes::AttributeReport;
 use crate::open_files::write_buffer::{WriteBuffer, WriteLimits};
 use crate::options::MountOptions;
 
-/// A file made in a claimed directory is created at the masters after this time, even if it is still open.
+/// A file made in a delegated directory is created at the masters after this time, even if it is still open.
 const ANNOUNCED_AFTER: Duration = Duration::from_millis(500);
 /// Maximum number of files to remember that were written and closed in the last second.
 const CLOSED_MAX: usize = 10_000;

@@ -1,4 +1,4 @@
-//! Makes files, directories and links. Files in a claimed directory are made without waiting for the masters.
+//! Makes files, directories and links. Files in a delegated directory are made without waiting for the masters.
 
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -62,7 +62,8 @@ impl Tree {
         }
     }
 
-    /// Creates a file in a claimed directory, without waiting for the masters. Returns `None` if that is not possible.
+    /// Creates a file in a delegated directory, without waiting for the masters. Returns `None` if that is not
+    /// possible.
     async fn try_create_locally(
         &self,
         at: (EntryId, &str),
@@ -94,13 +95,13 @@ impl Tree {
         Ok(Some((self.to_kernel_entry(report.entry, Validity::both(FRESH)), handle)))
     }
 
-    /// Claims a directory, until another host wants to add names or no more files are made there.
+    /// Acquires the delegation of a directory, until another host wants to add names or no more files are made there.
     async fn claim(self: Arc<Self>, directory: EntryId) {
         let asked = Instant::now();
         let delegation = match self.fs.claim(directory).await {
             Ok(Some(delegation)) => Arc::new(delegation),
             Ok(None) => return,
-            Err(error) => return tracing::debug!(%directory, %error, "can't claim a directory"),
+            Err(error) => return tracing::debug!(%directory, %error, "can't get a directory delegation"),
         };
         let delegated = Instant::now();
         if delegation.was_empty() {
@@ -108,12 +109,12 @@ impl Tree {
         } else {
             self.directory_cache().begin_listing(directory, delegated);
             if let Err(error) = self.fetch_and_cache_listing(directory, delegated).await {
-                tracing::debug!(%directory, ?error, "can't list a claimed directory");
+                tracing::debug!(%directory, ?error, "can't list a delegated directory");
             }
         }
         self.delegations.insert(&delegation, delegated);
         self.delegations.release_when_wanted_or_idle(&delegation).await;
-        // Each file that the masters don't know yet keeps the claim alive, so create these files at the masters.
+        // Each file that the masters don't know yet keeps the delegation alive, so create these files at the masters.
         self.files.announce_new_files(Some(directory)).await;
     }
 

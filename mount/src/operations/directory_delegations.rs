@@ -1,5 +1,5 @@
-//! Directories that this mount has claimed, because programs make many files there. The mount answers at once when a
-//! program makes a file in such a directory, and tells the masters when the program closes the file.
+//! Directories that are delegated to this mount, because programs make many files there. The mount answers at once when
+//! a program makes a file in such a directory, and tells the masters when the program closes the file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use gfs_client::fs::{Claim, EntryId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A directory is claimed when this many files were created in it within [`PERIOD`]. One file is enough if the
+/// A directory is delegated when this many files were created in it within [`PERIOD`]. One file is enough if the
 /// directory itself was just created.
 const FILES: u32 = 3;
 const PERIOD: Duration = Duration::from_secs(1);
-/// For this long after a directory's creation, one new file is enough to claim it.
+/// For this long after a directory's creation, one new file is enough to request the delegation.
 const NEW: Duration = Duration::from_secs(10);
-/// The claim on a directory is released when no file was created there for this time.
+/// The delegation of a directory is released when no file was created there for this time.
 const IDLE: Duration = Duration::from_secs(5);
-/// After another host has asked for a claim to end, the directory is not claimed again for this time.
+/// After another host has asked for a delegation to end, the directory is not delegated again for this time.
 const PAUSE: Duration = Duration::from_secs(30);
-/// Maximum number of directories to claim at a time.
+/// Maximum number of delegations at a time.
 const DELEGATIONS_MAX: usize = 1000;
 /// Maximum number of directories to remember.
 const DIRECTORIES_MAX: usize = 2 * DELEGATIONS_MAX;
@@ -38,7 +38,7 @@ struct DirectoryActivity {
     /// Number of files made since `counted`.
     files: u32,
     counted: Instant,
-    /// The directory is not claimed before this time.
+    /// The directory is not delegated before this time.
     not_before: Instant,
 }
 
@@ -54,7 +54,7 @@ impl Delegations {
         evict_unclaimed(&mut directories);
         directories.insert(id, DirectoryActivity { files: FILES, ..DirectoryActivity::new(now) });
     }
-    /// Notes that a program makes a file. Returns whether to claim the directory now.
+    /// Notes that a program makes a file. Returns whether to request the delegation now.
     pub(crate) fn count_file_and_check_delegation_due(&self, directory: EntryId, now: Instant) -> bool {
         let mut directories = self.0.lock();
         evict_unclaimed(&mut directories);
@@ -69,13 +69,13 @@ impl Delegations {
         known.files += 1;
         let is_due = known.files >= FILES && known.delegation.is_none() && known.not_before <= now && is_room;
         if is_due {
-            // Block a second claim request while the masters' answer to this one is pending.
+            // Block a second delegation request while the masters' answer to this one is pending.
             known.not_before = now + PAUSE;
         }
         is_due
     }
 
-    /// The claim on a directory, if there is one, and since when it is valid.
+    /// The delegation of a directory, if there is one, and since when it is valid.
     pub(crate) fn find(&self, directory: EntryId, now: Instant) -> Option<(Arc<Claim>, Instant)> {
         let mut directories = self.0.lock();
         let known = directories.get_mut(&directory)?;
@@ -83,7 +83,7 @@ impl Delegations {
         known.used = now;
         Some(delegation)
     }
-    /// Since when this mount has claimed a directory, if it has.
+    /// Since when this mount has held the delegation of a directory, if it has.
     pub(crate) fn delegated_since(&self, directory: EntryId) -> Option<Instant> {
         let directories = self.0.lock();
         let (delegation, since) = directories.get(&directory)?.delegation.as_ref()?;
@@ -94,14 +94,14 @@ impl Delegations {
         let known = directories.entry(delegation.directory()).or_insert_with(|| DirectoryActivity::new(now));
         known.delegation = Some((delegation.clone(), now));
     }
-    /// Stops creating files under a directory's claim. The claim itself ends later, when the directory is idle or
-    /// another host needs it.
+    /// Stops creating files under a directory's delegation. The delegation itself ends later, when the directory is
+    /// idle or another host needs it.
     pub(crate) fn stop_using(&self, directory: EntryId) {
         if let Some(known) = self.0.lock().get_mut(&directory) {
             known.delegation = None;
         }
     }
-    /// Waits until another host needs the claimed directory, or it becomes idle. Then forgets the claim.
+    /// Waits until another host needs the delegated directory, or it becomes idle. Then forgets the delegation.
     pub(crate) async fn release_when_wanted_or_idle(&self, delegation: &Claim) {
         let is_wanted = loop {
             if tokio::time::timeout(IDLE, delegation.wait_until_wanted()).await.is_ok() {
@@ -120,7 +120,7 @@ impl Delegations {
     }
 }
 
-/// Forgets the directories that are not claimed if there are too many.
+/// Forgets the directories that are not delegated if there are too many.
 fn evict_unclaimed(directories: &mut Directories) {
     if directories.len() >= DIRECTORIES_MAX {
         directories.retain(|_, known| known.delegation.is_some());

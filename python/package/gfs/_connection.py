@@ -72,7 +72,7 @@ class Gfs(VersionCalls):
         window: MiB in flight for each stream, 1 to 64.
         host: This machine's address as its chunkserver uses it. Replicas there are read first.
         max_staleness: How many seconds old the answer to a lookup may be. Above 0, shadows answer too.
-        token_file: The file with the token for a closed cluster. By default `GFS_TOKEN_FILE`, or the files
+        token_file: The file with the token for a secured cluster. By default `GFS_TOKEN_FILE`, or the files
             in which `gfs login` saves it.
         token: The token itself, in place of a file. A pickle of the connection contains it.
         acting_for: With the token of a gateway: the user as whom all calls are made.

@@ -44,7 +44,7 @@ class Error(OSError):
     """The id of the record that `Log.append` could not append. Repeat the call with this id."""
 
     trail: str | None = None
-    """The id under which the servers have noted the call: `gfs slow TRAIL` shows their notes."""
+    """The trace id of the call: `gfs slow TRACE` shows the spans that the servers have recorded."""
 
     def __init__(self, message: str, path: str | None = None) -> None:
         super().__init__(self._errno, message, path)

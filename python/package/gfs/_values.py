@@ -80,7 +80,7 @@ class Changes(TypedDict, total=False):
     """The keywords that set attributes. `Gfs.change` takes them, and so do the calls that make an entry."""
 
     permissions: int
-    """For example `0o640`. A closed cluster enforces permissions and owners."""
+    """For example `0o640`. A secured cluster enforces permissions and owners."""
     owner: int
     group: int
     modified: datetime

@@ -13,7 +13,7 @@ use crate::data::authorization::{NEWCOMERS_MAX, REFUSED_MAX, UNPROVED_MAX};
 
 const ROOT: [u8; 32] = [7; 32];
 const EPOCH: u64 = 10;
-/// The version of drafts, so that one pass can serve for all kinds of frames.
+/// The version of drafts, so that one chunk access token can serve for all kinds of frames.
 const FIRST: ChunkVersion = ChunkVersion::NONE.next();
 const REQUESTS: [Kind; 9] = {
     use Kind::{Append, Apply, Committed, Draft, Fetch, Outcome, Push, Read, Write};
@@ -41,7 +41,8 @@ fn terms(right: Right) -> Terms {
     Terms { epoch: EPOCH, handle: CHUNK, version: FIRST, right }
 }
 
-/// A pass that the cluster with this root key has made for this server, whose holder takes it for one of server 1.
+/// A chunk access token that the cluster with this root key has made for this server, whose holder takes it for one of
+/// server 1.
 fn chunk_token_of(root: &[u8], server: u64, terms: Terms) -> Passes {
     let servers = [pb::Replica { server, ..Default::default() }];
     let pass = PassIssuer::new(root).issue(terms, &servers, pb::Transport::Tls).remove(0);
@@ -255,7 +256,7 @@ async fn secured_server_greets_with_a_number_only() {
     let old = pb::HelloMeta { server: 9, ..Default::default() };
     assert_eq!(Caller::connect(&data, None, old).await.greeting, Err(closed_error()));
 
-    // A client that was not told that this is the wrong server is not served when the cluster opens.
+    // A client that was not told that this is the wrong server is not served when the cluster becomes unsecured.
     let mut misdirected = Caller::connect(&data, TLS, pb::HelloMeta { server: 9, ..hello() }).await;
     handler.gate.set_policy(policy(Mode::Prepared)).await.unwrap();
     assert_eq!(misdirected.send(Kind::Read, &Passes::default()).await, Verdict::Ended);

@@ -1,4 +1,4 @@
-//! The processes and the notes of all groups. These calls need no leader of a volume, so they use no session.
+//! The processes and the spans of all groups. These calls need no leader of a volume, so they use no session.
 
 use std::time::Duration;
 

@@ -25,9 +25,9 @@ use crate::values::attributes::Attributes;
 /// An open file. Clones refer to the same file, and calls may run at the same time. It is the same file after it was
 /// renamed.
 ///
-/// A file that was deleted or replaced stays readable while it is in the trash; in a closed cluster only for its owner.
-/// Otherwise a read fails with [`Changed`](ErrorKind::Changed) if another file has the name ([`Error::is_replaced`]), and
-/// with [`NotFound`](ErrorKind::NotFound) if none has. [`File::hold`] prevents both.
+/// A file that was deleted or replaced stays readable while it is in the trash; in a secured cluster only for its
+/// owner. Otherwise a read fails with [`Changed`](ErrorKind::Changed) if another file has the name
+/// ([`Error::is_replaced`]), and with [`NotFound`](ErrorKind::NotFound) if none has. [`File::hold`] prevents both.
 #[derive(Clone, Debug)]
 pub struct File {
     pub(in crate::fs) inner: OpenFile,
@@ -71,7 +71,7 @@ impl File {
     }
 
     /// The attributes that the file had when it was opened. `None` for a [`NewFile`](crate::fs::NewFile), and if the file was
-    /// opened by its id or in a claimed directory.
+    /// opened by its id or in a delegated directory.
     pub fn seen(&self) -> Option<&Attributes> {
         self.seen.as_deref()
     }

@@ -1,4 +1,4 @@
-//! Claimed directories, in which a client makes files before the masters know them.
+//! Delegated directories, in which a client makes files before the masters know them.
 
 use crate::fs::{Attributes, Changes, Content, EntryId, Error, File, Gfs, Result, run_change};
 use crate::transfer::delegated_directory::DirectoryDelegation;
@@ -14,8 +14,8 @@ pub struct Claim {
 }
 
 impl Gfs {
-    /// Claims a directory, to make many small files there with one request each. Returns `None` if another client has
-    /// claimed it.
+    /// Acquires the delegation of a directory, to make many small files there with one request each. Returns `None` if
+    /// another client holds the delegation.
     ///
     /// # Errors
     /// [`NotFound`](crate::fs::ErrorKind::NotFound), [`Unsupported`](crate::fs::ErrorKind::Unsupported).
@@ -28,25 +28,25 @@ impl Gfs {
 }
 
 impl Claim {
-    /// The claimed directory.
+    /// The delegated directory.
     pub fn directory(&self) -> EntryId {
         self.inner.directory
     }
-    /// Whether the directory had no entries when it was claimed.
+    /// Whether the directory had no entries when it was delegated.
     pub fn was_empty(&self) -> bool {
         self.inner.was_empty
     }
-    /// Whether the claim still holds, and no other client is waiting to add a name.
+    /// Whether the delegation still holds, and no other client is waiting to add a name.
     pub fn is_valid(&self) -> bool {
         self.inner.is_valid()
     }
-    /// Waits until another client wants to add a name to the directory, or the claim is lost.
+    /// Waits until another client wants to add a name to the directory, or the delegation is lost.
     pub async fn wait_until_wanted(&self) {
         self.inner.wait_until_wanted().await;
     }
 
-    /// Makes a file locally; [`File::publish`] tells the masters later. The caller must have seen, since the claim
-    /// began, that the name is free. Returns `None` if the claim is not valid, or no reserved file id is left.
+    /// Makes a file locally; [`File::publish`] tells the masters later. The caller must have seen, since the delegation
+    /// began, that the name is free. Returns `None` if the delegation is not valid, or no reserved file id is left.
     ///
     /// # Errors
     /// [`InvalidInput`](crate::fs::ErrorKind::InvalidInput) if the name is not allowed.
@@ -61,12 +61,12 @@ impl Claim {
 
 impl File {
     /// Gives a file from [`Claim::create_unpublished`] its name, attributes and content in one step, also after the
-    /// claim was dropped. If the content is too long for that, or a chunkserver fails, the file is made empty: the
+    /// delegation was dropped. If the content is too long for that, or a chunkserver fails, the file is made empty: the
     /// length in the result shows this.
     ///
     /// # Errors
-    /// [`AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if the claim was lost, and another client has used the name;
-    /// [`Full`](crate::fs::ErrorKind::Full).
+    /// [`AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if the delegation was lost, and another client has used
+    /// the name; [`Full`](crate::fs::ErrorKind::Full).
     pub async fn publish(
         &self,
         directory: EntryId,

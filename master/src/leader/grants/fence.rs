@@ -14,7 +14,7 @@ use crate::leader::shared::interfaces::SoftState;
 use crate::state::{Chunk, PendingGrant};
 
 /// Pause before repeating an exclusion that was not acknowledged; it doubles each time. The first pauses are short,
-/// because the watcher of a killed server reports its end within milliseconds.
+/// because the crash reporter of a killed server reports its end within milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 

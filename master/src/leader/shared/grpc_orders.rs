@@ -20,7 +20,8 @@ use super::interfaces::{Orders, Reply, ServerAddress};
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of requests for which a chunkserver syncs no file.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the leader waits for notes: a client waits [`REQUEST_TIMEOUT`](gfs_proto::leader::REQUEST_TIMEOUT) for those of all.
+/// How long the leader waits for spans: a client waits [`REQUEST_TIMEOUT`](gfs_proto::leader::REQUEST_TIMEOUT) for
+/// those of all.
 const NOTES_TIMEOUT: Duration = Duration::from_millis(1200);
 
 type Client = ChunkserverClient<TrailedChannel>;

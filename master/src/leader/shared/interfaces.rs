@@ -114,7 +114,7 @@ pub(crate) trait Orders: Send + Sync {
         request: pb::InspectReplicaRequest,
     ) -> Reply<'_, pb::InspectReplicaReply>;
     fn probe(&self, to: ServerAddress, request: pb::ProbeRequest) -> Reply<'_, ()>;
-    /// The server's notes. `None` if its release keeps none.
+    /// The server's spans. `None` if its release keeps none.
     fn calls(&self, to: ServerAddress, request: pb::CallsRequest) -> Reply<'_, Option<pb::CallsReply>>;
 }
 

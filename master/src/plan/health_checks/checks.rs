@@ -1,4 +1,4 @@
-//! Findings of the masters' checks of themselves, and about backups.
+//! Health checks about the masters' self-checks, and about backups.
 
 use gfs_proto::id::MasterId;
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};

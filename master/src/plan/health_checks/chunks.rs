@@ -1,4 +1,4 @@
-//! Findings about chunks: whether all data is there, and how safe it is.
+//! Health checks about chunks: whether all data is there, and how safe it is.
 
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 use gfs_proto::text::{count_of, show_count};

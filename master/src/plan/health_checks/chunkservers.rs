@@ -1,4 +1,4 @@
-//! Findings about chunkservers, their disks and their space.
+//! Health checks about chunkservers, their disks and their space.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub(super) fn judge(overview: &ClusterOverview, facts: &Facts, found: &mut Found
     }
 }
 
-/// The silent servers of a rack are one finding, because they tend to have one cause.
+/// The silent servers of a rack are one failed health check, because they tend to have one cause.
 fn judge_silence(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
     let mut racks: BTreeMap<&str, Vec<&ChunkserverOverview>> = BTreeMap::new();
     for server in overview.chunkservers.iter().filter(|server| !server.alive) {

@@ -1,4 +1,5 @@
-//! Findings about gateways and mounts. They describe themselves, and any token can lie there, so none of these is red.
+//! Health checks about gateways and mounts. They describe themselves, and any token can lie there, so none of these is
+//! red.
 
 use gfs_proto::overview::{Color, Finding, Light};
 use gfs_proto::text::count_of;
@@ -15,7 +16,8 @@ pub(super) fn judge(facts: &Facts, found: &mut Found) {
                 "{} failed at the gateway {name} in the last five minutes.",
                 count_of(door.recent_errors, "request")
             );
-            let advice = "Mend the other findings first. This lists the slow and the failed requests:";
+            let advice =
+                "Fix the other failed health checks first. This lists the slow and the failed requests:";
             found.add(
                 Finding::new(Light::GatewayErrors, Color::Yellow, text)
                     .about(subject)

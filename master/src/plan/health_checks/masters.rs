@@ -1,4 +1,4 @@
-//! Findings about the masters and the leader's background work.
+//! Health checks about the masters and the leader's background work.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Turns what the leader has measured into findings: what is wrong, and what to do (docs/develop/decisions/0044). Every token
-//! may read them, so they name no users, and no paths but those of volumes.
+//! Turns what the leader has measured into health checks: what is wrong, and what to do (docs/develop/decisions/0044).
+//! Every token may read them, so they name no users, and no paths but those of volumes.
 //!
 //! May use: nothing beside it.
 
@@ -30,7 +30,7 @@ pub(crate) use volumes::figures::calls_at_masters;
 pub(crate) use volumes::{HeardVolume, ServedVolume};
 pub(crate) use webhooks::WebhookFacts;
 
-/// Maximum number of findings of one kind. One more counts the rest.
+/// Maximum number of failed health checks of one kind. One more counts the rest.
 const PER_KIND_MAX: usize = 10;
 /// The subject of that one.
 const OTHERS: &str = "others";
@@ -61,7 +61,7 @@ pub(crate) struct Facts {
     pub(crate) volumes: Vec<HeardVolume>,
     /// In the root group: the volumes that only chunkservers know.
     pub(crate) unlisted_volumes: Vec<Volume>,
-    /// In a root group with volumes: the findings before this overview, which may be those of another leader.
+    /// In a root group with volumes: the health checks before this overview, which may be those of another leader.
     pub(crate) earlier: Vec<Finding>,
     /// `None` in the root group.
     pub(crate) served_volume: Option<ServedVolume>,
@@ -82,7 +82,8 @@ impl Facts {
     }
 }
 
-/// Adds the findings to an overview, and what follows from them: the colors of its servers, and what may fail next.
+/// Adds the health checks to an overview, and what follows from them: the colors of its servers, and what may fail
+/// next.
 pub(crate) fn judge(overview: &mut ClusterOverview, facts: &Facts) {
     let mut found = Found::default();
     volumes::figures::add_contents(overview, facts);

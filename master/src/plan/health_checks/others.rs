@@ -1,4 +1,4 @@
-//! Findings about releases and quotas.
+//! Health checks about releases and quotas.
 
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 

@@ -1,4 +1,4 @@
-//! Findings from made-up facts. `tests/tests/integration/monitoring/health_checks/` causes the real faults.
+//! Health checks from made-up facts. `tests/tests/integration/monitoring/health_checks/` causes the real faults.
 
 use gfs_proto::pb::{
     ClusterStatusReply, DiskReport, MasterDetails, MasterStatus, ServerDetails, ServerStatus,

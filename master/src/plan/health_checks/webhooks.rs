@@ -1,4 +1,4 @@
-//! Findings about webhooks.
+//! Health checks about webhooks.
 
 use std::time::Duration;
 

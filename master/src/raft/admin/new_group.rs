@@ -86,7 +86,7 @@ pub struct StoppedMaster {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RestoredAccess {
     AsInBackup,
-    /// The cluster is closed. If the backup has no keys, it gets new ones, and its chunkservers need an invitation.
+    /// The cluster is secured. If the backup has no keys, it gets new ones, and its chunkservers need an invitation.
     Closed,
 }
 

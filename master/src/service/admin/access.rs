@@ -63,7 +63,7 @@ impl pb::access_server::Access for Service {
     async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Answer<pb::IdentifyReply> {
         let policy = self.access.gate.policy();
         let settings = self.access.settings()?;
-        // Clients trust the certificate authorities in this answer, so it must not come from an outdated state.
+        // Clients trust the CAs in this answer, so it must not come from an outdated state.
         if settings.as_ref().map_or(0, |settings| settings.serial.raw()) < policy.serial {
             return Err(Error::unavailable("this master is catching up").into());
         }
@@ -93,7 +93,8 @@ impl pb::access_server::Access for Service {
         let was_open = self.access.gate.mode() == Mode::Open;
         let address = request.extensions().get::<Origin>().and_then(|origin| origin.address);
         let rev = self.prepare_access(request.into_inner()).await?;
-        // An open cluster audits no calls, so record this call explicitly: it becomes the first line of the audit log.
+        // An unsecured cluster audits no calls, so record this call explicitly: it becomes the first line of the audit
+        // log.
         if was_open {
             let subject =
                 Subject { is_change: true, what: "prepare the cluster".into(), path: None, target: None };
@@ -130,7 +131,7 @@ impl pb::access_server::Access for Service {
         if let Err(error) = self.update_all_volumes().await {
             tracing::debug!(%error, "a volume will learn of a user later");
         }
-        // Read the authorities after the change, which counts as a confirmation of them.
+        // Read the CAs after the change, which counts as a confirmation of them.
         let contact = Some(self.access.contact(self.access.settings()?.as_deref()));
         Ok(Response::new(pb::PutUserReply { contact, rev }))
     }
@@ -173,7 +174,7 @@ impl pb::access_server::Access for Service {
                 );
                 return Err(Error::NotLoggedIn { what }.into());
             }
-            // A closed cluster refuses callers without credentials here, because the errors of later checks would
+            // A secured cluster refuses callers without credentials here, because the errors of later checks would
             // reveal the cluster and its leader.
             _ if role == Role::Master
                 || !call.is_encrypted
@@ -191,7 +192,7 @@ impl pb::access_server::Access for Service {
         let (uuid, key) = parse_applicant(&request)?;
         let own = ServerIdentity { role: Role::Chunkserver, uuid, key: key.fingerprint() };
         if current_call().caller != Caller::Server(own) {
-            // Until the cluster is closed, a server may call without TLS, and so without its certificate. Return a
+            // Until the cluster is secured, a server may call without TLS, and so without its certificate. Return a
             // temporary error: the server retries, and its next connection uses TLS.
             return Err(Error::unavailable("a renewal needs the certificate of the same key").into());
         }
@@ -206,7 +207,7 @@ impl pb::access_server::Access for Service {
         let key = PublicKey::parse(&request.get_ref().public_key)?;
         let names = parse_https_names(&request.get_ref().names).map_err(Error::bad_argument)?;
         note_change(format_args!("sign a certificate for HTTPS at {}", names.join(", ")));
-        // Sign with the oldest certificate authority: S3 clients may not trust a newly added one yet.
+        // Sign with the oldest CA: S3 clients may not trust a newly added one yet.
         let authority = settings.authorities.first().ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
         let own = authority.sign_for_https(&key, &names, self.environment.clock.wall())?;
         Ok(Response::new(pb::CertifyHttpsReply { chain: vec![own, authority.certificate.clone().into()] }))
@@ -312,7 +313,7 @@ impl Service {
         let (uuid, key) = parse_applicant(request)?;
         let settings = self.require_keys(Method::AccessEnroll).await?;
         let known = access::server_keys(&self.node.view(), uuid)?.filter(|_| role == Role::Chunkserver);
-        // A server that has missed a renewal keeps its key. An impostor gains nothing: it lacks the private key.
+        // A server that has missed a CA rotation keeps its key. An impostor gains nothing: it lacks the private key.
         let is_known = |key: &PublicKey| known.iter().flatten().any(|known| *known == key.fingerprint());
         let key = PublicKey::parse(&request.present_key).ok().filter(is_known).unwrap_or(key);
         note_change(format_args!("sign the key {:?} of the {} {uuid}", key.fingerprint(), role.name()));
@@ -330,8 +331,8 @@ impl Service {
         }
         let view = self.node.view();
         let settings = access::settings(&view)?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
-        // Read revoked keys and certificate authorities from the same view. Otherwise a key that was revoked before a
-        // new authority was added could get a certificate from that authority.
+        // Read revoked keys and CAs from the same view. Otherwise a key that was revoked before a
+        // new CA was added could get a certificate from that CA.
         if access::revoked_keys(&view)?.contains(&key.fingerprint()) {
             return Err(Error::from(&AccessRefusal::Revoked {}));
         }

@@ -45,7 +45,7 @@ impl pb::diagnosis_server::Diagnosis for Service {
         let answer = if process.id == self.node.id().to_string() {
             answer_question(Arc::new(self.clone()), question).await.map_err(|error| error.to_string())
         } else {
-            // Notes know a master by its address, and a chunkserver by its id.
+            // Spans name a master by its address, and a chunkserver by its id.
             let server =
                 process.id.strip_prefix('s').and_then(|number| number.parse().ok()).map(ServerId::from_raw);
             let callee =

@@ -280,7 +280,7 @@ impl Service {
         }
     }
 
-    /// Keeps the curves and the history of findings up to date until `stop`, whether anybody looks or not.
+    /// Keeps the curves and the history of health checks up to date until `stop`, whether anybody looks or not.
     pub(crate) async fn keep_overview(&self, stop: CancellationToken) {
         let (path, started) = (self.access.dir.join(FILE_NAME), self.moment());
         let loaded_from = path.clone();
@@ -332,7 +332,7 @@ impl Service {
     async fn exchange_with_leader(&self, own: pb::MasterReport) -> Result<()> {
         let ask = |master: Master| async move { master.insight().exchange(own).await };
         let mut reply = match self.node.ask_leader(ask).await {
-            // An older leader has no findings, but it is there.
+            // An older leader has no health checks, but it is there.
             Err(Error::Internal { .. }) => pb::ExchangeReply::default(),
             reply => reply?,
         };
@@ -347,9 +347,9 @@ impl Service {
 fn log_change(finding: &Finding) {
     let Finding { light, subject, text, .. } = finding;
     match finding.color() {
-        Color::Green => tracing::info!(light, subject, "finding ended"),
+        Color::Green => tracing::info!(light, subject, "health check passes again"),
         color @ (Color::Grey | Color::Yellow | Color::Red) => {
-            tracing::info!(light, subject, color = color.name(), text, "finding began")
+            tracing::info!(light, subject, color = color.name(), text, "health check failed")
         }
     }
 }

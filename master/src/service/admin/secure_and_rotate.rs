@@ -1,4 +1,4 @@
-//! Closes a running cluster to callers without credentials, and renews its certificate authority. Before either
+//! Secures a running cluster against callers without credentials, and rotates its CA. Before either
 //! change, reports which servers and clients it would lock out.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,12 +24,13 @@ use crate::state::schema::command::{ACCESS_LEVEL, KEY_CHANGES_LEVEL};
 /// How long the other masters may take to answer: well below the time that a client waits for the leader.
 const ASK_TIMEOUT: Duration = Duration::from_millis(1200);
 const _: () = assert!(ASK_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
-/// How often the pass epoch, a counter in the state, rises. A pass is valid for two to three of these epochs.
+/// How often the chunk access token epoch, a counter in the state, rises. A chunk access token is valid for two to
+/// three of these epochs.
 const CHUNK_TOKEN_EPOCH: Duration = Duration::from_secs(120);
 /// Maximum number of strangers (callers without credentials) that a status lists.
 const STRANGERS_MAX: usize = 1000;
 const PROOF_BYTES_MIN: usize = 16;
-/// For this time after the cluster has got an authority, changes wait for running servers to fetch a certificate.
+/// For this time after the cluster has got a CA, changes wait for running servers to fetch a certificate.
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Likewise for running programs to ask for it. Those of older releases ask once a minute.
 const PROGRAMS_TIMEOUT: Duration = Duration::from_secs(75);
@@ -39,7 +40,7 @@ const RECONNECTED_TIMEOUT: Duration = Duration::from_secs(7);
 const NOT_FETCHED: &str = "it has not fetched its certificate yet: see its log";
 const SILENT_MASTER: &str = "it does not answer: start it, or remove it";
 const OUTDATED_MASTER: &str =
-    "it has missed a renewal: save `gfs invite master` in the file of its flag --invited FILE";
+    "it has missed a CA rotation: save `gfs invite master` in the file of its flag --invited FILE";
 
 impl Service {
     /// Calls each other master and shadow at the same time, also those of the volumes.
@@ -99,7 +100,7 @@ impl Service {
         self.change_access(prepare_with_temporary_ca(servers)?).await
     }
 
-    /// Takes the next step of the renewal that replaces the temporary authority, if all masters are ready for it.
+    /// Takes the next step of the rotation that replaces the temporary CA, if all masters are ready for it.
     async fn replace_temporary_ca(&self, settings: &AccessSettings) -> Result<()> {
         let Some(newest) = settings.authorities.last().map(Authority::fingerprint) else { return Ok(()) };
         let is_ready = |report: &pb::AccessReport| report.certified_by.contains(&newest.to_bytes());
@@ -122,7 +123,7 @@ impl Service {
         self.change_access(change).await.map(drop)
     }
 
-    /// Notes which authorities a program has saved with its token. During a renewal, the new one confirms its user.
+    /// Notes which CAs a program has saved with its token. During a rotation, the new one confirms its user.
     pub(crate) async fn note_saved_cas(
         &self,
         origin: &Origin,
@@ -196,7 +197,7 @@ impl Service {
                     Err("it has no key, or a revoked one: start it with an invitation, or forget it")
                 }
                 Some((report, _)) if !server.alive && !status.is_certified(&report) => Err(
-                    "it does not answer: start it, with an invitation if it has missed a renewal, or forget it",
+                    "it does not answer: start it, with an invitation if it has missed a CA rotation, or forget it",
                 ),
                 Some((report, _)) => Ok(report),
                 // The server is down, but has got a certificate before: assume that it still has it.
@@ -224,7 +225,7 @@ impl Service {
     }
 
     /// Refuses a change that would lock out servers, or the `clients` that a status names, unless the request allows
-    /// it. The error is temporary while those that run are about to get the newest authority, so the caller waits.
+    /// it. The error is temporary while those that run are about to get the newest CA, so the caller waits.
     async fn check_lock_out(
         &self,
         request: &pb::ChangeAccessRequest,
@@ -252,20 +253,20 @@ impl Service {
                 name(server)
             )));
         }
-        // When the temporary authority is dropped, the masters end their connections and make new ones.
+        // When the temporary CA is dropped, the masters end their connections and make new ones.
         let is_changing_over = age < SERVERS_TIMEOUT && settings.coming_authority().is_none();
         let absent =
             status.servers.iter().find(|server| [SILENT_MASTER, OUTDATED_MASTER].contains(&&*server.problem));
         if let Some(server) = absent.filter(|_| is_changing_over) {
             return Err(Error::unavailable(format!(
-                "{} has yet to answer with the new authority: try again",
+                "{} has yet to answer with the new CA: try again",
                 name(server)
             )));
         }
         let unconfirmed_user = status.outdated_users.first().filter(|_| age < RECONNECTED_TIMEOUT);
         if let Some(user) = uninformed_user.as_ref().filter(|_| age < PROGRAMS_TIMEOUT).or(unconfirmed_user) {
             return Err(Error::unavailable(format!(
-                "the programs of {user} have yet to ask for the new authority: try again in a minute"
+                "the programs of {user} have yet to ask for the new CA: try again in a minute"
             )));
         }
         refuse(
@@ -314,8 +315,8 @@ impl Service {
         })
     }
 
-    /// Puts the state's access settings into effect on this master. On the root group's leader, also raises the pass epoch when
-    /// due, and drops the old certificate authority a month after a new one was added.
+    /// Puts the state's access settings into effect on this master. On the root group's leader, also raises the chunk
+    /// access token epoch when due, and drops the old CA a month after a new one was added.
     pub(crate) async fn tick_access(&self) -> Result<()> {
         self.access.follow_state().await?;
         let Some(settings) = self.access.settings()? else { return Ok(()) };
@@ -346,13 +347,13 @@ impl Service {
 
 struct Status {
     reply: pb::AccessStatusReply,
-    /// A user with a running program that has yet to ask for the new authority.
+    /// A user with a running program that has yet to ask for the new CA.
     uninformed_user: Option<String>,
 }
 
 #[derive(Default)]
 struct StatusBuilder {
-    /// The authority from which every server needs a certificate.
+    /// The CA from which every server needs a certificate.
     newest: Option<Fingerprint>,
     servers: Vec<pb::ServerAccess>,
     strangers: BTreeMap<String, pb::Stranger>,

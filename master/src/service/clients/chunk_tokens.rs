@@ -1,5 +1,5 @@
-//! Adds passes to the answers that name chunkservers to a client. A pass shows a chunkserver that the client may read
-//! or write a chunk (docs/develop/protocol.md, Passes).
+//! Adds chunk access tokens to the answers that name chunkservers to a client. A chunk access token shows a chunkserver
+//! that the client may read or write a chunk (docs/develop/protocol.md, Chunk access tokens).
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use crate::state::lookup::permissions::{self, DataUse};
 /// A handle that no draft can have: ranges of draft handles exclude their end, so none contains `u64::MAX`.
 const NO_DRAFT: ChunkHandle = ChunkHandle::from_raw(u64::MAX);
 
-/// Caches the `PassIssuer` until the root secret that passes derive from changes. Locked only briefly.
+/// Caches the `PassIssuer` until the root secret that chunk access tokens derive from changes. Locked only briefly.
 pub(crate) type LastIssuer = Mutex<Option<Arc<PassIssuer>>>;
 
-/// Makes the passes of one call.
+/// Makes the chunk access tokens of one call.
 struct CallersChunkTokens {
     issuer: Arc<PassIssuer>,
     epoch: u64,
@@ -42,8 +42,8 @@ impl CallersChunkTokens {
 }
 
 impl Service {
-    /// Prepares to issue passes to the caller. `None` for a caller without credentials: it needs no passes while the
-    /// cluster is open, and must not hold any once the cluster is closed.
+    /// Prepares to issue chunk access tokens to the caller. `None` for a caller without credentials: it needs no chunk
+    /// access tokens while the cluster is unsecured, and must not hold any once the cluster is secured.
     fn callers_chunk_tokens(&self) -> Result<Option<CallersChunkTokens>> {
         let user = match current_call().caller {
             Caller::Stranger | Caller::Invited(_) => return Ok(None),
@@ -65,7 +65,7 @@ impl Service {
         Ok(Some(CallersChunkTokens { issuer, epoch: settings.pass_epoch, transport, user }))
     }
 
-    /// Adds read passes to these chunks. The caller must have the right to read them.
+    /// Adds read tokens to these chunks. The caller must have the right to read them.
     pub(crate) fn with_read_chunk_tokens(
         &self,
         mut chunks: Vec<pb::ChunkLocation>,
@@ -81,7 +81,7 @@ impl Service {
         Ok(chunks)
     }
 
-    /// Issues read passes for all replicas of a chunk. Only for administrators, who may read any chunk.
+    /// Issues read tokens for all replicas of a chunk. Only for administrators, who may read any chunk.
     pub(crate) fn chunk_tokens_to_inspect(
         &self,
         chunk: &pb::CheckedChunk,
@@ -92,8 +92,9 @@ impl Service {
         Ok(passes.issue(Right::Read, chunk.handle, version, &servers))
     }
 
-    /// Adds write passes to a lease; the caller must have the right to write the file. If the caller may also read
-    /// the file, the passes allow that too, because clients also read from the servers of a lease.
+    /// Adds write tokens to a lease; the caller must have the right to write the file. If the caller may
+    /// also read the file, the tokens allow that too, because clients also read from the servers of a
+    /// lease.
     pub(crate) fn with_write_chunk_tokens(&self, mut lease: pb::Lease, file: EntryId) -> Result<pb::Lease> {
         if let Some(passes) = self.callers_chunk_tokens()? {
             let may_read = permissions::check_file(&self.caller_view(), file, DataUse::Read).is_ok();

@@ -1,5 +1,5 @@
 //! The service `Claims` lets one client at a time add files to a directory, and tell the masters of them later
-//! (docs/develop/protocol.md, Claimed directories).
+//! (docs/develop/protocol.md, Directory delegations).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::state::{Applied, Command, Rejected};
 /// How long a call to `Watch` waits for another client that wants a directory.
 const WATCH: Duration = Duration::from_secs(1);
 const _: () = assert!(WATCH.as_millis() < REQUEST_TIMEOUT.as_millis());
-/// A client has certainly stopped using its claims after this time without an answer to `Watch`. It trusts an answer
-/// for as long as a chunkserver trusts a validation, so the same margin for slow clocks applies.
+/// A client has certainly stopped using its delegations after this time without an answer to `Watch`. It trusts an
+/// answer for as long as a chunkserver trusts a validation, so the same margin for slow clocks applies.
 const SILENCE: Duration = FENCE;
 // A client gets the next answer while it still trusts the last one.
 const _: () = assert!(2 * WATCH.as_millis() < VALIDITY.as_millis());
@@ -32,7 +32,7 @@ const _: () = assert!(TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// If more clients than this are tracked, the silent ones are forgotten.
 const CLIENTS: usize = 1000;
 
-/// The clients that have claimed directories, as far as this leader knows.
+/// The clients that hold directory delegations, as far as this leader knows.
 #[derive(Debug)]
 pub(crate) struct DelegationHolders {
     state: Mutex<HolderState>,
@@ -44,7 +44,7 @@ pub(crate) struct DelegationHolders {
 struct HolderState {
     /// Directories to give back, each with the number of callers that wait for it.
     wanted: BTreeMap<(ClientId, EntryId), usize>,
-    /// When each client was last told that its claims are valid.
+    /// When each client was last told that its delegations are valid.
     renewed: BTreeMap<ClientId, Moment>,
 }
 
@@ -55,8 +55,8 @@ impl Default for DelegationHolders {
 }
 
 impl DelegationHolders {
-    /// Call this before telling a client that its claims are valid. Returns the directories that the client must give
-    /// back. From now on, the leader ends none of its claims by force until the client has been silent for
+    /// Call this before telling a client that its delegations are valid. Returns the directories that the client must
+    /// give back. From now on, the leader ends none of its delegations by force until the client has been silent for
     /// [`SILENCE`].
     fn renew_delegations(&self, client: ClientId, now: Moment) -> Vec<EntryId> {
         let mut state = self.state.lock();
@@ -66,7 +66,7 @@ impl DelegationHolders {
         state.renewed.insert(client, now);
         state.recalled_directories(client).collect()
     }
-    /// Whether a client may still use its claims. Earlier leaders may have renewed them until this reign started.
+    /// Whether a client may still use its delegations. Earlier leaders may have renewed them until this reign started.
     fn may_use_delegations(&self, client: ClientId, reign_started: Moment, now: Moment) -> bool {
         let renewed = self.state.lock().renewed.get(&client).copied();
         now.since(renewed.map_or(reign_started, |renewed| renewed.max(reign_started))) < SILENCE
@@ -124,7 +124,7 @@ impl pb::claims_server::Claims for Service {
         let first_unacked = request.request.map_or(0, |request| request.first_unacked);
         let command = Command::Claim { directory, client: id.client, ids: request.ids };
         self.note_command(&command);
-        // If another client has the claim, don't end it: the two would keep taking the directory from each other.
+        // If another client has the delegation, don't end it: the two would keep taking the directory from each other.
         match self.propose_once(Some(id), first_unacked, command).await? {
             (rev, Ok(Applied::Claimed { first, is_empty })) => {
                 self.delegation_holders.renew_delegations(id.client, self.environment.clock.moment());
@@ -160,10 +160,10 @@ impl pb::claims_server::Claims for Service {
         // A timeout is no error: the answer is then empty.
         let waited =
             tokio::time::timeout(WATCH, self.delegation_holders.wait_for_recall(client, &returning)).await;
-        tracing::trace!(%client, is_wanted = waited.is_ok(), "a client asks for its claims");
-        // A leader that was replaced must not keep claims valid: the next one may have ended them.
+        tracing::trace!(%client, is_wanted = waited.is_ok(), "a client asks for its delegations");
+        // A leader that was replaced must not keep delegations valid: the next one may have ended them.
         self.node.leader_read_index().await?;
-        // The end of a session also ends its claims. So don't renew claims that could outlast the session.
+        // The end of a session also ends its delegations. So don't renew delegations that could outlast the session.
         let session = read::session(&self.node.view(), client).map_err(Error::from)?;
         if Duration::from_millis(self.millis_until(session.expires_at)) < SILENCE {
             return Err(Error::SessionExpired { client }.into());
@@ -174,7 +174,7 @@ impl pb::claims_server::Claims for Service {
 }
 
 impl Service {
-    /// Waits until a client has given a directory back. Ends the claim if the client is silent.
+    /// Waits until a client has given a directory back. Ends the delegation if the client is silent.
     pub(crate) async fn recall_delegation(&self, directory: EntryId, client: ClientId) -> Result<()> {
         let reign = self.leader.require_leadership()?;
         let _recall = self.delegation_holders.start_recall(client, directory);
@@ -196,7 +196,7 @@ impl Service {
                 return Err(Error::unavailable("this master is stopping"));
             }
         }
-        tracing::info!(%client, %directory, "ended the claim of a silent client");
+        tracing::info!(%client, %directory, "ended the delegation of a silent client");
         let command = Command::Unclaim { client, directories: vec![directory] };
         self.propose_once(None, 0, command).await?.1?;
         Ok(())

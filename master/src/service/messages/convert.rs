@@ -40,7 +40,7 @@ pub(crate) fn check_group_size(files: usize) -> Result<()> {
     Ok(())
 }
 
-/// The trail of one part of a group. Older clients send none.
+/// The trace of one part of a group. Older clients send none.
 pub(crate) fn trace_of_part(trails: &[u64], at: usize) -> Option<TrailId> {
     trails.get(at).copied().and_then(TrailId::from_raw)
 }

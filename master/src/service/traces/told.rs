@@ -1,5 +1,5 @@
-//! What clients have told this master: their notes, and the reports of gateways and mounts. It is only in memory. Any token
-//! can lie here, so each has a limited share.
+//! What clients have told this master: their spans, and the reports of gateways and mounts. It is only in memory. Any
+//! token can lie here, so each has a limited share.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use gfs_proto::trail::{NOTES_TOLD_MAX, SPENT_MAX, TrailNote, Worst};
 use gfs_proto::{Error, Result, pb};
 use tokio::time::Instant;
 
-/// A door that is silent for this long is forgotten. An idle one reports every minute.
+/// A gateway or mount that is silent for this long is forgotten. An idle one reports every minute.
 const INTERFACE_SILENCE_MAX: Duration = Duration::from_secs(150);
-/// Maximum number of doors: of one token, which many mounts may share, and of all.
+/// Maximum number of gateways and mounts: of one token, which many mounts may share, and of all.
 const TOKEN_INTERFACES_MAX: usize = 1024;
 const INTERFACES_MAX: usize = 4096;
 /// Texts are cut to this many bytes.
@@ -96,7 +96,7 @@ impl Told {
             .collect()
     }
 
-    /// The notes of these trails, or all, that were told within `age`.
+    /// The spans of these traces, or all, that were told within `age`.
     pub(super) fn notes(&self, trails: &[u64], age: Duration) -> Vec<TrailNote> {
         self.notes
             .within(age)
@@ -129,7 +129,11 @@ mod tests {
             told.add_interface(1, mount(name)).unwrap();
         }
         told.add_interface(2, pb::DoorReport { ends: true, ..mount("ends") }).unwrap();
-        assert_eq!(names(&mut told), ["ends", "loses", "silent\\n"], "another token can't end a door");
+        assert_eq!(
+            names(&mut told),
+            ["ends", "loses", "silent\\n"],
+            "another token can't end a gateway's report"
+        );
         tokio::time::advance(INTERFACE_SILENCE_MAX / 2).await;
         told.add_interface(1, pb::DoorReport { ends: true, ..mount("ends") }).unwrap();
         told.add_interface(1, pb::DoorReport { ends: true, lost_files: 1, ..mount("loses") }).unwrap();

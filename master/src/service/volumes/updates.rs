@@ -145,8 +145,8 @@ impl Service {
         Ok(volume_list(&self.node.view())?.in_tree().map(answer).collect())
     }
 
-    /// The masters and shadows of all volumes that get updates. They count like the root group's own when the cluster is
-    /// closed, or its authority renewed.
+    /// The masters and shadows of all volumes that get updates. They count like the root group's own when the cluster
+    /// is secured, or its CA rotated.
     pub(in crate::service) fn masters_of_volumes(&self) -> Result<Vec<Member>> {
         let list = volume_list(&self.node.view())?;
         let masters =
@@ -165,7 +165,8 @@ impl Service {
         call(updates.volumes.entry(group).or_default())
     }
 
-    /// The channel to a volume's leader. Updates carry the cluster's keys, so it needs TLS even if the cluster is not closed.
+    /// The channel to a volume's leader. Updates carry the cluster's keys, so it needs TLS even if the cluster is not
+    /// secured.
     pub(super) fn channel_to(&self, row: &VolumeRow) -> Result<MasterChannel> {
         let masters = Volume::from(row).masters;
         self.with_contact(row.group, |contact| {
@@ -332,7 +333,7 @@ impl Service {
                     .authorities
                     .first()
                     .cloned()
-                    .ok_or_else(|| Error::internal("no authority"))?,
+                    .ok_or_else(|| Error::internal("the cluster has no CA"))?,
                 pass_root: settings.pass_root.clone(),
                 is_closed: settings.is_closed,
                 servers: Vec::new(),

@@ -58,7 +58,7 @@ pub(crate) fn user_rows(view: &dyn View, after: &str, limit: usize) -> Result<Ve
 pub(crate) fn invitation(view: &dyn View, secret: Fingerprint) -> Result<Option<InvitationRow>, Rejected> {
     read::row(view, Table::System, &key_of(system::INVITATIONS, &secret.0))
 }
-/// A chunkserver's unrevoked keys. `Some` but empty: until the cluster is closed, it may enroll uninvited.
+/// A chunkserver's unrevoked keys. `Some` but empty: until the cluster is secured, it may enroll uninvited.
 pub(crate) fn server_keys(view: &dyn View, uuid: Uuid) -> Result<Option<Vec<Fingerprint>>, Rejected> {
     read::row(view, Table::System, &key_of(system::SERVER_KEYS, &uuid.bytes()))
 }
@@ -103,7 +103,7 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
         AccessChange::AddAuthority { .. } | AccessChange::DropOldAuthority { .. } => {}
         AccessChange::PutUser { user, token, replace } => {
             put_user(change, user, *token, *replace)?;
-            // A new token names all present authorities.
+            // A new token names all present CAs.
             if let Some(authority) = settings.coming_authority() {
                 renewal::confirm(change, &settings, *token, authority)?;
             }

@@ -1,4 +1,5 @@
-//! The upgrade to level 2, in bounded steps: counts existing entries in the totals (`Sums`) of their directories.
+//! The upgrade to cluster version 2, in bounded steps: counts existing entries in the totals (`Sums`) of their
+//! directories.
 
 use gfs_proto::id::EntryId;
 
@@ -15,7 +16,8 @@ use crate::state::schema::table::Table;
 /// Maximum number of rows that one command reads, so that no command holds up the log.
 pub(crate) const FILL_ROWS_MAX: u32 = 1000;
 
-/// Raises the cluster's level. On reaching level 2, marks all existing entries as missing in the directory totals.
+/// Raises the cluster version. On reaching version 2, marks all existing entries as missing in the directory
+/// totals.
 pub(crate) fn raise_cluster_version(change: &mut Change<'_>, level: u32) -> Result<Applied, Rejected> {
     change.put_cluster_version(change.level().max(level));
     if !change.cluster_has_attributes() && level >= ATTRIBUTES_LEVEL {

@@ -97,7 +97,7 @@ fn check_ids_are_in_range(change: &Change<'_>) -> Result<(), Rejected> {
 
 /// Puts a stub at `path`, and makes missing parents. An empty directory there is replaced, and passes on its attributes.
 fn make_stub(change: &mut Change<'_>, group: Group, path: &FilePath) -> Result<(), Rejected> {
-    // The holder of a claim may have promised names in the directory, or the name of the stub.
+    // The holder of a delegation may have promised names in the directory, or the name of the stub.
     change.respect_delegations();
     let through_link = || VolumeRefusal::ThroughLink { path: path.clone() }.into();
     let (parent, _) = path.split().ok_or(VolumeRefusal::ReservedPath {})?;

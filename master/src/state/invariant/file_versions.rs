@@ -11,7 +11,7 @@ use crate::state::lookup::{path_walk, read};
 use crate::state::schema::format::{Entry, Sums, system};
 use crate::state::schema::table::{Table, View};
 
-/// What the editions of each top add to its totals.
+/// What the file versions of each top add to its totals.
 pub(super) fn sums(view: &dyn View, entries: &BTreeMap<u64, Entry>) -> Result<Vec<(EntryId, Sums)>, String> {
     let mut found = Vec::new();
     for top in entries.values().filter(|entry| entry.has_versions()) {

@@ -1,6 +1,7 @@
 //! The invariants that need only a row and a few of its neighbours, so that running masters can check them.
 //!
-//! A broken rule stops all deletions. So each must hold for all that any release has ever written, at every level.
+//! A broken rule stops all deletions. So each must hold for all that any release has ever written, at every cluster
+//! version.
 
 use std::collections::BTreeSet;
 
@@ -98,7 +99,7 @@ impl<'a> Rules<'a> {
         require(self.entry(parent, no_directory)?.is_directory(), no_directory)
     }
 
-    /// Sums, extended attributes, further names, holders, claims and editions.
+    /// Sums, extended attributes, further names, holders, delegations and file versions.
     fn check_row_of_entry(&self, key: &[u8], value: &[u8]) -> Result<(), Broken> {
         let id = EntryId::from_raw(leading_number(key)?);
         require(self.has(Table::Entry, &format::entry_key(id)), "the row belongs to no entry")?;

@@ -100,7 +100,7 @@ fn check_trash_sums(view: &dyn View, entries: &Entries) -> Result<(), String> {
 }
 
 /// Each chunk on the list of watched chunks belongs to its file. A file of unknown length has a chunk on
-/// the list, unless the file is being copied or collected, or the upgrade to level 2 has not reached it yet.
+/// the list, unless the file is being copied or collected, or the upgrade to cluster version 2 has not reached it yet.
 fn check_watched_chunks(
     view: &dyn View,
     entries: &Entries,
@@ -146,8 +146,10 @@ fn check_extra_rows(view: &dyn View, entries: &Entries) -> Result<(), String> {
             }
             Some(3) => {}
             Some(4) => ensure(entry.more.held, || format!("{entry} has holders, but `held` is false"))?,
-            Some(5) => ensure(entry.is_directory(), || format!("{entry} is claimed, but is no directory"))?,
-            Some(7..=9) => ensure(entry.has_versions(), || format!("{entry} has editions, but no versions"))?,
+            Some(5) => ensure(entry.is_directory(), || format!("{entry} is delegated, but is no directory"))?,
+            Some(7..=9) => {
+                ensure(entry.has_versions(), || format!("{entry} has old file versions, but no versioning"))?
+            }
             _ => return Err(format!("unknown key {key:02x?}")),
         }
     }
@@ -161,16 +163,16 @@ fn check_extra_rows(view: &dyn View, entries: &Entries) -> Result<(), String> {
     Ok(())
 }
 
-/// Below level 2, the state only has rows that release 0.1 (commit 5ff9131) also writes.
+/// Below cluster version 2, the state only has rows that release 0.1 (commit 5ff9131) also writes.
 fn check_below_cluster_version_2(view: &dyn View, entries: &Entries) -> Result<(), String> {
     let rows = all_rows(view, Table::Entry);
-    ensure(rows.len() == entries.len(), || "an entry has further rows below level 2".to_owned())?;
+    ensure(rows.len() == entries.len(), || "an entry has further rows below cluster version 2".to_owned())?;
     let is_plain = |entry: &Entry| entry.more == Attributes::default();
-    ensure(entries.values().all(is_plain), || "an entry has attributes below level 2".to_owned())?;
+    ensure(entries.values().all(is_plain), || "an entry has attributes below cluster version 2".to_owned())?;
     let new = [&system::UNCOUNTED[..], &[system::WATCHED], &[system::GOALS]];
     let is_new = |key: &[u8]| new.iter().any(|prefix| key.starts_with(prefix));
     let system = all_rows(view, Table::System);
     ensure(!system.iter().any(|(key, _)| is_new(key)), || {
-        "the state has rows of level 2 before that level".to_owned()
+        "the state has rows of cluster version 2 before that version".to_owned()
     })
 }

@@ -10,7 +10,7 @@ use crate::state::schema::file_versions::{Edition, EditionKey, end_of_key, end_o
 use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::{Table, View};
 
-/// Maximum number of editions that one page looks at. It reaches that only if the caller may not see most of them.
+/// Maximum number of file versions that one page looks at. It reaches that only if the caller may not see most of them.
 const LOOKED_MAX: usize = 4 * VERSIONS_PAGE_MAX as usize;
 /// Maximum number of rows that are read at a time. With a delimiter, batches start at one row and double: when a row
 /// has a common prefix, the rest of its batch is discarded.
@@ -38,7 +38,7 @@ pub(crate) struct FileVersionPage {
     /// Without `base`.
     pub(crate) common_prefixes: Vec<String>,
     pub(crate) more: bool,
-    /// The last edition that was looked at, if the caller may not see it.
+    /// The last file version that was looked at, if the caller may not see it.
     pub(crate) skip_to: Option<VersionId>,
 }
 

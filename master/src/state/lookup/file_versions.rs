@@ -79,7 +79,8 @@ impl VersionPath {
         self.entry.as_ref().filter(|entry| entry.is_file())
     }
 
-    /// The id that clients see for the current file. If its directory was moved here, the key may have a `null` edition.
+    /// The id that clients see for the current file. If its directory was moved here, the key may have a `null` file
+    /// version.
     pub(crate) fn id_of_current(&self, view: &dyn View, file: &Entry) -> VersionId {
         let has_null = |name: VersionedName<'_>| {
             view.get(Table::Entry, &file_versions::null_key(name.top.id, &name.key)).is_some()
@@ -125,7 +126,7 @@ pub(crate) fn decode_file_version((key, value): &Row) -> Result<(EditionKey, Edi
     EditionKey::parse(key).zip(decode(value).ok()).ok_or(Rejected::Damaged {})
 }
 
-/// The newest editions of a key.
+/// The newest file versions of a key.
 pub(crate) fn newest(
     view: &dyn View,
     name: &VersionedName<'_>,
@@ -159,7 +160,7 @@ pub(crate) fn by_id(
     Ok(Some((place, file_version)))
 }
 
-/// Where the edition with this [unique id](Edition::unique_id) is, if the top has it.
+/// Where the file version with this [unique id](Edition::unique_id) is, if the top has it.
 pub(crate) fn place_of(view: &dyn View, top: EntryId, id: VersionId) -> Result<Option<EditionKey>, Rejected> {
     Ok(match id {
         VersionId::Null => None,
@@ -196,7 +197,7 @@ pub(crate) fn old_since(
     Ok(current.is_file().then_some(current.created_at.max(file_version.made_at)))
 }
 
-/// A former directory of an edition as it is now, or as it was if it is gone.
+/// A former directory of a file version as it is now, or as it was if it is gone.
 pub(crate) fn present_or_former(
     view: &dyn View,
     former: &FormerDirectory,
@@ -205,8 +206,8 @@ pub(crate) fn present_or_former(
     Ok(present.as_ref().map_or_else(|| former.clone(), FormerDirectory::of))
 }
 
-/// Whether the caller, who has reached the top, may know of an edition. For a list, it must also be allowed to read the
-/// directories from the depth `listed_from` on; the top has the depth 0.
+/// Whether the caller, who has reached the top, may know of a file version. For a list, it must also be allowed to read
+/// the directories from the depth `listed_from` on; the top has the depth 0.
 // Guard version_escapes: an old version stays as private as its directory.
 pub(crate) fn may_see(
     view: &dyn View,
@@ -248,8 +249,8 @@ pub(crate) fn acts_as_owner(view: &dyn View, top: &Entry) -> Result<bool, Reject
     Ok(view.actor().is_none_or(|actor| actor.owns(top)) && !path_permissions::is_outside(view, top.id)?)
 }
 
-/// Whether the directories of an edition show it to everybody. Only those from the depth `from` on count, and none of
-/// `above`: the caller vouches for the others. `listed_from` is as for [`may_see`].
+/// Whether the directories of a file version show it to everybody. Only those from the depth `from` on count, and none
+/// of `above`: the caller vouches for the others. `listed_from` is as for [`may_see`].
 pub(crate) fn is_in_public_directories(
     view: &dyn View,
     (top, file_version): (&Entry, &Edition),
@@ -275,7 +276,7 @@ pub(crate) fn is_in_public_directories(
     }
 }
 
-/// Whether others may not read the file of an edition, or could not read the one that its marker has deleted.
+/// Whether others may not read the file of a file version, or could not read the one that its marker has deleted.
 pub(crate) fn is_private(view: &dyn View, file_version: &Edition) -> Result<bool, Rejected> {
     file_version
         .file
@@ -295,7 +296,7 @@ pub(crate) fn immutable_file_of(view: &dyn View, chunk: &Chunk) -> Result<Option
     Ok(None)
 }
 
-/// Whether a directory has neither names nor editions.
+/// Whether a directory has neither names nor file versions.
 pub(crate) fn is_empty(view: &dyn View, directory: &Entry) -> bool {
     let has_file_versions = || !first_rows(view, directory.id, 1).is_empty();
     read::is_empty(view, directory.id) && !(directory.has_versions() && has_file_versions())

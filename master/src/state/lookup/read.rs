@@ -459,7 +459,8 @@ pub fn min_replicas(view: &dyn View) -> Result<u32, Rejected> {
     Ok(row(view, Table::System, &system::MIN_REPLICAS)?.unwrap_or(MIN_REPLICAS_DEFAULT))
 }
 
-/// The newest level of commands that every master knows (see [`LEVEL`](crate::state::schema::command::LEVEL)).
+/// The newest cluster version that every master knows (see
+/// [`LEVEL`](crate::state::schema::command::LEVEL)).
 pub fn cluster_level(view: &dyn View) -> Result<u32, Rejected> {
     Ok(row(view, Table::System, &system::LEVEL)?.unwrap_or_default())
 }
@@ -628,7 +629,7 @@ pub fn next_trash_expiry(view: &dyn View) -> Result<Option<UnixMs>, Rejected> {
     Ok(trash(view, None, 1)?.items.first().map(|trashed| trashed.collect_at))
 }
 
-/// The session that has claimed a directory. The session may have ended since.
+/// The session that holds the delegation of a directory. The session may have ended since.
 pub fn claiming_session(view: &dyn View, directory: EntryId) -> Result<Option<ClientId>, Rejected> {
     row(view, Table::Entry, &format::delegation_key(directory))
 }

@@ -1,5 +1,5 @@
 //! Updates the directories above a name that is added or removed: their totals of entries and bytes (*sums*),
-//! times, and numbers of subdirectories. Does nothing below level 2.
+//! times, and numbers of subdirectories. Does nothing below cluster version 2.
 //!
 //! `ancestors` are always the directories on the path from the root, or from a deleted directory, down to the directory
 //! that has the name. The sums of a directory are in a row of their own, so that a change writes only small rows.

@@ -1,5 +1,6 @@
-//! A session can claim a directory: until the claim ends, only that session can add names there. So its client can make
-//! files in the directory before the masters know them (docs/develop/protocol.md, Claimed directories).
+//! A session can get a directory delegation: until the delegation ends, only that session can add names there. So its
+//! client can make files in the directory before the masters know them (docs/develop/protocol.md, Directory
+//! delegations).
 
 use gfs_proto::id::{ClientId, EntryId};
 use gfs_proto::versions::VersionRule;
@@ -21,7 +22,7 @@ pub(crate) const IDS_MAX: u32 = gfs_proto::limits::RESERVED_IDS_MAX;
 /// takes ids from its newest range, and tells the masters of each new file within a second.
 const RANGES_MAX: usize = 64;
 
-/// Refuses to add a name to a directory that another client has claimed, and to remove such a directory. The
+/// Refuses to add a name to a directory that is delegated to another client, and to remove such a directory. The
 /// leader's own commands are not refused.
 pub(crate) fn check_not_delegated(change: &Change<'_>, directory: EntryId) -> Result<(), Rejected> {
     match change.client() {
@@ -32,7 +33,7 @@ pub(crate) fn check_not_delegated(change: &Change<'_>, directory: EntryId) -> Re
     }
 }
 
-/// Refuses to change the mode or owner of a directory that another user's session has claimed. That client may
+/// Refuses to change the mode or owner of a directory that is delegated to another user's session. That client may
 /// have made files there that the masters don't know yet. Under the new mode or owner they could be refused.
 pub(crate) fn check_not_delegated_to_actor(change: &Change<'_>, directory: EntryId) -> Result<(), Rejected> {
     match check_not_delegated(change, directory) {
@@ -68,7 +69,7 @@ fn check_not_delegated_to_other(
     }
 }
 
-/// Claims a directory for a session, and reserves ids for new files.
+/// Delegates a directory to a session, and reserves ids for new files.
 pub(crate) fn delegate_directory(
     change: &mut Change<'_>,
     directory: EntryId,
@@ -101,7 +102,7 @@ pub(crate) fn delegate_directory(
     Ok(Applied::Claimed { first, is_empty: may_list && read::is_empty(change.view(), directory) })
 }
 
-/// Ends a session's claims. Claims of other sessions stay.
+/// Ends a session's delegations. Delegations of other sessions stay.
 pub(crate) fn end_delegations(
     change: &mut Change<'_>,
     client: ClientId,

@@ -18,7 +18,7 @@ use crate::state::schema::file_versions::{Edition, EditionKey, ObjectLock, Versi
 use crate::state::schema::format::{Entry, EntryKind};
 use crate::state::schema::reply::{Applied, Denial, Rejected};
 
-/// How many editions a restore without an id looks at to find a file behind the markers.
+/// How many file versions a restore without an id looks at to find a file behind the markers.
 const MARKERS_SKIPPED_MAX: usize = 1000;
 /// The right to search a directory, for its group and for others.
 const SEARCH_FOR_OTHERS: u32 = 0o011;
@@ -175,7 +175,7 @@ fn unlink_current(
     Ok(Some(file))
 }
 
-/// Makes the newest edition the latest version. A file stays an old version if it can't have its name.
+/// Makes the newest old version or marker the latest. A file stays an old version if it can't have its name.
 fn promote_newest(
     change: &mut Change<'_>,
     path: &VersionPath,
@@ -255,7 +255,8 @@ fn newest_file(
     }
 }
 
-/// Gives the file of a former edition its name. Makes missing directories as they were, with these extended attributes.
+/// Gives the file of a former file version its name. Makes missing directories as they were, with these extended
+/// attributes.
 fn name_again(
     change: &mut Change<'_>,
     path: &VersionPath,

@@ -165,7 +165,7 @@ fn add_file_version(
     Ok(at)
 }
 
-/// Notes that a version has come after the newest edition, if that is a marker.
+/// Notes that a version has come after the newest stored one, if that is a marker.
 pub(crate) fn outdate_marker(change: &mut Change<'_>, name: &VersionedName<'_>) -> Result<(), Rejected> {
     if let Some((at, marker)) = file_versions::newest(change.view(), name, 1)?.pop()
         && marker.old_since.is_none()
@@ -175,7 +175,7 @@ pub(crate) fn outdate_marker(change: &mut Change<'_>, name: &VersionedName<'_>) 
     Ok(())
 }
 
-/// Removes the rows of an edition, and returns its file. The caller gives that a new place.
+/// Removes the rows of a file version, and returns its file. The caller gives that a new place.
 pub(crate) fn take_file_version(
     change: &mut Change<'_>,
     down_to_top: &[Entry],
@@ -201,7 +201,7 @@ pub(crate) fn take_file_version(
     Ok(file)
 }
 
-/// Removes an edition. Its file goes to the trash. The caller has checked that no lock protects it.
+/// Removes a file version. Its file goes to the trash. The caller has checked that no lock protects it.
 pub(crate) fn discard_file_version(
     change: &mut Change<'_>,
     name: &VersionedName<'_>,

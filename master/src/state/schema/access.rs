@@ -14,7 +14,8 @@ use crate::state::schema::reply::Rejected;
 /// gets them after each change.
 pub(crate) const REVOKED_MAX: usize = 4096;
 pub(crate) const MONITORS_MAX: usize = 64;
-/// A pass is valid if it was issued in one of this many latest pass epochs, including the current one.
+/// A chunk access token is valid if it was issued in one of this many latest epochs, including the
+/// current one.
 pub const PASS_EPOCHS: u64 = 3;
 
 /// Bytes that `Debug` does not show.
@@ -111,16 +112,17 @@ impl Encodable for User {
 record! {
     /// The cluster's keys and access settings. The row is missing until the cluster gets keys.
     pub struct AccessSettings {
-        /// Log index of the last change of access. Pass epochs, invitations and confirmations don't count.
+        /// Log index of the last change of access. Chunk access token epochs, invitations and confirmations don't
+        /// count.
         serial: LogIndex,
         is_closed: bool,
         open_metrics: bool,
         plain_data: bool,
-        /// The certificate authorities, the newest last.
+        /// The CAs, the newest last.
         authorities: Vec<Authority>,
         newest_authority_at: UnixMs,
-        /// The root secret from which the chunkservers' keys for checking passes are derived. Empty while the
-        /// oldest authority is temporary.
+        /// The root secret from which the chunkservers' keys for checking chunk access tokens are derived. Empty while
+        /// the oldest CA is temporary.
         pass_root: SecretBytes,
         pass_epoch: u64,
     }
@@ -130,11 +132,11 @@ impl AccessSettings {
     pub fn mode(&self) -> Mode {
         if self.is_closed { Mode::Closed } else { Mode::Prepared }
     }
-    /// Whether the oldest authority has travelled without TLS, and is about to be replaced (decision 0034).
+    /// Whether the oldest CA has travelled without TLS, and is about to be replaced (decision 0034).
     pub fn is_temporary(&self) -> bool {
         self.pass_root.0.is_empty()
     }
-    /// During a renewal: the new authority.
+    /// During a rotation: the new CA.
     pub fn coming_authority(&self) -> Option<Fingerprint> {
         self.authorities.get(1).map(Authority::fingerprint)
     }
@@ -176,11 +178,11 @@ tagged! {
         4 RaisePassEpoch {
             by: u64,
         }
-        /// Begins a renewal of the certificate authority. Does nothing while an earlier renewal is unfinished.
+        /// Begins a CA rotation. Does nothing while an earlier rotation is unfinished.
         5 AddAuthority {
             authority: Authority,
         }
-        /// Finishes a renewal of the certificate authority. Does nothing if there is only one authority.
+        /// Finishes a CA rotation. Does nothing if there is only one CA.
         6 DropOldAuthority {
             pass_root: SecretBytes,
         }
@@ -207,7 +209,7 @@ tagged! {
         11 Revoke {
             uuid: Uuid,
         }
-        /// Records that a token was saved with the new authority of a renewal.
+        /// Records that a token was saved with the new CA of a rotation.
         12 ConfirmAuthority {
             token: Fingerprint,
             authority: Fingerprint,

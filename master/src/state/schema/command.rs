@@ -26,16 +26,16 @@ use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
 use crate::state::schema::locks::HolderInfo;
 use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow};
 
-/// The newest level (cluster version) that this release knows. A master that finds an unknown command in the log
-/// has to stop, so commands of a level above 0 are proposed only after [`Command::RaiseLevel`].
+/// The newest cluster version that this release knows. A master that finds an unknown command in the log
+/// has to stop, so commands of a cluster version above 0 are proposed only after [`Command::RaiseLevel`].
 ///
 /// - 0: tags 1 to 25
 /// - 1: tags 26 to 33 and 40
-/// - 2: tags 50 to 70. From this level on, entries have attributes, and directories store the number and
+/// - 2: tags 50 to 70. From this cluster version on, entries have attributes, and directories store the number and
 ///   size of the entries below them
 /// - 3: tag 71
 /// - 4: tags 72 to 79
-/// - 5: tag 80. From this level on, files get the date of the command, not the state's clock
+/// - 5: tag 80. From this cluster version on, files get the date of the command, not the state's clock
 /// - 6: tag 81
 /// - 7: tags 82 to 85
 /// - 8: tag 86
@@ -47,49 +47,50 @@ use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow
 /// - 14: no new tags. Each new leader waits before its first commit
 /// - 15: no new tags. `NoteWrites` has new results for files of unknown length
 pub const LEVEL: u32 = 15;
-/// From this level on, a snapshot ignores reports from before it was made. Also, a report of data in a chunk
+/// From this cluster version on, a snapshot ignores reports from before it was made. Also, a report of data in a chunk
 /// whose point is unknown raises the file's change counter, even if the length stays the same.
 pub const LATE_REPORTS_LEVEL: u32 = 15;
-/// From this level on, the leader answers lookups without a round if a majority has just confirmed it.
+/// From this cluster version on, the leader answers lookups without a round if a majority has just confirmed it.
 pub const CONFIRMATIONS_LEVEL: u32 = 14;
-/// From this level on, a directory can keep old versions, and have an object lock.
+/// From this cluster version on, a directory can keep old versions, and have an object lock.
 pub const VERSIONS_LEVEL: u32 = 13;
-/// From this level on, changes below a directory can leave events.
+/// From this cluster version on, changes below a directory can leave events.
 pub const EVENTS_LEVEL: u32 = 13;
-/// From this level on, a token can be confined to a directory, or to backups.
+/// From this cluster version on, a token can be confined to a directory, or to backups.
 pub const CONFINEMENT_LEVEL: u32 = 13;
-/// From this level on, a cluster can have volumes.
+/// From this cluster version on, a cluster can have volumes.
 pub const VOLUMES_LEVEL: u32 = 12;
-/// From this level on, sessions can lock files.
+/// From this cluster version on, sessions can lock files.
 pub const LOCKS_LEVEL: u32 = 11;
-/// From this level on, the masters compare their states, and know the date of the last backup.
+/// From this cluster version on, the masters compare their states, and know the date of the last backup.
 pub const CHECKS_LEVEL: u32 = 10;
-/// From this level on, deleted entries remember the directories that were above them, whose modes and quotas then
-/// apply to users.
+/// From this cluster version on, deleted entries remember the directories that were above them, whose modes and quotas
+/// then apply to users.
 pub const USER_TRASH_LEVEL: u32 = 9;
-/// From this level on, a write removes what S3 gateways have stored about the content of the file.
+/// From this cluster version on, a write removes what S3 gateways have stored about the content of the file.
 pub const OBJECT_RECORDS_LEVEL: u32 = 9;
-/// From this level on, users confirm a new authority, invitations can be ended, and a cluster with several masters is
-/// prepared through a temporary authority.
+/// From this cluster version on, users confirm a new CA, invitations can be ended, and a cluster with several masters
+/// is prepared through a temporary CA.
 pub const KEY_CHANGES_LEVEL: u32 = 9;
-/// From this level on, users may take the lock for an append across the border of a chunk.
+/// From this cluster version on, users may take the lock for an append across the border of a chunk.
 pub const BORDER_LOCKS_LEVEL: u32 = 9;
-/// From this level on, one command can make many files, and chunkservers keep small replicas in packs.
+/// From this cluster version on, one command can make many files, and chunkservers keep small replicas in packs.
 pub const GROUPS_LEVEL: u32 = 8;
-/// From this level on, a cluster can have keys and users.
+/// From this cluster version on, a cluster can have keys and users.
 pub const ACCESS_LEVEL: u32 = 7;
-/// From this level on, a move can have a condition on its source.
+/// From this cluster version on, a move can have a condition on its source.
 pub const MOVE_IF_LEVEL: u32 = 6;
-/// From this level on, the times of files follow the masters' clocks.
+/// From this cluster version on, the times of files follow the masters' clocks.
 pub const DATES_LEVEL: u32 = 5;
-/// From this level on, a chunk that is lost after a restore from a backup can be replaced by a newer copy of it.
+/// From this cluster version on, a chunk that is lost after a restore from a backup can be replaced by a newer copy of
+/// it.
 pub const COPIES_LEVEL: u32 = 5;
-/// From this level on, sessions can claim directories.
+/// From this cluster version on, sessions can get directory delegations.
 pub const CLAIMS_LEVEL: u32 = 4;
-/// From this level on, files and directories have attributes.
+/// From this cluster version on, files and directories have attributes.
 pub const ATTRIBUTES_LEVEL: u32 = 2;
 
-/// Refuses the level of a later release. A master that went on would break the rules of that level.
+/// Refuses the cluster version of a later release. A master that went on would break the rules of that version.
 pub(crate) fn check_cluster_version_is_known(level: u32) -> Result<(), String> {
     if level <= LEVEL {
         return Ok(());
@@ -250,12 +251,13 @@ tagged! {
         16 RegisterServer {
             /// Identity of the server's data directories: the same identity gets the same id.
             uuid: Uuid,
-            /// "host:port". An empty address removes the server: a separate command for that would need a new level.
+            /// "host:port". An empty address removes the server: a separate command for that would need a new cluster
+            /// version.
             address: String,
             /// The server's rack; may be empty.
             rack: String,
         }
-        /// Stores the list of a chunkserver's data directories. Needs level 1.
+        /// Stores the list of a chunkserver's data directories. Needs cluster version 1.
         40 NoteDirectories {
             server: ServerId,
             /// The server's process and directories.
@@ -329,7 +331,7 @@ tagged! {
         25 CloseSession {
             client: ClientId,
         }
-        /// Allows the commands of a level, once every master knows them.
+        /// Allows the commands of a cluster version, once every master knows them.
         26 RaiseLevel {
             level: u32,
         }
@@ -387,7 +389,8 @@ tagged! {
             /// The server's rack; may be empty.
             rack: String,
         }
-        /// Makes a file, directory, link or special file. This and the following commands, up to tag 70, need level 2.
+        /// Makes a file, directory, link or special file. This and the following commands, up to tag 70, need cluster
+        /// version 2.
         50 Make {
             /// The place and name of the new entry. The name must be free.
             at: Address,
@@ -473,7 +476,7 @@ tagged! {
             file: EntryId,
             client: ClientId,
         }
-        /// A step of the upgrade to level 2. Counts existing entries in the totals (entries and bytes) of the
+        /// A step of the upgrade to cluster version 2. Counts existing entries in the totals (entries and bytes) of the
         /// directories above them. For a file of unknown length, marks its last chunk so that a replica is asked
         /// for the length.
         60 Fill {
@@ -544,14 +547,14 @@ tagged! {
             members: Vec<ServerId>,
         }
         /// Lets only one session add names to a directory, and reserves ids for its new files. This and the
-        /// following commands, up to tag 79, need level 4.
+        /// following commands, up to tag 79, need cluster version 4.
         72 Claim {
             directory: EntryId,
             client: ClientId,
             /// Number of ids to reserve; may be 0.
             ids: u32,
         }
-        /// Ends a session's claims.
+        /// Ends a session's delegations.
         73 Unclaim {
             client: ClientId,
             directories: Vec<EntryId>,
@@ -571,7 +574,7 @@ tagged! {
             changes: Changes,
         }
         /// After the masters were restored from a backup: replaces a chunk that no longer exists by a copy of it
-        /// that was made after the backup. Needs level 5.
+        /// that was made after the backup. Needs cluster version 5.
         80 ReplaceLost {
             file: EntryId,
             index: ChunkIndex,
@@ -585,7 +588,7 @@ tagged! {
             /// copy.
             is_last: bool,
         }
-        /// Like [`Command::Move`], with a condition on the moved entry. Needs level 6.
+        /// Like [`Command::Move`], with a condition on the moved entry. Needs cluster version 6.
         81 MoveIf {
             source: Address,
             source_condition: Condition,
@@ -596,22 +599,24 @@ tagged! {
             length: Option<u64>,
             changes: Changes,
         }
-        /// Changes who may use the cluster. Needs level 7.
+        /// Changes who may use the cluster. Needs cluster version 7.
         82 ChangeAccess {
             change: AccessChange,
         }
-        /// Like [`Command::OpenSession`], for a user whose rights follow from owners and modes. Needs level 7.
+        /// Like [`Command::OpenSession`], for a user whose rights follow from owners and modes. Needs cluster version
+        /// 7.
         85 OpenUserSession {
             nonce: [u8; 16],
             actor: Actor,
         }
         /// Makes files whose content is already on chunkservers. A file that can't be made, for example because its
-        /// name is taken, is left out. Needs level 8.
+        /// name is taken, is left out. Needs cluster version 8.
         86 PublishAll {
             files: Vec<Framed<SmallFile>>,
         }
         /// Changes nothing. Each master keeps its state at this log index for some seconds, so that the leader can
-        /// compare them (docs/develop/decisions/0050). This and the following commands, up to tag 92, need level 10.
+        /// compare them (docs/develop/decisions/0050). This and the following commands, up to tag 92, need cluster
+        /// version 10.
         87 Compare {
             /// Whether each master also checks its cache of rows.
             with_cache: bool,
@@ -634,7 +639,8 @@ tagged! {
             /// 0 if no backup is expected.
             period_ms: u64,
         }
-        /// Adds a lock to those of a session, with its user's rights. This and the next two commands need level 11.
+        /// Adds a lock to those of a session, with its user's rights. This and the next two commands need cluster
+        /// version 11.
         93 Lock {
             client: ClientId,
             target: LockTarget,
@@ -653,7 +659,8 @@ tagged! {
         95 FreeLocks {
             client: ClientId,
         }
-        /// In the root group: lists a volume, or gives it other masters. This and the next four commands need level 12.
+        /// In the root group: lists a volume, or gives it other masters. This and the next four commands need cluster
+        /// version 12.
         96 AddVolume {
             volume: VolumeRow,
         }
@@ -675,7 +682,8 @@ tagged! {
         }
         /// An empty volume refuses all names from now on.
         100 RetireVolume {}
-        /// Sets whether a directory keeps versions, and its lock. This and the next four commands need level 13.
+        /// Sets whether a directory keeps versions, and its lock. This and the next four commands need cluster version
+        /// 13.
         101 SetVersions {
             at: Address,
             versioning: Option<Versioning>,
@@ -704,7 +712,7 @@ tagged! {
             change: ProtectionChange,
         }
         /// Begins to keep the events below a directory, or notes that they are still wanted. This and the next three
-        /// commands need level 13.
+        /// commands need cluster version 13.
         110 OpenQueue {
             directory: EntryId,
             /// Empty for watchers.

@@ -1,11 +1,11 @@
 //! The rows of old versions, and the values of object locks. Stored from cluster version 13 on.
 //!
-//! The code calls an old version or a delete marker an *edition*, because versions belong to chunks. The directory that has
+//! A *file version* ([`Edition`]) is an old version of a file, or a delete marker. The directory that has
 //! the setting is the *top*, and the path below it is the *key*. All rows are in the table `entry`:
 //!
 //! ```text
 //! top(8) 07 key 00 inverted order(8)     Edition: by key, and the newest first
-//! top(8) 08 key                          order of the key's `null` edition
+//! top(8) 08 key                          order of the key's `null` version
 //! top(8) 09 order(8)                     key of a delete marker
 //! ```
 
@@ -28,11 +28,12 @@ pub(crate) const NULL_FILE_VERSIONS: u8 = 0x08;
 pub(crate) const MARKERS: u8 = 0x09;
 
 record! {
-    /// Where an edition is.
+    /// Where a file version is.
     pub struct EditionKey {
         top: EntryId,
         key: String,
-        /// Twice the change counter of the command that made the edition, plus one for a marker: one command can make both.
+        /// Twice the change counter of the command that made the file version, plus one for a marker: one command can
+        /// make both.
         order: u64,
     }
 }
@@ -120,7 +121,7 @@ impl EditionKey {
 pub(crate) fn key_prefix(top: EntryId, prefix: &str) -> Vec<u8> {
     [&top.raw().to_be_bytes()[..], &[FILE_VERSIONS], prefix.as_bytes()].concat()
 }
-/// The first row key after the editions of a key.
+/// The first row key after the file versions of a key.
 pub(crate) fn end_of_key(top: EntryId, key: &str) -> Vec<u8> {
     [key_prefix(top, key), vec![1]].concat()
 }
@@ -144,14 +145,14 @@ impl Edition {
     pub(crate) fn id(&self, at: &EditionKey) -> VersionId {
         if self.is_null { VersionId::Null } else { self.unique_id(at) }
     }
-    /// An id that tells the edition from all others of its top.
+    /// An id that tells the file version from all others of its top.
     pub(crate) fn unique_id(&self, at: &EditionKey) -> VersionId {
         self.file.map_or(VersionId::Marker(at.order / 2), VersionId::File)
     }
 }
 
 impl Sums {
-    /// What an edition adds to the totals of its top and of the directories above.
+    /// What a file version adds to the totals of its top and of the directories above.
     pub(crate) fn of_file_version(file: Option<&Entry>) -> Self {
         Self { versions: 1, version_bytes: file.map_or(0, |file| file.own_sums().bytes), ..Self::default() }
     }

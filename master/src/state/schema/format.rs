@@ -125,13 +125,13 @@ record! {
         place: Place,
         created_at: UnixMs,
         /// When the content changed last. For a directory: when a name in it was added or removed. Below
-        /// level 2: when the last chunk was added, or when the directory was made.
+        /// cluster version 2: when the last chunk was added, or when the directory was made.
         modified_at: UnixMs,
         /// Wanted replicas of each chunk; 0 unless the entry is a file.
         replication: u32,
         /// Number of chunks; 0 unless the entry is a file.
         chunk_count: u32,
-        /// The remaining attributes, such as mode, owner and length. Below level 2 none is set.
+        /// The remaining attributes, such as mode, owner and length. Below cluster version 2 none is set.
         more: Attributes,
     }
 }
@@ -326,12 +326,13 @@ record! {
 }
 
 record! {
-    /// The range of entries from before level 2 that the totals (`Sums`) of their directories don't include yet.
+    /// The range of entries from before cluster version 2 that the totals (`Sums`) of their directories don't include
+    /// yet.
     #[derive(Copy)]
     pub struct UncountedEntries {
         /// The next entry to count.
         next: EntryId,
-        /// The first entry that was made at level 2. Entries from here on are counted already.
+        /// The first entry that was made at cluster version 2. Entries from here on are counted already.
         until: EntryId,
     }
 }
@@ -346,7 +347,7 @@ record! {
         address: String,
         /// The server's rack; may be empty.
         rack: String,
-        /// Drain and maintenance. Always empty below level 2.
+        /// Drain and maintenance. Always empty below cluster version 2.
         plans: ServerPlans,
     }
 }
@@ -619,7 +620,7 @@ pub(crate) fn holder_key_range(file: EntryId) -> (Vec<u8>, Vec<u8>) {
 pub(crate) fn parse_holder_key(key: &[u8]) -> Option<ClientId> {
     Some(ClientId::from_raw(u64::from_be_bytes(key.get(9..)?.try_into().ok()?)))
 }
-/// Key of the session that has claimed a directory.
+/// Key of the session that holds the delegation of a directory.
 pub(crate) fn delegation_key(directory: EntryId) -> Vec<u8> {
     concat(&entry_key(directory), &[0x05])
 }

@@ -155,7 +155,7 @@ tagged! {
             /// Whether there is more to do.
             more: bool,
         }
-        /// The session has claimed the directory.
+        /// The session holds the delegation of the directory.
         20 Claimed {
             /// The first of the entry ids that are reserved for the session's new files.
             first: EntryId,
@@ -355,7 +355,8 @@ tagged! {
         38 Draining {
             server: ServerId,
         }
-        /// Another session has claimed the directory. Temporary: the leader asks it to release the claim.
+        /// Another session holds the delegation of the directory. Temporary: the leader asks it to release the
+        /// delegation.
         39 Claimed {
             directory: EntryId,
             client: ClientId,

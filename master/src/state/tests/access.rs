@@ -190,7 +190,7 @@ fn user_lacks_a_new_ca_until_it_confirms() {
     apply(&mut world, put_user(2, true)).unwrap();
     let rows = |world: &World| world.memory.scan(Table::System, &[0x0d, 4], &[0x0d, 5], usize::MAX);
     let row = [&[1][..], &authority(3).fingerprint().0].concat();
-    assert_eq!(rows(&world), [(b"\x0d\x04al".to_vec(), row)], "a new token has the new authority");
+    assert_eq!(rows(&world), [(b"\x0d\x04al".to_vec(), row)], "a new token has the new CA");
     apply(&mut world, AccessChange::RemoveUser { name: "al".to_owned() }).unwrap();
     assert!(rows(&world).is_empty());
 }

@@ -23,7 +23,7 @@ fn servers(raw: &[u64]) -> Vec<ServerId> {
 fn plans(world: &World) -> ServerPlans {
     read::server(&world.memory, DRAINED).unwrap().unwrap().plans
 }
-/// A file with one chunk that is confirmed on servers 1 to 3, at level 2.
+/// A file with one chunk that is confirmed on servers 1 to 3, at cluster version 2.
 fn world() -> (World, EntryId) {
     let mut world = World::with_servers();
     run(&mut world, Command::RaiseLevel { level: LEVEL }).unwrap();

@@ -81,7 +81,7 @@ impl World {
         world
     }
 
-    /// Like [`World::with_servers`], at level 2 and log index 7.
+    /// Like [`World::with_servers`], at cluster version 2 and log index 7.
     pub(super) fn with_attributes() -> Self {
         let mut world = Self::with_servers();
         world.line("level 2");

@@ -15,7 +15,7 @@ fn sum_if_known(own: Option<u64>, other: Option<u64>) -> Option<u64> {
     Some(own?.saturating_add(other?))
 }
 
-/// Adds what the findings depend on, so call it before the judges.
+/// Adds what the health checks depend on, so call it before the judges.
 pub(in crate::plan::findings) fn add_contents(overview: &mut ClusterOverview, facts: &Facts) {
     if !facts.unlisted_volumes.is_empty() {
         // Nobody reports what these still have on a server.

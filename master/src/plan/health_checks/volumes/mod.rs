@@ -1,5 +1,5 @@
-//! What the root group's leader knows about volumes, and the findings about those that are silent or not listed.
-//! `figures.rs` adds the volumes' numbers to the overview, and `reported.rs` their findings.
+//! What the root group's leader knows about volumes, and the health checks about those that are silent or not listed.
+//! `figures.rs` adds the volumes' numbers to the overview, and `reported.rs` their health checks.
 //!
 //! May use: nothing beside it.
 
@@ -54,7 +54,7 @@ pub(crate) struct ServedVolume {
     pub(crate) may_serve: bool,
 }
 
-/// Call this after the other judges: it adds a finding about chunkservers only if they have not.
+/// Call this after the other judges: it adds a failed health check about chunkservers only if they have not.
 pub(super) fn judge(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
     for heard in facts.volumes.iter().filter(|heard| heard.current().is_none()) {
         // Guard volume_unknown: the cluster is never green while the state of a group is unknown.

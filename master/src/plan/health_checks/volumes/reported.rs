@@ -1,4 +1,4 @@
-//! Takes the findings that volumes have reported into the root group's overview.
+//! Takes the health checks that volumes have reported into the root group's overview.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 use super::HeardVolume;
 use crate::plan::health_checks::{Facts, Found, OTHERS, list_names, name_of, verb};
 
-/// Some findings of a volume count only after this long. Groups see the same fault at slightly different times, and a volume
-/// that starts needs a moment for its chunkservers and its first update.
+/// Some health checks of a volume count only after this long. Groups see the same fault at slightly different times,
+/// and a volume that starts needs a moment for its chunkservers and its first update.
 const LASTING_MS: u64 = 10_000;
-/// Kinds of findings that each group makes about the same thing, or that one command mends in all groups.
+/// Kinds of health checks that each group makes about the same thing, or that one command mends in all groups.
 const SHARED: [Light; 12] = [
     Light::TooFewChunkservers,
     Light::ChunkserverSilent,
@@ -26,7 +26,7 @@ const SHARED: [Light; 12] = [
     Light::OlderRelease,
 ];
 
-/// A shared finding in its worst color, and the volumes that have it.
+/// A shared health check in its worst color, and the volumes that have it.
 struct Shared<'a> {
     worst: &'a Finding,
     volumes: Vec<String>,
@@ -70,7 +70,8 @@ fn is_shared(finding: &Finding, overview: &ClusterOverview) -> bool {
 
 fn in_volume(path: &str, reported: &Finding) -> Finding {
     let mut finding = reported.clone();
-    // Guard volume_subject: the same fault in two groups is two findings, each with its own beginning and end.
+    // Guard volume_subject: the same fault in two groups is two failed health checks, each with its own beginning and
+    // end.
     finding.subject = match &*reported.subject {
         "" => path.to_owned(),
         subject => format!("{subject} in {path}"),
@@ -92,7 +93,7 @@ fn not_serving(heard: &HeardVolume, reported: &Finding, lasted_ms: u64) -> Findi
     finding
 }
 
-/// Guard silence_mends_nothing: a volume's findings don't end because it has stopped reporting them.
+/// Guard silence_mends_nothing: a volume's health checks don't pass just because it has stopped reporting them.
 fn keep_last_known(path: &str, earlier: &[Finding], found: &mut Found) {
     let is_reported = |old: &&Finding| {
         old.volume == path
@@ -106,7 +107,8 @@ fn keep_last_known(path: &str, earlier: &[Finding], found: &mut Found) {
     }
 }
 
-/// Guard shared_once: a fault that all groups see is one finding. One that only volumes see must not be lost, though.
+/// Guard shared_once: a fault that all groups see is one failed health check. One that only volumes see must not be
+/// lost, though.
 fn add_shared(Shared { worst, volumes }: &Shared, found: &mut Found) {
     if found.findings.iter().any(|own| own.is_same_fault(worst) && own.color() >= worst.color()) {
         return;

@@ -19,7 +19,8 @@ use crate::raft::storage::types::{LogId, TypeConfig, Vote};
 const BATCH_COMMANDS_MAX: usize = 4096;
 /// A batch that has reached this size takes no more commands.
 const BATCH_BYTES_MAX: usize = 8 << 20;
-/// A batch that takes longer than this to write and sync is remembered, for the notes of the calls that have waited for it.
+/// A batch that takes longer than this to write and sync is remembered, for the spans of the calls that have waited for
+/// it.
 const SLOW_SYNC: Duration = Duration::from_millis(5);
 
 pub(crate) enum LogCommand {

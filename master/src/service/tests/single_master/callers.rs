@@ -17,7 +17,7 @@ use crate::state::{Address, Changes, Condition, EntryKind};
 
 const ALICE: u32 = 2001;
 const BOB: u32 = 2002;
-/// The chunkserver that needs no invitation until the cluster is closed.
+/// The chunkserver that needs no invitation until the cluster is secured.
 const LISTED: Uuid = Uuid::from_bytes([1; 16]);
 
 fn holder(kind: UserKind, uid: u32) -> User {
@@ -257,7 +257,7 @@ async fn chunkserver_gets_only_its_own_key_for_chunk_tokens() {
     let pass_key = server_pass_key(&settings.pass_root.0, server).to_vec().into();
     assert_eq!(update(&report, true), pb::AccessUpdate { policy: None, pass_key, oldest_pass_epoch: 11 });
     alone.change(AccessChange::SetClosed { is_closed: true, open_metrics: false }).await;
-    assert!(update(&report, true).policy.is_some(), "the server learns that the cluster is closed");
+    assert!(update(&report, true).policy.is_some(), "the server learns that the cluster is secured");
 }
 
 /// A failed read looks like an empty list of revoked keys.
@@ -312,7 +312,7 @@ async fn only_gateways_and_administrators_see_the_monitors() {
     }
     let newer = pb::AccessPolicy { serial: u64::MAX, ..Default::default() };
     alone.service.access.gate.set_policy(newer).await.unwrap();
-    assert!(identify(user(BOB)).await.is_err(), "an outdated state may name an ended authority");
+    assert!(identify(user(BOB)).await.is_err(), "an outdated state may name an ended CA");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! The renewal of the certificate authority: its two steps, and which users have confirmed the new one.
+//! The CA rotation: its two steps, and which users have confirmed the new one.
 
 use gfs_proto::access::Fingerprint;
 use gfs_proto::access::certificate::Authority;
@@ -19,7 +19,7 @@ pub(super) fn begin(
 ) -> Result<(), Rejected> {
     settings.authorities.push(authority.clone());
     settings.newest_authority_at = change.now();
-    // Remember how many keys are revoked so far. These keys get no certificate from the new authority, so they are
+    // Remember how many keys are revoked so far. These keys get no certificate from the new CA, so they are
     // useless once the old one is dropped, and `finish` can remove them from the list.
     change.put_system_row(system::REVOKED_EARLIER.to_vec(), &(revoked_keys(change.view())?.len() as u64));
     if change.level() >= KEY_CHANGES_LEVEL {
@@ -51,7 +51,7 @@ fn confirmation_key(user: &str) -> Vec<u8> {
     [&system::CONFIRMED_CAS[..], user.as_bytes()].concat()
 }
 
-/// Does nothing if the token or the renewal has ended.
+/// Does nothing if the token or the rotation has ended.
 pub(super) fn confirm(
     change: &mut Change<'_>,
     settings: &AccessSettings,
@@ -73,7 +73,7 @@ pub(super) fn forget_confirmation(change: &mut Change<'_>, user: &str) {
     }
 }
 
-/// Whether the user has yet to confirm this authority. False below the level that stores confirmations.
+/// Whether the user has yet to confirm this CA. False below the cluster version that stores confirmations.
 pub(crate) fn lacks_confirmation(
     view: &dyn View,
     user: &str,
@@ -83,7 +83,7 @@ pub(crate) fn lacks_confirmation(
     Ok(confirmed != Some(authority) && read::cluster_level(view)? >= KEY_CHANGES_LEVEL)
 }
 
-/// The first `limit` users who have yet to confirm this authority.
+/// The first `limit` users who have yet to confirm this CA.
 pub(crate) fn unconfirmed_users(
     view: &dyn View,
     authority: Fingerprint,

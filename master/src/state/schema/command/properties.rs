@@ -1,4 +1,5 @@
-//! What decides whether a command may be proposed: its level, its condition, and whether it grows the state or deletes.
+//! What decides whether a command may be proposed: its cluster version, its condition, and whether it grows the state
+//! or deletes.
 
 use gfs_proto::id::ClientId;
 
@@ -146,7 +147,7 @@ impl Command {
                 if users.iter().any(|row| row.user.has_newer_limits()))
     }
 
-    /// The lowest level at which the command may be proposed.
+    /// The lowest cluster version at which the command may be proposed.
     pub fn required_level(&self) -> u32 {
         if let Self::Make { changes, .. }
         | Self::Change { changes, .. }

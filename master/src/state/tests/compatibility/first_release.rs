@@ -1,4 +1,4 @@
-//! Below level 2, masters of release 5ff9131 may apply the same log. So this release must write the same rows
+//! Below cluster version 2, masters of release 5ff9131 may apply the same log. So this release must write the same rows
 //! as release 5ff9131.
 
 use crate::state::lookup::checksum::hash;

@@ -1,5 +1,5 @@
-//! Golden bytes of everything that level 2 and later levels have added. `golden_version_1.rs` has the golden bytes of
-//! older levels.
+//! Golden bytes of everything that cluster version 2 and later ones have added. `golden_version_1.rs` has
+//! the golden bytes of older cluster versions.
 
 use expect_test::expect;
 use gfs_fuzz::hex;

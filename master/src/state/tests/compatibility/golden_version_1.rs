@@ -1,6 +1,6 @@
-//! Golden bytes of commands, replies, keys and values up to level 1. Existing disks and logs must stay
+//! Golden bytes of commands, replies, keys and values up to cluster version 1. Existing disks and logs must stay
 //! readable, so if a test fails here, don't change the bytes. `golden_later_versions.rs` has the golden bytes of later
-//! levels.
+//! cluster versions.
 
 use expect_test::expect;
 use gfs_fuzz::hex;

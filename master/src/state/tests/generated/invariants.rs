@@ -1,4 +1,4 @@
-//! Tests with random commands of all levels. All invariants hold after each command, and a refused command
+//! Tests with random commands of all cluster versions. All invariants hold after each command, and a refused command
 //! changes nothing ([`World::apply`] checks this).
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Scripts about the attributes of level 2: sums of directories, holds, quotas and inherited settings.
+//! Scripts about the attributes of cluster version 2: sums of directories, holds, quotas and inherited settings.
 
 use std::cell::Cell;
 

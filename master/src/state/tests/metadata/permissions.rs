@@ -480,7 +480,7 @@ fn reserved_ids_belong_to_their_session() {
     let Ok(Applied::Claimed { first, .. }) = claimed else { panic!("{claimed:?}") };
     assert_eq!(users.run(&bob, add_file("/bob/f", first)), Err(Rejected::Changed { entry: first }));
     assert_eq!(denial(users.run(&alice, add_file("/alice/f", first))), None);
-    // Only a user who may add names makes the leader recall the claim.
+    // Only a user who may add names makes the leader recall the delegation.
     let create = make("/alice/g", EntryKind::File {}, Changes::default());
     assert_eq!(denial(users.run(&bob, create)), Some(Denial::ChangeNames {}));
     let chmod = users.run(&host(ActorKind::Host {}), change(at("/alice"), with_mode(0o555)));

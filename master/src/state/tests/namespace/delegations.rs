@@ -1,4 +1,4 @@
-//! Claimed directories, and files with reserved ids.
+//! Delegated directories, and files with reserved ids.
 
 use gfs_proto::id::{ChunkHandle, ClientId, EntryId, RequestId};
 use gfs_proto::time::UnixMs;
@@ -68,7 +68,7 @@ fn only_the_holder_of_a_delegation_adds_names() {
     let mut two = Two::new();
     two.run(1, make("/d/theirs")).unwrap();
     two.run(1, make("/f")).unwrap();
-    let Ok(Applied::Claimed { first, is_empty: false }) = two.claim(0) else { panic!("not claimed") };
+    let Ok(Applied::Claimed { first, is_empty: false }) = two.claim(0) else { panic!("not delegated") };
     let refused = Err(Rejected::Claimed { directory: two.directory, client: two.sessions[0] });
     assert_eq!(two.claim(1), refused);
     let link = Command::Link { at: at("/f"), target: at("/d/link") };
@@ -82,7 +82,7 @@ fn only_the_holder_of_a_delegation_adds_names() {
 
     let (client, directories) = (two.sessions[1], vec![two.directory]);
     two.run(1, Command::Unclaim { client, directories: directories.clone() }).unwrap();
-    assert_eq!(two.run(1, make("/d/new")), refused, "another session can't end the claim");
+    assert_eq!(two.run(1, make("/d/new")), refused, "another session can't end the delegation");
     let client = two.sessions[0];
     two.run(0, Command::Unclaim { client, directories }).unwrap();
     two.run(1, make("/d/new")).unwrap();
@@ -91,7 +91,7 @@ fn only_the_holder_of_a_delegation_adds_names() {
 #[test]
 fn reserved_ids_are_used_once() {
     let mut two = Two::new();
-    let Ok(Applied::Claimed { first, is_empty: true }) = two.claim(0) else { panic!("not claimed") };
+    let Ok(Applied::Claimed { first, is_empty: true }) = two.claim(0) else { panic!("not delegated") };
     let Ok(Applied::Entry { entry: other }) = two.run(0, make("/d/other")) else { panic!("not made") };
     assert_eq!(other.id, EntryId::from_raw(first.raw() + 10), "other entries don't get reserved ids");
     let Ok(Applied::Moved { entry, .. }) = two.run(0, add("/d/a", first)) else { panic!("not added") };

@@ -74,7 +74,7 @@ impl World {
         path_walk::look_up(&self.memory, &at(path)).ok()
     }
 
-    /// The editions below a directory that this user sees, as "key id", and then the common prefixes.
+    /// The file versions below a directory that this user sees, as "key id", and then the common prefixes.
     fn file_versions(
         &self,
         actor: Option<&Actor>,
