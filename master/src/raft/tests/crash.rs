@@ -1,6 +1,6 @@
 //! Checks that a process loses no acknowledged data if it dies at any step of a write.
 //!
-//! The parent process runs this test binary again as a child. The child writes entries and prints each
+//! A test runs itself again as a child process, with `DIR` set. The child writes entries and prints each
 //! acknowledgement, until a fail point aborts it. Then the parent opens the stores and compares them with the
 //! output.
 
@@ -29,9 +29,11 @@ use crate::state::{MemoryState, Overlay, Table, View};
 const DIR: &str = "GFS_RAFT_CRASH_DIR";
 /// Number of the signal that `abort` raises.
 const ABORTED: i32 = 6;
-const WRITER: &str = "raft::tests::crash::child_process_writes_until_killed";
-const INSTALLER: &str = "raft::tests::crash::child_process_installs_checkpoint_until_killed";
-const FOUNDER: &str = "raft::tests::crash::child_process_bootstraps_on_a_failing_disk";
+const WRITER: &str = "raft::tests::crash::acknowledged_entries_survive_a_crash_at_any_step";
+const INSTALLER: &str = "raft::tests::crash::checkpoints_are_built_and_installed_atomically";
+const FOUNDER: &str = "raft::tests::crash::bootstrap_ends_at_once_when_the_disk_fails";
+/// The child prints this if it has reached its fail point.
+const FIRED: &str = "the fault has fired";
 
 fn id(term: u64, index: u64) -> LogId {
     LogId::new(LogLeader::new(term), index)
@@ -81,12 +83,6 @@ async fn write_for_ever(dir: &Path) {
     }
 }
 
-#[test]
-fn child_process_writes_until_killed() {
-    let Ok(dir) = std::env::var(DIR) else { return };
-    TypeConfig::run(async move { write_for_ever(Path::new(&dir)).await });
-}
-
 /// Runs a child with this fail point, and waits until it ends.
 fn run_child_with(test: &str, dir: &Path, fail_point: String) -> Output {
     Command::new(std::env::current_exe().unwrap())
@@ -134,6 +130,9 @@ async fn check_log(dir: &Path, said: &[String]) {
 
 #[test]
 fn acknowledged_entries_survive_a_crash_at_any_step() {
+    if let Ok(dir) = std::env::var(DIR) {
+        return TypeConfig::run(async move { write_for_ever(Path::new(&dir)).await });
+    }
     for point in ["raft::log::before_write", "raft::log::before_sync", "raft::log::before_callback"] {
         for count in [1, 2, 5, 14, 23] {
             let dir = tempfile::tempdir().unwrap();
@@ -187,9 +186,7 @@ pub(super) async fn apply_beyond(dir: &Path, count: u64, terms_later: u64) -> u6
     last.index + count
 }
 
-#[test]
-fn child_process_installs_checkpoint_until_killed() {
-    let Ok(dir) = std::env::var(DIR) else { return };
+fn install_checkpoint(dir: String) {
     TypeConfig::run(async move {
         let dir = Path::new(&dir);
         let mut leader = machine(dir, "leader");
@@ -204,6 +201,9 @@ fn child_process_installs_checkpoint_until_killed() {
 
 #[test]
 fn checkpoints_are_built_and_installed_atomically() {
+    if let Ok(dir) = std::env::var(DIR) {
+        return install_checkpoint(dir);
+    }
     for (point, count, wanted) in [
         ("raft::checkpoint::before_rename", 2, (Some(4), None)),
         ("raft::install::before_pointer", 1, (Some(4), Some(4))),
@@ -322,26 +322,36 @@ fn purges_of_the_log_are_synced() {
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn child_process_bootstraps_on_a_failing_disk() {
-    let Ok(dir) = std::env::var(DIR) else { return };
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+async fn bootstrap_on_a_failing_disk(dir: String) {
     let (start_mode, environment) = (bootstrap(), Environment::real());
     let starting = Node::start(NodeConfig::new(dir, "127.0.0.1:1"), &start_mode, &environment);
     let ended = tokio::time::timeout(BOOTSTRAP_TIMEOUT / 2, starting).await;
-    match ended.expect("the start ends before its timeout") {
-        // Under load the log may write two of its records together, and then there is one write less.
-        Ok(_) => assert_eq!(super::fault::passes_left(), 1, "the master has started"),
-        Err(error) => assert!(error.to_string().contains("injected failure"), "{error}"),
+    let started = ended.expect("the start ends before its timeout");
+    let writes_left = super::fault::passes_left();
+    if writes_left == 0 {
+        println!("{FIRED}");
+        let Err(error) = started else { panic!("the master has started although a write has failed") };
+        assert!(error.to_string().contains("injected failure"), "{error}");
+    } else {
+        assert_eq!(started.err(), None, "no write has failed");
+        assert_eq!(writes_left, 1, "the master has started with too few writes");
     }
 }
 
 #[test]
 fn bootstrap_ends_at_once_when_the_disk_fails() {
+    if let Ok(dir) = std::env::var(DIR) {
+        return bootstrap_on_a_failing_disk(dir);
+    }
     // The first three writes are the membership, a vote and the leader's first entry. The fourth is the
     // `Bootstrap` command.
     for count in 1..=4 {
         let dir = tempfile::tempdir().unwrap();
         let output = run_child_with(FOUNDER, dir.path(), format!("raft::log::before_sync {count} fails"));
         assert!(output.status.success(), "write {count}: {}", String::from_utf8_lossy(&output.stderr));
+        // Under load the log may write two of its records together, and then there is no fourth write.
+        let has_fired = String::from_utf8_lossy(&output.stdout).contains(FIRED);
+        assert!(has_fired || count == 4, "write {count} was never made");
     }
 }
