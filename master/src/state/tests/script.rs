@@ -24,17 +24,16 @@ pub(super) const TRASH_MS: u64 = 1000;
 pub(super) const SESSION_MS: u64 = 400;
 
 /// Settings for random tests. The tests are the same in every run, unless `PROPTEST_RNG_SEED` or
-/// `PROPTEST_CASES` is set.
+/// `PROPTEST_CASES` is set. The output of a failed test names both.
 pub(in crate::state) fn config(cases: u32) -> ProptestConfig {
     let default = ProptestConfig::default();
     let (seed, is_wider) =
         (std::env::var_os("PROPTEST_RNG_SEED"), std::env::var_os("PROPTEST_CASES").is_some());
-    ProptestConfig {
-        cases: if is_wider { default.cases } else { cases },
-        rng_seed: if seed.is_some() { default.rng_seed } else { RngSeed::Fixed(1) },
-        failure_persistence: None,
-        ..default
-    }
+    let seed: u64 =
+        seed.map_or(1, |seed| seed.to_string_lossy().parse().expect("PROPTEST_RNG_SEED is a number"));
+    let cases = if is_wider { default.cases } else { cases };
+    eprintln!("to repeat this test, set PROPTEST_RNG_SEED={seed} PROPTEST_CASES={cases}");
+    ProptestConfig { cases, rng_seed: RngSeed::Fixed(seed), failure_persistence: None, ..default }
 }
 
 /// A view that counts the rows read from it.
