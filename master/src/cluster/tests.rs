@@ -536,7 +536,7 @@ fn chunks_take_few_bytes_also_if_a_server_is_silent() {
 }
 
 #[test]
-#[ignore = "a measurement for docs/benchmarks.md, which needs a process of its own"]
+#[ignore = "a measurement that needs a process of its own; make bench runs it"]
 fn ten_million_chunks_take_less_than_100_mb() {
     let resident_kib = || {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();

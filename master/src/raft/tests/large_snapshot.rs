@@ -125,7 +125,7 @@ fn memory_peak_kib() -> u64 {
 }
 
 #[test]
-#[ignore = "takes minutes: cargo test -p gfs-master --lib a_million_files -- --ignored --nocapture"]
+#[ignore = "takes minutes; make acceptance runs it"]
 fn snapshot_of_a_million_files_does_not_block_log() {
     let files = std::env::var("GFS_FILES").ok().and_then(|files| files.parse().ok()).unwrap_or(1_000_000);
     measure(files, true);

@@ -89,7 +89,7 @@ fn log_of_release_5e3f40ee_leads_to_the_same_state() {
 
 /// Records logs for the next release. Run this at the last commit of a release, and keep the file for a test.
 #[test]
-#[ignore = "writes a file: tests/releases/new.log"]
+#[ignore = "writes tests/releases/new.log; make record-logs runs it"]
 fn record_logs() {
     let mut file = Vec::new();
     for seed in 0..LOGS {

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
 use std::path::Path;
 
+use gfs_prerequisites::{Prerequisite, require};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::fs::{AtFlags, CWD, Gid, Timespec, Timestamps, UTIME_NOW, Uid, XattrFlags};
@@ -358,12 +359,19 @@ impl Twins {
     }
 }
 
+/// The right to act as other users.
+struct OtherUsers;
+
+impl Prerequisite for OtherUsers {
+    fn obstacle(&self) -> Option<String> {
+        let error = as_user(&user(IDS[0], &[]), || ()).err()?;
+        Some(format!("only root can act as other users: {error}"))
+    }
+}
+
 #[test]
 fn verdicts_equal_those_of_the_kernel() {
-    if let Err(error) = as_user(&user(IDS[0], &[]), || ()) {
-        eprintln!("skipped: only root can act as other users: {error}");
-        return;
-    }
+    require!(OtherUsers);
     let mut verdicts = Vec::new();
     for seed in 0..TREES {
         let mut twins = Twins::new(seed);
