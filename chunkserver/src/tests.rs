@@ -14,6 +14,7 @@ mod waiting_reads;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -249,6 +250,13 @@ impl Clock for SetBack {
     }
 }
 
+/// A loopback address for one server alone. So no other socket can get the server's port while the server is down.
+fn own_address() -> String {
+    static SERVERS: AtomicU8 = AtomicU8::new(1);
+    let (process, server) = (std::process::id(), SERVERS.fetch_add(1, Ordering::Relaxed));
+    format!("127.{}.{server}.{}:0", process % 250 + 1, process / 250 % 250 + 1)
+}
+
 impl Cluster {
     async fn start(servers: usize) -> Self {
         Self::start_in(Environment::real(), servers).await
@@ -263,7 +271,7 @@ impl Cluster {
             Self { master, master_address, servers: Vec::new(), links, sequence: 0, environment };
         for i in 0..servers {
             let files = MemoryFiles::new(1 << 30);
-            let server = cluster.run(files, "127.0.0.1:0").await;
+            let server = cluster.run(files, &own_address()).await;
             cluster.servers.push(server);
             // Start one by one, so that the ids are 1, 2, ..
             let master = cluster.master.clone();

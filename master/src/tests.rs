@@ -62,6 +62,17 @@ fn leads(master: &Master) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_leader_serves_until_another_leads() {
+    stop_leader_and_expect_successor(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_successor_leads_within_a_second_of_a_stop() {
+    stop_leader_and_expect_successor(Duration::from_secs(1)).await;
+}
+
+/// `gap_max` counts from the moment at which the old leader stops serving.
+async fn stop_leader_and_expect_successor(gap_max: Duration) {
     let first = start(StartMode::Bootstrap(BootstrapConfig {
         chunk_bytes: ChunkBytes::DEFAULT,
         replication: 3,
@@ -82,12 +93,15 @@ async fn stopping_leader_serves_until_another_leads() {
     let ends = masters.remove(masters.iter().position(leads).unwrap());
     // Keep a silent connection open, which delays the shutdown.
     let _silent = TcpStream::connect(&ends.address).await.unwrap();
+    let term = ends.node.leadership().borrow().term;
     ends.stop.cancel();
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !masters.iter().any(leads) {
         if TcpStream::connect(&ends.address).await.is_err() {
+            let last = ends.node.leadership().borrow().clone();
+            assert!(last.term > term, "the leader has stopped serving before an election: {last:?}");
             // The old leader may learn of the election a moment before the new leader does.
-            let known = tokio::time::Instant::now() + Duration::from_secs(1);
+            let known = tokio::time::Instant::now() + gap_max;
             while !masters.iter().any(leads) {
                 let soon = tokio::time::Instant::now() < known;
                 assert!(soon, "no master leads, and the old leader has stopped serving");

@@ -12,6 +12,8 @@ import time
 from pathlib import Path
 
 TIMEOUT_SECONDS = 90
+# Above the ports of the Rust tests, and below those that the kernel hands out.
+PORT_BLOCKS = range(32_000, 32_768, 16)
 
 
 def wait_until(condition, what):
@@ -23,14 +25,20 @@ def wait_until(condition, what):
     return result
 
 
-def first_free_port(count):
-    """The first of several free ports, below those that the kernel hands out."""
-    for _ in range(100):
-        first = random.randrange(20_000, 32_000)
-        with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
-            for port in range(first, first + count):
-                stack.enter_context(socket.socket()).bind(("127.0.0.1", port))
-            return first
+def reserve_ports(count):
+    """Reserves a block of ports by binding its first one. Returns that socket, and the next port."""
+    assert count < PORT_BLOCKS.step
+    for first in random.sample(PORT_BLOCKS, len(PORT_BLOCKS)):
+        reservation = socket.socket()
+        try:
+            reservation.bind(("127.0.0.1", first))
+            for port in range(first + 1, first + 1 + count):
+                # Another program may listen here.
+                socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            reservation.close()
+        else:
+            return reservation, first + 1
     raise OSError("no free ports")
 
 
@@ -57,7 +65,8 @@ class Cluster:
 
     def __enter__(self):
         command = [os.environ["GFS_BIN"], "dev", f"--dir={self._path}", "--shadows=0", "--s3=0", "--restart"]
-        command += [f"--port={first_free_port(self._count)}", *self._flags]
+        self._reservation, port = reserve_ports(self._count)
+        command += [f"--port={port}", *self._flags]
         with open(self._path / "dev.log", "w") as log:
             self._dev = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         try:
@@ -76,6 +85,7 @@ class Cluster:
     def _stop(self):
         self._dev.terminate()
         self._dev.wait(TIMEOUT_SECONDS)
+        self._reservation.close()
         self._directory.cleanup()
 
     def _is_up(self):

@@ -286,6 +286,9 @@ def test_bad_arguments_are_refused(fs, home, monkeypatch):
 
 
 def test_silent_cluster_leaves_changes_in_doubt(own_cluster):
+    # The first append of a new cluster may take longer than the short timeout.
+    with gfs.Gfs() as fs:
+        fs.log("/warm-up").append("record")
     with gfs.Gfs(patience=3) as fs:
         log = fs.log("/log")
         log.append("first")

@@ -164,12 +164,15 @@ pub(super) async fn start(start_mode: StartMode) -> Running {
     start_with(&Environment::real(), start_mode).await
 }
 
-pub(super) async fn start_with(environment: &Environment, start_mode: StartMode) -> Running {
+/// A loopback address for one node alone. So no other socket can get the node's port while the node is down.
+pub(super) fn own_address() -> String {
     static NODES: AtomicU8 = AtomicU8::new(1);
-    // Each node has its own loopback address. So no other node can get a node's port while that node is down.
-    let (process, node) = (std::process::id() % 250 + 1, NODES.fetch_add(1, Ordering::Relaxed));
-    start_in(environment, tempfile::tempdir().unwrap(), &format!("127.{process}.{node}.1:0"), start_mode)
-        .await
+    let (process, node) = (std::process::id(), NODES.fetch_add(1, Ordering::Relaxed));
+    format!("127.{}.{node}.{}:0", process % 250 + 1, process / 250 % 250 + 1)
+}
+
+pub(super) async fn start_with(environment: &Environment, start_mode: StartMode) -> Running {
+    start_in(environment, tempfile::tempdir().unwrap(), &own_address(), start_mode).await
 }
 
 impl Running {
@@ -458,7 +461,8 @@ async fn waiting_for_an_entry_ends_when_the_node_fails() {
             () = failing => unreachable!(),
         }
     };
-    let waited = tokio::time::timeout(Duration::from_secs(3), waited).await.unwrap();
+    // A wait that ends by its own timeout has another error.
+    let waited = tokio::time::timeout(TIMEOUT, waited).await.unwrap();
     assert!(waited.as_ref().is_err_and(|error| error.to_string().contains("injected failure")), "{waited:?}");
 }
 
@@ -567,7 +571,7 @@ async fn misdirected_messages_are_refused() {
 async fn command_above_the_cluster_version_never_enters_the_log() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("held-version"), "1").unwrap();
-    let master = [start_at(dir, "127.0.0.1:0", bootstrap()).await];
+    let master = [start_at(dir, &own_address(), bootstrap()).await];
     let node = &master[0].node;
     make(&master, "first").await;
     node.require_level(1).await.unwrap();
@@ -605,7 +609,7 @@ async fn member_that_lost_its_log_is_refused_at_start() {
     let member = MemberIdentity { cluster: ClusterId::from_bytes([7; 16]), id: MasterId::from_raw(1) };
     data_dir.become_member(member).unwrap();
     drop(data_dir);
-    let stopped = start_at(dir, "127.0.0.1:0", bootstrap()).await.kill().await;
+    let stopped = start_at(dir, &own_address(), bootstrap()).await.kill().await;
     until("the directory is unlocked", || DataDir::open(stopped.dir.path(), &random).is_ok()).await;
     for file in std::fs::read_dir(stopped.dir.path().join("log")).unwrap() {
         std::fs::remove_file(file.unwrap().path()).unwrap();

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use super::group::{
-    Running, TIMEOUT, bootstrap, exists, group, leader, make, start, start_at, until, voters,
+    Running, TIMEOUT, bootstrap, exists, group, leader, make, own_address, start, start_at, until, voters,
 };
 use crate::identity::DataDir;
 use crate::raft::admin::new_group;
@@ -79,7 +79,7 @@ async fn removal_that_costs_the_quorum_is_refused() {
     assert!(refused.contains(&dead.id.to_string()), "{refused}");
     remove(&group, dead.id).await.unwrap();
     // The removed master starts again at another address. It must learn that it was removed.
-    let back = start_at(dead.dir, "127.0.0.1:0", dead.start_mode).await;
+    let back = start_at(dead.dir, &own_address(), dead.start_mode).await;
     let ended = tokio::time::timeout(TIMEOUT, back.node.until_failed()).await.unwrap().to_string();
     assert!(ended.contains("no member of the group any more"), "{ended}");
     assert_eq!(group[0].node.membership().len(), 2);
@@ -137,7 +137,7 @@ async fn new_group_can_be_restored_from_a_backup() {
     let dir = tempfile::tempdir().unwrap();
     let founded = restore(backup, &dir).await.unwrap();
     assert!(founded.cluster == cluster && founded.master > joined.id(), "{founded:?}");
-    let first = start_at(dir, "127.0.0.1:0", StartMode::Join { masters: Vec::new(), shadow: false }).await;
+    let first = start_at(dir, &own_address(), StartMode::Join { masters: Vec::new(), shadow: false }).await;
     let second = start(first.joining(false)).await;
     let group = vec![first, second];
     until("both vote", || voters(&group[1].node) == 2).await;

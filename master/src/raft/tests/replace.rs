@@ -9,7 +9,8 @@ use gfs_proto::id::MasterId;
 use gfs_proto::random::SeededRandom;
 
 use super::group::{
-    Running, Stopped, TIMEOUT, bootstrap, exists, group, leader, make, start, start_at, until, voters,
+    Running, Stopped, TIMEOUT, bootstrap, exists, group, leader, make, own_address, start, start_at, until,
+    voters,
 };
 use crate::identity::{DataDir, MemberIdentity};
 use crate::raft::StartMode;
@@ -45,7 +46,7 @@ async fn moved_master_keeps_its_vote() {
     let leads = leader(&group).await;
     let moved = group.remove((leads + 1) % 3).kill().await;
     let (id, before) = (moved.id, moved.address);
-    let anew = start_at(moved.dir, "127.0.0.1:0", moved.start_mode).await;
+    let anew = start_at(moved.dir, &own_address(), moved.start_mode).await;
     assert!(anew.id() == id && anew.address != before);
     let known = || {
         let members = group[0].node.membership();
@@ -174,7 +175,7 @@ async fn master_that_moved_right_after_joining_is_found() {
     let id = first.node.join(data_dir.uuid(), "127.0.0.1:1", true).await.unwrap();
     data_dir.become_member(MemberIdentity { cluster: first.node.cluster(), id }).unwrap();
     drop(data_dir);
-    let moved = start_at(dir, "127.0.0.1:0", first.joining(true)).await;
+    let moved = start_at(dir, &own_address(), first.joining(true)).await;
     let last = make(&[first], "after").await;
     moved.applies(last).await;
 }
