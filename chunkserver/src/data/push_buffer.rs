@@ -79,7 +79,7 @@ impl PushBuffer {
         Ok(Reservation { buffer: self.clone(), bytes })
     }
 
-    /// Like [`PushBuffer::reserve`], but if the buffer is full, waits for room until the timeout `timeout` has
+    /// Like [`PushBuffer::reserve`], but if the buffer is full, waits for room until `timeout` has
     /// passed.
     pub(crate) async fn reserve_within(
         self: &Arc<Self>,

@@ -273,7 +273,7 @@ impl Chunkserver {
         loop {
             let result = match timeout(time_limit, call(self.peer_client(&member.address)?)).await {
                 Ok(result) => result.map_err(Error::from),
-                // Don't repeat after a timeout: any member that works answers within the timeout `time_limit`.
+                // Don't repeat after a timeout: any member that works answers within `time_limit`.
                 Err(_) => return Err(Error::unavailable(format!("{} does not answer", member.address))),
             };
             match result {

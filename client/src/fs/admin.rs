@@ -142,7 +142,7 @@ impl Admin {
         /// this, and the next one.
         slow_calls(age: Duration) -> TrailNotes, fails "`Unsupported`.";
         /// All spans that are left of these traces.
-        calls_of_traces(trails: &[TrailId]) -> TrailNotes, fails "`InvalidInput` for more than 64 traces; `Unsupported`.";
+        calls_of_trails(trails: &[TrailId]) -> TrailNotes, fails "`InvalidInput` for more than 64 traces; `Unsupported`.";
         /// The state of the cluster as the leader sees it.
         cluster_status() -> ClusterStatusReply, fails "`Unavailable`.";
         /// The state of the cluster with its disks, silent masters and misplaced chunks. Older masters report only the

@@ -59,12 +59,12 @@ struct AskedRound {
     ticket: u64,
     /// `None` when the round is over.
     next: Option<RowPosition>,
-    found: HealthChecks,
+    found: RoundResults,
 }
 
 /// What one or more steps have found.
 #[derive(Clone, Default)]
-struct HealthChecks {
+struct RoundResults {
     rows: u64,
     faults: Vec<String>,
     has_differences: bool,
@@ -73,7 +73,7 @@ struct HealthChecks {
     silent: BTreeSet<MasterId>,
 }
 
-impl HealthChecks {
+impl RoundResults {
     fn add_faults(&mut self, faults: Vec<Fault>) {
         for fault in faults {
             self.has_differences |= fault.shared_rule().is_none();
@@ -152,7 +152,7 @@ impl Rounds {
         }
         let stored = checks::round(&node.view())?;
         let ahead = self.schedule.lock().ahead.clone();
-        let mut found = HealthChecks { has_broken_rows: stored.has_broken_rows, ..HealthChecks::default() };
+        let mut found = RoundResults { has_broken_rows: stored.has_broken_rows, ..RoundResults::default() };
         let next = self.step(node, ahead.as_ref().unwrap_or(&stored.next), rows_due, &mut found).await?;
         {
             let mut schedule = self.schedule.lock();
@@ -181,7 +181,7 @@ impl Rounds {
         Ok(())
     }
 
-    async fn note_end_of_round(&self, node: &Node, found: &HealthChecks) -> Result<()> {
+    async fn note_end_of_round(&self, node: &Node, found: &RoundResults) -> Result<()> {
         let round = Round { last_ended_at: Some(self.clock.wall()), ..Round::default() };
         propose_undated(node, Command::NoteRound { round, was_flawless: !found.has_broken_rows })
             .await
@@ -194,7 +194,7 @@ impl Rounds {
         node: &Node,
         from: &RowPosition,
         rows_max: u64,
-        found: &mut HealthChecks,
+        found: &mut RoundResults,
     ) -> Result<Option<RowPosition>> {
         let mut comparison = Comparison::begin(node, true).await?;
         found.add_faults(comparison.compare_history().await?);

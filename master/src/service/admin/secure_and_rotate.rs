@@ -17,7 +17,7 @@ use crate::access::{LISTED_USERS_MAX, QUESTION_PERIOD_MAX};
 use crate::new_keys::{new_chunk_token_root, prepare_with_new_keys, prepare_with_temporary_ca};
 use crate::raft::Member;
 use crate::service::{Service, to_millis};
-use crate::state::admin::access::{self, renewal};
+use crate::state::admin::access::{self, ca_rotation};
 use crate::state::schema::access::{AccessChange, AccessSettings, PASS_EPOCHS};
 use crate::state::schema::command::{ACCESS_LEVEL, KEY_CHANGES_LEVEL};
 
@@ -153,7 +153,7 @@ impl Service {
     fn lacks_confirmation(&self, token: Fingerprint, authority: Fingerprint) -> Result<bool> {
         let view = self.node.view();
         let Some(user) = access::user_with_token(&view, token)? else { return Ok(false) };
-        Ok(renewal::lacks_confirmation(&view, &user.name, authority)?)
+        Ok(ca_rotation::lacks_confirmation(&view, &user.name, authority)?)
     }
 
     pub(crate) async fn access_status(&self) -> Result<pb::AccessStatusReply> {
@@ -181,7 +181,7 @@ impl Service {
         }
         if let Some(authority) = settings.and_then(AccessSettings::coming_authority) {
             let view = self.node.view();
-            status.outdated_users.extend(renewal::unconfirmed_users(&view, authority, LISTED_USERS_MAX)?);
+            status.outdated_users.extend(ca_rotation::unconfirmed_users(&view, authority, LISTED_USERS_MAX)?);
             view.check()?;
         }
         let now = self.environment.clock.moment();

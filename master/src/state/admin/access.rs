@@ -1,7 +1,7 @@
 //! The keys of the cluster, its users, and the servers that it trusts (docs/run/security.md).
 
+pub(crate) mod ca_rotation;
 mod invitations;
-pub(crate) mod renewal;
 
 use std::collections::BTreeMap;
 
@@ -95,17 +95,17 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
         AccessChange::SetPlainData { is_plain } => settings.plain_data = *is_plain,
         AccessChange::RaisePassEpoch { by } => settings.pass_epoch = settings.pass_epoch.saturating_add(*by),
         AccessChange::AddAuthority { authority } if settings.authorities.len() < AUTHORITIES_MAX => {
-            renewal::begin(change, &mut settings, authority)?;
+            ca_rotation::begin(change, &mut settings, authority)?;
         }
         AccessChange::DropOldAuthority { pass_root } if settings.authorities.len() > 1 => {
-            renewal::finish(change, &mut settings, pass_root)?;
+            ca_rotation::finish(change, &mut settings, pass_root)?;
         }
         AccessChange::AddAuthority { .. } | AccessChange::DropOldAuthority { .. } => {}
         AccessChange::PutUser { user, token, replace } => {
             put_user(change, user, *token, *replace)?;
             // A new token names all present CAs.
             if let Some(authority) = settings.coming_authority() {
-                renewal::confirm(change, &settings, *token, authority)?;
+                ca_rotation::confirm(change, &settings, *token, authority)?;
             }
         }
         AccessChange::RemoveUser { name } => {
@@ -119,7 +119,7 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
         }
         AccessChange::Revoke { uuid } => revoke(change, *uuid)?,
         AccessChange::ConfirmAuthority { token, authority } => {
-            renewal::confirm(change, &settings, *token, *authority)?;
+            ca_rotation::confirm(change, &settings, *token, *authority)?;
         }
         AccessChange::EndInvitations {} => {
             invitations::end(change, |_| true)?;
@@ -198,7 +198,7 @@ fn remove_user(change: &mut Change<'_>, row: &UserRow) -> Result<(), Rejected> {
         monitors.retain(|token| *token != row.token);
         change.put_system_row(system::MONITORS.to_vec(), &monitors);
     }
-    renewal::forget_confirmation(change, &row.user.name);
+    ca_rotation::forget_confirmation(change, &row.user.name);
     change.remove_system_row(key_of(system::TOKENS, &row.token.0));
     change.remove_system_row(key_of(system::USERS, row.user.name.as_bytes()));
     Ok(())

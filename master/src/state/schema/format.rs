@@ -17,7 +17,7 @@
 //!             0d 01                                 list of SHA-256: revoked keys of chunkservers
 //!             0d 02                                 list of SHA-256: tokens of monitors
 //!             0d 03                                 number of keys that were revoked before the newest CA was added
-//!             0d 04 name                            SHA-256: the CA that a user has confirmed in a renewal
+//!             0d 04 name                            SHA-256: the CA that a user has confirmed in a rotation
 //!             0e                                    Alarm: deletions are stopped
 //!             0e 01                                 Acquittal: the last end of an alarm
 //!             0e 02                                 Round: how far the masters have compared their rows

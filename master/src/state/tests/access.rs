@@ -9,7 +9,7 @@ use gfs_proto::time::UnixMs;
 
 use super::compatibility::golden_version_1::golden_enum;
 use super::script::World;
-use crate::state::admin::access::{self, renewal};
+use crate::state::admin::access::{self, ca_rotation};
 use crate::state::schema::access::{AccessChange, AccessRefusal, KeyProof, SecretBytes};
 use crate::state::{Command, Proposal, Rejected, Table, View};
 
@@ -167,7 +167,7 @@ fn ended_invitation_leaves_no_certificate_behind() {
 fn user_lacks_a_new_ca_until_it_confirms() {
     let mut world = prepared();
     let lacking = |world: &World, number| {
-        renewal::unconfirmed_users(&world.memory, authority(number).fingerprint(), 1).unwrap()
+        ca_rotation::unconfirmed_users(&world.memory, authority(number).fingerprint(), 1).unwrap()
     };
     let confirm = |token, number| AccessChange::ConfirmAuthority {
         token: hash(token),
