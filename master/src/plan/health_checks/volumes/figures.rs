@@ -16,7 +16,7 @@ fn sum_if_known(own: Option<u64>, other: Option<u64>) -> Option<u64> {
 }
 
 /// Adds what the health checks depend on, so call it before the judges.
-pub(in crate::plan::findings) fn add_contents(overview: &mut ClusterOverview, facts: &Facts) {
+pub(in crate::plan::health_checks) fn add_contents(overview: &mut ClusterOverview, facts: &Facts) {
     if !facts.unlisted_volumes.is_empty() {
         // Nobody reports what these still have on a server.
         overview.chunkservers.iter_mut().for_each(|server| server.chunks_left = None);
@@ -84,7 +84,11 @@ fn describe(heard: &HeardVolume) -> VolumeOverview {
 }
 
 /// Makes what the judges have said about the root group true of all groups.
-pub(in crate::plan::findings) fn add_verdicts(overview: &mut ClusterOverview, facts: &Facts, found: &Found) {
+pub(in crate::plan::health_checks) fn add_verdicts(
+    overview: &mut ClusterOverview,
+    facts: &Facts,
+    found: &Found,
+) {
     let unknown = ClusterOverview::default();
     let mut unreadable = overview.chunks_unreadable.unwrap_or(0);
     if !facts.unlisted_volumes.is_empty() {
