@@ -20,7 +20,7 @@ use anyhow::Result;
 use gfs_proto::trail::{self, Timing};
 
 use crate::args::{Cli, Command};
-use crate::connection::command_trail::CommandTrail;
+use crate::connection::command_trace::CommandTrace;
 use crate::output::Verbosity;
 
 /// Runs the command line of this process. `commit` is appended to the version text: " (a1b2c3d)", or empty.
@@ -45,10 +45,10 @@ pub fn main(commit: &str) -> ExitCode {
         let error = exit::usage_error("two paths are needed: the source and the target");
         return exit::report_error(&error, verbosity);
     }
-    let trail = (!server).then(|| CommandTrail::begin(&cli.name));
-    let error = run(cli, verbosity, trail.as_ref().map(|trail| trail.timing.clone())).err();
+    let trace = (!server).then(|| CommandTrace::begin(&cli.name));
+    let error = run(cli, verbosity, trace.as_ref().map(|trace| trace.timing.clone())).err();
     let code = error.as_ref().map_or(ExitCode::from(exit::OK), |error| exit::report_error(error, verbosity));
-    trail.inspect(|trail| trail.print_if_useful(error.as_ref()));
+    trace.inspect(|trace| trace.print_if_useful(error.as_ref()));
     code
 }
 

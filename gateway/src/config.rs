@@ -11,15 +11,15 @@ use crate::policy::network::Network;
 use crate::transfer::memory_pool::{MEMORY_BYTES_MIN, WINDOW};
 
 /// About how long S3 clients wait for an answer to begin.
-pub(crate) const CLIENT_PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request waits for the cluster.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a conditional change waits for the cluster, see `ObjectStore::patient`.
-pub(crate) const LONG_PATIENCE: Duration = Duration::from_secs(600);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a conditional change waits for the cluster, see `ObjectStore::long_timeout_fs`.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 /// Each removal is a line in the audit log, which this rate fills in half a day.
 const EXPIRY_RATE: NonZeroU32 = NonZeroU32::new(100).unwrap();
 const _: () = assert!(
-    PATIENCE.as_secs() < CLIENT_PATIENCE.as_secs() && CLIENT_PATIENCE.as_secs() < LONG_PATIENCE.as_secs()
+    TIMEOUT.as_secs() < CLIENT_TIMEOUT.as_secs() && CLIENT_TIMEOUT.as_secs() < LONG_TIMEOUT.as_secs()
 );
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -108,7 +108,7 @@ pub enum CertificateSource {
     Cluster { names: Vec<String> },
 }
 
-pub(crate) fn connect(config: &Config, patience: Duration) -> Connect {
-    let connect = Gfs::connect(&config.masters).patience(patience).window(WINDOW);
+pub(crate) fn connect(config: &Config, timeout: Duration) -> Connect {
+    let connect = Gfs::connect(&config.masters).patience(timeout).window(WINDOW);
     config.token_file.iter().fold(connect, Connect::token_file)
 }

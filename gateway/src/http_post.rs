@@ -23,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 const SHOWN_CHARS_MAX: usize = 200;
 /// How long the body of an answer may take after its status.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -125,8 +125,8 @@ impl HttpTarget {
     }
 
     /// Succeeds if the answer has a status of 2xx. Follows no redirection, and uses no proxy.
-    pub async fn post_json(&self, json: impl Into<Bytes>, patience: Duration) -> Result<(), PostError> {
-        self.post_json_on(&mut KeptConnection::default(), json.into(), patience).await
+    pub async fn post_json(&self, json: impl Into<Bytes>, timeout: Duration) -> Result<(), PostError> {
+        self.post_json_on(&mut KeptConnection::default(), json.into(), timeout).await
     }
 
     /// Like [`HttpTarget::post_json`], for many posts in a row.
@@ -134,12 +134,12 @@ impl HttpTarget {
         &self,
         kept: &mut KeptConnection,
         json: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(), PostError> {
-        let error = match tokio::time::timeout(patience, self.post(kept, json)).await {
+        let error = match tokio::time::timeout(timeout, self.post(kept, json)).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error,
-            Err(_) => format!("no answer within {} s", patience.as_secs()).into(),
+            Err(_) => format!("no answer within {} s", timeout.as_secs()).into(),
         };
         let (why, step) = explain(&error);
         let what = gfs_proto::text::escape_controls(&format!("can't post to {}: {why}", self.authority));
@@ -161,7 +161,7 @@ impl HttpTarget {
         };
         let status = answer.status();
         let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
-        let body = tokio::time::timeout(ANSWER_PATIENCE, body).await.ok().and_then(Result::ok);
+        let body = tokio::time::timeout(ANSWER_TIMEOUT, body).await.ok().and_then(Result::ok);
         kept.0 = body.is_some().then_some(connection);
         if status.is_success() {
             return Ok(());

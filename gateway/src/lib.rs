@@ -48,11 +48,11 @@ pub use crate::http::https::tls_from_files;
 pub use crate::mapping::object_paths::is_bucket_name;
 pub use crate::policy::network::Network;
 
-use crate::auth::access_check::{Authority, KeyCache, RequestCheck};
+use crate::auth::access_check::{Authorizer, KeyCache, RequestCheck};
 use crate::auth::bucket_domains::BucketDomains;
 use crate::auth::request_context::Gateway;
 use crate::auth::user_connections::{IDLE_MAX, UserConnections};
-use crate::config::{LONG_PATIENCE, PATIENCE, connect};
+use crate::config::{LONG_TIMEOUT, TIMEOUT, connect};
 use crate::expiry::schedule::Schedule;
 use crate::http::health_paths::HealthChecks;
 use crate::http::https::Https;
@@ -79,8 +79,8 @@ pub async fn run(
     stop: CancellationToken,
 ) -> Result<()> {
     config.validate()?;
-    let fs = connect(&config, PATIENCE).await?;
-    let patient = connect(&config, LONG_PATIENCE).await?;
+    let fs = connect(&config, TIMEOUT).await?;
+    let long_timeout_fs = connect(&config, LONG_TIMEOUT).await?;
     let identity = fs.identity().await?;
     if let Some(user) =
         identity.user.as_ref().filter(|user| !matches!(user.kind, UserKind::Gateway | UserKind::Admin))
@@ -109,7 +109,7 @@ pub async fn run(
     let store = ObjectStore {
         root: root.clone(),
         fs: fs.clone(),
-        patient,
+        long_timeout_fs,
         memory,
         acting: None,
         confinement: None,
@@ -162,12 +162,12 @@ async fn close_idle_connections(users: Arc<UserConnections>) {
 /// Builds two chained s3s services: the first verifies a request's signature, the second executes the request.
 fn build_service(config: &Config, users: Arc<UserConnections>, keys: KeyCache) -> S3Service {
     let mut executing = service_builder(config, keys.clone());
-    let authority = Arc::new(Authority::new(users, config.proxies.clone()));
+    let authorizer = Arc::new(Authorizer::new(users, config.proxies.clone()));
     executing.set_access(RequestCheck);
     let mut verifying = service_builder(config, keys.clone());
     let scheme = config.scheme();
     let domains = BucketDomains::new(&config.domains);
-    verifying.set_route(CorrectingRoute { keys, authority, domains, service: executing.build(), scheme });
+    verifying.set_route(CorrectingRoute { keys, authorizer, domains, service: executing.build(), scheme });
     verifying.build()
 }
 

@@ -15,7 +15,7 @@ const FLAGS = [
 ];
 const WIDE = { width: 1280, height: 800 };
 const PHONE = { width: 360, height: 740 };
-const PATIENCE_MS = 60000;
+const TIMEOUT_MS = 60000;
 
 class Browser {
   problems = new Set();
@@ -33,7 +33,7 @@ class Browser {
   // A tab without cookies, which may ask only the server of `address`. Errors that match `tab.expected` are no problems.
   async newTab(address, options = {}) {
     const context = await this.chromium.newContext({ viewport: WIDE, reducedMotion: "reduce", ...options });
-    context.setDefaultTimeout(PATIENCE_MS);
+    context.setDefaultTimeout(TIMEOUT_MS);
     const tab = await context.newPage();
     const note = (problem) => tab.expected?.test(problem) || this.problems.add(problem);
     tab.on("request", (request) => new URL(request.url()).origin === new URL(address).origin || note(`foreign request: ${request.url()}`));

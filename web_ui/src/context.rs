@@ -14,7 +14,7 @@ use crate::viewer::Viewer;
 pub(crate) const RESERVED: &str = "/.gfs";
 
 /// How long a screen waits for the totals of a directory, which need an answer from each volume below it.
-const TOTALS_PATIENCE: Duration = Duration::from_secs(2);
+const TOTALS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Context<'a> {
     /// Only for lookups and downloads. Changes go through `shell`.
@@ -53,7 +53,7 @@ impl Context<'_> {
     pub(crate) async fn totals(&self, directory: impl Into<At>) -> Option<Usage> {
         let directory: At = directory.into();
         let mut usage = std::pin::pin!(async { self.fs.usage(directory).await.ok() });
-        match timeout(TOTALS_PATIENCE, &mut usage).await {
+        match timeout(TOTALS_TIMEOUT, &mut usage).await {
             Ok(usage) => usage,
             Err(_) if self.fs.known_volumes().is_empty() => usage.await,
             Err(_) => None,

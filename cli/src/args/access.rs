@@ -165,7 +165,7 @@ pub(crate) enum Access {
     /// Show whether the cluster is closed, and who still comes without credentials
     Status(Plain),
     /// Refuse everybody without credentials
-    Close(AccessClose),
+    Close(AccessSecure),
     /// Serve everybody again; certificates and tokens stay
     Open(Plain),
     /// Choose whether file data between clients and chunkservers is encrypted
@@ -175,7 +175,7 @@ pub(crate) enum Access {
     /// End all invitations, and the certificates of chunkservers that have not joined
     EndInvitations(Plain),
     /// Replace the cluster's certificate authority
-    RenewCa(AccessRenewCa),
+    RenewCa(AccessRotateCa),
     /// Print the cluster's certificate authority as PEM, for Prometheus and S3 clients
     Ca(Plain),
 }
@@ -200,13 +200,13 @@ pub(crate) struct AccessPrepare {
     pub(crate) settings: ClientSettings,
 }
 
-const CLOSE_HELP: &str = "\
+const SECURE_HELP: &str = "\
 Refused while `gfs access status` names a server without a certificate, or a client that came without a token in the last \
 day. Connections without credentials end at once. `gfs access open` is the way back.";
 
 #[derive(Args, Debug)]
-#[command(after_help = CLOSE_HELP)]
-pub(crate) struct AccessClose {
+#[command(after_help = SECURE_HELP)]
+pub(crate) struct AccessSecure {
     /// Lock out the servers and clients that `gfs access status` names
     #[arg(long)]
     pub(crate) anyway: bool,
@@ -236,7 +236,7 @@ pub(crate) struct AccessData {
     pub(crate) settings: ClientSettings,
 }
 
-const RENEW_CA_HELP: &str = "\
+const ROTATE_CA_HELP: &str = "\
 Adds a new authority. Servers fetch certificates of it, and clients add it to their token files. The old one counts until \
 --finish, or for 30 days. --finish waits for running programs, and ends all invitations. It is refused while a user has \
 not used its token since the renewal began: any command with that token is enough.
@@ -247,8 +247,8 @@ Examples:
   gfs access renew-ca --finish";
 
 #[derive(Args, Debug)]
-#[command(after_help = RENEW_CA_HELP)]
-pub(crate) struct AccessRenewCa {
+#[command(after_help = ROTATE_CA_HELP)]
+pub(crate) struct AccessRotateCa {
     /// Stop trusting the old authority
     #[arg(long)]
     pub(crate) finish: bool,

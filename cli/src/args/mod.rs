@@ -18,7 +18,7 @@ mod locks;
 mod manual_tables;
 mod namespace;
 mod serve;
-mod trails;
+mod traces;
 mod transfer;
 mod trash;
 mod versions;
@@ -58,9 +58,9 @@ pub(crate) use serve::dev::Dev;
 pub(crate) use serve::gateway::Gateway;
 pub(crate) use serve::master_and_chunkserver::{Chunkserver, DetachDisk, Master, WatchChunkserver};
 pub(crate) use serve::mount::Mount;
-pub(crate) use serve::page::Page;
 pub(crate) use serve::single::{Health, Single};
-pub(crate) use trails::{Slow, Stats};
+pub(crate) use serve::web_ui::WebUi;
+pub(crate) use traces::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
 pub(crate) use versions::Retain;
@@ -166,7 +166,7 @@ pub(crate) enum Command {
     /// Mount the cluster as a file system
     Mount(Mount),
     /// See and manage the cluster in a browser
-    Page(Page),
+    Page(WebUi),
     /// List a directory
     Ls(Ls),
     /// Make directories

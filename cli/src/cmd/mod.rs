@@ -13,26 +13,26 @@ mod events;
 mod listing;
 mod locks;
 mod namespace;
-mod page;
 pub(crate) mod serve;
-mod trails;
+mod traces;
 mod transfer;
 mod versions;
 mod volume;
 mod watch;
+mod web_ui;
 
 use anyhow::Result;
 
-use self::access::{closing, login, s3_keys, user_and_invite};
+use self::access::{login, s3_keys, securing, user_and_invite};
 use self::attributes::{chmod, chown, set, touch, truncate};
 use self::backup::{backup_and_restore, key_files};
 use self::cluster::{chunks, chunkservers, compare, df, fsck, masters, settings, status};
 use self::diagnose::{bundle, calls, explain, log};
 use self::listing::{du, find, ls, stat};
-use self::locks::{command_watcher, list_and_end, lock};
+use self::locks::{command_guard, list_and_end, lock};
 use self::namespace::{ln, mkdir, mv, rm, snapshot, trash};
 use self::serve::{dev, gateway, master_and_chunkserver, mount, single};
-use self::trails::{slow, stats};
+use self::traces::{slow, stats};
 use self::transfer::{append, cat, get, put};
 use crate::args::{self, Cli, Command};
 use crate::connection::session::{Session, run_allowing_stale_reads, run_connected};
@@ -54,7 +54,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Webhook(args) => events::webhook::run(&top, args).await,
         Command::Ls(args) => run_allowing_stale_reads(&top, &args.settings, ls::run, &args).await,
         Command::Mount(args) => mount::run(&top, args).await,
-        Command::Page(args) => run_connected(&top, &args.settings, page::run, &args).await,
+        Command::Page(args) => run_connected(&top, &args.settings, web_ui::run, &args).await,
         Command::Mkdir(args) => run_connected(&top, &args.settings, mkdir::run, &args).await,
         Command::Put(args) => {
             Session::connect_with_durability(&top, &args.settings, args.durability)
@@ -92,7 +92,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         }
         Command::Lock(args) => run_connected(&top, &args.settings, lock::run, &args).await,
         Command::Locks(args) => run_connected(&top, &args.settings, list_and_end::run, &args).await,
-        Command::WatchLockedJob => command_watcher::run().await,
+        Command::WatchLockedJob => command_guard::run().await,
         Command::Chunks(args) => run_allowing_stale_reads(&top, &args.settings, chunks::run, &args).await,
         Command::Fsck(args) => run_connected(&top, &args.settings, fsck::run, &args).await,
         Command::Explain(args) => run_connected(&top, &args.settings, explain::run, &args).await,
@@ -118,7 +118,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Whoami(args) => run_connected(&top, &args.settings, login::whoami, &args).await,
         Command::User(args) => user_and_invite::run(&top, args).await,
         Command::Invite(args) => run_connected(&top, &args.settings, user_and_invite::invite, &args).await,
-        Command::Access(args) => closing::run(&top, args).await,
+        Command::Access(args) => securing::run(&top, args).await,
         Command::Completions(args) => completions_and_man::print_completions(args.shell),
         Command::Man(args) => completions_and_man::write_man_pages(&args.dir),
         Command::Cluster(args::Cluster::Set(args)) => {

@@ -54,9 +54,9 @@ fn environment_of(gate: &Arc<Gate>) -> Environment {
     Environment { net: Arc::new(OnlyTls(gate.net(real.net.clone()))), ..real }
 }
 
-/// Like [`environment`], but waits up to `patience` for the master to get a certificate that is not temporary.
-pub(crate) async fn wait_for_certificate(data: &Path, patience: Duration) -> Result<Environment> {
-    let deadline = tokio::time::Instant::now().checked_add(patience);
+/// Like [`environment`], but waits up to `timeout` for the master to get a certificate that is not temporary.
+pub(crate) async fn wait_for_certificate(data: &Path, timeout: Duration) -> Result<Environment> {
+    let deadline = tokio::time::Instant::now().checked_add(timeout);
     loop {
         let gate = open_gate(data)?;
         let is_temporary = gate.policy().is_temporary;

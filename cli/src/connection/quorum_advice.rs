@@ -17,7 +17,7 @@ use crate::config::CommandSettings;
 use crate::exit::{self, ErrorWithAdvice};
 
 /// Time for a master to answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// After this time without a first answer, a command tells the user that no master answers.
 const QUIET: Duration = Duration::from_secs(2);
 
@@ -119,12 +119,12 @@ async fn ask_once(
     address: &str,
     cluster: Option<ClusterId>,
 ) -> Result<LeaderReply, Error> {
-    let channel = net::channel(net, address, PATIENCE)?;
+    let channel = net::channel(net, address, TIMEOUT)?;
     let mut master = match cluster {
         Some(cluster) => Master::of_cluster(channel, cluster),
         None => Master::new(channel),
     };
-    let reply = tokio::time::timeout(PATIENCE, master.leader(LeaderRequest {})).await;
+    let reply = tokio::time::timeout(TIMEOUT, master.leader(LeaderRequest {})).await;
     Ok(reply.map_err(|_| Error::unavailable("no answer"))??.into_inner())
 }
 

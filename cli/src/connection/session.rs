@@ -9,7 +9,7 @@ use gfs_proto::error::UNKNOWN_REQUEST;
 use serde::Serialize;
 
 use crate::args::{ClientSettings, TopSettings};
-use crate::connection::{command_trail, master_certificate, quorum_advice};
+use crate::connection::{command_trace, master_certificate, quorum_advice};
 use crate::exit::usage_error;
 use crate::output::print_value;
 use crate::{args, config};
@@ -74,7 +74,7 @@ impl Session {
         args: &Args,
     ) -> Result<()> {
         let outcome = command(&self, args).await;
-        command_trail::end(outcome.as_ref().err());
+        command_trace::end(outcome.as_ref().err());
         let explained = async {
             match outcome {
                 Err(error) => {

@@ -112,13 +112,13 @@ impl S3Auth for KeyCache {
 }
 
 /// What the decisions of all requests share.
-pub(crate) struct Authority {
+pub(crate) struct Authorizer {
     pub(crate) users: Arc<UserConnections>,
     pub(super) proxies: Vec<Network>,
     pub(super) audit: Audit,
 }
 
-impl Authority {
+impl Authorizer {
     pub(crate) fn new(users: Arc<UserConnections>, proxies: Vec<Network>) -> Self {
         Self { users, proxies, audit: Audit::default() }
     }

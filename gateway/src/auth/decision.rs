@@ -76,7 +76,7 @@ impl RequestContext {
     fn facts(&self) -> Facts {
         let user = self.user().map(|user| (user.name.clone(), user.uid));
         let facts = Facts::of_caller(self.key_id().map(str::to_owned), user);
-        self.caller.peer.add_facts(facts, &self.caller.authority.proxies, &self.headers)
+        self.caller.peer.add_facts(facts, &self.caller.authorizer.proxies, &self.headers)
     }
     fn facts_of(&self, asked: Asked<'_>) -> Facts {
         add_upload_facts(self.facts(), asked.operation, &self.headers)
@@ -149,7 +149,7 @@ impl RequestContext {
         known: Option<&Arc<Bucket>>,
     ) -> S3Result<Decision> {
         let (own, facts) = (&self.caller.gateway, self.facts_of(asked));
-        let (has_right, lent_by) = self.rule_with_headers(asked, case, &facts)?;
+        let (has_right, lent_by) = self.authorize_with_headers(asked, case, &facts)?;
         let address = asked.address(case.bucket_path);
         let need = asked.operation.need;
         let is_own = has_right && (lent_by.is_none() || self.is_enough(need, &address, case).await?);
@@ -179,7 +179,7 @@ impl RequestContext {
     }
 
     /// Rules on the operation, and on the tags and locks that the headers of an upload set.
-    fn rule_with_headers<'a>(
+    fn authorize_with_headers<'a>(
         &self,
         asked: Asked<'_>,
         case: Case<'a>,
@@ -267,7 +267,7 @@ impl RequestContext {
             return Ok(None);
         };
         let owner = record.lender.clone().map(|name| KeyUser { name, uid: record.owner });
-        let lender = self.caller.authority.users.gateway_for(owner.as_ref()).await.map_err(|error| {
+        let lender = self.caller.authorizer.users.gateway_for(owner.as_ref()).await.map_err(|error| {
             match *error.code() == S3ErrorCode::AccessDenied {
                 true => s3_error!(
                     AccessDenied,
@@ -372,7 +372,7 @@ impl RequestContext {
     }
 
     fn audit(&self, event: Event, asked: Asked<'_>, statement: Option<&Statement>) {
-        let (peer, authority) = (self.caller.peer, &self.caller.authority);
+        let (peer, authorizer) = (self.caller.peer, &self.caller.authorizer);
         let line = Line {
             event,
             operation: asked.operation.name,
@@ -380,10 +380,10 @@ impl RequestContext {
             object: asked.object,
             key: self.key_id(),
             user: self.user().map(|user| user.name.as_str()),
-            address: peer.client(&authority.proxies, &self.headers).unwrap_or(peer.address),
+            address: peer.client(&authorizer.proxies, &self.headers).unwrap_or(peer.address),
             statement: statement.map(|statement| statement.name.as_str()),
         };
-        authority.audit.write(&line, &self.caller.gateway.metrics);
+        authorizer.audit.write(&line, &self.caller.gateway.metrics);
     }
 }
 

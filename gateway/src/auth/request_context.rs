@@ -7,7 +7,7 @@ use hyper::HeaderMap;
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result, TrailingHeaders, s3_error};
 
-use crate::auth::access_check::Authority;
+use crate::auth::access_check::Authorizer;
 use crate::auth::origin::Peer;
 use crate::auth::ruling::KnownKey;
 use crate::auth::signed_headers::SignedHeaders;
@@ -54,7 +54,7 @@ pub(crate) struct Caller {
     /// The gateway whose connection to the cluster acts for the key's user.
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) peer: Peer,
-    pub(crate) authority: Arc<Authority>,
+    pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) in_use: GatewaysInUse,
     /// Whether the key's user owns the request's bucket. It is set if a decision needs it.
     pub(crate) owns_bucket: OnceLock<bool>,

@@ -11,7 +11,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use crate::access_keys::KeyUser;
 use crate::auth::request_context::Gateway;
-use crate::config::{Config, LONG_PATIENCE, PATIENCE, connect};
+use crate::config::{Config, LONG_TIMEOUT, TIMEOUT, connect};
 use crate::error::{failed_with, to_s3_error};
 use crate::storage::object_store::{Acting, ObjectStore};
 
@@ -87,23 +87,24 @@ impl UserConnections {
 
     async fn connect_user(&self, wanted: &KeyUser) -> S3Result<Arc<Gateway>> {
         let place = self.take_place()?;
-        let connect = |patience| connect(&self.config, patience).acting_for(&wanted.name).into_future();
+        let connect = |timeout| connect(&self.config, timeout).acting_for(&wanted.name).into_future();
         let refusal = |error: gfs_client::fs::Error| match failed_with!(error, NotLoggedIn | Denied) {
             true => no_such_user(wanted),
             false => to_s3_error(error),
         };
-        let (fs, patient) = tokio::try_join!(connect(PATIENCE), connect(LONG_PATIENCE)).map_err(refusal)?;
+        let (fs, long_timeout_fs) =
+            tokio::try_join!(connect(TIMEOUT), connect(LONG_TIMEOUT)).map_err(refusal)?;
         let user = fs.identity().await.map_err(refusal)?.user;
         // Guard key_of_a_user: the masters must see this connection as the key's user. Otherwise a gateway without
         // a token would serve the key as an anonymous client, and a later user of the same name would get it.
         let Some(user) = user.filter(|user| wanted.is(user)) else {
-            tokio::join!(fs.close(), patient.close());
+            tokio::join!(fs.close(), long_timeout_fs.close());
             return Err(no_such_user(wanted));
         };
         let own = &self.own.store;
-        let to_close = [fs.clone(), patient.clone()];
+        let to_close = [fs.clone(), long_timeout_fs.clone()];
         let acting = Some(Arc::new(Acting { user, own: own.fs.clone(), to_close, _place: place }));
-        let store = ObjectStore { fs, patient, acting, ..own.share() };
+        let store = ObjectStore { fs, long_timeout_fs, acting, ..own.share() };
         Ok(Arc::new(Gateway {
             store,
             metrics: self.own.metrics.clone(),
@@ -132,7 +133,7 @@ impl UserConnections {
     pub(crate) async fn close_all(&self) {
         let connections = std::mem::take(&mut *self.connections.lock());
         let stores = connections.values().filter_map(|one| one.gateway.get()).chain([&self.own]);
-        let handles = stores.flat_map(|gateway| [&gateway.store.fs, &gateway.store.patient]);
+        let handles = stores.flat_map(|gateway| [&gateway.store.fs, &gateway.store.long_timeout_fs]);
         let closing: Vec<_> = handles.map(Gfs::close).collect();
         futures::future::join_all(closing).await;
     }

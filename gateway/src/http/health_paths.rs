@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// How long the masters may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long their answer is reused. Anybody can send a check, and must not be able to keep the masters busy.
 const KNOWN_FOR: Duration = Duration::from_millis(500);
 
@@ -83,7 +83,7 @@ impl HealthChecks {
 }
 
 async fn measure(fs: &Gfs) -> Health {
-    match tokio::time::timeout(PATIENCE, fs.admin().disk_free()).await {
+    match tokio::time::timeout(TIMEOUT, fs.admin().disk_free()).await {
         Ok(Ok(servers)) if servers.iter().any(|server| server.alive) => Health::ChunkserverRuns,
         Ok(Ok(_)) => Health::LeaderAnswers,
         Ok(Err(_)) | Err(_) => Health::GatewayRuns,

@@ -34,7 +34,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 /// How often to check whether the certificate has to be replaced.
 const REFRESH_PERIOD: Duration = Duration::from_secs(5);
 /// How long a handshake waits for the masters. After that it uses the present certificate.
-const REFRESH_PATIENCE: Duration = Duration::from_secs(2);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of handshakes that wait for the masters. Further ones use the present certificate.
 const WAITING_MAX: usize = 1024;
 /// Failed handshakes are logged at most this often: anybody can cause them.
@@ -206,7 +206,7 @@ impl Https {
         let Some(refresh) = &self.refresh else { return };
         let (waiter, done) = oneshot::channel();
         if refresh.try_send(waiter).is_ok() {
-            drop(tokio::time::timeout(REFRESH_PATIENCE, done).await);
+            drop(tokio::time::timeout(REFRESH_TIMEOUT, done).await);
         }
     }
 

@@ -9,4 +9,4 @@ mod incoming_body;
 pub(crate) mod monitoring_port;
 pub(crate) mod routing;
 pub(crate) mod server;
-mod trails;
+mod traces;

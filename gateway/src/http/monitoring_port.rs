@@ -27,7 +27,7 @@ use crate::http::https::{Accepted, Https};
 use crate::http::server::next_connection;
 
 /// How long the masters may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a request may take to arrive.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECTIONS: usize = 16;
@@ -142,7 +142,7 @@ impl Pages {
             return true;
         }
         if self.cluster.lock().asked.elapsed() >= KNOWN_FOR {
-            let answer = tokio::time::timeout(PATIENCE, self.fs.identity()).await;
+            let answer = tokio::time::timeout(TIMEOUT, self.fs.identity()).await;
             let mut cluster = self.cluster.lock();
             cluster.asked = Instant::now();
             match answer {
@@ -159,7 +159,7 @@ impl Pages {
     }
 
     async fn check_health(&self) -> Result<(), String> {
-        match tokio::time::timeout(PATIENCE, self.fs.admin().leader()).await {
+        match tokio::time::timeout(TIMEOUT, self.fs.admin().leader()).await {
             Ok(answer) => answer.map(drop).map_err(|error| format!("{error}\n")),
             Err(_) => Err("no master has answered\n".to_owned()),
         }

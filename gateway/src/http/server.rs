@@ -28,7 +28,7 @@ use crate::auth::request_context::GatewaysInUse;
 use crate::http::health_paths::{Health, HealthChecks};
 use crate::http::https::{Accepted, Https};
 use crate::http::routing::{Router, error_to_response};
-use crate::http::trails::{self, TrailedBody};
+use crate::http::traces::{self, TracedBody};
 use crate::http::{cors, incoming_body};
 use crate::metrics::{GaugeGuard, Metrics};
 use crate::s3s_fixes::responses;
@@ -40,7 +40,7 @@ const UNREAD_MS_MAX: u32 = 120_000;
 /// Size of a connection's buffers, which hold the data that a slow client has not read yet.
 const BUFFER_BYTES: usize = 128 << 10;
 /// How long requests may continue after a stop signal.
-const STOP_PATIENCE: Duration = Duration::from_secs(8);
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause after a connection could not be accepted. The usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The answer to a client that exceeds the limit of connections.
@@ -93,7 +93,7 @@ impl Server {
             });
         }
         tasks.close();
-        if tokio::time::timeout(STOP_PATIENCE, tasks.wait()).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, tasks.wait()).await.is_err() {
             tracing::info!("aborting requests that did not end in time after the stop signal");
         }
     }
@@ -151,7 +151,7 @@ impl Server {
             return response;
         }
         let began = Instant::now();
-        let timing = trails::begin_request(&self.door, request.headers());
+        let timing = traces::begin_request(&self.door, request.headers());
         let active = GaugeGuard::new(&self.metrics.active);
         let operation = OperationName::default();
         let in_use = GatewaysInUse::default();
@@ -176,7 +176,7 @@ impl Server {
                 (error_to_response(error), None)
             }
         };
-        trails::note_answer(&timing, operation.name(), answered.status());
+        traces::record_answer(&timing, operation.name(), answered.status());
         let id = timing.trail().map(|trail| trail.to_string()).unwrap_or_default();
         let mut answered = responses::finalize_response(answered, operation.name(), &id);
         if let Some(permission) = permission {
@@ -191,7 +191,7 @@ impl Server {
         self.metrics.record_request(operation.name(), answered.status(), began.elapsed());
         // Move the guards into the body, so that the request counts as active until its answer has been sent.
         answered.map(|body| {
-            let counted = TrailedBody { body, timing }.map_frame(move |frame| {
+            let counted = TracedBody { body, timing }.map_frame(move |frame| {
                 let _ = (&active, &in_use);
                 frame
             });

@@ -22,7 +22,7 @@ use s3s::{
     Body, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, TrailingHeaders, s3_error,
 };
 
-use crate::auth::access_check::{Authority, KeyCache};
+use crate::auth::access_check::{Authorizer, KeyCache};
 use crate::auth::bucket_domains::BucketDomains;
 use crate::auth::request_context::{Caller, FromForm, RequestContext, access_denied, unsigned_refusal};
 use crate::auth::signed_headers::{SignedHeaders, VerifiedSignature, parameters_of};
@@ -48,7 +48,7 @@ const DATED_CONDITIONS: [&str; 4] = [
 /// Receives all requests with a valid signature, or without any.
 pub(crate) struct CorrectingRoute {
     pub(crate) keys: KeyCache,
-    pub(crate) authority: Arc<Authority>,
+    pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) domains: BucketDomains,
     /// Executes the requests.
     pub(crate) service: S3Service,
@@ -63,7 +63,7 @@ impl CorrectingRoute {
             None => None,
         };
         let user = key.as_ref().and_then(|key| key.full.key.user.as_ref());
-        let gateway = self.authority.users.gateway_for(user).await?;
+        let gateway = self.authorizer.users.gateway_for(user).await?;
         if key.as_ref().is_some_and(|key| key.full.is_hidden) && !gateway.store.guarded.is_active() {
             gateway.store.guarded.activate();
         }
@@ -73,7 +73,7 @@ impl CorrectingRoute {
             key,
             gateway,
             peer,
-            authority: self.authority.clone(),
+            authorizer: self.authorizer.clone(),
             in_use,
             owns_bucket: OnceLock::new(),
         };

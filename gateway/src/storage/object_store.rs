@@ -40,7 +40,7 @@ pub(crate) struct ObjectStore {
     pub(crate) fs: Gfs,
     /// A connection with a long timeout, for conditional changes. If one timed out but took effect, the S3 client
     /// would repeat it, and its own earlier change would make the condition fail.
-    pub(crate) patient: Gfs,
+    pub(crate) long_timeout_fs: Gfs,
     pub(crate) memory: MemoryPool,
     /// The user for whom this store acts; `None` for access keys without a user.
     pub(crate) acting: Option<Arc<Acting>>,
@@ -61,9 +61,9 @@ pub(crate) struct Acting {
 
 impl Drop for Acting {
     fn drop(&mut self) {
-        let [fs, patient] = self.to_close.clone();
+        let [fs, long_timeout_fs] = self.to_close.clone();
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { tokio::join!(fs.close(), patient.close()) });
+            runtime.spawn(async move { tokio::join!(fs.close(), long_timeout_fs.close()) });
         }
     }
 }
@@ -165,7 +165,7 @@ impl ObjectStore {
         Self {
             root: self.root.clone(),
             fs: self.fs.clone(),
-            patient: self.patient.clone(),
+            long_timeout_fs: self.long_timeout_fs.clone(),
             memory: self.memory.clone(),
             acting: self.acting.clone(),
             confinement: self.confinement.clone(),
@@ -341,7 +341,7 @@ impl ObjectStore {
         condition: &WriteCondition,
         unchanged: Option<Version>,
     ) -> Result<Attributes, Error> {
-        let fs = if *condition == WriteCondition::Always { &self.fs } else { &self.patient };
+        let fs = if *condition == WriteCondition::Always { &self.fs } else { &self.long_timeout_fs };
         match source {
             ContentSource::Memory(bytes) => {
                 let write = fs.write(self.at(path).await?, bytes).fresh().changes(changes);

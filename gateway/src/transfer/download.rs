@@ -19,7 +19,7 @@ use crate::metrics::Metrics;
 use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, SLOW, UNIT_BYTES, WINDOW};
 
 /// How long a download waits for the masters to protect its file from deletion. After that it starts unprotected.
-const HOLD_PATIENCE: Duration = Duration::from_secs(1);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A part of a file that is being sent.
 pub(crate) struct Download {
@@ -130,6 +130,6 @@ async fn hold_against_deletion(file: &File) -> Option<DropGuard> {
             }
         }
     });
-    let is_gone = tokio::time::timeout(HOLD_PATIENCE, is_gone).await;
+    let is_gone = tokio::time::timeout(HOLD_TIMEOUT, is_gone).await;
     (!matches!(is_gone, Ok(Ok(true)))).then(|| release.drop_guard())
 }

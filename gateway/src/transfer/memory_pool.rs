@@ -30,7 +30,7 @@ pub(crate) const SLOW: Duration = Duration::from_millis(500);
 /// Permits of an upload with one unit in flight, and one that is being received.
 const NARROW: u32 = 2 * UNIT;
 /// How long an upload waits for memory before it continues in small pieces. Other uploads have usually ended by then.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryPool {
@@ -112,7 +112,7 @@ impl MemoryPool {
             return Some(reservation);
         }
         let permits = self.streams.clone().acquire_many_owned(NARROW);
-        let permits = tokio::time::timeout(PATIENCE, permits).await;
+        let permits = tokio::time::timeout(TIMEOUT, permits).await;
         permits.ok()?.ok().map(|permits| MemoryReservation { permits })
     }
     /// Memory for an object that is stored in one step. It is copied once, so it needs twice its length.

@@ -19,7 +19,7 @@ use crate::webhooks::registry::{self, Webhook};
 
 /// The duty lasts 20 seconds. A sender takes it again after this time, so that it outlasts each post.
 const RENEWAL: Duration = Duration::from_secs(5);
-const POST_PATIENCE: Duration = Duration::from_secs(10);
+const POST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The cursor at the masters moves after this time or this many events. The next sender repeats those in between.
 const CURSOR_PERIOD: Duration = Duration::from_secs(1);
 const CURSOR_EVENTS: u64 = 512;
@@ -276,7 +276,7 @@ impl Sender {
         };
         let bucket = self.queue.path.rsplit('/').next().unwrap_or_default();
         let json = message.to_json(bucket, &rule.id).to_string();
-        let posted = target.post_json_on(connection, json.into(), POST_PATIENCE).await;
+        let posted = target.post_json_on(connection, json.into(), POST_TIMEOUT).await;
         posted.map_err(|error| format!("{error}: {}", error.step))?;
         self.metrics.webhook_posts.increment(1);
         Ok(())

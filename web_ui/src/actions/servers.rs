@@ -14,7 +14,7 @@ use crate::look::parts;
 use crate::shell::{CommandLine, Failure};
 
 /// The dialog opens without the answer of `gfs ok-to-stop` if the leader takes longer.
-const CHECK_PATIENCE: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn server_of(fields: &Fields) -> Result<ServerId, Failure> {
     fields.required("server").map(ServerId::from_raw)
@@ -26,7 +26,7 @@ async fn stop_check(context: &Context<'_>, fields: &Fields, server: ServerId) ->
         return html! {};
     }
     let (admin, servers) = (context.fs.admin(), [server]);
-    let (color, answer) = match tokio::time::timeout(CHECK_PATIENCE, admin.check_stop(&servers, None)).await {
+    let (color, answer) = match tokio::time::timeout(CHECK_TIMEOUT, admin.check_stop(&servers, None)).await {
         Ok(Ok(check)) if check.is_ok() => (Color::Green, "says yes: no file needs this server.".to_owned()),
         Ok(Ok(check)) if check.unreadable > 0 => (
             Color::Red,

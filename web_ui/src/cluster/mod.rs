@@ -3,7 +3,7 @@
 //! May use: `address`, `look`, `viewer`.
 
 mod background;
-mod findings;
+mod health_checks;
 mod overview;
 mod racks;
 mod servers;
@@ -23,7 +23,7 @@ use crate::look::parts;
 use crate::viewer::{Screen, Viewer};
 
 /// How long the overview waits for its charts and history. It is shown without them if they take longer.
-const EXTRAS_PATIENCE: Duration = Duration::from_secs(3);
+const EXTRAS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How far the list of changes looks back.
 const CHANGES_AGE: Duration = Duration::from_secs(86_400);
 
@@ -35,8 +35,8 @@ pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, 
             return (None, None);
         }
         let (curve, changes) = tokio::join!(
-            timeout(EXTRAS_PATIENCE, cluster.traffic(is_day)),
-            timeout(EXTRAS_PATIENCE, cluster.finding_changes(CHANGES_AGE))
+            timeout(EXTRAS_TIMEOUT, cluster.traffic(is_day)),
+            timeout(EXTRAS_TIMEOUT, cluster.finding_changes(CHANGES_AGE))
         );
         (curve.ok().and_then(Result::ok), changes.ok().and_then(Result::ok))
     };
@@ -50,5 +50,5 @@ pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, 
         },
     };
     Frame { viewer, screen, overview: overview.as_ref().ok() }
-        .around(html! { @if let Ok(overview) = &overview { (volumes::own_note(overview)) } (content) })
+        .around(html! { @if let Ok(overview) = &overview { (volumes::own_span(overview)) } (content) })
 }

@@ -4,7 +4,7 @@ use gfs_proto::overview::{ClusterOverview, Color, FindingChange, TrafficCurve};
 use gfs_proto::text::count_of;
 use maud::{Markup, html};
 
-use super::{background, findings, racks, tiles, volumes};
+use super::{background, health_checks, racks, tiles, volumes};
 use crate::look::chart::{Chart, Line};
 use crate::look::icons::Icon;
 use crate::look::values::{bytes_a_second, count_a_second};
@@ -50,7 +50,7 @@ pub(super) fn hero(color: Color, headline: &str, text: &str) -> Markup {
 pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, history: &History) -> Markup {
     html! {
         (hero(overview.color(), &overview.headline(), &describe(overview)))
-        (findings::list(overview, viewer))
+        (health_checks::list(overview, viewer))
         // Without a leader all numbers are unknown, and zeros would be lies.
         @if !overview.leader.is_empty() {
             (tiles::show(overview))

@@ -4,7 +4,7 @@ use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color, MasterOve
 use gfs_proto::text::{count_of, show_bytes, show_count};
 use maud::{Markup, html};
 
-use super::{findings, overview::describe, volumes};
+use super::{health_checks, overview::describe, volumes};
 use crate::address::{Fields, Link};
 use crate::look::icons::Icon;
 use crate::look::parts::{self, ROWS_MAX, fact};
@@ -65,7 +65,7 @@ pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, query: &Fields) 
     let chosen = overview.chunkservers.iter().find(|server| Some(server.id) == query.parsed("server"));
     html! {
         (parts::heading("Servers", describe(overview), ""))
-        @if overview.leader.is_empty() { (findings::list(overview, viewer)) } @else {
+        @if overview.leader.is_empty() { (health_checks::list(overview, viewer)) } @else {
             div.split {
                 div.stack {
                     (masters(overview))

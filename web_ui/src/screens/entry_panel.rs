@@ -20,7 +20,7 @@ const TEXT_BYTES_MAX: u64 = 8 << 10;
 /// Larger images get no preview: the browser would load them whole.
 pub(crate) const IMAGE_BYTES_MAX: u64 = 32 << 20;
 /// The panel is shown without a preview if the file's servers take longer.
-const PREVIEW_PATIENCE: Duration = Duration::from_secs(2);
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The type of a raster image, from its first bytes. Its name proves nothing.
 pub(crate) fn image_type(start: &[u8]) -> Option<&'static str> {
@@ -101,7 +101,7 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
 
 async fn preview(context: &Context<'_>, entry: &Attributes, image: &Link) -> Markup {
     let read = async { context.fs.open(entry.id).await?.read_at(0, TEXT_BYTES_MAX).await };
-    let start = match tokio::time::timeout(PREVIEW_PATIENCE, read).await {
+    let start = match tokio::time::timeout(PREVIEW_TIMEOUT, read).await {
         Ok(Ok(start)) => start,
         Ok(Err(error)) => return parts::note(Color::Grey, &format!("No preview: {error}")),
         Err(_) => return parts::note(Color::Grey, "No preview: the servers of this file don't answer."),

@@ -26,8 +26,10 @@ pub(crate) use entry_panel::{IMAGE_BYTES_MAX, image_type};
 /// The place in the sidebar of the screen at this path.
 pub(crate) fn screen_at(path: &str) -> Option<Screen> {
     let own = [Screen::Files, Screen::Buckets, Screen::Trash, Screen::Locks, Screen::Keys, Screen::Users];
-    let is_behind_finding = ["affected", "quotas"].contains(&path);
-    own.into_iter().find(|screen| screen.path() == path).or(is_behind_finding.then_some(Screen::Overview))
+    let is_behind_health_check = ["affected", "quotas"].contains(&path);
+    own.into_iter()
+        .find(|screen| screen.path() == path)
+        .or(is_behind_health_check.then_some(Screen::Overview))
 }
 
 pub(crate) async fn show(

@@ -37,7 +37,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// Pause after a connection could not be accepted. The usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long running actions may take after the page was told to stop.
-const STOP_PATIENCE: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct Config {
     pub fs: Gfs,
@@ -96,7 +96,7 @@ impl Page {
         // This cuts the uploads, which then remove what they have stored.
         connections.shutdown().await;
         page.actions.close();
-        tokio::time::timeout(STOP_PATIENCE, page.actions.wait()).await.ok();
+        tokio::time::timeout(STOP_TIMEOUT, page.actions.wait()).await.ok();
     }
 
     async fn serve_socket(self: Arc<Self>, socket: TcpStream) {

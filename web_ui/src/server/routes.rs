@@ -28,9 +28,9 @@ use crate::viewer::{Screen, Viewer};
 use crate::{cluster, responses, screens};
 
 /// How long a screen waits for what only its frame needs: the user's identity, and the number of findings.
-const FRAME_PATIENCE: Duration = Duration::from_secs(1);
+const FRAME_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a screen or a dialog waits for its lookups. The script gives up after ten seconds.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(7);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 /// The largest form: a hundred long paths for a key.
 const FORM_BYTES_MAX: usize = 1 << 20;
 
@@ -52,10 +52,10 @@ async fn in_time(
     context: &Context<'_>,
     lookups: BoxFuture<'_, Result<Markup, Failure>>,
 ) -> Result<Markup, Failure> {
-    if let Ok(answer) = timeout(LOOKUP_PATIENCE, lookups).await {
+    if let Ok(answer) = timeout(LOOKUP_TIMEOUT, lookups).await {
         return answer;
     }
-    let overview = timeout(FRAME_PATIENCE, context.fs.admin().overview()).await.ok().and_then(Result::ok);
+    let overview = timeout(FRAME_TIMEOUT, context.fs.admin().overview()).await.ok().and_then(Result::ok);
     let volumes = overview.iter().flat_map(|overview| &overview.volumes);
     let silent: Vec<&str> =
         volumes.filter(|volume| volume.leader.is_empty()).map(|volume| &*volume.path).collect();
@@ -118,7 +118,7 @@ impl Page {
 
     /// Asks who the user is, for the next screen: the cluster may have been closed meanwhile.
     async fn refresh_identity(&self) {
-        if let Ok(Ok(identity)) = timeout(FRAME_PATIENCE, self.config.fs.identity()).await {
+        if let Ok(Ok(identity)) = timeout(FRAME_TIMEOUT, self.config.fs.identity()).await {
             *self.identity.lock() = identity;
         }
     }
@@ -134,7 +134,7 @@ impl Page {
         let (context, admin) = (self.context(), self.config.fs.admin());
         let (content, overview, ()) = tokio::join!(
             in_time(&context, screens::show(&context, screen, path, query).boxed()),
-            timeout(FRAME_PATIENCE, admin.overview()),
+            timeout(FRAME_TIMEOUT, admin.overview()),
             self.refresh_identity()
         );
         let overview = overview.ok().and_then(Result::ok);

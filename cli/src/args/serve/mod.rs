@@ -6,5 +6,5 @@ pub(crate) mod dev;
 pub(crate) mod gateway;
 pub(crate) mod master_and_chunkserver;
 pub(crate) mod mount;
-pub(crate) mod page;
 pub(crate) mod single;
+pub(crate) mod web_ui;

@@ -20,7 +20,7 @@ use crate::values::local_path;
 use crate::values::owners::NameCache;
 
 /// How long to wait for a newly started master to get its certificate. In an open cluster, it never gets one.
-const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(2);
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The token with which somebody logs in.
 pub(crate) struct NewLogin {
@@ -37,7 +37,7 @@ pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
             let data = local_path::resolve_directory(data)?;
             let name = args.name.clone().unwrap_or_else(name_of_this_login);
             let masters = master_certificate::addresses(&data, &settings.masters)?;
-            master_certificate::wait_for_certificate(&data, CERTIFICATE_PATIENCE).await?;
+            master_certificate::wait_for_certificate(&data, CERTIFICATE_TIMEOUT).await?;
             make_administrator(&data, &masters, &name, settings.timeout).await?
         }
         None => {
@@ -92,10 +92,10 @@ pub(crate) async fn make_administrator(
     data: &Path,
     masters: &[String],
     name: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<NewLogin> {
-    let environment = master_certificate::wait_for_certificate(data, patience).await?;
-    let fs = Gfs::connect(masters).patience(patience).environment(&environment).await?;
+    let environment = master_certificate::wait_for_certificate(data, timeout).await?;
+    let fs = Gfs::connect(masters).patience(timeout).environment(&environment).await?;
     let token = replace_administrator(&fs, name).await;
     fs.close().await;
     token

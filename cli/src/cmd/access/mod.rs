@@ -2,7 +2,7 @@
 //!
 //! May use: nothing beside it.
 
-pub(crate) mod closing;
 pub(crate) mod login;
 pub(crate) mod s3_keys;
+pub(crate) mod securing;
 pub(crate) mod user_and_invite;

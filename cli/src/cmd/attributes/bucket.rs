@@ -16,7 +16,7 @@ use crate::values::date::show_date_from_ms;
 use crate::values::entry_setting::Setting;
 
 /// How long the settings of a volume wait for those of its bucket, which are in the root group.
-const ROOT_GROUP_PATIENCE: Duration = Duration::from_secs(5);
+const ROOT_GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Bucket {
     pub(crate) public: PublicAccess,
@@ -84,7 +84,7 @@ impl Report {
         if entry.volume() == 0 {
             return Self(read.await);
         }
-        let read = tokio::time::timeout(ROOT_GROUP_PATIENCE, read).await;
+        let read = tokio::time::timeout(ROOT_GROUP_TIMEOUT, read).await;
         Self(read.unwrap_or_else(|_| Err(anyhow!("the masters of the root group don't answer"))))
     }
 

@@ -32,10 +32,10 @@ const BEGINNING_BYTES: u64 = 256;
 const RESTORED_AS_IT_WAS: &str = "\
 users and servers that were removed or revoked since the backup are valid again; a backup from before the closing \
 brings back an open cluster, unless you add --closed";
-const RESTORED_CLOSED: &str = "\
+const RESTORED_SECURED: &str = "\
 the cluster is closed; users and servers that were removed or revoked since the backup are valid again
 if the backup had no keys: `gfs login --data`, then a new invitation for the chunkservers, and new tokens for all users";
-const RESTORED_AUTHORITY: &str = "\
+const RESTORED_CA: &str = "\
 if the authority was renewed since the backup, the old one is back, and chunkservers and tokens refuse it: `gfs login --data`, \
 `gfs access renew-ca` and again with `--finish --anyway`, `gfs invite chunkserver` for their --invited FILE, and new tokens \
 (`gfs user add NAME --replace`)";
@@ -289,12 +289,12 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
     }
     print_line(&format!(
         "restored: cluster {}, as it was at {}\nstart its first master: gfs master --data {} --listen {}\n{}\n\
-         {RESTORED_AUTHORITY}",
+         {RESTORED_CA}",
         founded.cluster,
         show_date_from_ms(founded.date.raw()),
         shell_quote(&data.display().to_string()),
         listen,
-        if args.closed { RESTORED_CLOSED } else { RESTORED_AS_IT_WAS }
+        if args.closed { RESTORED_SECURED } else { RESTORED_AS_IT_WAS }
     ))
 }
 

@@ -9,10 +9,10 @@ use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
 use serde_json::{Value, json};
 
 use crate::args::ClusterStatus;
-use crate::cmd::access::closing;
+use crate::cmd::access::securing;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::masters::{describe_lag, describe_shared_names, role_name};
-use crate::cmd::cluster::{chunkservers, df, findings, volumes};
+use crate::cmd::cluster::{chunkservers, df, health_checks, volumes};
 use crate::cmd::locks::list_and_end;
 use crate::connection::session::Session;
 
@@ -22,7 +22,7 @@ const DATE_AHEAD_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) async fn print_status(session: &Session, args: &ClusterStatus) -> Result<()> {
     if let Some(age) = args.since {
-        return findings::print_changes(session, age).await;
+        return health_checks::print_changes(session, age).await;
     }
     let details = session.fs.admin().partial_cluster_details().await?;
     let mut overview = session.fs.admin().overview().await?;
@@ -30,16 +30,19 @@ pub(crate) async fn print_status(session: &Session, args: &ClusterStatus) -> Res
     let mode = session.fs.identity().await?.mode;
     let mut value = as_json(&details);
     value["access"] = json!(mode.name());
-    if let (Value::Object(fields), Value::Object(more)) = (&mut value, findings::overview_as_json(&overview))
+    if let (Value::Object(fields), Value::Object(more)) =
+        (&mut value, health_checks::overview_as_json(&overview))
     {
         fields.extend(more);
     }
     session.print(&value, || {
         let mut lines = vec![as_text(&details)];
         lines.extend(list_and_end::describe_counts(&overview));
-        lines.extend(findings::describe_tasks(&overview, args.tasks));
-        lines.push(format!("the cluster is {}\n", closing::describe_mode(mode)));
-        lines.extend(findings::describe_findings(&overview).iter().map(findings::Line::painted));
+        lines.extend(health_checks::describe_tasks(&overview, args.tasks));
+        lines.push(format!("the cluster is {}\n", securing::describe_mode(mode)));
+        lines.extend(
+            health_checks::describe_health_checks(&overview).iter().map(health_checks::Line::painted),
+        );
         lines.join("\n")
     })
 }

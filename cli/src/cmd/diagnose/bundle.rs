@@ -22,7 +22,7 @@ use crate::values::date::{show_date, show_date_from_ms};
 use crate::values::local_path;
 
 /// Time for each answer of the leader, which may be missing.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// With more chunkservers than this, their lines of histograms are left out: they would be most of the file.
 const SERVERS_WITH_BUCKETS_MAX: usize = 20;
 
@@ -37,7 +37,7 @@ struct Attendance {
 
 pub(crate) async fn run(top: &TopSettings, args: &Bundle) -> Result<()> {
     let settings = CommandSettings::merge(top, &args.settings)?;
-    let settings = CommandSettings { timeout: settings.timeout.min(PATIENCE), ..settings };
+    let settings = CommandSettings { timeout: settings.timeout.min(TIMEOUT), ..settings };
     if args.file.as_deref() == Some(Path::new("-")) {
         return write_bundle(settings, &mut std::io::stdout()).await.map(drop);
     }

@@ -41,7 +41,7 @@ pub(crate) fn run(top: &TopSettings, args: &Calls) -> Result<()> {
 fn is_wanted(args: &Calls, record: &CallRecord, messages: &[Value; 2]) -> bool {
     let names = |name, value: Value| messages.iter().any(|message| has_field(message, name, &value));
     // The parts of a group have trails of their own.
-    let has_trail = |trail: TrailId| record.trail == trail.raw() || names("trails", trail.to_string().into());
+    let has_trace = |trail: TrailId| record.trail == trail.raw() || names("trails", trail.to_string().into());
     let has_chunk = |handle: u64| {
         (record.handle == handle && handle > 0)
             || names("handle", handle.into())
@@ -49,7 +49,7 @@ fn is_wanted(args: &Calls, record: &CallRecord, messages: &[Value; 2]) -> bool {
     };
     let is_outline = record.request.is_none() && record.reply.is_none() && record.error_text.is_empty();
     (args.all || !is_outline || args.trail.is_some())
-        && args.trail.is_none_or(has_trail)
+        && args.trail.is_none_or(has_trace)
         && args.chunk.is_none_or(has_chunk)
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use gfs_client::fs::{ErrorKind, Lock};
 use rustix::process::{Pid, Signal};
 
-use super::command_watcher::CommandWatcher;
+use super::command_guard::CommandGuard;
 use super::passed_signals::PassedSignals;
 use super::process_tree::ProcessTree;
 use crate::args;
@@ -20,7 +20,7 @@ use crate::files::umask::{FILE_MODE, NewModes};
 
 const TOKEN_VARIABLE: &str = "GFS_LOCK_TOKEN";
 /// How long a lock that may be lost is still given back. The masters have mostly been silent for long by then.
-const LAST_RELEASE_PATIENCE: Duration = Duration::from_secs(1);
+const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 enum Ending {
     Exited(ExitStatus),
@@ -38,7 +38,7 @@ pub(crate) async fn run(session: &Session, args: &args::Lock) -> Result<()> {
     let status = match run_command(&lock, &args.command, &mut signals).await {
         Ok(Ending::Exited(status)) => Ok(status),
         Ok(Ending::LockLost) => {
-            tokio::time::timeout(LAST_RELEASE_PATIENCE, lock.release()).await.ok();
+            tokio::time::timeout(LAST_RELEASE_TIMEOUT, lock.release()).await.ok();
             return Err(lost_error(path, "so the command was stopped"));
         }
         Err(error) => Err(error),
@@ -74,13 +74,13 @@ async fn take(session: &Session, path: &str, args: &args::Lock) -> Result<Lock> 
 async fn run_command(lock: &Lock, words: &[OsString], signals: &mut PassedSignals) -> Result<Ending> {
     let (program, arguments) =
         words.split_first().ok_or_else(|| usage_error("a command is needed after --"))?;
-    let mut watcher = CommandWatcher::start(&format!("{TOKEN_VARIABLE}={}", lock.token())).await?;
+    let mut guard = CommandGuard::start(&format!("{TOKEN_VARIABLE}={}", lock.token())).await?;
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).env(TOKEN_VARIABLE, lock.token().to_string()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| start_error(program, &error))?;
     let id =
         child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("the command has no process id")?;
-    watcher.watch(id).await?;
+    guard.watch(id).await?;
     let mut lost = std::pin::pin!(lock.lost());
     // What must not outlive the lock. A shell that a signal ends leaves its children running.
     let mut doomed = ProcessTree::default();

@@ -2,7 +2,7 @@
 //!
 //! May use: nothing beside it.
 
-pub(super) mod command_watcher;
+pub(super) mod command_guard;
 pub(super) mod list_and_end;
 pub(super) mod lock;
 mod passed_signals;

@@ -1,7 +1,7 @@
 //! The commands that run until they are stopped: servers, the S3 gateway, a mount, and a whole cluster for
 //! development or for one container.
 //!
-//! May use: `access`, `page`.
+//! May use: `access`, `web_ui`.
 
 pub(crate) mod dev;
 pub(crate) mod gateway;

@@ -27,7 +27,7 @@ use options::MountRequest;
 const MACHINE_SETTINGS: &str = "/etc/gfs/client.toml";
 /// A background mount waits this long for the masters, or for its timeout if that is shorter, and then mounts
 /// without them. This must be less than the 90 s after which systemd gives up on a mount.
-const BOOT_PATIENCE: Duration = Duration::from_secs(60);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 /// Appended to the message "is mounted at" if no master answers yet.
 const NO_MASTER_YET: &str = "but no master answers yet: programs wait for one";
@@ -70,7 +70,7 @@ pub(crate) async fn run(top: &TopSettings, args: args::Mount) -> Result<()> {
         return Session::connect(top, &settings).await?.run_and_close(serve, &wanted).await;
     }
     let merged = config::CommandSettings::merge(top, &settings)?;
-    let connecting = tokio::time::timeout(BOOT_PATIENCE, Session::connect(top, &settings)).await;
+    let connecting = tokio::time::timeout(BOOT_TIMEOUT, Session::connect(top, &settings)).await;
     match connecting {
         Ok(Err(error)) if exit::code_of(&error) != exit::UNAVAILABLE => Err(error),
         Ok(Ok(session)) => session.run_and_close(serve, &wanted).await,
@@ -104,7 +104,7 @@ async fn serve_without_masters(settings: config::CommandSettings, wanted: MountR
     let stop = StopSignal::listen()?;
     let metrics = MetricsPort::bind(&wanted).await?;
     let MountRequest { directory, point, options, .. } = wanted;
-    let patience = settings.timeout;
+    let timeout = settings.timeout;
     let client = async move {
         loop {
             match settings.connect().await {
@@ -114,7 +114,7 @@ async fn serve_without_masters(settings: config::CommandSettings, wanted: MountR
             tokio::time::sleep(PAUSE).await;
         }
     };
-    let mount = Mount::start_unconnected(client, &directory, &point, &options, patience).await;
+    let mount = Mount::start_unconnected(client, &directory, &point, &options, timeout).await;
     let mount = mount.map_err(unwrap_cluster_error)?;
     print_mounted(&format!("{directory} is mounted at {}, {NO_MASTER_YET}", point.display()));
     let _serving = metrics.map(|port| port.serve(&mount));

@@ -25,7 +25,7 @@ use crate::process::stop_signal::StopSignal;
 const FOUND_MAX: usize = 1024;
 /// If no master answers, running transfers get this long to remove their incomplete files before they are aborted.
 /// It is longer than the client library's timeout for such a removal.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a transfer, as printed by --json.
 #[derive(Serialize, Default, Debug)]
@@ -269,7 +269,7 @@ async fn wait_or_abort_running(running: &mut JoinSet<Result<FileOutcome>>, outco
             outcome.count_and_check_unavailable(done.unwrap_or_else(|error| Err(anyhow!(error))));
         }
     };
-    tokio::time::timeout(DRAIN_PATIENCE, ends).await.ok();
+    tokio::time::timeout(DRAIN_TIMEOUT, ends).await.ok();
     outcome.tally.failed += running.len() as u64;
     running.shutdown().await;
 }

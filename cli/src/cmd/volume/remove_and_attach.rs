@@ -18,7 +18,7 @@ use crate::values::address;
 
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 /// The root group needs about twelve minutes to give up a volume, and starts again under each new leader.
-const LEAVING_PATIENCE: Duration = Duration::from_secs(3600);
+const LEAVING_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(super) async fn remove(session: &Session, args: &VolumeRemove) -> Result<()> {
     let (admin, path) = (session.fs.admin(), normalize_path(&args.path));
@@ -80,7 +80,7 @@ async fn wait_until_gone(admin: &Admin, volume: &Volume) -> Result<()> {
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(LEAVING_PATIENCE, gone).await.unwrap_or_else(|_| {
+    tokio::time::timeout(LEAVING_TIMEOUT, gone).await.unwrap_or_else(|_| {
         let step = "`gfs cluster status` shows whether the root group keeps changing its leader";
         Err(error_with_advice(exit::UNAVAILABLE, format!("{} is still leaving", volume.path), step))
     })

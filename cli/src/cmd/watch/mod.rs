@@ -3,8 +3,8 @@
 //! May use: `cluster`.
 
 mod changes;
-mod known_findings;
 pub(crate) mod notify;
 mod overview_source;
+mod reported_checks;
 mod screen;
 pub(crate) mod top;

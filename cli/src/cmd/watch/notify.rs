@@ -13,10 +13,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use super::changes::LastingChanges;
-use super::known_findings::KnownFindings;
 use super::overview_source::OverviewSource;
+use super::reported_checks::ReportedChecks;
 use crate::args::{Notify, TopSettings};
-use crate::cmd::cluster::findings::finding_as_json;
+use crate::cmd::cluster::health_checks::health_check_as_json;
 use crate::config::CommandSettings;
 use crate::exit::{self, print_to_stderr, usage_error};
 use crate::output::print_value;
@@ -24,7 +24,7 @@ use crate::process::stop_signal::StopSignal;
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// How long a webhook or a command may take.
-const DELIVERY_PATIENCE: Duration = Duration::from_secs(30);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a failed report doubles up to this.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Maximum number of reports that wait for a receiver. Then the oldest is dropped.
@@ -46,7 +46,7 @@ struct Report {
 pub(crate) async fn run(top: &TopSettings, args: &Notify) -> Result<()> {
     let settings = CommandSettings::merge(top, &args.settings)?;
     let url = args.url.clone().or_else(|| std::env::var("GFS_NOTIFY_URL").ok().filter(|url| !url.is_empty()));
-    let known = args.run.as_ref().or(url.as_ref()).and_then(|to| KnownFindings::of(&settings.masters, to));
+    let known = args.run.as_ref().or(url.as_ref()).and_then(|to| ReportedChecks::of(&settings.masters, to));
     let receiver = match (&args.run, url) {
         (Some(command), _) if command.trim().is_empty() => {
             return Err(usage_error("--run is empty, so reports would go nowhere: give it a command"));
@@ -78,10 +78,11 @@ async fn watch(
     mut source: OverviewSource,
     receiver: &Receiver,
     after: Duration,
-    known: Option<KnownFindings>,
+    known: Option<ReportedChecks>,
 ) -> Result<()> {
     let clock = Environment::real().clock;
-    let mut changes = LastingChanges::new(after, known.as_ref().map(KnownFindings::load).unwrap_or_default());
+    let mut changes =
+        LastingChanges::new(after, known.as_ref().map(ReportedChecks::load).unwrap_or_default());
     let mut waiting = VecDeque::new();
     let (mut pause, mut not_before) = (PERIOD, clock.moment());
     loop {
@@ -139,7 +140,7 @@ impl Report {
             "at_ms": overview.measured_at_ms,
             "color": overview.color().name(),
             "headline": overview.headline(),
-            "changes": changes.iter().map(finding_as_json).collect::<Vec<_>>(),
+            "changes": changes.iter().map(health_check_as_json).collect::<Vec<_>>(),
         });
         Self { headline, color: overview.color(), text, json }
     }
@@ -149,12 +150,12 @@ impl Receiver {
     async fn deliver(&self, report: &Report) -> Result<()> {
         match self {
             Self::Webhook(target) => {
-                target.post_json(report.json.to_string(), DELIVERY_PATIENCE).await.map_err(exit::failed_post)
+                target.post_json(report.json.to_string(), DELIVERY_TIMEOUT).await.map_err(exit::failed_post)
             }
             Self::Command(command) => {
-                let ran = timeout(DELIVERY_PATIENCE, run_command(command, report)).await;
+                let ran = timeout(DELIVERY_TIMEOUT, run_command(command, report)).await;
                 ran.ok().with_context(|| {
-                    format!("the command of --run did not end within {} s", DELIVERY_PATIENCE.as_secs())
+                    format!("the command of --run did not end within {} s", DELIVERY_TIMEOUT.as_secs())
                 })?
             }
             Self::Output { is_json } => print_value(*is_json, &report.json, || report.text.clone()),

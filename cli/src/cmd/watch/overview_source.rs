@@ -10,7 +10,7 @@ use crate::config::CommandSettings;
 use crate::exit;
 
 /// How long one attempt to connect may take.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(4);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) struct OverviewSource {
     settings: CommandSettings,
@@ -60,7 +60,7 @@ impl OverviewSource {
             Some(fs) => fs,
             None => self
                 .fs
-                .insert(self.settings.connect().patience(CONNECT_PATIENCE.min(self.settings.timeout)).await?),
+                .insert(self.settings.connect().patience(CONNECT_TIMEOUT.min(self.settings.timeout)).await?),
         };
         Ok(fs.admin().overview().await?)
     }

@@ -9,7 +9,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use rustix::termios::{self, LocalModes, OptionalActions, Termios};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cmd::cluster::findings::Line;
+use crate::cmd::cluster::health_checks::Line;
 
 /// Switches to the terminal's second screen, and hides the cursor.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";

@@ -15,7 +15,7 @@ use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count, show_ro
 use super::overview_source::OverviewSource;
 use super::screen::{Picture, Screen};
 use crate::args::{Top, TopSettings};
-use crate::cmd::cluster::findings::{Line, describe_findings, overview_as_json};
+use crate::cmd::cluster::health_checks::{Line, describe_health_checks, overview_as_json};
 use crate::config::CommandSettings;
 use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
@@ -39,7 +39,7 @@ pub(crate) async fn run(top: &TopSettings, args: &Top) -> Result<()> {
             curve.push_back(overview.traffic);
             curve.drain(..curve.len().saturating_sub(CURVE_POINTS));
             let picture =
-                Picture { findings: describe_findings(&overview), details: describe(&overview, &curve) };
+                Picture { findings: describe_health_checks(&overview), details: describe(&overview, &curve) };
             match &screen {
                 Some(screen) => screen.show(picture)?,
                 None if is_json => print_json(&overview_as_json(&overview))?,
@@ -100,7 +100,7 @@ fn describe(overview: &ClusterOverview, curve: &VecDeque<Option<TrafficPoint>>) 
         .unwrap_or(0);
     lines.push(Line::plain(""));
     lines.extend(overview.masters.iter().map(|master| describe_master(master, width)));
-    lines.extend(overview.doors.iter().map(describe_door));
+    lines.extend(overview.doors.iter().map(describe_interface));
     if !overview.volumes.is_empty() {
         lines.push(Line::plain(""));
         lines.extend(overview.volumes.iter().flat_map(|volume| describe_volume(volume, width)));
@@ -158,7 +158,7 @@ fn describe_volume(volume: &VolumeOverview, width: usize) -> Vec<Line> {
     std::iter::once(heading).chain(unwell.map(|master| describe_master(master, width))).collect()
 }
 
-fn describe_door(door: &DoorOverview) -> Line {
+fn describe_interface(door: &DoorOverview) -> Line {
     let (calls, errors) = (count_of(door.calls, "call"), count_of(door.errors, "error"));
     Line::plain(escape_controls(&format!("{:<7} {}: {calls}, {errors}", door.kind, door.name)))
 }

@@ -17,7 +17,7 @@ pub(super) struct ClusterCertificates {
     fs: Gfs,
     names: Vec<String>,
     /// The certificate of the authority that has signed the present certificate.
-    authority: Vec<u8>,
+    ca: Vec<u8>,
     signed: Instant,
     failed: Option<Instant>,
 }
@@ -26,7 +26,7 @@ impl ClusterCertificates {
     pub(super) async fn fetch(fs: &Gfs, names: &[String]) -> Result<(Self, CertifiedKey), Cause> {
         let now = Instant::now();
         let mut supplier =
-            Self { fs: fs.clone(), names: names.to_vec(), authority: Vec::new(), signed: now, failed: None };
+            Self { fs: fs.clone(), names: names.to_vec(), ca: Vec::new(), signed: now, failed: None };
         let first = supplier.fetch_new().await?;
         Ok((supplier, first))
     }
@@ -42,7 +42,7 @@ impl ClusterCertificates {
 
     async fn fetch_if_outdated(&mut self, now: Instant) -> Result<Option<CertifiedKey>, Cause> {
         let is_young = now.duration_since(self.signed) < RENEW_AFTER;
-        if is_young && self.fs.identity().await?.authorities.contains(&self.authority) {
+        if is_young && self.fs.identity().await?.authorities.contains(&self.ca) {
             return Ok(None);
         }
         let newer = self.fetch_new().await?;
@@ -53,12 +53,12 @@ impl ClusterCertificates {
     async fn fetch_new(&mut self) -> Result<CertifiedKey, Cause> {
         let key = PrivateKey::generate()?;
         let chain = self.fs.admin().certify_https(&key.public_key()?.to_bytes(), &self.names).await?;
-        let Ok([own, authority]) = <[Vec<u8>; 2]>::try_from(chain) else {
+        let Ok([own, ca]) = <[Vec<u8>; 2]>::try_from(chain) else {
             return Err(Cause::internal("the masters have sent no certificate"));
         };
         let key = PrivatePkcs8KeyDer::from(key.0).into();
         let certified = CertifiedKey::from_der(vec![CertificateDer::from(own)], key, &super::provider());
-        self.authority = authority;
+        self.ca = ca;
         certified.map_err(Cause::internal)
     }
 }

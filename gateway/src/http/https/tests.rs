@@ -17,7 +17,7 @@ fn pem(label: &str, der: &[u8]) -> String {
 /// A certificate for `localhost`, with its key and its authority in PEM.
 struct Issued {
     own: String,
-    authority: String,
+    ca: String,
     key: String,
     trusted: CertificateDer<'static>,
 }
@@ -26,14 +26,14 @@ fn issue() -> Issued {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, "authority");
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let key = KeyPair::generate().unwrap();
-    let own = CertificateParams::new(["localhost".to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
+    let own = CertificateParams::new(["localhost".to_owned()]).unwrap().signed_by(&key, &ca).unwrap();
     Issued {
         own: pem("CERTIFICATE", own.der()),
-        authority: pem("CERTIFICATE", authority.der()),
+        ca: pem("CERTIFICATE", ca.der()),
         key: pem("PRIVATE KEY", &key.serialize_der()),
-        trusted: authority.der().clone(),
+        trusted: ca.der().clone(),
     }
 }
 
@@ -68,12 +68,12 @@ async fn is_trusted(https: &Https, issued: &Issued) -> bool {
 async fn certificates_are_read_as_people_have_them() {
     let dir = tempfile::tempdir().unwrap();
     let issued = issue();
-    let Issued { own, authority, key, .. } = &issued;
-    let all = format!("{key}{own}{authority}");
+    let Issued { own, ca, key, .. } = &issued;
+    let all = format!("{key}{own}{ca}");
     for (chain, key) in [
-        (format!("{own}{authority}"), key.clone()),
-        (format!("{authority}{own}"), key.clone()),
-        (format!("{}{authority}", own.trim_end()), key.trim_end().to_owned()),
+        (format!("{own}{ca}"), key.clone()),
+        (format!("{ca}{own}"), key.clone()),
+        (format!("{}{ca}", own.trim_end()), key.trim_end().to_owned()),
         (format!("\u{feff}{own}").replace('\n', "\r\n"), key.replace('\n', "\r\n")),
         (format!("subject=CN = localhost\n{own}").replace('\n', " \n  "), key.clone()),
         (all.clone(), all),

@@ -12,7 +12,7 @@ use tokio::task::JoinError;
 
 use crate::auth::request_context::{Gateway, RequestContext};
 use crate::auth::signed_headers::unsigned_header_error;
-use crate::config::CLIENT_PATIENCE;
+use crate::config::CLIENT_TIMEOUT;
 use crate::error::to_s3_error;
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{CONTENT, ContentRecord, PARTS, RequestId, random_id, to_hex};
@@ -31,7 +31,7 @@ const PART_BYTES_MIN: u64 = 5 << 20;
 
 /// The response starts after this time, even if the object is not complete.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-const _: () = assert!(ANSWER_WITHIN.as_secs() < CLIENT_PATIENCE.as_secs());
+const _: () = assert!(ANSWER_WITHIN.as_secs() < CLIENT_TIMEOUT.as_secs());
 
 /// A part of the object, and where its bytes are.
 struct SelectedPart {

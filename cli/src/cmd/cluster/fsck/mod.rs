@@ -35,7 +35,7 @@ use repair_capacity::{ServersByRoom, Shortage};
 /// Number of files that are checked at the same time. Each request returns a page of chunks of one file.
 const FILES_AT_A_TIME: usize = 16;
 /// How long to wait until a new leader has the reports of the chunkservers, and how often to ask.
-const COUNT_PATIENCE: Duration = Duration::from_secs(30);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(30);
 const COUNT_PAUSE: Duration = Duration::from_millis(500);
 /// How often a chunk is looked at again whose replicas are not reported yet. Reports come twice a second.
 const REPORT_ATTEMPTS: u32 = 6;
@@ -472,7 +472,7 @@ async fn wait_for_directory_check_page(
     retry_until_counted(async || admin.survey(directory, after).await, |page| page.counted).await
 }
 
-/// Polls until the leader has the chunkservers' reports, for at most `COUNT_PATIENCE`.
+/// Polls until the leader has the chunkservers' reports, for at most `COUNT_TIMEOUT`.
 async fn retry_until_counted<T>(
     ask: impl AsyncFn() -> Result<T, Error>,
     is_counted: impl Fn(&T) -> bool,
@@ -486,7 +486,7 @@ async fn retry_until_counted<T>(
             tokio::time::sleep(COUNT_PAUSE).await;
         }
     };
-    let waited = tokio::time::timeout(COUNT_PATIENCE, counted).await;
+    let waited = tokio::time::timeout(COUNT_TIMEOUT, counted).await;
     waited.unwrap_or_else(|_| {
         Err(Cause::unavailable("the leader still waits for the reports of chunkservers").into())
     })

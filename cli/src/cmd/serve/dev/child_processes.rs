@@ -17,7 +17,7 @@ use super::plan::Server;
 use crate::process::exit_with_parent;
 
 /// Servers that take longer to stop are killed.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct ServerProcesses {
     servers: Vec<Server>,
@@ -126,7 +126,7 @@ impl ServerProcesses {
                 self.wait_for_exit().await;
             }
         };
-        if tokio::time::timeout(STOP_PATIENCE, all_dead).await.is_ok() {
+        if tokio::time::timeout(STOP_TIMEOUT, all_dead).await.is_ok() {
             return;
         }
         for (name, child) in &mut self.running {

@@ -11,15 +11,15 @@ use crate::cmd::access::login::{make_administrator, save_token};
 
 const ADMINISTRATOR: &str = "dev";
 /// How long one attempt to log in may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn token_file(dir: &Path) -> PathBuf {
     dir.join("token")
 }
 
 /// Connects with the token in `dir`, or else without any token: the user's saved tokens are for other clusters.
-pub(super) fn connect(dir: &Path, masters: &[String], patience: Duration) -> Connect {
-    let connect = Gfs::connect(masters).patience(patience).environment(&gfs_proto::Environment::real());
+pub(super) fn connect(dir: &Path, masters: &[String], timeout: Duration) -> Connect {
+    let connect = Gfs::connect(masters).patience(timeout).environment(&gfs_proto::Environment::real());
     let file = token_file(dir);
     if file.exists() { connect.token_file(file) } else { connect }
 }
@@ -33,7 +33,7 @@ pub(super) async fn log_in(dir: &Path, plan: &ClusterPlan) -> Result<Gfs> {
             connected => return Ok(connected?),
         }
     }
-    let token = make_administrator(&dir.join("master-1"), &masters, ADMINISTRATOR, PATIENCE).await?.token;
+    let token = make_administrator(&dir.join("master-1"), &masters, ADMINISTRATOR, TIMEOUT).await?.token;
     save_token(&token_file(dir), &token)?;
-    Ok(connect(dir, &masters, PATIENCE).await?)
+    Ok(connect(dir, &masters, TIMEOUT).await?)
 }

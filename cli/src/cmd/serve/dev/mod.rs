@@ -4,11 +4,11 @@
 
 mod child_processes;
 mod credentials;
-mod page;
 mod plan;
 mod preflight;
 mod s3;
 mod volumes;
+mod web_ui;
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::process::stop_signal::StopSignal;
 use crate::values::local_path;
 
 /// Time for all servers to come up: a slow machine needs long to prepare the data directories.
-const START_PATIENCE: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 const START_POLL: Duration = Duration::from_millis(100);
 /// Pause before a dead server is restarted, with `--restart`.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
@@ -102,7 +102,7 @@ async fn supervise(
     wait_until_up(&flags.dir, children, missing).await?;
     volumes::start_volumes(&flags.dir, plan, of_volumes, children).await?;
     let s3 = s3::start_gateway(flags, &plan.master_addresses(), children).await;
-    let page = page::start_page(flags, &plan.master_addresses()).await;
+    let page = web_ui::start_web_ui(flags, &plan.master_addresses()).await;
     write_cluster_file(&flags.dir, plan, children)?;
     // The cluster keeps running even if nobody reads its output any more.
     if let Err(error) = print_instructions(flags, plan, children, s3, page.as_ref().map(|page| &*page.link)) {
@@ -127,7 +127,7 @@ async fn wait_until_up(
     children: &mut ServerProcesses,
     missing: impl AsyncFn() -> Result<Option<String>>,
 ) -> Result<()> {
-    let waited = tokio::time::timeout(START_PATIENCE, async {
+    let waited = tokio::time::timeout(START_TIMEOUT, async {
         loop {
             tokio::select! {
                 exit = children.wait_for_exit() => return Err(exit_at_start_error(dir, &exit)),
@@ -143,10 +143,9 @@ async fn wait_until_up(
     let logs = dir.join("logs");
     match waited.await {
         Ok(outcome) => outcome,
-        Err(_) => bail!(
-            "the cluster is not up after {START_PATIENCE:?}; the logs in {} may say why",
-            logs.display()
-        ),
+        Err(_) => {
+            bail!("the cluster is not up after {START_TIMEOUT:?}; the logs in {} may say why", logs.display())
+        }
     }
 }
 

@@ -25,7 +25,7 @@ const KEY_FILE: &str = "s3.json";
 /// Ports that are tried, unless one is given.
 const PORTS: std::ops::Range<u16> = 9000..9100;
 /// How long the gateway may take to start.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 
 pub(crate) struct RunningGateway {
@@ -67,7 +67,7 @@ async fn try_start_gateway(
         Some(port) => Some(port).filter(is_port_free).with_context(|| format!("port {port} is in use"))?,
         None => PORTS.into_iter().find(is_port_free).context("no port from 9000 to 9099 is free")?,
     };
-    let fs = credentials::connect(&flags.dir, masters, PATIENCE).await?;
+    let fs = credentials::connect(&flags.dir, masters, TIMEOUT).await?;
     let key = load_or_create_key_and_bucket(&flags.dir, &fs).await;
     fs.close().await;
     let key = key?;
@@ -87,7 +87,7 @@ async fn try_start_gateway(
             tokio::time::sleep(POLL).await;
         }
     };
-    if tokio::time::timeout(PATIENCE, listens).await.is_err() {
+    if tokio::time::timeout(TIMEOUT, listens).await.is_err() {
         bail!("the S3 gateway does not start: its log {} may say why", log_path(&flags.dir, NAME).display());
     }
     Ok(RunningGateway { address, key })

@@ -15,7 +15,7 @@ use crate::output::print_line;
 use crate::values::{address, local_path};
 
 /// Longer than the gateway waits for the masters, and shorter than the image's HEALTHCHECK waits for this command.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 const STATUS_LINE_BYTES_MAX: u64 = 256;
 
 /// Every failure has the code 1: Docker reserves the others.
@@ -42,7 +42,7 @@ async fn check(flags: args::Health) -> Result<&'static str> {
         }
     };
     let address = address::parse("gfs health", &address)?;
-    let line = tokio::time::timeout(PATIENCE, ask(&address))
+    let line = tokio::time::timeout(TIMEOUT, ask(&address))
         .await
         .map_err(|_| anyhow!("{address} does not answer: it may still be starting"))?
         .with_context(|| format!("can't ask {address}"))?;

@@ -29,7 +29,7 @@ const GATEWAY_STOPPED_AFTER: Duration = Duration::from_secs(5);
 const CHUNKSERVER_STOPPED_AFTER: Duration = Duration::from_secs(7);
 const MASTER_STOPPED_AFTER: Duration = Duration::from_secs(9);
 /// How long the servers of a killed `gfs single` may still hold their ports.
-const PORT_PATIENCE: Duration = Duration::from_secs(2);
+const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<()> {
@@ -103,7 +103,7 @@ fn settings_file(top: &args::TopSettings, flags: &args::Gateway) -> Option<PathB
 
 /// Checks the port here, so that the error can name the flag of this command.
 async fn wait_for_free_port(flag: &str, address: &ServerAddress) -> Result<()> {
-    let (listen, deadline) = (&address.listen, Instant::now() + PORT_PATIENCE);
+    let (listen, deadline) = (&address.listen, Instant::now() + PORT_TIMEOUT);
     loop {
         match tokio::net::TcpListener::bind(listen).await {
             Ok(_) => return Ok(()),

@@ -20,7 +20,7 @@ use crate::output::print_line;
 const ADMINISTRATOR: &str = "single";
 const GATEWAY: &str = "single-gateway";
 /// How long one call may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the log says what the start waits for.
 const REMINDER: Duration = Duration::from_secs(15);
 
@@ -32,7 +32,7 @@ pub(super) struct Setup<'a> {
 
 impl Setup<'_> {
     fn connect(&self, token: &Path) -> Connect {
-        Gfs::connect(std::slice::from_ref(&self.master.advertise)).patience(PATIENCE).token_file(token)
+        Gfs::connect(std::slice::from_ref(&self.master.advertise)).patience(TIMEOUT).token_file(token)
     }
 
     /// `None` if the token is missing or refused.
@@ -58,7 +58,7 @@ impl Setup<'_> {
             }
             let masters = [self.master.advertise.clone()];
             let login =
-                make_administrator(&self.directory.master(), &masters, ADMINISTRATOR, PATIENCE).await?;
+                make_administrator(&self.directory.master(), &masters, ADMINISTRATOR, TIMEOUT).await?;
             save_token(&token, &login.token)?;
             Ok(self.connect(&token).await?)
         })

@@ -26,7 +26,7 @@ const LEFTOVERS_MAX: usize = 10_000;
 
 /// What a round has found and done.
 #[derive(Default, Debug)]
-pub(super) struct Findings {
+pub(super) struct RoundOutcome {
     pub(super) files: u64,
     pub(super) directories: u64,
     pub(super) bytes: u64,
@@ -59,7 +59,7 @@ pub(super) struct Round<'a> {
     pub(super) equal: &'a EqualEntries,
     pub(super) bar: ProgressBar,
     pub(super) links: Mutex<HardLinks>,
-    pub(super) found: Mutex<Findings>,
+    pub(super) found: Mutex<RoundOutcome>,
     waiting: Mutex<Vec<DirectoryPair>>,
     jobs: usize,
     turns: Semaphore,
@@ -86,7 +86,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    pub(super) async fn run(&self, source: &Named) -> Result<Findings> {
+    pub(super) async fn run(&self, source: &Named) -> Result<RoundOutcome> {
         if self.fs.attributes(source.entry.id).await.if_found()?.is_none_or(|entry| entry.links == 0) {
             return Err(Cause::NotFound { what: source.path.clone() }.into());
         }

@@ -24,7 +24,7 @@ use crate::process::stop_signal::StopSignal;
 
 const ANY_LOCAL_PORT: &str = "127.0.0.1:0";
 
-pub(crate) async fn run(session: &Session, args: &args::Page) -> Result<()> {
+pub(crate) async fn run(session: &Session, args: &args::WebUi) -> Result<()> {
     let buckets = normalize_path(&args.buckets);
     FilePath::parse(&buckets).map_err(|reason| usage_error(format!("--buckets {buckets}: {reason}")))?;
     let listen = args.listen.as_deref().unwrap_or(ANY_LOCAL_PORT);

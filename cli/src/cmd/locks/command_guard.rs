@@ -15,25 +15,25 @@ use super::process_tree::ProcessTree;
 const INPUT_BYTES_MAX: u64 = 128;
 
 /// Dropping it ends the watcher, and leaves the command alone.
-pub(super) struct CommandWatcher(Child);
+pub(super) struct CommandGuard(Child);
 
-impl CommandWatcher {
+impl CommandGuard {
     /// `variable` is a `NAME=VALUE` that only the command has. It finds a command whose id never came.
     pub(super) async fn start(variable: &str) -> Result<Self> {
         // This name works also after an upgrade has replaced the program's file.
-        let mut watcher = std::process::Command::new("/proc/self/exe");
-        watcher
+        let mut guard = std::process::Command::new("/proc/self/exe");
+        guard
             .arg0("gfs")
             .arg("watch-command")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         // In a group of its own, it gets no signal from the terminal.
-        watcher.process_group(0);
-        let started = tokio::process::Command::from(watcher).kill_on_drop(true).spawn();
-        let mut watcher = Self(started.context("can't start `gfs watch-command`")?);
-        watcher.tell(&format!("{variable} ")).await?;
-        Ok(watcher)
+        guard.process_group(0);
+        let started = tokio::process::Command::from(guard).kill_on_drop(true).spawn();
+        let mut guard = Self(started.context("can't start `gfs watch-command`")?);
+        guard.tell(&format!("{variable} ")).await?;
+        Ok(guard)
     }
 
     pub(super) async fn watch(&mut self, command: Pid) -> Result<()> {
@@ -46,7 +46,7 @@ impl CommandWatcher {
     }
 }
 
-impl Drop for CommandWatcher {
+impl Drop for CommandGuard {
     fn drop(&mut self) {
         // Before its input is closed, which it would take for our death.
         self.0.start_kill().ok();

@@ -19,7 +19,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// Each question reaches this much further back than the last one, for notes that were on their way.
 const OVERLAP: Duration = Duration::from_secs(10);
 /// How long the calls of an operation are held back, so that its client can tell about the whole.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(4);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of notes that are remembered as done. After that the oldest may be sent twice.
 const REMEMBERED_MAX: usize = 200_000;
 
@@ -45,7 +45,7 @@ struct Follower<'a> {
     session: &'a Session,
     collector: Option<&'a Collector>,
     printed: Remembered,
-    /// The lines that wait for [`CLIENT_PATIENCE`], by trail: at most those of three rounds.
+    /// The lines that wait for [`CLIENT_TIMEOUT`], by trail: at most those of three rounds.
     held: BTreeMap<u64, (Instant, String)>,
     posted: Remembered,
 }
@@ -84,10 +84,10 @@ pub(super) async fn follow(session: &Session, since: Duration, collector: Option
 }
 
 impl Follower<'_> {
-    fn print_each_trail_once(&mut self, all: &[Operation], found: &TrailNotes) -> Result<()> {
+    fn print_each_trace_once(&mut self, all: &[Operation], found: &TrailNotes) -> Result<()> {
         for operation in all {
-            let trail = operation.trail.raw();
-            if self.printed.all.contains(&trail) {
+            let trace_id = operation.trace_id.raw();
+            if self.printed.all.contains(&trace_id) {
                 continue;
             }
             let line = if self.session.json {
@@ -95,17 +95,18 @@ impl Follower<'_> {
             } else {
                 report::table(&[report::list_row(operation)], &[]).concat()
             };
-            let since = self.held.remove(&trail).map_or_else(Instant::now, |(since, _)| since);
+            let since = self.held.remove(&trace_id).map_or_else(Instant::now, |(since, _)| since);
             if operation.main.is_operation {
-                self.printed.add(trail);
+                self.printed.add(trace_id);
                 print_line(&line)?;
             } else {
-                self.held.insert(trail, (since, line));
+                self.held.insert(trace_id, (since, line));
             }
         }
-        for (trail, (_, line)) in self.held.extract_if(.., |_, (since, _)| since.elapsed() >= CLIENT_PATIENCE)
+        for (trace_id, (_, line)) in
+            self.held.extract_if(.., |_, (since, _)| since.elapsed() >= CLIENT_TIMEOUT)
         {
-            self.printed.add(trail);
+            self.printed.add(trace_id);
             print_line(&line)?;
         }
         Ok(())
@@ -117,17 +118,17 @@ impl Follower<'_> {
         let found = admin.slow_calls(age).await?;
         let mut all = Operation::all_of(found.notes.clone());
         all.sort_by_key(|operation| operation.main.began_us);
-        self.print_each_trail_once(&all, &found)?;
+        self.print_each_trace_once(&all, &found)?;
         let Some(collector) = self.collector else { return Ok(true) };
-        all.retain(|operation| operation.notes.iter().any(|note| !self.posted.all.contains(&span_id(note))));
+        all.retain(|operation| operation.spans.iter().any(|span| !self.posted.all.contains(&span_id(span))));
         let is_done = all.len() <= TRAILS_ASKED_MAX;
         all.truncate(TRAILS_ASKED_MAX);
-        let trails: Vec<_> = all.iter().map(|operation| operation.trail).collect();
-        let mut notes = admin.calls_of_trails(&trails).await?.notes;
-        notes.extend(all.into_iter().flat_map(|operation| operation.notes));
+        let trace_ids: Vec<_> = all.iter().map(|operation| operation.trace_id).collect();
+        let mut spans = admin.calls_of_trails(&trace_ids).await?.notes;
+        spans.extend(all.into_iter().flat_map(|operation| operation.spans));
         let mut ids = BTreeSet::new();
-        notes.retain(|note| !self.posted.all.contains(&span_id(note)) && ids.insert(span_id(note)));
-        collector.post(self.session.fs.cluster_id(), &notes).await?;
+        spans.retain(|span| !self.posted.all.contains(&span_id(span)) && ids.insert(span_id(span)));
+        collector.post(self.session.fs.cluster_id(), &spans).await?;
         for id in ids {
             self.posted.add(id);
         }

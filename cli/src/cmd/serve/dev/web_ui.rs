@@ -10,36 +10,36 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::credentials;
 use crate::args;
-use crate::cmd::page::local_config;
+use crate::cmd::web_ui::local_config;
 
 /// How long the page's calls wait for the cluster, like those of a command.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct RunningPage {
+pub(super) struct RunningWebUi {
     /// Whoever opens it first is an administrator: it must not get into `cluster.json`, which others may read.
     pub(super) link: String,
     _server: AbortOnDropHandle<()>,
 }
 
 /// Starts the page, except with `--page 0`. If the start fails, the cluster runs without it.
-pub(super) async fn start_page(flags: &args::Dev, masters: &[String]) -> Option<RunningPage> {
+pub(super) async fn start_web_ui(flags: &args::Dev, masters: &[String]) -> Option<RunningWebUi> {
     if flags.page == Some(0) {
         return None;
     }
     let warn = |error: &anyhow::Error| {
         tracing::warn!("the cluster runs without a page: {}", crate::exit::message_of(error))
     };
-    try_start_page(flags, masters).await.inspect_err(warn).ok()
+    try_start_web_ui(flags, masters).await.inspect_err(warn).ok()
 }
 
-async fn try_start_page(flags: &args::Dev, masters: &[String]) -> Result<RunningPage> {
+async fn try_start_web_ui(flags: &args::Dev, masters: &[String]) -> Result<RunningWebUi> {
     let port = flags.page.unwrap_or(0);
     let listener =
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.with_context(|| format!("port {port}"))?;
-    let fs = credentials::connect(&flags.dir, masters, PATIENCE).await?;
+    let fs = credentials::connect(&flags.dir, masters, TIMEOUT).await?;
     let page = Page::new(local_config(&fs, listener.local_addr()?.to_string()).await?);
     let link = page.link();
-    Ok(RunningPage {
+    Ok(RunningWebUi {
         link,
         _server: AbortOnDropHandle::new(tokio::spawn(page.serve(listener, Box::pin(std::future::pending())))),
     })

@@ -13,13 +13,13 @@ use crate::exit::{self, error_with_advice};
 use crate::output::print_value;
 
 /// A mount answers from its memory. One that takes this long is frozen.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(top: &TopSettings, args: &args::Stats) -> Result<()> {
     let (mount, shown) = (args.mount.clone(), args.mount.display());
     let reading = tokio::task::spawn_blocking(move || MountStatistics::read(&mount));
     let refuse = |code, what: &str, step| Err(error_with_advice(code, format!("{shown}: {what}"), step));
-    let Ok(read) = tokio::time::timeout(PATIENCE, reading).await else {
+    let Ok(read) = tokio::time::timeout(TIMEOUT, reading).await else {
         let step = "name the mount point itself, which needs no cluster; if you have, see whether its process is stopped";
         return refuse(exit::UNAVAILABLE, "the mount does not answer", step);
     };

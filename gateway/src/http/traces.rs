@@ -25,7 +25,7 @@ pub(super) fn begin_request(door: &Door, headers: &HeaderMap) -> Timing {
     timing
 }
 
-pub(super) fn note_answer(timing: &Timing, operation: &str, status: StatusCode) {
+pub(super) fn record_answer(timing: &Timing, operation: &str, status: StatusCode) {
     let known = OPERATIONS.read().get(operation).copied();
     timing.set_call(known.unwrap_or_else(|| {
         let name = operation.to_owned().leak();
@@ -41,12 +41,12 @@ pub(super) fn note_answer(timing: &Timing, operation: &str, status: StatusCode) 
 }
 
 /// The body of an answer, whose reads belong to the request's trail.
-pub(super) struct TrailedBody<B> {
+pub(super) struct TracedBody<B> {
     pub(super) body: B,
     pub(super) timing: Timing,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for TrailedBody<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for TracedBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::args::common_flags::ClientSettings;
 
-const PAGE_HELP: &str = "\
+const WEB_UI_HELP: &str = "\
 Prints a link, and serves the page until Ctrl-C. The link works once: the browser that opens it gets your rights. \
 Other machines need HTTPS, unless your token is that of a monitor, which can only look.
 
@@ -17,8 +17,8 @@ Examples:
   gfs page --listen :7080 --token-file wall.token     a wall screen, with the token of a monitor";
 
 #[derive(Args, Debug)]
-#[command(after_help = PAGE_HELP)]
-pub(crate) struct Page {
+#[command(after_help = WEB_UI_HELP)]
+pub(crate) struct WebUi {
     /// HOST:PORT, or :PORT for every address of this machine [default: a free port of 127.0.0.1]
     #[arg(long, value_name = "ADDR")]
     pub(crate) listen: Option<String>,

@@ -24,7 +24,7 @@ Examples:
 pub(crate) struct Slow {
     /// Show this operation
     #[arg(conflicts_with_all = ["follow", "since", "limit"])]
-    pub(crate) trail: Option<TrailId>,
+    pub(crate) trace_id: Option<TrailId>,
     /// How far to look back, at most 1h
     #[arg(long, value_name = "TIME", default_value = "15min", value_parser = parse_duration)]
     pub(crate) since: Duration,

@@ -10,19 +10,19 @@ use gfs_proto::trail::{self, Failure, Timing};
 use crate::exit::{self, PartialFailure, print_to_stderr};
 
 /// Commands that run until they are stopped, or only watch. What they wait for is no news.
-const WITHOUT_TRAIL: [&str; 7] = ["mount", "lock", "top", "notify", "page", "slow", "watch-chunkserver"];
+const WITHOUT_TRACE: [&str; 7] = ["mount", "lock", "top", "notify", "page", "slow", "watch-chunkserver"];
 /// A command on a terminal says that it was slow if it took this long, and one of its calls took that long.
 const SLOW_COMMAND: Duration = Duration::from_secs(1);
 const SLOW_CALL: Duration = Duration::from_millis(250);
 
-pub(crate) struct CommandTrail {
+pub(crate) struct CommandTrace {
     pub(crate) timing: Timing,
     began: Instant,
 }
 
-impl CommandTrail {
+impl CommandTrace {
     pub(crate) fn begin(command: &str) -> Self {
-        let timing = if WITHOUT_TRAIL.contains(&command) {
+        let timing = if WITHOUT_TRACE.contains(&command) {
             Timing::of_nobody()
         } else {
             Timing::of_operation(format!("gfs {command}").leak())
@@ -32,10 +32,10 @@ impl CommandTrail {
 
     /// Prints the trail after the command's own output. Scripts get it only with an error.
     pub(crate) fn print_if_useful(&self, error: Option<&anyhow::Error>) {
-        let Some(trail) = self.timing.trail() else { return };
+        let Some(trace_id) = self.timing.trail() else { return };
         let took = self.began.elapsed();
         if error.and_then(fault_of).is_some() {
-            print_to_stderr(&format!("     `gfs slow {trail}` shows the calls of this command"));
+            print_to_stderr(&format!("     `gfs slow {trace_id}` shows the calls of this command"));
         } else if let Some((_, time)) = self.timing.slowest_call()
             && time >= SLOW_CALL
             && took >= SLOW_COMMAND
@@ -44,7 +44,7 @@ impl CommandTrail {
             let (took, time) = (show_precise_duration(took), show_precise_duration(time));
             // The server that was called is not named: it may have waited for another one.
             print_to_stderr(&format!("gfs: this took {took}, and its slowest call {time}"));
-            print_to_stderr(&format!("     `gfs slow {trail}` says why"));
+            print_to_stderr(&format!("     `gfs slow {trace_id}` says why"));
         }
     }
 }

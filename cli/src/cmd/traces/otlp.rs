@@ -18,7 +18,7 @@ use super::operation::shares_of;
 use super::verdict::place_name;
 use crate::exit;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of spans in one request: about half a megabyte.
 const SPANS_MAX: usize = 500;
 /// The path of traces, for an address that has none.
@@ -40,10 +40,10 @@ impl Collector {
         ))
     }
 
-    pub(super) async fn post(&self, cluster: ClusterId, notes: &[TrailNote]) -> Result<()> {
-        for some in notes.chunks(SPANS_MAX) {
+    pub(super) async fn post(&self, cluster: ClusterId, spans: &[TrailNote]) -> Result<()> {
+        for some in spans.chunks(SPANS_MAX) {
             self.0
-                .post_json(request_of(cluster, some).to_string(), PATIENCE)
+                .post_json(request_of(cluster, some).to_string(), TIMEOUT)
                 .await
                 .map_err(exit::failed_post)?;
         }
@@ -52,12 +52,12 @@ impl Collector {
 }
 
 /// The same for a note however often it is fetched. Its beginning is left out, because each answer computes that anew.
-pub(super) fn span_id(note: &TrailNote) -> u64 {
-    if note.is_operation {
-        return note.trail;
+pub(super) fn span_id(span: &TrailNote) -> u64 {
+    if span.is_operation {
+        return span.trail;
     }
     let mut hasher = DefaultHasher::new();
-    (note.trail, &note.by, &note.call, note.took_us, note.chunk, note.index).hash(&mut hasher);
+    (span.trail, &span.by, &span.call, span.took_us, span.chunk, span.index).hash(&mut hasher);
     hasher.finish().max(1)
 }
 
@@ -70,11 +70,11 @@ fn number(key: &str, value: u64) -> Value {
     json!({ "key": key, "value": { "intValue": i64::try_from(value).unwrap_or(i64::MAX).to_string() } })
 }
 
-fn request_of(cluster: ClusterId, notes: &[TrailNote]) -> Value {
+fn request_of(cluster: ClusterId, spans: &[TrailNote]) -> Value {
     let cluster = cluster.to_string();
     let mut processes: BTreeMap<(&str, bool), Vec<Value>> = BTreeMap::new();
-    for note in notes {
-        processes.entry((&note.by, note.is_operation)).or_default().push(span_of(&cluster, note));
+    for span in spans {
+        processes.entry((&span.by, span.is_operation)).or_default().push(encode_span(&cluster, span));
     }
     let resource = |((by, is_client), spans): ((&str, bool), Vec<Value>)| {
         let kind = match by.split_once(' ') {
@@ -92,40 +92,40 @@ fn request_of(cluster: ClusterId, notes: &[TrailNote]) -> Value {
     json!({ "resourceSpans": processes.into_iter().map(resource).collect::<Vec<_>>() })
 }
 
-fn span_of(cluster: &str, note: &TrailNote) -> Value {
-    let trail = format!("{:016x}", note.trail);
-    let shares = shares_of(note);
+fn encode_span(cluster: &str, span: &TrailNote) -> Value {
+    let trace_id = format!("{:016x}", span.trail);
+    let shares = shares_of(span);
     let mut times: BTreeMap<&str, u64> = BTreeMap::new();
     for share in &shares {
         let sum = times.entry(place_name(share.place)).or_default();
         *sum = sum.saturating_add(share.time_us);
     }
-    let facts = [("gfs.chunk", note.chunk), ("gfs.bytes", note.bytes), ("gfs.log_index", note.index)];
-    let mut attributes = vec![text("gfs.trail", &trail)];
+    let facts = [("gfs.chunk", span.chunk), ("gfs.bytes", span.bytes), ("gfs.log_index", span.index)];
+    let mut attributes = vec![text("gfs.trail", &trace_id)];
     attributes.extend(facts.iter().filter(|(_, value)| *value > 0).map(|(key, value)| number(key, *value)));
     attributes.extend(times.iter().map(|(place, time_us)| number(&format!("gfs.{place}_us"), *time_us)));
     attributes.extend(shares.first().map(|share| text("gfs.most_time", &share.describe())));
-    attributes.extend((!note.error.is_empty()).then(|| text("error.type", &note.error)));
+    attributes.extend((!span.error.is_empty()).then(|| text("error.type", &span.error)));
     let nanos = |us: u64| us.saturating_mul(1000).to_string();
-    let mut span = json!({
-        "traceId": format!("{}{trail}", &cluster[..16]),
-        "spanId": format!("{:016x}", span_id(note)),
-        "name": note.call,
-        "kind": if note.is_operation { KIND_CLIENT } else { KIND_SERVER },
-        "startTimeUnixNano": nanos(note.began_us),
-        "endTimeUnixNano": nanos(note.began_us.saturating_add(note.took_us)),
+    let mut encoded = json!({
+        "traceId": format!("{}{trace_id}", &cluster[..16]),
+        "spanId": format!("{:016x}", span_id(span)),
+        "name": span.call,
+        "kind": if span.is_operation { KIND_CLIENT } else { KIND_SERVER },
+        "startTimeUnixNano": nanos(span.began_us),
+        "endTimeUnixNano": nanos(span.began_us.saturating_add(span.took_us)),
         "attributes": attributes,
     });
-    if !note.is_operation {
-        span["parentSpanId"] = json!(trail);
+    if !span.is_operation {
+        encoded["parentSpanId"] = json!(trace_id);
     }
-    if note.is_fault {
-        span["status"] = json!({ "code": STATUS_ERROR, "message": note.error });
+    if span.is_fault {
+        encoded["status"] = json!({ "code": STATUS_ERROR, "message": span.error });
     }
-    if let Some(parent) = Traceparent::parse(&note.traceparent) {
-        span["links"] = json!([{ "traceId": parent.trace, "spanId": parent.span }]);
+    if let Some(parent) = Traceparent::parse(&span.traceparent) {
+        encoded["links"] = json!([{ "traceId": parent.trace, "spanId": parent.span }]);
     }
-    span
+    encoded
 }
 
 #[cfg(test)]
@@ -133,13 +133,13 @@ mod tests {
     use gfs_client::fs::Place;
 
     use super::*;
-    use crate::cmd::trails::operation::tests::note;
+    use crate::cmd::traces::operation::tests::span;
 
     #[test]
-    fn notes_of_servers_are_spans_below_the_clients() {
-        let mut put = note("gateway a:9000", "PutObject", &[(Place::Disk, "s2", "", 300)]);
+    fn spans_of_servers_are_below_the_clients() {
+        let mut put = span("gateway a:9000", "PutObject", &[(Place::Disk, "s2", "", 300)]);
         (put.traceparent, put.is_fault) = (format!("00-{}-{}-01", "a".repeat(32), "b".repeat(16)), true);
-        let draft = note("s2", "Draft", &[(Place::Disk, "", "", 299)]);
+        let draft = span("s2", "Draft", &[(Place::Disk, "", "", 299)]);
         let request = request_of(ClusterId::from_bytes([0xcd; 16]), &[put, draft]);
         let [root, child] = [0, 1].map(|at| &request["resourceSpans"][at]["scopeSpans"][0]["spans"][0]);
         assert_eq!([&root["traceId"], &child["traceId"]], ["cdcdcdcdcdcdcdcd0000000000000007"; 2]);

@@ -47,7 +47,7 @@ impl Line {
 }
 
 /// The headline, what may fail next, and each finding with its command.
-pub(crate) fn describe_findings(overview: &ClusterOverview) -> Vec<Line> {
+pub(crate) fn describe_health_checks(overview: &ClusterOverview) -> Vec<Line> {
     let mut lines = vec![Line { text: overview.headline(), color: Some(overview.color()) }];
     lines.extend(overview.spare_servers().map(|spare| Line::plain(format!("What may fail next: {spare}."))));
     for finding in &overview.findings {
@@ -85,7 +85,7 @@ pub(crate) fn describe_tasks(overview: &ClusterOverview, wants_all: bool) -> Vec
     (!overview.tasks.is_empty()).then_some(heading).into_iter().chain(shown.map(describe)).collect()
 }
 
-pub(crate) fn finding_as_json(finding: &Finding) -> Value {
+pub(crate) fn health_check_as_json(finding: &Finding) -> Value {
     let Finding { light, subject, text, advice, command, since_ms, volume, .. } = finding;
     let mut value = json!({"light": light, "subject": subject, "color": finding.color().name(), "text": text,
                            "advice": advice, "command": command, "since_ms": since_ms});
@@ -138,7 +138,7 @@ pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
         "measured_at_ms": overview.measured_at_ms,
         "color": overview.color().name(),
         "headline": overview.headline(),
-        "findings": overview.findings.iter().map(finding_as_json).collect::<Vec<_>>(),
+        "findings": overview.findings.iter().map(health_check_as_json).collect::<Vec<_>>(),
         "spare_masters": overview.spare_masters,
         "spare_chunkservers": overview.spare_chunkservers,
         "traffic": overview.traffic.map(traffic_as_json),
@@ -160,7 +160,7 @@ pub(crate) async fn print_changes(session: &Session, age: Duration) -> Result<()
     let changes = session.fs.admin().finding_changes(age).await?;
     for (at_ms, finding) in changes.iter().filter_map(|change| Some((change.at_ms, change.finding.as_ref()?)))
     {
-        let mut value = finding_as_json(finding);
+        let mut value = health_check_as_json(finding);
         value["at_ms"] = at_ms.into();
         let word = if finding.color() == Color::Green { "over" } else { finding.color().word() };
         let text = format!("{}  {word:<8} {}", show_date_from_ms(at_ms), escape_controls(&finding.text));

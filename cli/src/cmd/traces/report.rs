@@ -45,31 +45,32 @@ pub(super) fn list_row(operation: &Operation) -> [String; 6] {
         (None, true) => format!("failed: {}", main.error),
         (cause, false) => cause.unwrap_or_default(),
     };
-    let (trail, began, took) = (operation.trail.to_string(), show_age(main.began_us), show_us(main.took_us));
-    [trail, began, took, main.call.clone(), main.by.clone(), cause]
+    let (trace_id, began, took) =
+        (operation.trace_id.to_string(), show_age(main.began_us), show_us(main.took_us));
+    [trace_id, began, took, main.call.clone(), main.by.clone(), cause]
 }
 
 /// `None` after a success. Many refusals are expected: `gfs put` learns from one that a directory is missing.
-fn describe_error(note: &TrailNote) -> Option<String> {
-    match note.error.as_str() {
+fn describe_error(span: &TrailNote) -> Option<String> {
+    match span.error.as_str() {
         "" => None,
-        error if note.is_fault => Some(format!("failed: {error}")),
+        error if span.is_fault => Some(format!("failed: {error}")),
         CALLER_LEFT => Some(CALLER_LEFT.to_owned()),
         answer => Some(format!("answered \"{answer}\" (no fault)")),
     }
 }
 
-fn call_row(note: &TrailNote, began_us: u64) -> [String; 5] {
+fn call_row(span: &TrailNote, began_us: u64) -> [String; 5] {
     let mut facts = Vec::new();
-    facts.extend(describe_error(note));
-    facts.extend((note.chunk > 0).then(|| format!("c{}", note.chunk)));
-    facts.extend((note.bytes > 0).then(|| show_bytes(note.bytes)));
-    facts.extend((note.index > 0).then(|| format!("log index {}", note.index)));
+    facts.extend(describe_error(span));
+    facts.extend((span.chunk > 0).then(|| format!("c{}", span.chunk)));
+    facts.extend((span.bytes > 0).then(|| show_bytes(span.bytes)));
+    facts.extend((span.index > 0).then(|| format!("log index {}", span.index)));
     facts.extend(
-        shares_of(note).first().map(|share| format!("{} in {}", show_us(share.time_us), share.describe())),
+        shares_of(span).first().map(|share| format!("{} in {}", show_us(share.time_us), share.describe())),
     );
-    let at = format!("+{}", show_us(note.began_us.saturating_sub(began_us)));
-    [at, show_us(note.took_us), note.by.clone(), note.call.clone(), facts.join(", ")]
+    let at = format!("+{}", show_us(span.began_us.saturating_sub(began_us)));
+    [at, show_us(span.took_us), span.by.clone(), span.call.clone(), facts.join(", ")]
 }
 
 /// One operation in full. It ends with the verdict.
@@ -78,7 +79,7 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
     let outcome = describe_error(main).map(|error| format!(", and {error}")).unwrap_or_default();
     let (age, took) = (show_age(main.began_us), show_us(main.took_us));
     let mut lines =
-        vec![format!("{}: {} by {}, {age}, took {took}{outcome}", operation.trail, main.call, main.by)];
+        vec![format!("{}: {} by {}, {age}, took {took}{outcome}", operation.trace_id, main.call, main.by)];
     if !main.is_operation {
         lines.push(
             "That is its worst call. The client has told nothing: it was quick, still runs, or was cut off."
@@ -86,19 +87,19 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
         );
     }
     let indented = |lines: Vec<String>| lines.into_iter().map(|line| format!("  {line}"));
-    let mut calls: Vec<_> = operation.notes.iter().filter(|note| !note.is_operation).collect();
+    let mut calls: Vec<_> = operation.spans.iter().filter(|span| !span.is_operation).collect();
     let count = calls.len();
-    calls.sort_by_key(|note| Reverse((note.is_fault, note.took_us)));
+    calls.sort_by_key(|span| Reverse((span.is_fault, span.took_us)));
     calls.truncate(CALLS_MAX);
-    calls.sort_by_key(|note| note.began_us);
+    calls.sort_by_key(|span| span.began_us);
     if count > 0 {
         let which =
             if count > CALLS_MAX { format!(", the worst {CALLS_MAX} of {count}") } else { String::new() };
         lines.extend([String::new(), format!("Calls that servers have noted{which}:")]);
-        let began_us = operation.notes.iter().map(|note| note.began_us).min().unwrap_or(0);
+        let began_us = operation.spans.iter().map(|span| span.began_us).min().unwrap_or(0);
         let heading = ["AT", "TOOK", "SERVER", "CALL", ""].map(str::to_owned);
         let rows: Vec<_> =
-            [heading].into_iter().chain(calls.iter().map(|note| call_row(note, began_us))).collect();
+            [heading].into_iter().chain(calls.iter().map(|span| call_row(span, began_us))).collect();
         lines.extend(indented(table(&rows, &[0, 1])));
     }
     let is_notable = |share: &&Share| share.time_us >= main.took_us / 50;
@@ -135,26 +136,26 @@ fn share_json(share: &Share) -> Value {
     json!({ "place": place_name(share.place), "at": share.at, "peer": peer, "time_us": share.time_us })
 }
 
-fn note_json(note: &TrailNote) -> Value {
+fn span_json(span: &TrailNote) -> Value {
     let number = |number: u64| Some(number).filter(|number| *number > 0);
     json!({
-        "by": note.by,
-        "call": note.call,
-        "began_us": note.began_us,
-        "took_us": note.took_us,
-        "error": Some(&note.error).filter(|error| !error.is_empty()),
-        "chunk": number(note.chunk),
-        "bytes": note.bytes,
-        "index": number(note.index),
-        "spent": shares_of(note).iter().map(share_json).collect::<Vec<_>>(),
+        "by": span.by,
+        "call": span.call,
+        "began_us": span.began_us,
+        "took_us": span.took_us,
+        "error": Some(&span.error).filter(|error| !error.is_empty()),
+        "chunk": number(span.chunk),
+        "bytes": span.bytes,
+        "index": number(span.index),
+        "spent": shares_of(span).iter().map(share_json).collect::<Vec<_>>(),
     })
 }
 
 pub(super) fn to_json(operation: &Operation, found: &TrailNotes) -> Value {
     let cause = operation.cause();
-    let calls = operation.notes.iter().filter(|note| !note.is_operation);
-    let mut all = note_json(&operation.main);
-    all["trail"] = json!(operation.trail);
+    let calls = operation.spans.iter().filter(|span| !span.is_operation);
+    let mut all = span_json(&operation.main);
+    all["trail"] = json!(operation.trace_id);
     all["told_by_client"] = json!(operation.main.is_operation);
     all["failed"] = json!(operation.main.is_fault);
     all["spent"] = operation.shares().iter().map(share_json).collect();
@@ -162,7 +163,7 @@ pub(super) fn to_json(operation: &Operation, found: &TrailNotes) -> Value {
     all["common_end"] = json!(cause.as_ref().and_then(|cause| cause.common_end.as_ref()));
     all["verdict"] = json!(cause.as_ref().map(|cause| cause.verdict(&found.older)));
     all["next_step"] = json!(cause.as_ref().map(Cause::next_step));
-    all["calls"] = calls.map(note_json).collect();
+    all["calls"] = calls.map(span_json).collect();
     all
 }
 

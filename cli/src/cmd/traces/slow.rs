@@ -26,25 +26,29 @@ pub(crate) async fn run(top: &TopSettings, args: &args::Slow) -> Result<()> {
         ));
     }
     let collector = args.otlp.as_deref().map(Collector::parse).transpose()?;
-    let show = async |session: &Session, args: &args::Slow| match args.trail {
-        Some(trail) => explain(session, trail, collector.as_ref()).await,
+    let show = async |session: &Session, args: &args::Slow| match args.trace_id {
+        Some(trace_id) => explain(session, trace_id, collector.as_ref()).await,
         None if args.follow => follow(session, args.since, collector.as_ref()).await,
         None => list(session, args, collector.as_ref()).await,
     };
     run_connected(top, &args.settings, show, args).await
 }
 
-async fn explain(session: &Session, trail: TrailId, collector: Option<&Collector>) -> Result<()> {
-    let found = session.fs.admin().calls_of_trails(&[trail]).await?;
+async fn explain(session: &Session, trace_id: TrailId, collector: Option<&Collector>) -> Result<()> {
+    let found = session.fs.admin().calls_of_trails(&[trace_id]).await?;
     report::gaps(&found).iter().for_each(|line| print_to_stderr(line));
     let Some(operation) = Operation::all_of(found.notes.clone()).pop() else {
         let step = "servers keep the notes of quick calls for a short time, and others for an hour or until they restart; \
                     `gfs slow` lists what they have";
-        return Err(error_with_advice(exit::NOT_FOUND, format!("no server has a note about {trail}"), step));
+        return Err(error_with_advice(
+            exit::NOT_FOUND,
+            format!("no server has a note about {trace_id}"),
+            step,
+        ));
     };
     session.print(&report::to_json(&operation, &found), || report::explain(&operation, &found))?;
     match collector {
-        Some(collector) => collector.post(session.fs.cluster_id(), &operation.notes).await,
+        Some(collector) => collector.post(session.fs.cluster_id(), &operation.spans).await,
         None => Ok(()),
     }
 }
@@ -67,7 +71,7 @@ async fn list(session: &Session, args: &args::Slow, collector: Option<&Collector
             (count, 0) => format!("{count} more are not shown. "),
             (count, _) => format!("At least {count} more are not shown. "),
         };
-        print_line(&format!("\n{more}`gfs slow {}` says what to do about the first.", first.trail))?;
+        print_line(&format!("\n{more}`gfs slow {}` says what to do about the first.", first.trace_id))?;
     } else if all.is_empty() {
         print_line(&format!(
             "No operation failed in the last {}, and no call took {} or more.\n\
@@ -78,8 +82,8 @@ async fn list(session: &Session, args: &args::Slow, collector: Option<&Collector
     }
     let Some(collector) = collector else { return Ok(()) };
     for some in shown.chunks(TRAILS_ASKED_MAX) {
-        let trails: Vec<_> = some.iter().map(|operation| operation.trail).collect();
-        collector.post(session.fs.cluster_id(), &admin.calls_of_trails(&trails).await?.notes).await?;
+        let trace_ids: Vec<_> = some.iter().map(|operation| operation.trace_id).collect();
+        collector.post(session.fs.cluster_id(), &admin.calls_of_trails(&trace_ids).await?.notes).await?;
     }
     Ok(())
 }

@@ -24,9 +24,9 @@ struct Row {
 }
 
 /// The file is only a help: its errors are printed, and stop no report.
-pub(super) struct KnownFindings(PathBuf);
+pub(super) struct ReportedChecks(PathBuf);
 
-impl KnownFindings {
+impl ReportedChecks {
     /// The file for these masters and this address or command. `None` without a home directory.
     pub(super) fn of(masters: &[String], receiver: &str) -> Option<Self> {
         let named = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());

@@ -33,10 +33,10 @@ pub(super) struct Cause {
     pub(super) lacks_majority: bool,
 }
 
-pub(super) fn shares_of(note: &TrailNote) -> Vec<Share> {
-    let shares = note.spent.iter().map(|spent| Share {
+pub(super) fn shares_of(span: &TrailNote) -> Vec<Share> {
+    let shares = span.spent.iter().map(|spent| Share {
         place: spent.place(),
-        at: if spent.at.is_empty() { note.by.clone() } else { spent.at.clone() },
+        at: if spent.at.is_empty() { span.by.clone() } else { spent.at.clone() },
         peer: spent.peer.clone(),
         time_us: spent.time_us,
     });
@@ -45,24 +45,24 @@ pub(super) fn shares_of(note: &TrailNote) -> Vec<Share> {
 
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
-    pub(super) trail: TrailId,
+    pub(super) trace_id: TrailId,
     /// The client's note about the whole operation. If it has told none: the worst note of a server.
     pub(super) main: TrailNote,
     /// All notes, in the order of their beginnings.
-    pub(super) notes: Vec<TrailNote>,
+    pub(super) spans: Vec<TrailNote>,
 }
 
 impl Operation {
     /// Sorts notes by their trails. The slowest operation comes first.
-    pub(super) fn all_of(notes: Vec<TrailNote>) -> Vec<Self> {
-        let mut trails: BTreeMap<u64, Vec<TrailNote>> = BTreeMap::new();
-        notes.into_iter().for_each(|note| trails.entry(note.trail).or_default().push(note));
-        let operation = |(trail, notes): (u64, Vec<TrailNote>)| {
+    pub(super) fn all_of(spans: Vec<TrailNote>) -> Vec<Self> {
+        let mut trace_ids: BTreeMap<u64, Vec<TrailNote>> = BTreeMap::new();
+        spans.into_iter().for_each(|span| trace_ids.entry(span.trail).or_default().push(span));
+        let operation = |(trace_id, spans): (u64, Vec<TrailNote>)| {
             let main =
-                notes.iter().max_by_key(|note| (note.is_operation, note.is_fault, note.took_us))?.clone();
-            Some(Self { trail: TrailId::from_raw(trail)?, main, notes })
+                spans.iter().max_by_key(|span| (span.is_operation, span.is_fault, span.took_us))?.clone();
+            Some(Self { trace_id: TrailId::from_raw(trace_id)?, main, spans })
         };
-        let mut all: Vec<Self> = trails.into_iter().filter_map(operation).collect();
+        let mut all: Vec<Self> = trace_ids.into_iter().filter_map(operation).collect();
         all.sort_by_key(|operation| Reverse(operation.main.slowness_us()));
         all
     }
@@ -70,18 +70,18 @@ impl Operation {
     /// Where the time went, the longest first.
     pub(super) fn shares(&self) -> Vec<Share> {
         let mut shares = shares_of(&self.main);
-        for note in self.notes.iter().filter(|note| !note.is_operation && **note != self.main) {
+        for span in self.spans.iter().filter(|span| !span.is_operation && **span != self.main) {
             // A chunkserver reads a file while it sends it, so its client took that wait for the link's. And a server
             // whose caller gave up could not say where the time went.
-            let mistaken = match &*note.call {
+            let mistaken = match &*span.call {
                 SENDING => Place::Link,
-                _ if note.took_us >= UNANSWERED_US => Place::Silence,
+                _ if span.took_us >= UNANSWERED_US => Place::Silence,
                 _ => continue,
             };
             for found in
-                shares_of(note).into_iter().filter(|it| mistaken != Place::Link || it.place == Place::Disk)
+                shares_of(span).into_iter().filter(|it| mistaken != Place::Link || it.place == Place::Disk)
             {
-                let wrong = shares.iter_mut().find(|share| share.place == mistaken && share.peer == note.by);
+                let wrong = shares.iter_mut().find(|share| share.place == mistaken && share.peer == span.by);
                 let Some(wrong) = wrong else { break };
                 let time_us = found.time_us.min(wrong.time_us);
                 wrong.time_us -= time_us;
@@ -114,12 +114,12 @@ impl Operation {
         let is_close =
             |share: &&Share| share.place == Place::Disk && share.time_us >= longest.time_us / 4 * 3;
         let share = shares.iter().find(is_close).unwrap_or(longest).clone();
-        let has_given_up = |note: &TrailNote| {
+        let has_given_up = |span: &TrailNote| {
             let is_commit = |first: &Share| first.place == Place::Commit;
-            (note.is_fault || note.error == CALLER_LEFT) && shares_of(note).first().is_some_and(is_commit)
+            (span.is_fault || span.error == CALLER_LEFT) && shares_of(span).first().is_some_and(is_commit)
         };
         let lacks_majority =
-            matches!(share.place, Place::Commit | Place::Retries) && self.notes.iter().any(has_given_up);
+            matches!(share.place, Place::Commit | Place::Retries) && self.spans.iter().any(has_given_up);
         let common_end = (share.place == Place::Link).then(|| self.common_end(&share)).flatten();
         Some(Cause { share, common_end, lacks_majority })
     }
@@ -127,7 +127,7 @@ impl Operation {
     /// The end of the slowest link that the other slow links have, too.
     fn common_end(&self, slowest: &Share) -> Option<String> {
         let all: Vec<Share> =
-            self.notes.iter().flat_map(shares_of).filter(|it| it.place == Place::Link).collect();
+            self.spans.iter().flat_map(shares_of).filter(|it| it.place == Place::Link).collect();
         let is_held_up = |link: &Share| {
             let is_onward = |next: &Share| next.at == link.peer && next.time_us >= SLOW_US;
             link.at == self.main.by && all.iter().any(is_onward)
@@ -152,37 +152,37 @@ pub(super) mod tests {
     use super::*;
 
     /// A note of trail 7. Each of `spent` is a place, its process, its peer and milliseconds.
-    pub(crate) fn note(by: &str, call: &str, spent: &[(Place, &str, &str, u64)]) -> TrailNote {
-        let mut note = TrailNote::default();
-        (note.trail, note.by, note.call, note.is_operation) = (7, by.into(), call.into(), by.contains(' '));
+    pub(crate) fn span(by: &str, call: &str, spent: &[(Place, &str, &str, u64)]) -> TrailNote {
+        let mut span = TrailNote::default();
+        (span.trail, span.by, span.call, span.is_operation) = (7, by.into(), call.into(), by.contains(' '));
         for (place, at, peer, ms) in spent {
             let mut it = TimeSpent::default();
             (it.place, it.at, it.peer, it.time_us) =
                 ((*place).into(), (*at).into(), (*peer).into(), ms * 1000);
-            note.took_us += it.time_us;
-            note.spent.push(it);
+            span.took_us += it.time_us;
+            span.spent.push(it);
         }
-        note
+        span
     }
 
-    fn cause(notes: Vec<TrailNote>) -> (Place, String) {
-        let cause = Operation::all_of(notes)[0].cause().unwrap().share;
+    fn cause(spans: Vec<TrailNote>) -> (Place, String) {
+        let cause = Operation::all_of(spans)[0].cause().unwrap().share;
         (cause.place, cause.at)
     }
 
     #[test]
     fn disk_that_a_sent_file_waits_for_is_not_the_link() {
-        let get = note("client a", "gfs get", &[(Place::Link, "", "s2", 900)]);
+        let get = span("client a", "gfs get", &[(Place::Link, "", "s2", 900)]);
         assert_eq!(cause(vec![get.clone()]), (Place::Link, "client a".into()));
-        let send = |server| note(server, SENDING, &[(Place::Disk, "", "", 400)]);
+        let send = |server| span(server, SENDING, &[(Place::Disk, "", "", 400)]);
         assert_eq!(cause(vec![get.clone(), send("s2"), send("s2")]), (Place::Disk, "s2".into()));
         assert_eq!(cause(vec![get, send("s1"), send("s1")]).0, Place::Link);
     }
 
     #[test]
     fn server_that_answered_too_late_explains_the_silence() {
-        let list = note("mount a/1", "readdir", &[(Place::Silence, "", "m1", 2000)]);
-        let browse = |ms| note("m1", "Files/Browse", &[(Place::Disk, "", "", ms)]);
+        let list = span("mount a/1", "readdir", &[(Place::Silence, "", "m1", 2000)]);
+        let browse = |ms| span("m1", "Files/Browse", &[(Place::Disk, "", "", ms)]);
         assert_eq!(cause(vec![list.clone(), browse(3300)]), (Place::Disk, "m1".into()));
         assert_eq!(cause(vec![list, browse(20)]).0, Place::Silence);
     }
@@ -190,9 +190,9 @@ pub(super) mod tests {
     #[test]
     fn commit_that_was_given_up_lacks_a_majority() {
         let lacks_majority = |place, error: &str| {
-            let mut make = note("m1", "Files/Make", &[(Place::Commit, "", "", 2000)]);
+            let mut make = span("m1", "Files/Make", &[(Place::Commit, "", "", 2000)]);
             make.error = error.to_owned();
-            let mkdir = note("client a", "gfs mkdir", &[(place, "m1", "", 5000)]);
+            let mkdir = span("client a", "gfs mkdir", &[(place, "m1", "", 5000)]);
             Operation::all_of(vec![mkdir, make])[0].cause().unwrap().lacks_majority
         };
         assert!(lacks_majority(Place::Commit, CALLER_LEFT) && lacks_majority(Place::Retries, CALLER_LEFT));
@@ -202,7 +202,7 @@ pub(super) mod tests {
     #[test]
     fn first_hop_is_not_blamed_for_the_second() {
         let put =
-            note("client a", "gfs put", &[(Place::Link, "", "s1", 1100), (Place::Link, "s1", "s2", 1000)]);
+            span("client a", "gfs put", &[(Place::Link, "", "s1", 1100), (Place::Link, "s1", "s2", 1000)]);
         let operation = Operation::all_of(vec![put]).remove(0);
         let times: Vec<_> = operation.shares().into_iter().map(|it| (it.peer, it.time_us / 1000)).collect();
         assert_eq!(times, [("s2".to_owned(), 1000), ("s1".to_owned(), 100)]);
@@ -212,9 +212,9 @@ pub(super) mod tests {
     #[test]
     fn server_on_all_slow_links_is_named() {
         let put =
-            note("client a", "gfs put", &[(Place::Link, "", "s1", 900), (Place::Link, "s1", "s2", 1000)]);
+            span("client a", "gfs put", &[(Place::Link, "", "s1", 900), (Place::Link, "s1", "s2", 1000)]);
         let common_end = |by, peer| {
-            let other = note(by, "Write", &[(Place::Link, "", peer, 400)]);
+            let other = span(by, "Write", &[(Place::Link, "", peer, 400)]);
             Operation::all_of(vec![put.clone(), other])[0].cause().unwrap().common_end
         };
         assert_eq!(common_end("m1", "s2").as_deref(), Some("s2"));
@@ -225,7 +225,7 @@ pub(super) mod tests {
     #[test]
     fn disk_wins_only_if_it_is_close() {
         let put = |ms| {
-            vec![note("client a", "gfs put", &[(Place::Queue, "s1", "", 1000), (Place::Disk, "s2", "", ms)])]
+            vec![span("client a", "gfs put", &[(Place::Queue, "s1", "", 1000), (Place::Disk, "s2", "", ms)])]
         };
         assert_eq!([cause(put(800)).0, cause(put(500)).0], [Place::Disk, Place::Queue]);
     }

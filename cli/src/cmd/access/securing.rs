@@ -29,7 +29,7 @@ pub(crate) async fn run(top: &TopSettings, args: Access) -> Result<()> {
     let (settings, change) = match args {
         Access::Prepare(args) => return prepare(top, &args).await,
         Access::Status(args) => return run_connected(top, &args.settings, print_status, &args).await,
-        Access::Ca(args) => return run_connected(top, &args.settings, print_authorities, &args).await,
+        Access::Ca(args) => return run_connected(top, &args.settings, print_ca_certificates, &args).await,
         Access::Close(args) if args.lock_out_clients => {
             (args.settings, AccessChange::CloseDespiteClients { open_metrics: args.open_metrics })
         }
@@ -53,10 +53,10 @@ pub(crate) async fn run(top: &TopSettings, args: Access) -> Result<()> {
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "later releases of the SDK may have more changes")]
 async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
-    let mut was_closed = false;
+    let mut was_secured = false;
     if matches!(change, AccessChange::Close { .. } | AccessChange::CloseDespiteClients { .. }) {
         refuse_to_lock_out_the_caller(session).await?;
-        was_closed = session.fs.identity().await?.mode == AccessMode::Closed;
+        was_secured = session.fs.identity().await?.mode == AccessMode::Closed;
     }
     if matches!(change, AccessChange::FinishRenewal { .. } | AccessChange::FinishRenewalDespiteClients)
         && session.fs.identity().await?.authorities.len() == 1
@@ -68,7 +68,7 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
     let (value, text) = match *change {
         AccessChange::Close { open_metrics, .. } | AccessChange::CloseDespiteClients { open_metrics } => (
             json!({"access": "closed", "open_metrics": open_metrics}),
-            match (was_closed, open_metrics) {
+            match (was_secured, open_metrics) {
                 (true, true) => "the cluster stays closed; /metrics needs no token",
                 (true, false) => "the cluster stays closed; /metrics needs a token",
                 (false, _) => {
@@ -293,7 +293,7 @@ fn status_as_text(status: &AccessStatus) -> String {
     lines.iter().map(|line| escape_controls(line)).collect::<Vec<_>>().join("\n")
 }
 
-async fn print_authorities(session: &Session, _: &Plain) -> Result<()> {
+async fn print_ca_certificates(session: &Session, _: &Plain) -> Result<()> {
     let identity = session.fs.identity().await?;
     if identity.authorities.is_empty() {
         let what = "the cluster is open, and has no certificate authority".to_owned();
