@@ -1,23 +1,22 @@
-//! Posts JSON to a webhook or a collector, by HTTP or HTTPS. The path of such an address is often a secret, so errors name
-//! only the host.
+//! Posts JSON to a webhook or a collector, with the HTTP client of `hyper-util`. The path of such an address is often a
+//! secret, so errors name only the host.
 
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
-use hyper::{Request, Response, Uri};
-use hyper_util::rt::TokioIo;
-use rustls::CertificateError;
+use hyper::{Request, Uri};
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::{Client, Error as ClientError};
+use hyper_util::rt::TokioExecutor;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_util::task::AbortOnDropHandle;
+use rustls::{CertificateError, RootCertStore};
 
 /// This much of a refusal is read, and its beginning is shown.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -25,7 +24,8 @@ const SHOWN_CHARS_MAX: usize = 200;
 /// How long the body of an answer may take after its status.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type Failure = Box<dyn Error + Send + Sync>;
+type Connector = HttpsConnector<HttpConnector>;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
@@ -37,56 +37,34 @@ pub struct PostError {
 
 #[derive(Clone)]
 pub struct HttpTarget {
-    /// Without the brackets of an IPv6 address.
-    host: String,
-    port: u16,
-    /// Host and port as the address has them.
-    authority: String,
-    path: String,
+    address: Address,
+    connector: Connector,
+}
+
+#[derive(Clone)]
+struct Address {
+    scheme: &'static str,
+    /// As the URL has them.
+    host_and_port: String,
+    /// Without the login.
+    uri: Uri,
     authorization: Option<HeaderValue>,
-    tls: Option<TlsConnector>,
 }
 
-/// The connection of the last post, if it can take another one. Use it for one target only.
+/// The client of the last post, if its connection can take another one. Use it for one target only.
 #[derive(Default)]
-pub(crate) struct KeptConnection(Option<Connection>);
+pub(crate) struct KeptConnection(Option<Client<Connector, Full<Bytes>>>);
 
-struct Connection {
-    requests: SendRequest<Full<Bytes>>,
-    _driver: AbortOnDropHandle<hyper::Result<()>>,
-}
-
-impl HttpTarget {
-    /// HTTPS trusts the authorities of this system, or those in `SSL_CERT_FILE`.
-    pub fn parse(url: &str) -> Result<Self, PostError> {
-        Self::parse_trusting(url, None)
-    }
-
-    /// With `authorities` in PEM, HTTPS trusts only those.
-    pub(crate) fn parse_trusting(url: &str, authorities: Option<&str>) -> Result<Self, PostError> {
-        let (target, scheme) = Self::parse_without_tls(url).ok_or_else(|| PostError {
-            what: "the address is no URL".to_owned(),
-            step: "write http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH",
-        })?;
-        if scheme == "http" && authorities.is_some() {
-            let what = "certificates mean nothing for http://".to_owned();
-            return Err(PostError { what, step: "write https://, or leave them out" });
-        }
-        Ok(Self { tls: (scheme == "https").then(|| tls_trusting(authorities)).transpose()?, ..target })
-    }
-
-    fn parse_without_tls(url: &str) -> Option<(Self, &'static str)> {
+impl Address {
+    fn parse(url: &str) -> Option<Self> {
         let uri: Uri = url.trim().parse().ok()?;
         let scheme = ["http", "https"].into_iter().find(|scheme| uri.scheme_str() == Some(scheme))?;
-        let whole = uri.authority()?;
-        let (login, authority) = whole
-            .as_str()
-            .rsplit_once('@')
-            .map_or((None, whole.as_str()), |(login, rest)| (Some(login), rest));
-        let port = match whole.port_u16() {
-            _ if whole.host().is_empty() => return None,
+        let (whole, host) = (uri.authority()?.as_str(), uri.host().filter(|host| !host.is_empty())?);
+        let (login, host_and_port) =
+            whole.rsplit_once('@').map_or((None, whole), |(login, rest)| (Some(login), rest));
+        let port = match uri.port_u16() {
             Some(port) => port,
-            None if authority != whole.host() => return None,
+            None if host_and_port != host => return None,
             None if scheme == "https" => 443,
             None => 80,
         };
@@ -95,22 +73,57 @@ impl HttpTarget {
                 .encode(urlencoding::decode_binary(login.as_bytes()));
             HeaderValue::try_from(format!("Basic {login}")).ok()
         };
-        let target = Self {
-            host: whole.host().trim_matches(['[', ']']).to_owned(),
-            port,
-            authority: authority.to_owned(),
-            path: uri
-                .query()
-                .map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
+        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        Some(Self {
+            scheme,
+            host_and_port: host_and_port.to_owned(),
+            uri: format!("{scheme}://{host}:{port}{}{query}", uri.path()).parse().ok()?,
             authorization: login.and_then(basic),
-            tls: None,
-        };
-        Some((target, scheme))
+        })
+    }
+
+    fn request(&self, json: Bytes) -> hyper::http::Result<Request<Full<Bytes>>> {
+        let mut request = Request::post(&self.uri)
+            .header(HOST, &self.host_and_port)
+            .header(CONTENT_TYPE, "application/json")
+            .header(USER_AGENT, concat!("gfs/", env!("CARGO_PKG_VERSION")));
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        request.body(Full::new(json))
+    }
+
+    /// Some servers repeat the path or the token in their refusal.
+    fn is_revealed_by(&self, text: &str) -> bool {
+        let path = self.uri.path_and_query().and_then(|path| path.as_str().get(1..));
+        let token = self.authorization.as_ref().and_then(|header| header.to_str().ok()?.rsplit(' ').next());
+        path.into_iter().chain(token).any(|secret| !secret.is_empty() && text.contains(secret))
+    }
+}
+
+impl HttpTarget {
+    /// HTTPS trusts the authorities of this system, or those in `SSL_CERT_FILE`.
+    pub fn parse(url: &str) -> Result<Self, PostError> {
+        Self::parse_trusting(url, None)
+    }
+
+    /// With `ca_pem`, HTTPS trusts only its certificates.
+    pub(crate) fn parse_trusting(url: &str, ca_pem: Option<&str>) -> Result<Self, PostError> {
+        let address = Address::parse(url).ok_or_else(|| PostError {
+            what: "the address is no URL".to_owned(),
+            step: "write http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH",
+        })?;
+        if address.scheme == "http" && ca_pem.is_some() {
+            let what = "certificates mean nothing for http://".to_owned();
+            return Err(PostError { what, step: "write https://, or leave them out" });
+        }
+        let roots = if address.scheme == "https" { trusted_roots(ca_pem)? } else { RootCertStore::empty() };
+        Ok(Self { address, connector: connector_trusting(roots)? })
     }
 
     /// Scheme, host and port.
     pub(crate) fn origin_of(url: &str) -> Option<String> {
-        Self::parse_without_tls(url).map(|(target, scheme)| format!("{scheme}://{}", target.authority))
+        Address::parse(url).map(|address| format!("{}://{}", address.scheme, address.host_and_port))
     }
 
     /// Sends a bearer token. One with a space is the whole header, as in MinIO.
@@ -121,7 +134,7 @@ impl HttpTarget {
             what: "the token has a character that no header may have".to_owned(),
             step: "write it as one line of text",
         })?;
-        Ok(Self { authorization: Some(header), ..self })
+        Ok(Self { address: Address { authorization: Some(header), ..self.address }, ..self })
     }
 
     /// Succeeds if the answer has a status of 2xx. Follows no redirection, and uses no proxy.
@@ -142,82 +155,57 @@ impl HttpTarget {
             Err(_) => format!("no answer within {} s", timeout.as_secs()).into(),
         };
         let (why, step) = explain(&error);
-        let what = gfs_proto::text::escape_controls(&format!("can't post to {}: {why}", self.authority));
+        let what =
+            gfs_proto::text::escape_controls(&format!("can't post to {}: {why}", self.address.host_and_port));
         Err(PostError { what, step })
     }
 
     async fn post(&self, kept: &mut KeptConnection, json: Bytes) -> Result<(), Failure> {
-        // The receiver may have closed a kept connection meanwhile.
+        // The receiver may close a kept connection while the request is on its way. The client repeats no such request.
         let mut answered = None;
-        if let Some(mut connection) = kept.0.take() {
-            answered = self.send(&mut connection, json.clone()).await.ok().map(|answer| (answer, connection));
+        if let Some(client) = kept.0.take() {
+            answered =
+                client.request(self.address.request(json.clone())?).await.ok().map(|answer| (answer, client));
         }
-        let (answer, connection) = match answered {
+        let (answer, client) = match answered {
             Some(answered) => answered,
             None => {
-                let mut connection = self.connect().await?;
-                (self.send(&mut connection, json).await?, connection)
+                let client = Client::builder(TokioExecutor::new())
+                    .pool_max_idle_per_host(1)
+                    .build(self.connector.clone());
+                (client.request(self.address.request(json)?).await?, client)
             }
         };
         let status = answer.status();
         let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
         let body = tokio::time::timeout(ANSWER_TIMEOUT, body).await.ok().and_then(Result::ok);
-        kept.0 = body.is_some().then_some(connection);
+        kept.0 = body.is_some().then_some(client);
         if status.is_success() {
             return Ok(());
         }
         let body = body.map(|body| body.to_bytes()).unwrap_or_default();
         let text = String::from_utf8_lossy(&body);
-        // Some servers repeat the path or the token in their refusal.
-        let token = self.authorization.as_ref().and_then(|header| header.to_str().ok()?.rsplit(' ').next());
-        let mut secrets = self.path.get(1..).into_iter().chain(token).filter(|secret| !secret.is_empty());
-        let shown = if secrets.any(|secret| text.contains(secret)) { 0 } else { SHOWN_CHARS_MAX };
+        let shown = if self.address.is_revealed_by(&text) { 0 } else { SHOWN_CHARS_MAX };
         let text: String = text.trim().chars().take(shown).collect();
         Err(format!("it answers {status} {text}").trim_end().into())
     }
-
-    async fn connect(&self) -> Result<Connection, Failure> {
-        let socket = TcpStream::connect((&*self.host, self.port)).await?;
-        socket.set_nodelay(true)?;
-        match &self.tls {
-            Some(tls) => {
-                begin_http(tls.connect(ServerName::try_from(self.host.clone())?, socket).await?).await
-            }
-            None => begin_http(socket).await,
-        }
-    }
-
-    async fn send(
-        &self,
-        connection: &mut Connection,
-        json: Bytes,
-    ) -> Result<Response<hyper::body::Incoming>, Failure> {
-        let mut request = Request::post(&self.path)
-            .header(HOST, &self.authority)
-            .header(CONTENT_TYPE, "application/json")
-            .header(USER_AGENT, concat!("gfs/", env!("CARGO_PKG_VERSION")));
-        if let Some(authorization) = &self.authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        let request = request.body(Full::new(json))?;
-        connection.requests.ready().await?;
-        Ok(connection.requests.send_request(request).await?)
-    }
 }
 
-async fn begin_http(
-    socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> Result<Connection, Failure> {
-    let (requests, driver) = handshake(TokioIo::new(socket)).await?;
-    Ok(Connection { requests, _driver: AbortOnDropHandle::new(tokio::spawn(driver)) })
+/// The TLS error behind an error. `source` skips the error that an `io::Error` wraps.
+fn tls_error_in<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+    match error.downcast_ref::<std::io::Error>() {
+        Some(wrapper) => tls_error_in(wrapper.get_ref()?),
+        None => error.downcast_ref().or_else(|| tls_error_in(error.source()?)),
+    }
 }
 
 /// Why a post has failed, and the next step.
 fn explain(error: &Failure) -> (String, &'static str) {
-    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    // The client's own text names only its phase, such as "client error (Connect)".
+    let error = error.downcast_ref::<ClientError>().and_then(Error::source).unwrap_or(&**error);
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
     let text = causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
-    let of_tls = error.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref()?.downcast_ref());
-    match of_tls {
+    match tls_error_in(error) {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => (
             "its certificate is from an unknown authority".to_owned(),
             "name the certificate of that authority in SSL_CERT_FILE, or for `gfs webhook add` in --ca",
@@ -239,10 +227,9 @@ fn explain(error: &Failure) -> (String, &'static str) {
     }
 }
 
-/// Verifies certificates in the ordinary way, unlike the connections inside a cluster.
-fn tls_trusting(authorities: Option<&str>) -> Result<TlsConnector, PostError> {
-    let mut roots = rustls::RootCertStore::empty();
-    let (what, step) = match authorities {
+fn trusted_roots(ca_pem: Option<&str>) -> Result<RootCertStore, PostError> {
+    let mut roots = RootCertStore::empty();
+    let (what, step) = match ca_pem {
         Some(pem) => {
             roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
             ("the file has no certificate", "give one in PEM, which begins with -----BEGIN CERTIFICATE-----")
@@ -261,6 +248,11 @@ fn tls_trusting(authorities: Option<&str>) -> Result<TlsConnector, PostError> {
     if roots.is_empty() {
         return Err(PostError { what: what.to_owned(), step });
     }
+    Ok(roots)
+}
+
+/// Verifies certificates in the ordinary way, unlike the connections inside a cluster.
+fn connector_trusting(roots: RootCertStore) -> Result<Connector, PostError> {
     let config = rustls::ClientConfig::builder_with_provider(Arc::new(gfs_proto::access::crypto_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| PostError {
@@ -269,7 +261,10 @@ fn tls_trusting(authorities: Option<&str>) -> Result<TlsConnector, PostError> {
         })?
         .with_root_certificates(roots)
         .with_no_client_auth();
-    Ok(TlsConnector::from(Arc::new(config)))
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    Ok(HttpsConnector::from((tcp, config)))
 }
 
 #[cfg(test)]
@@ -309,6 +304,7 @@ mod tests {
         for (answer, said) in [
             ("HTTP/1.1 404 Not Found\r\n\r\nno /hooks/secret?a=1 here", "it answers 404 Not Found"),
             ("HTTP/1.1 400 Bad Request\r\n\r\nno_text\x1b", r"400 Bad Request no_text\u{1b}"),
+            ("HTTP/1.1 307 Temporary Redirect\r\nlocation: /other\r\n\r\n", "it answers 307"),
             ("garbage\r\n\r\n", "invalid HTTP"),
         ] {
             let error = post_to(answer).await.1.unwrap_err().to_string();
@@ -347,6 +343,28 @@ mod tests {
         assert!(errors.len() == 1 && errors[0].what.ends_with("401 Unauthorized"), "{errors:?}");
     }
 
+    #[tokio::test]
+    async fn certificate_of_an_unknown_ca_is_refused_with_advice() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let key = issued.signing_key.serialize_der().try_into().unwrap();
+        let config =
+            rustls::ServerConfig::builder_with_provider(Arc::new(gfs_proto::access::crypto_provider()))
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_no_client_auth()
+                .with_single_cert(vec![issued.cert.der().clone()], key);
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+        let target = HttpTarget {
+            address: Address::parse(&format!("https://{}", listener.local_addr().unwrap())).unwrap(),
+            connector: connector_trusting(RootCertStore::empty()).unwrap(),
+        };
+        let serve = async { acceptor.accept(listener.accept().await.unwrap().0).await.is_ok() };
+        let (is_accepted, posted) = tokio::join!(serve, target.post_json("{}", Duration::from_secs(30)));
+        let error = posted.unwrap_err();
+        assert!(!is_accepted && error.step.contains("SSL_CERT_FILE"), "{error:?}");
+    }
+
     #[test]
     fn only_certificates_get_advice_about_certificates() {
         let unknown =
@@ -369,6 +387,6 @@ mod tests {
             assert!(error.contains("no URL") && !error.contains("secret"), "{url}");
         }
         let target = HttpTarget::parse(" http://[::1]?x \r\n").unwrap();
-        assert_eq!((&*target.host, target.port, &*target.path), ("::1", 80, "/?x"));
+        assert_eq!(target.address.uri.to_string(), "http://[::1]:80/?x");
     }
 }
