@@ -11,12 +11,12 @@ use std::fmt;
 use std::time::SystemTime;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_client::fs::{At, Attributes, Cause, Changes, Gfs, New, Result, User, UserKind};
+use gfs_client::fs::{At, Attributes, Cause, Changes, Error, Gfs, New, Result, User, UserKind};
 use gfs_proto::path::FilePath;
 use gfs_proto::random::{Random, SystemRandom};
 use serde::{Deserialize, Serialize};
 
-use crate::error::failed_with;
+use crate::error::{failed_with, retry_on_conflict};
 use crate::mapping::stored_metadata::{decode_record, encode_record};
 use crate::policy::document::{self, Subject};
 
@@ -216,7 +216,7 @@ async fn find_ordinary_user(fs: &Gfs, name: &str) -> Result<KeyUser> {
 async fn store_key(fs: &Gfs, id: String, record: KeyRecord) -> Result<FullKey> {
     let attribute = if record.user.is_some() { USER_RECORD } else { RECORD };
     let changes = Changes::new().mode(0o600).extended(attribute, encode_record(&record));
-    for _ in 0..ATTEMPTS {
+    let (created, directory) = retry_on_conflict(ATTEMPTS, keys_keep_changing, || async {
         let directory = match make_private_directory(fs, DIRECTORY).await {
             Err(error) if failed_with!(error, AlreadyExists | NotADirectory) => {
                 make_private_directory(fs, HIDDEN_DIRECTORY).await.map(|()| HIDDEN_DIRECTORY)?
@@ -225,26 +225,27 @@ async fn store_key(fs: &Gfs, id: String, record: KeyRecord) -> Result<FullKey> {
         };
         match fs.make(format!("{directory}/{id}"), New::file().changes(changes.clone())).await {
             // The keys have just been hidden.
-            Err(error) if failed_with!(error, NotFound | NotADirectory) => {}
-            made => return Ok(record.into_key(id, made?.created, directory)),
+            Err(error) if failed_with!(error, NotFound | NotADirectory) => Ok(None),
+            made => Ok(Some((made?.created, directory))),
         }
-    }
-    Err(keys_keep_changing().into())
+    })
+    .await?;
+    Ok(record.into_key(id, created, directory))
 }
 
 async fn make_private_directory(fs: &Gfs, path: &str) -> Result<()> {
     fs.make(path, New::directory().parents().changes(Changes::new().mode(0o700))).await.map(drop)
 }
 
-fn keys_keep_changing() -> Cause {
-    Cause::unavailable(format!("other programs keep changing {DIRECTORY}: try again"))
+fn keys_keep_changing() -> Error {
+    Cause::unavailable(format!("other programs keep changing {DIRECTORY}: try again")).into()
 }
 
 /// Makes all present and future keys unknown to the gateways of releases without policies.
 pub(crate) async fn hide_from_older_gateways(fs: &Gfs) -> Result<()> {
-    for _ in 0..ATTEMPTS {
+    retry_on_conflict(ATTEMPTS, keys_keep_changing, || async {
         let step = match fs.attributes(At::from(DIRECTORY).itself()).await {
-            Ok(found) if found.is_file() => return Ok(()),
+            Ok(found) if found.is_file() => return Ok(Some(())),
             Ok(_) => move_keys_and_remove_directory(fs).await,
             Err(error) if failed_with!(error, NotFound) => {
                 make_private_directory(fs, HIDDEN_DIRECTORY).await?;
@@ -253,11 +254,14 @@ pub(crate) async fn hide_from_older_gateways(fs: &Gfs) -> Result<()> {
             Err(error) => return Err(error),
         };
         match step {
-            Err(error) if failed_with!(error, NotFound | NotADirectory | NotEmpty | AlreadyExists) => {}
-            step => step?,
+            Err(error) if failed_with!(error, NotFound | NotADirectory | NotEmpty | AlreadyExists) => {
+                Ok(None)
+            }
+            // The next attempt takes the next step, or finds that none is left.
+            step => step.map(|()| None),
         }
-    }
-    Err(keys_keep_changing().into())
+    })
+    .await
 }
 
 async fn move_keys_and_remove_directory(fs: &Gfs) -> Result<()> {

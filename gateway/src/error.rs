@@ -1,5 +1,6 @@
-//! Converts errors of the cluster to errors of S3.
+//! Converts errors of the cluster to errors of S3, and retries changes that conflict with those of other clients.
 
+use futures::FutureExt;
 use gfs_client::fs::{Cause, VersionRule};
 use hyper::StatusCode;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
@@ -27,17 +28,36 @@ pub(crate) fn to_replaced_or_s3_error(error: gfs_client::fs::Error) -> S3Error {
     if failed_with!(error, NotFound | Changed) { object_replaced() } else { to_s3_error(error) }
 }
 
+/// Repeats an attempt at once while it returns `Ok(None)`, which means that it has lost a race with another client.
+/// Fails with `give_up` after `attempts_max` attempts.
+pub(crate) async fn retry_on_conflict<T, E, F>(
+    attempts_max: u32,
+    give_up: fn() -> E,
+    mut attempt: impl FnMut() -> F,
+) -> Result<T, E>
+where
+    F: Future<Output = Result<Option<T>, E>>,
+{
+    for _ in 0..attempts_max {
+        if let Some(done) = attempt().await? {
+            return Ok(done);
+        }
+    }
+    Err(give_up())
+}
+
 pub(crate) async fn repeat_if_replaced<T, F>(mut attempt: impl FnMut() -> F) -> S3Result<T>
 where
     F: Future<Output = S3Result<T>>,
 {
-    for _ in 0..REPLACEMENTS_MAX {
-        match Box::pin(attempt()).await {
-            Err(error) if error.code().as_str() == REPLACED => {}
-            done => return done,
-        }
-    }
-    Err(s3_error!(ServiceUnavailable, "the object is replaced again and again: try again"))
+    let give_up = || s3_error!(ServiceUnavailable, "the object is replaced again and again: try again");
+    retry_on_conflict(REPLACEMENTS_MAX, give_up, || {
+        Box::pin(attempt()).map(|outcome| match outcome {
+            Err(error) if error.code().as_str() == REPLACED => Ok(None),
+            done => done.map(Some),
+        })
+    })
+    .await
 }
 
 pub(crate) fn to_no_such_key_or_s3_error(error: gfs_client::fs::Error) -> S3Error {
@@ -138,4 +158,20 @@ pub(crate) fn quota_exceeded(text: String) -> S3Error {
 
 pub(crate) fn precondition_failed() -> S3Error {
     s3_error!(PreconditionFailed, "At least one of the preconditions you specified did not hold.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_conflicts_are_retried_up_to_the_limit() {
+        for (second, expected) in
+            [(Ok(Some(7)), Ok(7)), (Err("failed"), Err("failed")), (Ok(None), Err("gave up"))]
+        {
+            let mut outcomes = [Ok(None), second, Ok(None), Ok(Some(8))].into_iter();
+            let attempt = || std::future::ready(outcomes.next().unwrap());
+            assert_eq!(retry_on_conflict(3, || "gave up", attempt).await, expected);
+        }
+    }
 }

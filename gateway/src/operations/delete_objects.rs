@@ -12,7 +12,7 @@ use s3s::dto::{
 use s3s::{S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
-use crate::error::{failed_with, no_such_key, precondition_failed, to_s3_error};
+use crate::error::{failed_with, no_such_key, precondition_failed, retry_on_conflict, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{CONTENT, DIRECTORY, DirectoryKind, etag_of};
 use crate::mapping::versions::parse_version_id;
@@ -181,24 +181,24 @@ impl Gateway {
             let has_removed = self.remove_or_unmark_dir_object(address, condition).await?;
             return Ok(Deleted { has_removed, marker: None });
         }
-        for _ in 0..ATTEMPTS {
+        retry_on_conflict(ATTEMPTS, too_many_conflicts, || async {
             let Some(at) = self.at_if_directory_exists(&address.path()).await? else {
-                return condition.map_or(Ok(Deleted::default()), |_| Err(no_such_key()));
+                return condition.map_or(Ok(Some(Deleted::default())), |_| Err(no_such_key()));
             };
             let mut remove = self.store.fs.remove(at).only_file();
             if let Some(condition) = condition {
                 remove = remove.if_unchanged(&self.check_etag(address, condition).await?);
             }
             match remove.returning_marker().await {
-                Ok(marker) => return Ok(Deleted { has_removed: true, marker }),
-                Err(error) if failed_with!(error, Changed) => {}
+                Ok(marker) => Ok(Some(Deleted { has_removed: true, marker })),
+                Err(error) if failed_with!(error, Changed) => Ok(None),
                 Err(error) if failed_with!(error, NotFound | NotADirectory | IsADirectory | HoldsVolume) => {
-                    return Ok(Deleted::default());
+                    Ok(Some(Deleted::default()))
                 }
-                Err(error) => return Err(to_s3_error(error)),
+                Err(error) => Err(to_s3_error(error)),
             }
-        }
-        Err(too_many_conflicts())
+        })
+        .await
     }
 
     async fn at_if_directory_exists(&self, path: &str) -> S3Result<Option<At>> {
@@ -234,7 +234,7 @@ impl Gateway {
         let Some(path) = self.at_if_directory_exists(&address.path()).await? else {
             return condition.map_or(Ok(false), |_| Err(no_such_key()));
         };
-        for _ in 0..ATTEMPTS {
+        retry_on_conflict(ATTEMPTS, too_many_conflicts, || async {
             let wanted = match condition {
                 None => None,
                 Some(condition) => Some(self.check_etag(address, condition).await?.version()),
@@ -244,19 +244,19 @@ impl Gateway {
                 remove = remove.if_unchanged(version);
             }
             match remove.await {
-                Ok(()) => return Ok(true),
-                Err(error) if failed_with!(error, NotFound | NotADirectory) => return Ok(false),
-                Err(error) if failed_with!(error, Changed) => continue,
+                Ok(()) => return Ok(Some(true)),
+                Err(error) if failed_with!(error, NotFound | NotADirectory) => return Ok(Some(false)),
+                Err(error) if failed_with!(error, Changed) => return Ok(None),
                 Err(error) if failed_with!(error, NotEmpty | HoldsVolume) => {}
                 Err(error) => return Err(to_s3_error(error)),
             }
             // The directory stays, because it contains other objects.
             let looked = match fs.attributes_with_extended(&path, &[DIRECTORY]).await {
-                Err(error) if failed_with!(error, NotFound | NotADirectory) => continue,
+                Err(error) if failed_with!(error, NotFound | NotADirectory) => return Ok(None),
                 looked => looked.map_err(to_s3_error)?,
             };
             if DirectoryKind::stored_with(&looked) != Some(DirectoryKind::Object) {
-                return Ok(false);
+                return Ok(Some(false));
             }
             let unmarked =
                 HeadersAndTags::default().replace_in(DirectoryKind::Implied.add_to(Changes::new()));
@@ -267,11 +267,11 @@ impl Gateway {
                 change.if_id(looked.id)
             };
             match change.await {
-                Err(error) if failed_with!(error, Changed | NotFound) => {}
-                changed => return changed.map(|_| false).map_err(to_s3_error),
+                Err(error) if failed_with!(error, Changed | NotFound) => Ok(None),
+                changed => changed.map(|_| Some(false)).map_err(to_s3_error),
             }
-        }
-        Err(too_many_conflicts())
+        })
+        .await
     }
 
     /// Removes directories that were created only to hold objects, and that are empty now. A failure does no

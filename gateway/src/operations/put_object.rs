@@ -5,7 +5,7 @@ use s3s::dto::{ETag, PutObjectInput, PutObjectOutput, StreamingBlob};
 use s3s::{S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
-use crate::error::{failed_with, to_s3_error};
+use crate::error::{failed_with, retry_on_conflict, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{DIRECTORY, DirectoryKind, StoredHeaders, etag_of};
 use crate::mapping::versions::version_header;
@@ -90,7 +90,7 @@ impl Gateway {
         let fs = &self.store.fs;
         let path = address.path();
         let marked = || DirectoryKind::Object.add_to(Changes::new());
-        for _ in 0..ATTEMPTS {
+        retry_on_conflict(ATTEMPTS, too_many_conflicts, || async {
             let at = || self.store.at(&path);
             let existing = match async { fs.attributes_with_extended(at().await?, &[DIRECTORY]).await }.await
             {
@@ -110,7 +110,7 @@ impl Gateway {
                     async { fs.make(at().await?, New::directory().changes(changes)).await }.await
                 }
                 Some(existing) if !existing.is_directory() => {
-                    return Err(to_s3_error(Cause::AlreadyExists { path }));
+                    return Err(to_s3_error(Cause::AlreadyExists { path: path.clone() }));
                 }
                 Some(_) if *condition == WriteCondition::Always => {
                     async { fs.change(at().await?, description.replace_in(marked())).await }.await
@@ -124,10 +124,10 @@ impl Gateway {
             };
             match stored {
                 // Another client has made, changed or removed the directory. Check the condition again.
-                Err(error) if failed_with!(error, AlreadyExists | Changed | NotFound) => {}
-                stored => return stored.map_err(to_s3_error),
+                Err(error) if failed_with!(error, AlreadyExists | Changed | NotFound) => Ok(None),
+                stored => stored.map(Some).map_err(to_s3_error),
             }
-        }
-        Err(too_many_conflicts())
+        })
+        .await
     }
 }

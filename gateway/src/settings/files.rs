@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Error, Gfs, New, Version};
 
-use crate::error::failed_with;
+use crate::error::{failed_with, retry_on_conflict};
 use crate::settings::fields::{Settings, SettingsError};
 
 /// The reserved directory with a file for each bucket that has settings.
@@ -37,17 +37,18 @@ pub async fn read(fs: &Gfs, bucket: EntryId) -> Result<Settings, SettingsError> 
 pub async fn change<E: From<SettingsError>>(
     fs: &Gfs,
     bucket: EntryId,
-    mut edit: impl FnMut(&mut Settings) -> Result<(), E>,
+    edit: impl FnMut(&mut Settings) -> Result<(), E>,
 ) -> Result<Settings, E> {
-    for _ in 0..ATTEMPTS {
+    // The future of an attempt can only borrow what is shared.
+    let edit = parking_lot::Mutex::new(edit);
+    let give_up = || E::from(SettingsError::Contended);
+    retry_on_conflict(ATTEMPTS, give_up, || async {
         let stored = StoredFile::read(fs, bucket).await.map_err(SettingsError::from)?;
         let mut settings = Settings::decode(&stored.path, &stored.extended)?;
-        edit(&mut settings)?;
-        if stored.replace(fs, &settings).await? {
-            return Ok(settings);
-        }
-    }
-    Err(SettingsError::Contended.into())
+        (*edit.lock())(&mut settings)?;
+        Ok(stored.replace(fs, &settings).await?.then_some(settings))
+    })
+    .await
 }
 
 struct StoredFile {

@@ -1,7 +1,7 @@
 //! Stores objects: first the content, then the name and all attributes in one step.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bytes::Bytes;
 use gfs_client::fs::{Attributes, Cause, Changes, Error, Gfs, New, User, Version, VersionId};
@@ -9,7 +9,7 @@ use s3s::dto::{ETag, ETagCondition};
 use s3s::{S3Error, S3Result, s3_error};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::error::{failed_with, no_such_key, precondition_failed, to_s3_error};
+use crate::error::{failed_with, no_such_key, precondition_failed, retry_on_conflict, to_s3_error};
 use crate::mapping::object_paths::{BucketRoot, ObjectAddress};
 use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, DirectoryKind, RequestId, StoredHeaders, TAGS, Tags, encode_record, etag_of,
@@ -257,11 +257,11 @@ impl ObjectStore {
             ContentSource::Hidden(..) => self.group_of_new_file(address).await?,
         };
         let changes = group.into_iter().fold(write.lock.add_to(changes), Changes::group);
-        let mut must_look = false;
-        for _ in 0..ATTEMPTS {
+        let must_look = AtomicBool::new(false);
+        retry_on_conflict(ATTEMPTS, too_many_conflicts, || async {
             let is_small = matches!(source, ContentSource::Memory(_)) && !self.is_confined();
             let is_guess = is_small
-                && !must_look
+                && !must_look.load(Ordering::Relaxed)
                 && *condition == WriteCondition::Always
                 && self.new_objects_in_a_row.load(Ordering::Relaxed) >= NEW_OBJECTS_BEFORE_GUESS;
             let existing = if *condition == WriteCondition::New || is_guess {
@@ -270,11 +270,14 @@ impl ObjectStore {
                 self.look_up_and_count_if_new(&path).await?
             };
             // The masters make new objects in groups, but replace one at a time.
-            let is_new = is_small && !must_look && existing.is_none() && *condition == WriteCondition::Always;
+            let is_new = is_small
+                && !must_look.load(Ordering::Relaxed)
+                && existing.is_none()
+                && *condition == WriteCondition::Always;
             let mut unchanged = None;
             if let WriteCondition::Replacing(_) | WriteCondition::Unless(_) = condition {
                 if let Some(own) = existing.as_ref().filter(|file| request_id.has_written(file)) {
-                    return Ok(own.clone());
+                    return Ok(Some(own.clone()));
                 }
                 condition.check(existing.as_ref())?;
                 unchanged = existing.as_ref().map(Attributes::version);
@@ -292,22 +295,22 @@ impl ObjectStore {
                 }
             };
             match published {
-                Ok(stored) => return Ok(stored),
+                Ok(stored) => return Ok(Some(stored)),
                 // An object that replaces another one may fit into the quota.
                 Err(error)
                     if (is_new && failed_with!(error, AlreadyExists))
                         || (is_guess && failed_with!(error, OverQuota)) =>
                 {
                     self.new_objects_in_a_row.store(0, Ordering::Relaxed);
-                    must_look = true;
+                    must_look.store(true, Ordering::Relaxed);
                 }
                 // An earlier attempt of this request may have created the object.
                 Err(error) if failed_with!(error, AlreadyExists) && *condition == WriteCondition::New => {
                     // If the object was deleted meanwhile, the key is free again.
-                    let Some(existing) = self.look_up_if_present(&path).await? else { continue };
+                    let Some(existing) = self.look_up_if_present(&path).await? else { return Ok(None) };
                     return request_id
                         .has_written(&existing)
-                        .then_some(existing)
+                        .then_some(Some(existing))
                         .ok_or_else(precondition_failed);
                 }
                 Err(error) if failed_with!(error, Changed) => {}
@@ -322,6 +325,7 @@ impl ObjectStore {
                         // The hidden file is gone: an earlier attempt has renamed it, or the upload was aborted.
                         let own = self.look_up(&path).await.ok().filter(|file| request_id.has_written(file));
                         return own
+                            .map(Some)
                             .ok_or_else(|| s3_error!(NoSuchUpload, "the upload was aborted meanwhile"));
                     }
                 }
@@ -329,8 +333,9 @@ impl ObjectStore {
                 Err(error) if failed_with!(error, SessionExpired) => {}
                 Err(error) => return Err(to_s3_error(error)),
             }
-        }
-        Err(too_many_conflicts())
+            Ok(None)
+        })
+        .await
     }
 
     async fn try_publish_object(

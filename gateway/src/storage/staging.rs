@@ -7,12 +7,14 @@
 //!
 //! The gateway makes these directories with its own rights. It follows no symbolic link there: users could plant one.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{At, Attributes, Cause, Changes, EntryId, Error, Gfs, New, Usage};
 use gfs_proto::path::PATH_DEPTH_MAX;
 use s3s::{S3Result, s3_error};
 
-use crate::error::{failed_with, quota_exceeded, to_s3_error};
+use crate::error::{failed_with, quota_exceeded, retry_on_conflict, to_s3_error};
 use crate::mapping::object_paths::{ObjectAddress, UPLOADS};
 use crate::mapping::symlinks::select_symlinks;
 use crate::storage::file_permissions::{Right, may};
@@ -146,10 +148,11 @@ impl ObjectStore {
         new: New,
     ) -> S3Result<(String, Attributes)> {
         let path = format!("{}/{name}", self.uploads_path(&staging.place));
-        let mut needs_preparing = self.user().is_some() || !staging.is_in_bucket();
-        for _ in 0..ATTEMPTS {
+        let needs_preparing = AtomicBool::new(self.user().is_some() || !staging.is_in_bucket());
+        retry_on_conflict(ATTEMPTS, too_many_conflicts, || async {
             let mut prepared = Ok(());
-            if needs_preparing {
+            // Each further attempt prepares the directory.
+            if needs_preparing.swap(true, Ordering::Relaxed) {
                 let bucket = self.check_bucket(&staging.address.bucket).await?.id;
                 let place = self.verified_place(staging, bucket).await?;
                 prepared = self.prepare_place(staging, bucket, place).await;
@@ -160,11 +163,11 @@ impl ObjectStore {
             };
             match made {
                 // The directory is not made yet, or was just removed because it was empty.
-                Err(error) if failed_with!(error, NotFound) => needs_preparing = true,
-                made => return Ok((path, made.map_err(to_s3_error)?)),
+                Err(error) if failed_with!(error, NotFound) => Ok(None),
+                made => Ok(Some((path.clone(), made.map_err(to_s3_error)?))),
             }
-        }
-        Err(too_many_conflicts())
+        })
+        .await
     }
 
     /// The id of the place. A user can change links after the place was chosen by its path. So this checks, by ids,
