@@ -20,8 +20,9 @@ use crate::access_keys::KeyRecord;
 use crate::auth::bucket_domains::BucketDomains;
 use crate::auth::signature_v2::UrlV2;
 use crate::auth::signed_headers::{SignedHeaders, parameters_of};
+use crate::expiry::Runs;
 use crate::http::routing;
-use crate::lifecycle::{Rule, s3_form};
+use crate::lifecycle::{Calendar, Rule, s3_form};
 use crate::mapping::object_paths::{BucketRoot, is_hidden_name};
 use crate::mapping::stored_metadata::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_record};
 use crate::mapping::versions::NewLock;
@@ -40,6 +41,7 @@ use crate::storage::rights::Rights;
 use crate::storage::staging;
 use crate::transfer::checksums::{BodyHasher, S3Checksum};
 use crate::unsupported_headers;
+use crate::webhooks::Webhook;
 
 const TARGETS: &[Target] = &[
     Target::new("s3_chunks", chunks),
@@ -184,6 +186,15 @@ fn records(data: &[u8]) {
         let rights = Rights::new(grants);
         assert!(!rights.may_write(&path) || rights.may_read(&path));
         assert!(rights.granted_names_in(&path).iter().all(|name| !name.contains('/')));
+    }
+    if let Ok(webhook) = Webhook::decode("a", data) {
+        assert_eq!(Webhook::decode("a", &encode_record(&webhook)).unwrap(), webhook);
+        assert!(!webhook.origin().contains(['@', '?']), "the origin shows a login or a query");
+        webhook.is_for("/s3/in");
+    }
+    if let Some(runs) = read_back::<Runs>(data) {
+        assert!(runs.is_due("r", UNIX_EPOCH, Calendar::UTC) || runs.current.is_none());
+        assert!(runs.last.iter().chain(&runs.current).all(|run| run.to_string().contains(" removed")));
     }
     staging::place_of_pointer(&String::from_utf8_lossy(data));
 }

@@ -106,7 +106,7 @@ impl fmt::Display for Run {
 
 impl Runs {
     /// Whether there is work for the rules with this fingerprint. All ages end at midnight, so each day needs one run.
-    pub(super) fn is_due(&self, rules: &str, now: SystemTime, calendar: Calendar) -> bool {
+    pub(crate) fn is_due(&self, rules: &str, now: SystemTime, calendar: Calendar) -> bool {
         let is_of_today = |run: &Run| {
             calendar.day_of(UNIX_EPOCH + Duration::from_millis(run.began_ms)) == calendar.day_of(now)
         };

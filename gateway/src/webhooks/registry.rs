@@ -64,7 +64,7 @@ impl Webhook {
         parsed.is_some_and(|(bucket, above)| bucket.is_within(&above))
     }
 
-    fn decode(name: &str, stored: &[u8]) -> Result<Self, Cause> {
+    pub(crate) fn decode(name: &str, stored: &[u8]) -> Result<Self, Cause> {
         let known = serde_json::from_slice::<Self>(stored).ok().filter(|webhook| webhook.version == VERSION);
         known.map(|webhook| Self { name: name.to_owned(), ..webhook }).ok_or_else(|| Cause::NotUpgraded {
             what: format!(
