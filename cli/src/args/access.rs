@@ -165,16 +165,20 @@ pub(crate) enum Access {
     /// Show whether the cluster is closed, and who still comes without credentials
     Status(Plain),
     /// Refuse everybody without credentials
+    #[command(visible_alias = "secure")]
     Close(AccessSecure),
     /// Serve everybody again; certificates and tokens stay
+    #[command(visible_alias = "unsecure")]
     Open(Plain),
     /// Choose whether file data between clients and chunkservers is encrypted
     Data(AccessData),
     /// End all passes for chunks at once
+    #[command(visible_alias = "rotate-chunk-tokens")]
     RenewPasses(Plain),
     /// End all invitations, and the certificates of chunkservers that have not joined
     EndInvitations(Plain),
     /// Replace the cluster's certificate authority
+    #[command(visible_alias = "rotate-ca")]
     RenewCa(AccessRotateCa),
     /// Print the cluster's certificate authority as PEM, for Prometheus and S3 clients
     Ca(Plain),

@@ -83,7 +83,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "ADDR")]
     pub(crate) listen: String,
     /// Close the cluster. If the backup has no keys it gets new ones, and its chunkservers need an invitation
-    #[arg(long)]
+    #[arg(long, visible_alias = "secured")]
     pub(crate) closed: bool,
     /// For a volume: masters of the root group [default: those in the invitation, or in the backup] [env: GFS_MASTERS]
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]

@@ -85,7 +85,7 @@ pub(crate) struct Calls {
     #[arg(required = true, value_name = "DIR")]
     pub(crate) paths: Vec<PathBuf>,
     /// Only the calls of this operation
-    #[arg(long)]
+    #[arg(long, visible_alias = "trace", value_name = "TRACE_ID")]
     pub(crate) trail: Option<TrailId>,
     /// Only calls that name this chunk, such as c17
     #[arg(long, value_name = "HANDLE", value_parser = parse_handle)]

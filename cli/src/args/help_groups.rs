@@ -52,7 +52,9 @@ pub(super) fn with_grouped_help(gfs: Command) -> Command {
     let groups = GROUPS.map(|Group { heading, commands }| {
         let entries = commands.iter().map(|name| {
             let about = gfs.find_subcommand(name).and_then(Command::get_about).cloned();
-            Command::new(name).about(about.unwrap_or_else(|| ABOUT_HELP.into()))
+            let aliases = gfs.find_subcommand(name).into_iter().flat_map(Command::get_visible_aliases);
+            let aliases: String = aliases.flat_map(|alias| [" [alias: ", alias, "]"]).collect();
+            Command::new(name).about(format!("{}{aliases}", about.unwrap_or_else(|| ABOUT_HELP.into())))
         });
         let list = Command::new("gfs")
             .subcommands(entries)

@@ -57,7 +57,8 @@ fn spell(arg: &Arg) -> String {
         (true, true) => format!("[={value}]"),
     };
     let short = arg.get_short().map(|name| format!("`-{name}{value}`"));
-    let long = arg.get_long().map(|name| format!("`--{name}{value}`"));
+    let long =
+        arg.get_long_and_visible_aliases().into_iter().flatten().map(|name| format!("`--{name}{value}`"));
     short.into_iter().chain(long).collect::<Vec<_>>().join(", ")
 }
 
@@ -122,6 +123,8 @@ fn reference() -> String {
         for (name, command) in runnable {
             blocks.push(format!("### {name}\n"));
             blocks.push(format!("{}.\n", command.get_about().unwrap()));
+            let parent = name.strip_suffix(command.get_name()).unwrap();
+            blocks.extend(command.get_visible_aliases().map(|alias| format!("Alias: `{parent}{alias}`.\n")));
             let marker = format!("{BEGIN}{name} --help -->");
             blocks.push(match pages.iter().find(|(_, text)| text.contains(&marker)) {
                 Some((page, _)) => format!("Its flags are in [{page}]({page}).\n"),

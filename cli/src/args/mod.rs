@@ -166,6 +166,7 @@ pub(crate) enum Command {
     /// Mount the cluster as a file system
     Mount(Mount),
     /// See and manage the cluster in a browser
+    #[command(visible_alias = "ui")]
     Page(WebUi),
     /// List a directory
     Ls(Ls),
@@ -230,6 +231,7 @@ pub(crate) enum Command {
     /// Show the disk space of every chunkserver
     Df(Df),
     /// List slow and failed operations, and say where their time went
+    #[command(visible_alias = "trace")]
     Slow(Slow),
     /// Show what a mount on this machine has done
     Stats(Stats),
@@ -325,6 +327,36 @@ mod tests {
     #[test]
     fn clap_accepts_the_definition_of_the_command_line() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn aliases_parse_alike_and_show_in_the_help() {
+        let matches = |line: String| {
+            help_groups::with_grouped_help(Cli::command()).try_get_matches_from(line.split_whitespace())
+        };
+        for (before, name, alias, after) in [
+            ("", "page", "ui", "--listen :7080"),
+            ("", "slow", "trace", "5f0c9a31d27be846"),
+            ("access", "close", "secure", "--anyway"),
+            ("access", "open", "unsecure", ""),
+            ("access", "renew-ca", "rotate-ca", "--finish"),
+            ("access", "renew-passes", "rotate-chunk-tokens", ""),
+            ("server", "drain", "decommission", "s4"),
+            ("calls", "--trail", "--trace", "5f0c9a31d27be846 logs"),
+            ("dev", "--page", "--ui", "0"),
+            ("dev", "--closed", "--secured", ""),
+            ("master", "--closed", "--secured", "--bootstrap"),
+            ("master create", "--closed", "--secured", "--data m --listen a:1"),
+            ("restore", "--closed", "--secured", "backup --data m --listen a:1"),
+        ] {
+            let [by_name, by_alias] = [name, alias].map(|word| {
+                let matches = matches(format!("gfs {before} {word} {after}")).unwrap();
+                format!("{:?} {:?}", matches.subcommand_name(), Cli::from_arg_matches(&matches).unwrap())
+            });
+            assert_eq!(by_name, by_alias);
+            let help = matches(format!("gfs {before} --help")).unwrap_err().to_string();
+            assert!(help.contains(name) && help.contains(&format!(" {alias}]")), "{alias}: {help}");
+        }
     }
 
     #[test]

@@ -31,6 +31,15 @@ fn flags_win_over_the_settings_file() {
 }
 
 #[test]
+fn secured_and_closed_are_one_setting() {
+    let parse = |text| SettingsFile::parse(text, String::new(), ProgramKind::Master, false);
+    for text in ["secured = true", "closed = true", "closed = false\n[master]\nsecured = true"] {
+        assert_eq!(parse(text).unwrap().take_texts("closed"), ["true"], "{text}");
+    }
+    assert!(parse("secured = true\nclosed = false").unwrap_err().to_string().contains("set twice"));
+}
+
+#[test]
 fn unknown_keys_in_a_settings_file_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("gfs.toml");

@@ -13,6 +13,7 @@ pub(crate) enum Server {
     /// List the chunkservers and the progress of drains
     List(ServerList),
     /// Move all replicas off a chunkserver, so that it can be removed
+    #[command(visible_alias = "decommission")]
     Drain(ServerDrain),
     /// For a set time, don't replace the replicas of a chunkserver that is down
     Maintenance(ServerMaintenance),

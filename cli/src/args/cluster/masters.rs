@@ -33,7 +33,7 @@ pub(crate) const NEW_CLUSTER_FLAGS: [&str; 4] = ["closed", "chunk_size", "replic
 #[derive(Args, Debug, Default)]
 pub(crate) struct NewCluster {
     /// In a new cluster, let in only servers with invitations and clients with tokens
-    #[arg(long)]
+    #[arg(long, visible_alias = "secured")]
     pub(crate) closed: bool,
     /// Size of a chunk in a new cluster; can't change later [default: 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]

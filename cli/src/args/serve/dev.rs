@@ -45,10 +45,10 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "PORT")]
     pub(crate) s3: Option<u16>,
     /// Port of the web page; 0 for none [default: a free one]
-    #[arg(long, value_name = "PORT")]
+    #[arg(long, value_name = "PORT", visible_alias = "ui")]
     pub(crate) page: Option<u16>,
     /// Make a new cluster a closed one; DIR/token is the token of an administrator
-    #[arg(long)]
+    #[arg(long, visible_alias = "secured")]
     pub(crate) closed: bool,
     /// Restart a server that dies
     #[arg(long)]
