@@ -131,7 +131,7 @@ pub async fn run(
     });
     let _sending =
         AbortOnDropHandle::new(tokio::spawn(webhooks::duties::send_events(fs.clone(), metrics.clone())));
-    let door = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
+    let interface = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
     let checks = HealthChecks::new(fs.clone());
     if let Some(listener) = health {
         let shown = metrics.clone();
@@ -139,7 +139,8 @@ pub async fn run(
         tokio::spawn(pages.serve(listener, stop.clone()));
     }
     let connections = Arc::new(Semaphore::new(config.connections));
-    let server = Arc::new(Server { router, metrics, door: door.clone(), checks, connections, https });
+    let server =
+        Arc::new(Server { router, metrics, interface: interface.clone(), checks, connections, https });
 
     let expiring = tokio::spawn(Schedule::new(gateway.clone(), users.clone(), config.expiry_rate).run());
     let sweeping = tokio::spawn(sweep_abandoned_uploads(gateway, config.abandoned));
@@ -148,7 +149,7 @@ pub async fn run(
     expiring.abort();
     sweeping.abort();
     closing.abort();
-    tokio::join!(users.close_all(), door.close());
+    tokio::join!(users.close_all(), interface.close());
     Ok(())
 }
 

@@ -369,7 +369,7 @@ async function servers(person, cluster) {
 }
 
 // Real faults, and the names behind their findings.
-async function findings(person, cluster) {
+async function healthChecks(person, cluster) {
   const { tab } = person;
   cluster.run(["set", "/many", "max-entries=10"]);
   assert.throws(() => cluster.run(["mkdir", "/many/more"]));
@@ -459,7 +459,7 @@ async function clickThrough(browser, { closed }) {
     const person = await Person.at(cluster.page, browser, cluster, closed ? "closed" : "open");
     // The screens look the same in both clusters, so the open one skips most screenshots.
     if (!closed) person.inspect = async (name) => name.startsWith("overview") && Person.prototype.inspect.call(person, name);
-    const steps = [strangers, files, oddNames, trash, locks, buckets, versions, keys, closed ? users : staleness, https, servers, masters, findings];
+    const steps = [strangers, files, oddNames, trash, locks, buckets, versions, keys, closed ? users : staleness, https, servers, masters, healthChecks];
     for (const step of steps) {
       console.log(`  ${step.name}`);
       await step(person, cluster, closed).catch(async (error) => {

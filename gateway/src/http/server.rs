@@ -52,7 +52,7 @@ type Body = UnsyncBoxBody<Bytes, StdError>;
 pub(crate) struct Server {
     pub(crate) router: Arc<Router>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) door: Door,
+    pub(crate) interface: Door,
     pub(crate) checks: HealthChecks,
     /// A permit for each connection.
     pub(crate) connections: Arc<Semaphore>,
@@ -151,7 +151,7 @@ impl Server {
             return response;
         }
         let began = Instant::now();
-        let timing = traces::begin_request(&self.door, request.headers());
+        let timing = traces::begin_request(&self.interface, request.headers());
         let active = GaugeGuard::new(&self.metrics.active);
         let operation = OperationName::default();
         let in_use = GatewaysInUse::default();

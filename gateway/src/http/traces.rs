@@ -15,8 +15,8 @@ use parking_lot::RwLock;
 /// The names of the operations that were seen. s3s knows about a hundred, and lends their names only briefly.
 static OPERATIONS: RwLock<BTreeSet<&str>> = RwLock::new(BTreeSet::new());
 
-pub(super) fn begin_request(door: &Door, headers: &HeaderMap) -> Timing {
-    let timing = door.begin_request("unknown");
+pub(super) fn begin_request(interface: &Door, headers: &HeaderMap) -> Timing {
+    let timing = interface.begin_request("unknown");
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     if let Some(parent) = text("traceparent").filter(|parent| Traceparent::parse(parent).is_some()) {
         timing.set_traceparent(parent);

@@ -38,7 +38,7 @@ pub(super) fn show(overview: &ClusterOverview, changes: Option<&[FindingChange]>
                 @if let Some(changes) = changes { (recent_changes(changes, now)) }
             }
         }
-        @if !overview.doors.is_empty() { (doors(&overview.doors)) }
+        @if !overview.doors.is_empty() { (interfaces(&overview.doors)) }
     }
 }
 
@@ -113,20 +113,20 @@ fn recent_changes(changes: &[FindingChange], now_ms: u64) -> Markup {
     }
 }
 
-fn doors(doors: &[DoorOverview]) -> Markup {
-    let mut doors: Vec<&DoorOverview> = doors.iter().collect();
-    doors.sort_by_key(|door| door.errors == 0);
+fn interfaces(interfaces: &[DoorOverview]) -> Markup {
+    let mut interfaces: Vec<&DoorOverview> = interfaces.iter().collect();
+    interfaces.sort_by_key(|interface| interface.errors == 0);
     html! {
         section #doors {
-            header.section { h2 { "Gateways and mounts" } @if doors.len() > ROWS_MAX { span.muted { (ROWS_MAX) " of " (doors.len()) } } }
+            header.section { h2 { "Gateways and mounts" } @if interfaces.len() > ROWS_MAX { span.muted { (ROWS_MAX) " of " (interfaces.len()) } } }
             div.card { table {
                 thead { tr { th.grow { "Name" } th.wide { "Release" } th.number.wide { "Last report" } th.number.wide { "Calls" } th.number { "Errors" } } }
-                tbody { @for door in doors.iter().take(ROWS_MAX) { tr {
-                    td.grow.cut { span.tag { (name(&door.kind)) } " " (name(&door.name)) }
-                    td.wide.muted { span.short { (name(&door.release)) } }
-                    td.number.wide.muted { (rough(door.silent_ms)) " ago" }
-                    td.number.wide { (show_count(door.calls)) }
-                    td.number.muted[door.errors == 0] { (show_count(door.errors)) }
+                tbody { @for interface in interfaces.iter().take(ROWS_MAX) { tr {
+                    td.grow.cut { span.tag { (name(&interface.kind)) } " " (name(&interface.name)) }
+                    td.wide.muted { span.short { (name(&interface.release)) } }
+                    td.number.wide.muted { (rough(interface.silent_ms)) " ago" }
+                    td.number.wide { (show_count(interface.calls)) }
+                    td.number.muted[interface.errors == 0] { (show_count(interface.errors)) }
                 } } }
             } }
         }

@@ -130,9 +130,9 @@ pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
         json!({"name": task.name, "since_success_ms": task.since_success_ms, "failures": task.failures,
                "failures_in_a_row": task.failures_in_a_row, "last_error": task.last_error})
     };
-    let door = |door: &DoorOverview| {
-        json!({"kind": door.kind, "name": door.name, "release": door.release, "silent_ms": door.silent_ms,
-               "calls": door.calls, "errors": door.errors})
+    let interface = |interface: &DoorOverview| {
+        json!({"kind": interface.kind, "name": interface.name, "release": interface.release, "silent_ms": interface.silent_ms,
+               "calls": interface.calls, "errors": interface.errors})
     };
     let mut value = json!({
         "measured_at_ms": overview.measured_at_ms,
@@ -143,7 +143,7 @@ pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
         "spare_chunkservers": overview.spare_chunkservers,
         "traffic": overview.traffic.map(traffic_as_json),
         "tasks": overview.tasks.iter().map(task).collect::<Vec<_>>(),
-        "doors": overview.doors.iter().map(door).collect::<Vec<_>>(),
+        "doors": overview.doors.iter().map(interface).collect::<Vec<_>>(),
         "lock_holders": overview.lock_holders,
         "lock_waits": overview.lock_waits,
         "backup_at_ms": overview.backup_at_ms,

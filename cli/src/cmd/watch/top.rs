@@ -158,9 +158,9 @@ fn describe_volume(volume: &VolumeOverview, width: usize) -> Vec<Line> {
     std::iter::once(heading).chain(unwell.map(|master| describe_master(master, width))).collect()
 }
 
-fn describe_interface(door: &DoorOverview) -> Line {
-    let (calls, errors) = (count_of(door.calls, "call"), count_of(door.errors, "error"));
-    Line::plain(escape_controls(&format!("{:<7} {}: {calls}, {errors}", door.kind, door.name)))
+fn describe_interface(interface: &DoorOverview) -> Line {
+    let (calls, errors) = (count_of(interface.calls, "call"), count_of(interface.errors, "error"));
+    Line::plain(escape_controls(&format!("{:<7} {}: {calls}, {errors}", interface.kind, interface.name)))
 }
 
 fn describe_chunkserver(server: &ChunkserverOverview, width: usize) -> Line {
