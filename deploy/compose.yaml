@@ -1,4 +1,4 @@
-# A closed cluster of three masters and four chunkservers, each in a container with a volume of its own.
+# A secured cluster of three masters and four chunkservers, each in a container with a volume of its own.
 #
 #   podman build -f deploy/Containerfile -t gfs .
 #   podman compose -f deploy/compose.yaml run --rm create     # once: makes the cluster

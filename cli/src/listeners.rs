@@ -36,7 +36,7 @@ pub(crate) async fn listen_as_server(
     Ok(listener)
 }
 
-/// The port of a gateway or a page. `address` is `HOST:PORT`, or `:PORT` for every address of this machine.
+/// The port of a gateway or the web UI. `address` is `HOST:PORT`, or `:PORT` for every address of this machine.
 pub(crate) async fn bind_listener(flag: &str, address: &str) -> Result<TcpListener> {
     let listener = match address.strip_prefix(':') {
         None => TcpListener::bind(address).await,

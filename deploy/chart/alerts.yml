@@ -80,9 +80,9 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "too few chunkservers run: nothing can be written"}
       - alert: GfsFinding
-        # The kinds of findings that have no alert of their own.
+        # The health checks that have no alert of their own.
         expr: >-
           max by (light) (gfs_finding{light=~"volume_unlisted|wrong_clock|task_failing|old_backup|chunkserver_unreachable|drain_stuck|certificate|audit_lines_lost|quota|mount_lost_writes|unmeasured"}) > 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "the cluster has the finding {{ $labels.light }}: run gfs cluster status"}
+        annotations: {summary: "the health check {{ $labels.light }} fails: run gfs cluster status"}

@@ -20,7 +20,7 @@ backup:
     size: 10Gi
     # Empty for that of the masters. Prefer one whose disks outlive their node.
     storageClass: ""
-    # The name of a claim of yours, instead of a new one.
+    # The name of a PVC of yours, instead of a new one.
     claim: ""
   resources:
     requests: {cpu: 10m, memory: 64Mi}
@@ -93,11 +93,11 @@ chunkserver:
   podAnnotations: {}
   extraArgs: []
 
-# The class of the claims that get a directory in gfs.
+# The class of the PVCs that get a directory in gfs.
 storageClass:
   # Empty for the name of the release.
   name: ""
-  # Whether claims without a class get this one.
+  # Whether PVCs without a class get this one.
   default: false
   reclaimPolicy: Delete
   # replication, trash and max-entries.
@@ -135,10 +135,10 @@ gateway:
 # The CSI driver and the mounter, two privileged pods on each node.
 volumes:
   enabled: true
-  # Empty for RELEASE.NAMESPACE.gfs. Volumes name their driver, so don't change it later.
+  # Empty for RELEASE.NAMESPACE.gfs. Kubernetes volumes name their driver, so don't change it later.
   driverName: ""
   kubeletDirectory: /var/lib/kubelet
-  # For the unsaved writes of each volume on a node, and for reading ahead.
+  # For the unsaved writes of each Kubernetes volume on a node, and for reading ahead.
   mountMemory: 256MiB
   # After a mount has crashed, evict the pods that can't use its successor.
   evictBrokenPods: false

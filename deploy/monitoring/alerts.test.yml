@@ -172,4 +172,4 @@ tests:
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning, light: quota}
-            exp_annotations: {summary: "the cluster has the finding quota: run gfs cluster status"}
+            exp_annotations: {summary: "the health check quota fails: run gfs cluster status"}

@@ -102,7 +102,7 @@ impl Address {
 }
 
 impl HttpTarget {
-    /// HTTPS trusts the authorities of this system, or those in `SSL_CERT_FILE`.
+    /// HTTPS trusts the CAs of this system, or those in `SSL_CERT_FILE`.
     pub fn parse(url: &str) -> Result<Self, PostError> {
         Self::parse_trusting(url, None)
     }
@@ -207,15 +207,15 @@ fn explain(error: &Failure) -> (String, &'static str) {
     let text = causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
     match tls_error_in(error) {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => (
-            "its certificate is from an unknown authority".to_owned(),
-            "name the certificate of that authority in SSL_CERT_FILE, or for `gfs webhook add` in --ca",
+            "its certificate is from an unknown CA".to_owned(),
+            "name the certificate of that CA in SSL_CERT_FILE, or for `gfs webhook add` in --ca",
         ),
         // rustls has no variant of its own for this error.
         Some(rustls::Error::InvalidCertificate(other))
             if format!("{other:?}").contains("CaUsedAsEndEntity") =>
         {
             (
-                "its certificate is that of an authority, as self-signed ones often are".to_owned(),
+                "its certificate is that of a CA, as self-signed ones often are".to_owned(),
                 "give the receiver a certificate made with `openssl req -x509 -addext basicConstraints=critical,CA:FALSE ..`, \
              and name that in SSL_CERT_FILE, or for `gfs webhook add` in --ca",
             )

@@ -1,4 +1,4 @@
-// Clicks through every action of the page that `gfs dev` prints, and checks each result with the shell.
+// Clicks through every action of the web UI that `gfs dev` prints, and checks each result with the shell.
 
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
@@ -368,7 +368,7 @@ async function servers(person, cluster) {
   assert.equal(listed().maintenance_ms, null);
 }
 
-// Real faults, and the names behind their findings.
+// Real faults, and the names behind their health checks.
 async function healthChecks(person, cluster) {
   const { tab } = person;
   cluster.run(["set", "/many", "max-entries=10"]);
@@ -413,12 +413,12 @@ async function strangers(person, cluster) {
   await tab.close();
 }
 
-async function masters(person, cluster, closed) {
+async function masters(person, cluster, secured) {
   const address = `http://${cluster.masters[1]}/`;
   const tab = await person.browser.newTab(address);
-  tab.expected = closed ? /status of 403/ : null;
+  tab.expected = secured ? /status of 403/ : null;
   await tab.goto(address);
-  await tab.getByText(closed ? "This cluster needs a token" : "All files can be read.").waitFor();
+  await tab.getByText(secured ? "This cluster needs a token" : "All files can be read.").waitFor();
   await person.browser.inspect(tab, `${person.label}-master`);
   await tab.context().close();
 }
@@ -454,15 +454,15 @@ async function https(person, cluster) {
   await other.tab.context().close();
 }
 
-async function clickThrough(browser, { closed }) {
-  await Cluster.with(closed ? ["--closed"] : [], async (cluster) => {
-    const person = await Person.at(cluster.page, browser, cluster, closed ? "closed" : "open");
-    // The screens look the same in both clusters, so the open one skips most screenshots.
-    if (!closed) person.inspect = async (name) => name.startsWith("overview") && Person.prototype.inspect.call(person, name);
-    const steps = [strangers, files, oddNames, trash, locks, buckets, versions, keys, closed ? users : staleness, https, servers, masters, healthChecks];
+async function clickThrough(browser, { secured }) {
+  await Cluster.with(secured ? ["--secured"] : [], async (cluster) => {
+    const person = await Person.at(cluster.page, browser, cluster, secured ? "secured" : "unsecured");
+    // The screens look the same in both clusters, so the unsecured one skips most screenshots.
+    if (!secured) person.inspect = async (name) => name.startsWith("overview") && Person.prototype.inspect.call(person, name);
+    const steps = [strangers, files, oddNames, trash, locks, buckets, versions, keys, secured ? users : staleness, https, servers, masters, healthChecks];
     for (const step of steps) {
       console.log(`  ${step.name}`);
-      await step(person, cluster, closed).catch(async (error) => {
+      await step(person, cluster, secured).catch(async (error) => {
         await person.tab.screenshot({ path: `${process.env.OUTPUT}/failure.png`, caret: "initial" });
         throw error;
       });

@@ -1,5 +1,5 @@
 // Chromium, and the checks that every page must pass: no foreign request, no console error, no sideways scrolling, and no
-// finding of axe-core.
+// violation found by axe-core.
 
 const axe = require("axe-core");
 const { chromium } = require("playwright-core");

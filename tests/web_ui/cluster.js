@@ -38,7 +38,7 @@ class Cluster {
       const dev = ["dev", "--dir", cluster.directory, "--port", await firstOfFreePorts(), "--s3", 0, "--shadows", 0, ...flags];
       Object.assign(cluster, await cluster.start(dev));
       cluster.env.GFS_MASTERS = cluster.masters.join(",");
-      if (flags.includes("--closed")) cluster.env.GFS_TOKEN_FILE = `${cluster.directory}/token`;
+      if (flags.includes("--secured")) cluster.env.GFS_TOKEN_FILE = `${cluster.directory}/token`;
       await use(cluster);
     } finally {
       const running = cluster.children.filter((child) => child.exitCode === null && child.signalCode === null);

@@ -7,10 +7,11 @@ const { shootFixtures } = require("./fixtures");
 
 const PARTS = {
   fixtures: shootFixtures,
-  open: (browser) => clickThrough(browser, { closed: false }),
-  closed: (browser) => clickThrough(browser, { closed: true }),
+  unsecured: (browser) => clickThrough(browser, { secured: false }),
+  secured: (browser) => clickThrough(browser, { secured: true }),
   memory: measureMemory,
 };
+const ALIASES = { open: "unsecured", closed: "secured" };
 
 async function main(names) {
   const unknown = names.find((name) => !(name in PARTS));
@@ -29,7 +30,7 @@ async function main(names) {
   console.log(`passed; the screenshots are in ${process.env.OUTPUT}`);
 }
 
-main(process.argv.slice(2)).catch((error) => {
+main(process.argv.slice(2).map((name) => ALIASES[name] ?? name)).catch((error) => {
   console.error(error);
   process.exit(1);
 });

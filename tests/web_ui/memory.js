@@ -1,4 +1,4 @@
-// Uploads a large file through the page and downloads it again, and checks the peak memory of `gfs page`.
+// Uploads a large file through the web UI and downloads it again, and checks the peak memory of `gfs ui`.
 
 const assert = require("node:assert/strict");
 const crypto = require("node:crypto");
@@ -20,7 +20,7 @@ const peakMib = (child) => Math.ceil(fs.readFileSync(`/proc/${child.pid}/status`
 
 async function measureMemory(browser) {
   const mebibytes = Number(process.env.UPLOAD_MIB || 300);
-  await Cluster.with(["--masters", 1, "--chunkservers", 1, "--page", 0], async (cluster) => {
+  await Cluster.with(["--masters", 1, "--chunkservers", 1, "--ui", 0], async (cluster) => {
     const path = `${cluster.directory}/large`;
     const file = fs.openSync(path, "w");
     for (let end = MIB; end <= mebibytes * MIB; end += MIB) fs.writeSync(file, crypto.randomBytes(MARK_BYTES), 0, MARK_BYTES, end - MARK_BYTES);

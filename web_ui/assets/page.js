@@ -141,7 +141,7 @@ const answerIn = (text) => parse(text).querySelector(".toast, .dialog") ?? messa
 const fieldsOf = (form) => `${form.dataset.fields}&${new URLSearchParams(new FormData(form))}`;
 
 async function fetchDialog(address) {
-  const failed = () => message("Nothing was changed", "The page gets no answer. Does gfs page still run?");
+  const failed = () => message("Nothing was changed", "The web UI gets no answer. Does gfs ui still run?");
   return load(address).then((answer) => answer.querySelector(".dialog"), failed);
 }
 
@@ -335,7 +335,7 @@ addEventListener("click", async (event) => {
   }
 });
 
-// The page of a closed master has no frame, and nothing to refresh.
+// The page of a secured master has no frame, and nothing to refresh.
 if (app) {
   let typing;
   addEventListener("input", ({ target: { form } }) => {

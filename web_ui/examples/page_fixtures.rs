@@ -1,4 +1,4 @@
-//! Made-up clusters of 3 and 300 chunkservers, well and in trouble. `make page` takes screenshots of them.
+//! Made-up clusters of 3 and 300 chunkservers, well and in trouble. `make test-ui` takes screenshots of them.
 //!
 //! Usage: `page_fixtures DIRECTORY` writes the screens of each into a directory of its own.
 

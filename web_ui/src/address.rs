@@ -39,7 +39,7 @@ impl Fields {
         self.text(name).parse().ok()
     }
 
-    /// A field that the page itself has put into a link or a form.
+    /// A field that the web UI itself has put into a link or a form.
     pub(crate) fn required<T: FromStr>(&self, name: &str) -> Result<T, Failure> {
         self.parsed(name)
             .ok_or_else(|| Failure::new(format!("The field {name} is missing or wrong: reload the page.")))

@@ -10,7 +10,7 @@ use crate::address::{directory_of, join_path, last_name};
 use crate::shell::{BucketSettings, Failure, Shell};
 use crate::viewer::Viewer;
 
-/// The directory with the keys for S3 and the settings of buckets. The page shows nothing of it.
+/// The directory with the keys for S3 and the settings of buckets. The web UI shows nothing of it.
 pub(crate) const RESERVED: &str = "/.gfs";
 
 /// How long a screen waits for the totals of a directory, which need an answer from each volume below it.
@@ -31,7 +31,7 @@ pub(crate) fn is_reserved(path: &str) -> bool {
 }
 
 pub(crate) fn reserved_failure() -> Failure {
-    Failure::new(format!("{RESERVED} belongs to gfs itself, and the page leaves it alone."))
+    Failure::new(format!("{RESERVED} belongs to gfs itself, and the web UI leaves it alone."))
 }
 
 /// Checks a path from the browser.

@@ -1,4 +1,4 @@
-//! What masters show a browser: the overview and the servers of an open cluster, without names of files or buttons.
+//! What masters show a browser: the overview and the servers of an unsecured cluster, without names of files or buttons.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -41,7 +41,7 @@ pub async fn show_cluster(cluster: &dyn Viewed, viewer: &Viewer, uri: &Uri) -> R
 }
 
 fn closed() -> Response<String> {
-    let step = html! { (parts::command("gfs page")) };
+    let step = html! { (parts::command("gfs ui")) };
     let text = "To see it in a browser, run this where you are logged in:";
     let page = layout::bare(parts::empty(Icon::Lock, "This cluster needs a token", text, step));
     responses::html(StatusCode::FORBIDDEN, page)

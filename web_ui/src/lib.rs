@@ -1,7 +1,7 @@
-//! The web page that shows and manages a cluster.
+//! The web UI that shows and manages a cluster.
 //!
 //! The server renders all HTML, with templates that escape every value. One script swaps the content, and sends forms
-//! and files. Masters of an open cluster show `cluster` through [`answer_for_master`]. `gfs page` runs [`Page`], which adds
+//! and files. Masters of an unsecured cluster show `cluster` through [`answer_for_master`]. `gfs ui` runs [`Page`], which adds
 //! `screens` and `actions`. It changes the cluster only by handing a command line to its [`Shell`].
 
 mod actions;

@@ -1,4 +1,4 @@
-//! The page's only way to change a cluster: it hands a command line to the shell, which parses it and makes its calls.
+//! The web UI's only way to change a cluster: it hands a command line to the shell, which parses it and makes its calls.
 
 use std::fmt;
 use std::time::SystemTime;

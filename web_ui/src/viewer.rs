@@ -1,4 +1,4 @@
-//! Who looks at the page, and which screens they get. This only hides what would be refused: the masters check each call.
+//! Who looks at the web UI, and which screens they get. This only hides what would be refused: the masters check each call.
 
 use gfs_client::fs::{AccessMode, Attributes, Identity, UserKind};
 
@@ -8,7 +8,7 @@ pub enum Viewer {
     Visitor,
     /// A wall screen. It never manages, whatever the masters would allow.
     Wall,
-    /// The user of `gfs page`.
+    /// The user of `gfs ui`.
     Client(Identity),
 }
 
@@ -94,7 +94,7 @@ impl Viewer {
         }
     }
 
-    /// Whether the mode of a directory lets the viewer list it. The page asks for nothing else on its own, because each
+    /// Whether the mode of a directory lets the viewer list it. The web UI asks for nothing else on its own, because each
     /// refusal is a line in the audit log.
     pub(crate) fn may_list(&self, directory: &Attributes) -> bool {
         let Self::Client(identity) = self else { return false };

@@ -160,11 +160,11 @@ pub(crate) struct Invite {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Access {
-    /// Give an open cluster its keys, so that it can be closed
+    /// Give an unsecured cluster its keys, so that it can be secured
     Prepare(AccessPrepare),
-    /// Show whether the cluster is closed, and who still comes without credentials
+    /// Show whether the cluster is secured, and who still comes without credentials
     Status(Plain),
-    /// Refuse everybody without credentials
+    /// Secure the cluster: require authentication, by mTLS for servers and by tokens for clients
     #[command(visible_alias = "secure")]
     Close(AccessSecure),
     /// Serve everybody again; certificates and tokens stay
@@ -172,15 +172,15 @@ pub(crate) enum Access {
     Open(Plain),
     /// Choose whether file data between clients and chunkservers is encrypted
     Data(AccessData),
-    /// End all passes for chunks at once
+    /// Invalidate all chunk access tokens at once
     #[command(visible_alias = "rotate-chunk-tokens")]
     RenewPasses(Plain),
     /// End all invitations, and the certificates of chunkservers that have not joined
     EndInvitations(Plain),
-    /// Replace the cluster's certificate authority
+    /// Rotate the cluster's certificate authority (CA)
     #[command(visible_alias = "rotate-ca")]
     RenewCa(AccessRotateCa),
-    /// Print the cluster's certificate authority as PEM, for Prometheus and S3 clients
+    /// Print the cluster's CA certificate as PEM, for Prometheus and S3 clients
     Ca(Plain),
 }
 
@@ -206,7 +206,7 @@ pub(crate) struct AccessPrepare {
 
 const SECURE_HELP: &str = "\
 Refused while `gfs access status` names a server without a certificate, or a client that came without a token in the last \
-day. Connections without credentials end at once. `gfs access open` is the way back.";
+day. Connections without credentials end at once. `gfs access unsecure` is the way back.";
 
 #[derive(Args, Debug)]
 #[command(after_help = SECURE_HELP)]
@@ -241,19 +241,19 @@ pub(crate) struct AccessData {
 }
 
 const ROTATE_CA_HELP: &str = "\
-Adds a new authority. Servers fetch certificates of it, and clients add it to their token files. The old one counts until \
+Adds a new CA. Servers fetch certificates of it, and clients add it to their token files. The old one counts until \
 --finish, or for 30 days. --finish waits for running programs, and ends all invitations. It is refused while a user has \
-not used its token since the renewal began: any command with that token is enough.
+not used its token since the rotation began: any command with that token is enough.
 
 Examples:
-  gfs access renew-ca
-  gfs access status                          names who lacks the new authority
-  gfs access renew-ca --finish";
+  gfs access rotate-ca
+  gfs access status                          names who lacks the new CA
+  gfs access rotate-ca --finish";
 
 #[derive(Args, Debug)]
 #[command(after_help = ROTATE_CA_HELP)]
 pub(crate) struct AccessRotateCa {
-    /// Stop trusting the old authority
+    /// Stop trusting the old CA
     #[arg(long)]
     pub(crate) finish: bool,
     /// With --finish: lock out at once all that `gfs access status` names, also servers and running programs

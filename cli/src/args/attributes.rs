@@ -11,7 +11,7 @@ use crate::values::owners::Ownership;
 use crate::values::units::parse_bytes;
 
 const CHMOD_HELP: &str = "\
-The mode is stored and shown, and `get -p` restores it. A closed cluster enforces it for users; in an open one only `gfs mount` does.
+The mode is stored and shown, and `get -p` restores it. A secured cluster enforces it for users; in an unsecured one only `gfs mount` does.
 
 Examples:
   gfs chmod 640 /docs/report.pdf
@@ -162,7 +162,7 @@ Settings:
   public=read        everybody may read the objects of a bucket through S3, without a key; off for nobody
 
 A directory passes replication and trash on to everything below it that has no value of its own; `default` takes the own \
-value away. Lengths count for max-bytes, not replicas. For the users of a closed cluster, the trash counts for both limits.
+value away. Lengths count for max-bytes, not replicas. For the users of a secured cluster, the trash counts for both limits.
 
 Examples:
   gfs set /logs                              show the settings, and what counts for the limits

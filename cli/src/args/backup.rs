@@ -10,9 +10,9 @@ const BACKUP_HELP: &str = "\
 Backs up what the masters know: names, attributes, and which chunks the files consist of. File data is on the chunkservers. \
 Everything that was acknowledged before the command is in the backup. Clients go on working meanwhile.
 
-The backup of a prepared or closed cluster contains its keys. It must be encrypted: `gfs backup-key` makes the key.
+The backup of a prepared or secured cluster contains its keys. It must be encrypted: `gfs backup-key` makes the key.
 
-Each volume gets one more file, FILE.volume-N with the number that `gfs volume list` shows. If a volume is silent, the \
+Each metadata volume gets one more file, FILE.volume-N with the number that `gfs volume list` shows. If a volume is silent, the \
 command writes the other files, and fails. The standard output holds only one backup, so with volumes - needs --volume.
 
 Examples:
@@ -24,7 +24,7 @@ Examples:
 pub(crate) struct Backup {
     /// The file to write, or - for the standard output
     pub(crate) file: PathBuf,
-    /// Back up only this volume, to FILE itself; / for the root group
+    /// Back up only this metadata volume, to FILE itself; / for the root group
     #[arg(long, value_name = "PATH")]
     pub(crate) volume: Option<String>,
     /// Replace the file if it exists
@@ -64,8 +64,8 @@ master, then others with empty directories and --join. Chunkservers and clients 
 
 Chunks that were stored after the backup belong to no file any more. They are kept: `gfs fsck --orphans` lists them.
 
-The backup of a volume restores only that volume. The root group must run, and the volume's former masters must not. In a \
-closed cluster, add --invited with what `gfs invite master` prints.
+The backup of a metadata volume restores only that volume. The root group must run, and the volume's former masters must not. In a \
+secured cluster, add --invited with what `gfs invite master` prints.
 
 Example:
   gfs restore /mnt/backup/gfs-2026-12-31 --data /srv/gfs-master --listen 10.0.0.1:7000
@@ -82,13 +82,13 @@ pub(crate) struct Restore {
     /// Address at which other servers will reach the new master
     #[arg(long, value_name = "ADDR")]
     pub(crate) listen: String,
-    /// Close the cluster. If the backup has no keys it gets new ones, and its chunkservers need an invitation
+    /// Secure the cluster. If the backup has no keys it gets new ones, and its chunkservers need an invitation
     #[arg(long, visible_alias = "secured")]
     pub(crate) closed: bool,
-    /// For a volume: masters of the root group [default: those in the invitation, or in the backup] [env: GFS_MASTERS]
+    /// For a metadata volume: masters of the root group [default: those in the invitation, or in the backup] [env: GFS_MASTERS]
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
     pub(crate) masters: Vec<String>,
-    /// For a volume of a closed cluster: the file with an invitation for masters; without FILE it is asked for
+    /// For a metadata volume of a secured cluster: the file with an invitation for masters; without FILE it is asked for
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     pub(crate) invited: Option<PathBuf>,
     /// File with the private key of an encrypted backup, from `gfs backup-key`

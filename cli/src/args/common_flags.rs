@@ -57,7 +57,7 @@ pub(crate) struct ClientSettings {
     /// whose state is at most MAX_AGE old [default: leader]
     #[arg(long, value_name = "WHO", value_parser = parse_read_from)]
     pub(crate) read_from: Option<ReadFrom>,
-    /// File with the token for a closed cluster [default: ~/.config/gfs/token, /etc/gfs/token] [env: GFS_TOKEN_FILE]
+    /// File with the token for a secured cluster [default: ~/.config/gfs/token, /etc/gfs/token] [env: GFS_TOKEN_FILE]
     #[arg(long, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
 }

@@ -75,7 +75,7 @@ clocks, in UTC. Gaps and damage are reported at the end.
 
 Examples:
   gfs calls /srv/m1 /disk1/gfs --since 5min
-  gfs calls copies/* --trail 5f0c9a31d27be846
+  gfs calls copies/* --trace 5f0c9a31d27be846
   gfs calls copies/* --chunk c17 --json";
 
 #[derive(Args, Debug)]

@@ -113,7 +113,7 @@ Exit codes:
 Environment:
   GFS_MASTERS     addresses of masters, for every command that talks to a cluster
   GFS_CONFIG      a TOML file with the same settings as the flags (flags win)
-  GFS_TOKEN_FILE  a file with the token for a closed cluster, instead of those of `gfs login`
+  GFS_TOKEN_FILE  a file with the token for a secured cluster, instead of those of `gfs login`
   RUST_LOG        log level on stderr, e.g. debug or gfs_client=trace";
 
 #[derive(Parser, Debug)]
@@ -165,7 +165,7 @@ pub(crate) enum Command {
     Webhook(Webhook),
     /// Mount the cluster as a file system
     Mount(Mount),
-    /// See and manage the cluster in a browser
+    /// Serve the web UI, to see and manage the cluster in a browser
     #[command(visible_alias = "ui")]
     Page(WebUi),
     /// List a directory
@@ -198,7 +198,7 @@ pub(crate) enum Command {
     Touch(Touch),
     /// Make files shorter or longer
     Truncate(Truncate),
-    /// Show or change replication, time in the trash, versions, and the limits of a directory
+    /// Show or change the replication factor, time in the trash, versions, and the quotas of a directory
     Set(Set),
     /// Copy a file or directory at once; both share their data until one of them is changed
     Snapshot(Snapshot),
@@ -206,7 +206,7 @@ pub(crate) enum Command {
     Rm(Rm),
     /// Restore a removed file or directory, or an old version
     Undelete(Undelete),
-    /// Show or change the retention and the legal hold of files in a locked directory
+    /// Show or change the retention and the legal hold of files in a locked (WORM) directory
     Retain(Retain),
     /// List or empty the trash
     #[command(subcommand)]
@@ -217,7 +217,7 @@ pub(crate) enum Command {
     Locks(Locks),
     /// Show the chunks of a file: handles, versions, replicas
     Chunks(Chunks),
-    /// Find chunks with missing, lost or damaged replicas, and repair those that need a decision
+    /// Find under-replicated, lost or corrupt chunks, and repair those that need a decision
     Fsck(Fsck),
     /// Say where the chunks of a file are, what is wrong with them, and why their repair waits
     Explain(Explain),
@@ -230,12 +230,12 @@ pub(crate) enum Command {
     Debug(DebugCommand),
     /// Show the disk space of every chunkserver
     Df(Df),
-    /// List slow and failed operations, and say where their time went
+    /// List slow and failed operations, or show one trace and the cause of its latency
     #[command(visible_alias = "trace")]
     Slow(Slow),
     /// Show what a mount on this machine has done
     Stats(Stats),
-    /// Back up the metadata of the masters
+    /// Back up the metadata of the masters, for disaster recovery
     Backup(Backup),
     /// Make the key with which backups are encrypted
     BackupKey(BackupKey),
@@ -243,7 +243,7 @@ pub(crate) enum Command {
     Restore(Restore),
     /// Let another chunkserver take over a data directory with its replicas
     DetachDisk(DetachDisk),
-    /// List, drain and remove chunkservers
+    /// List, drain (decommission) and remove chunkservers
     #[command(subcommand)]
     Server(Server),
     /// Ask whether chunkservers can be stopped without harm to any file
@@ -251,14 +251,14 @@ pub(crate) enum Command {
     /// Show the state of the cluster
     #[command(subcommand)]
     Cluster(Cluster),
-    /// List, fill, attach and remove volumes: directories with masters of their own
+    /// List, fill, attach and remove metadata volumes: directories with masters of their own
     #[command(subcommand, after_help = volume::VOLUME_HELP)]
     Volume(Volume),
-    /// Watch the findings, the traffic and the servers
+    /// Watch the health checks, the throughput and the servers
     Top(Top),
-    /// Report findings to a webhook or a command when they begin and end
+    /// Alert a webhook or a command when health checks fail and recover
     Notify(Notify),
-    /// Save a token, with which commands and programs use a closed cluster
+    /// Save a token, with which commands and programs use a secured cluster
     Login(Login),
     /// Remove a saved token from this machine
     Logout(Logout),
@@ -267,9 +267,9 @@ pub(crate) enum Command {
     /// Make, list and remove users and their tokens
     #[command(subcommand)]
     User(User),
-    /// Print an invitation, with which servers join a closed cluster
+    /// Print an invitation, with which servers join a secured cluster
     Invite(Invite),
-    /// Close a running cluster to strangers, open it, and renew its keys
+    /// Turn authentication and TLS on or off in a running cluster, and rotate its CA and keys
     #[command(subcommand)]
     Access(Access),
     /// Print completions for a shell

@@ -10,13 +10,13 @@ use crate::args::ClientSettings;
 use crate::values::units::{parse_duration, parse_number};
 
 const SLOW_HELP: &str = "\
-Each operation has a trail: an id that stands in its errors, in logs and audit lines, and in S3's x-amz-request-id.
-The servers keep notes about slow and failed operations for an hour, and about others for a short time.
-In a closed cluster this needs the token of an administrator or a monitor.
+Each operation has a trace id, which appears in its errors, in logs and audit lines, and in S3's x-amz-request-id.
+The servers keep the spans of slow and failed operations for an hour, and those of others for a short time.
+In a secured cluster this needs the token of an administrator or a monitor.
 
 Examples:
   gfs slow                       the slowest and the failed operations, and where their time went
-  gfs slow 5f0c9a31d27be846      the calls of one of them, the cause, and what to do
+  gfs trace 5f0c9a31d27be846     the calls of one of them, the cause, and what to do
   gfs slow --follow --otlp http://localhost:4318/v1/traces      send them to OpenTelemetry";
 
 #[derive(Args, Debug)]
@@ -34,7 +34,7 @@ pub(crate) struct Slow {
     /// Keep running, and print each new one
     #[arg(short, long, conflicts_with = "limit")]
     pub(crate) follow: bool,
-    /// Also post their notes as spans to this address of a collector (OTLP over HTTP, in JSON)
+    /// Also post their spans to this address of a collector (OTLP over HTTP, in JSON)
     #[arg(long, value_name = "URL")]
     pub(crate) otlp: Option<String>,
     #[command(flatten)]

@@ -5,18 +5,18 @@ use clap::{Args, Subcommand};
 use crate::args::ClientSettings;
 
 pub(super) const VOLUME_HELP: &str = "\
-A volume is a directory with a group of masters of its own. `gfs master create --volume PATH` makes one. A volume and the \
+A metadata volume is a directory with a group of masters of its own (namespace federation). `gfs master create --volume PATH` makes one. A volume and the \
 directories above it can't be moved, removed or copied as a whole; `gfs volume remove` removes an empty volume.";
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Volume {
-    /// List the volumes, with their masters and sizes
+    /// List the metadata volumes, with their masters and sizes
     List(VolumeList),
-    /// Copy a directory into an empty volume
+    /// Copy a directory into an empty metadata volume
     Fill(VolumeFill),
-    /// Remove an empty volume, or give up one whose masters are lost
+    /// Remove an empty metadata volume, or give up one whose masters are lost
     Remove(VolumeRemove),
-    /// Tell the root group about a running volume that it does not know, or not at these addresses
+    /// Tell the root group about a running metadata volume that it does not know, or not at these addresses
     Attach(VolumeAttach),
 }
 

@@ -73,7 +73,7 @@ pub(crate) fn master_settings(
         flags.log,
     )?)?;
     let given = [
-        ("--closed", flags.new_cluster.closed),
+        ("--secured (--closed)", flags.new_cluster.closed),
         ("--chunk-size", flags.new_cluster.chunk_size.is_some()),
         ("--replication", flags.new_cluster.replication.is_some()),
         ("--trash", flags.new_cluster.trash.is_some()),
@@ -148,7 +148,7 @@ fn begin_root_group(flags: GivenStart, file: StartInFile, data: &Path) -> Result
     let join = if flags.join.is_empty() && !flags.bootstrap { file.join } else { flags.join };
     let bootstrap = flags.bootstrap || (file.bootstrap && join.is_empty());
     let directories = [data.to_owned()];
-    // The first master is never asked for an invitation. It reads a file if it has missed a renewal.
+    // The first master is never asked for an invitation. It reads a file if it has missed a CA rotation.
     let invited = flags.invited.filter(|path| !bootstrap || path.as_os_str() != invitation::ASK);
     let invitation = invitation::source(invited.as_deref(), &directories)?;
     let join = match identity::has_started(data) {
@@ -167,7 +167,7 @@ fn begin_root_group(flags: GivenStart, file: StartInFile, data: &Path) -> Result
         (false, true) => {
             return Err(usage_error(format!(
                 "{} is empty{}: if its disk is not mounted, mount it; to join a cluster, add --invited, or --join \
-                 HOST:PORT,.. if it is open; to make a new one, run `gfs master create` first",
+                 HOST:PORT,.. if it is unsecured; to make a new one, run `gfs master create` first",
                 data.display(),
                 invitation::describe_missing_file(&invitation)
             )));
@@ -199,7 +199,7 @@ fn begin_volume(
         None if has_started => Vec::new(),
         None => {
             return Err(usage_error(format!(
-                "a volume needs its root group{}: add --invited, or --masters HOST:PORT,.. if the cluster is open",
+                "a volume needs its root group{}: add --invited, or --masters HOST:PORT,.. if the cluster is unsecured",
                 invitation::describe_missing_file(&invitation)
             )));
         }

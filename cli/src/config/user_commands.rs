@@ -62,7 +62,7 @@ impl CommandSettings {
         if settings.masters.is_empty() {
             return Err(usage_error(
                 "no masters given: add --masters HOST:PORT,.. or set GFS_MASTERS (`gfs dev` prints the line to paste); for a \
-                 closed cluster, `gfs login` is enough",
+                 secured cluster, `gfs login` is enough",
             ));
         }
         Ok(settings)

@@ -1,4 +1,4 @@
-//! The trail of a command: all its calls share it, and the command names it if it was slow or the cluster failed.
+//! The trace of a command: all its calls share it, and the command names it if it was slow or the cluster failed.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -30,7 +30,7 @@ impl CommandTrace {
         Self { timing, began: Instant::now() }
     }
 
-    /// Prints the trail after the command's own output. Scripts get it only with an error.
+    /// Prints the trace id after the command's own output. Scripts get it only with an error.
     pub(crate) fn print_if_useful(&self, error: Option<&anyhow::Error>) {
         let Some(trace_id) = self.timing.trail() else { return };
         let took = self.began.elapsed();
@@ -49,7 +49,7 @@ impl CommandTrace {
     }
 }
 
-/// Leaves the note of the current command, so that closing its connection tells the masters.
+/// Records the span of the current command, so that closing its connection tells the masters.
 pub(crate) fn end(error: Option<&anyhow::Error>) {
     error.and_then(fault_of).into_iter().for_each(trail::fail);
     trail::with_timing(Timing::end);

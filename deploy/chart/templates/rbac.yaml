@@ -22,7 +22,7 @@ rules:
     verbs: [get, patch]
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
   - {apiGroups: [""], resources: [pods], verbs: [list, patch]}
-  # Each volume has a Secret, so their names can't be listed here.
+  # Each Kubernetes volume has a Secret, so their names can't be listed here.
   - {apiGroups: [""], resources: [secrets], verbs: [get, list, create, update, delete]}
   - {apiGroups: [""], resources: [events], verbs: [create, patch]}
 ---

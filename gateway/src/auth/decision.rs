@@ -178,7 +178,7 @@ impl RequestContext {
         Ok(Decision { gateway, rights })
     }
 
-    /// Rules on the operation, and on the tags and locks that the headers of an upload set.
+    /// Authorizes the operation, and the tags and locks that the headers of an upload set.
     fn authorize_with_headers<'a>(
         &self,
         asked: Asked<'_>,

@@ -112,7 +112,8 @@ fn tags_as_header(xml: &str) -> S3Result<String> {
     FORM_TAGS.check(xml.as_bytes())?;
     let mut reader = Deserializer::new(xml.as_bytes());
     let tagging = Tagging::deserialize(&mut reader).and_then(|tagging| reader.expect_eof().map(|()| tagging));
-    let tagging = tagging.map_err(|_| s3_error!(MalformedXML, "the field tagging is not the XML of tags"))?;
+    let tagging =
+        tagging.map_err(|_| s3_error!(MalformedXML, "form field `tagging` is not valid Tagging XML"))?;
     let encode = |text: Option<String>| urlencoding::encode(&text.unwrap_or_default()).into_owned();
     let pairs = tagging.tag_set.into_iter().map(|tag| format!("{}={}", encode(tag.key), encode(tag.value)));
     Ok(pairs.collect::<Vec<_>>().join("&"))

@@ -126,7 +126,7 @@ impl Refresher {
 
 fn problem_with_dates(certified: &CertifiedKey, now: UnixTime) -> Option<&'static str> {
     let own = ParsedCertificate::try_from(certified.cert.first()?).ok()?;
-    // Without authorities this always fails, but the dates are checked first.
+    // Without CAs this always fails, but the dates are checked first.
     let verified = verify_server_cert_signed_by_trust_anchor(&own, &RootCertStore::empty(), &[], now, &[]);
     let Err(rustls::Error::InvalidCertificate(error)) = verified else { return None };
     if matches!(error, CertificateError::Expired | CertificateError::ExpiredContext { .. }) {
@@ -200,7 +200,7 @@ impl Https {
         Ok((https, Refresher { supplier, current, waiting, invalid: Reminder::default() }))
     }
 
-    /// A client may trust only the cluster's new authority from the moment at which the old one ends. So each
+    /// A client may trust only the cluster's new CA from the moment at which the old one ends. So each
     /// handshake waits for a check. Handshakes that come together share one.
     async fn wait_for_refresh(&self) {
         let Some(refresh) = &self.refresh else { return };

@@ -1,6 +1,6 @@
 //! Serves `/metrics` and `/healthz`. They have a separate port, because on the S3 port these paths are buckets.
 //!
-//! In a closed cluster, as on other servers, clients without a token learn only whether the gateway is ready.
+//! In a secured cluster, as on other servers, clients without a token learn only whether the gateway is ready.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -147,7 +147,7 @@ impl Pages {
             cluster.asked = Instant::now();
             match answer {
                 Ok(Ok(identity)) => cluster.identity = identity,
-                // The cluster is closed, and this gateway has no valid token.
+                // The cluster is secured, and this gateway has no valid token.
                 Ok(Err(error)) if failed_with!(error, NotLoggedIn) => {
                     cluster.identity = Identity::default();
                     cluster.identity.mode = AccessMode::Closed;
@@ -172,7 +172,7 @@ impl Pages {
             }
             "/metrics" => (
                 StatusCode::UNAUTHORIZED,
-                "this cluster is closed: send the token of a monitor over HTTPS (`gfs user add NAME --monitor`)\n"
+                "this cluster is secured: send the token of a monitor over HTTPS (`gfs user add NAME --monitor`)\n"
                     .to_owned(),
             ),
             "/healthz" => match self.check_health().await {

@@ -1,4 +1,4 @@
-//! The trail of an S3 request: its id is the request's id, and its timing lasts until the answer has been sent.
+//! The trace of an S3 request: its id is the request's id, and its timing lasts until the answer has been sent.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -40,7 +40,7 @@ pub(super) fn record_answer(timing: &Timing, operation: &str, status: StatusCode
     }
 }
 
-/// The body of an answer, whose reads belong to the request's trail.
+/// The body of an answer, whose reads belong to the request's trace.
 pub(super) struct TracedBody<B> {
     pub(super) body: B,
     pub(super) timing: Timing,

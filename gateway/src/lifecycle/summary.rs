@@ -1,4 +1,4 @@
-//! A lifecycle for people: its rules in words, and the one simple rule that the shell and the page set.
+//! A lifecycle for people: its rules in words, and the one simple rule that the shell and the web UI set.
 
 use std::fmt;
 

@@ -50,7 +50,7 @@ impl Plan {
         if self.warning.is_some() && !fields.has("accepted") {
             return Err(Failure::new("Read the warning, and tick it to go on."));
         }
-        // People type a name as the page shows it.
+        // People type a name as the web UI shows it.
         match &self.typed {
             Some(name) if fields.text("typed").trim() != escape_controls(name).trim() => {
                 Err(Failure::new("This can't be undone: type the name to confirm it."))

@@ -1,4 +1,4 @@
-//! The end of the overview: the leader's background work, recent changes of findings, and gateways and mounts.
+//! The end of the overview: the leader's background work, recent changes of health checks, and gateways and mounts.
 
 use gfs_proto::overview::{BackgroundTask, ClusterOverview, Color, DoorOverview, FindingChange, Light};
 use gfs_proto::text::{count_of, show_count};
@@ -96,7 +96,7 @@ fn recent_changes(changes: &[FindingChange], now_ms: u64) -> Markup {
         section {
             header.section { h2 { "Recent changes" } }
             div.card.padded {
-                @if changes.is_empty() { p.muted { "No finding has begun or ended in the last day." } } @else {
+                @if changes.is_empty() { p.muted { "No health check has failed or recovered in the last day." } } @else {
                     ol.changes {
                         @for (at_ms, finding) in newest.take(CHANGES_MAX) {
                             li {

@@ -1,4 +1,4 @@
-//! The findings, the worst first, each with the command that mends it.
+//! The failing health checks, the worst first, each with the command that mends it.
 
 use gfs_proto::overview::{ClusterOverview, Finding, Light};
 use maud::{Markup, html};
@@ -7,7 +7,7 @@ use crate::look::parts;
 use crate::look::values::{rough, sentence};
 use crate::viewer::Viewer;
 
-/// Findings that are shown at once. The others unfold.
+/// Health checks that are shown at once. The others unfold.
 const SHOWN_MAX: usize = 5;
 const ABOUT_CHUNKS: [Light; 5] = [
     Light::ChunksLost,
@@ -22,7 +22,7 @@ pub(super) fn list(overview: &ClusterOverview, viewer: &Viewer) -> Markup {
     let row = |finding| row(finding, overview.measured_at_ms, viewer);
     html! {
         @if !first.is_empty() {
-            section #findings .card aria-label="Findings" {
+            section #findings .card aria-label="Health checks" {
                 @for finding in first { (row(finding)) }
                 @if !more.is_empty() {
                     details { summary { (more.len()) " more" } @for finding in more { (row(finding)) } }

@@ -45,7 +45,7 @@ pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, 
         Ok(overview) if screen == Screen::Servers => servers::show(overview, viewer, query),
         Ok(overview) => overview::show(overview, viewer, &overview::History { is_day, curve, changes }),
         Err(error) => html! {
-            (overview::hero(Color::Grey, "The state of the cluster is unknown.", "The page asks again every five seconds."))
+            (overview::hero(Color::Grey, "The state of the cluster is unknown.", "The web UI asks again every five seconds."))
             (parts::note(Color::Grey, &error.to_string()))
         },
     };

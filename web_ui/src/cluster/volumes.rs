@@ -24,8 +24,8 @@ pub(super) fn own_span(overview: &ClusterOverview) -> Markup {
     html! {
         @if let Some(volume) = own_volume(overview) {
             p #own-volume .note.accent { span {
-                "This master serves only the volume " strong { (name(&volume.path)) } ". The files, masters and findings here are those of that volume. "
-                code { "gfs page" } " and the masters of the root group show the whole cluster."
+                "This master serves only the volume " strong { (name(&volume.path)) } ". The files, masters and health checks here are those of that volume. "
+                code { "gfs ui" } " and the masters of the root group show the whole cluster."
             } }
         }
     }

@@ -77,7 +77,7 @@ impl Frame<'_> {
     fn who(&self) -> Markup {
         let (icon, title, text) = match self.viewer {
             Viewer::Visitor => {
-                (Icon::Overview, html! { "Only to look" }, html! { code { "gfs page" } " also manages" })
+                (Icon::Overview, html! { "Only to look" }, html! { code { "gfs ui" } " also manages" })
             }
             Viewer::Wall => (Icon::Overview, html! { "Wall screen" }, html! { "only to look" }),
             Viewer::Client(identity) => match &identity.user {

@@ -1,4 +1,4 @@
-//! Names, numbers and times as the page shows them.
+//! Names, numbers and times as the web UI shows them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

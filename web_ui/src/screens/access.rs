@@ -55,7 +55,7 @@ pub(super) async fn users(context: &Context<'_>, query: &Fields) -> Result<Marku
             "Everybody who reaches it may do everything. To get users, run this on the machine of a master:";
         let step = parts::command("gfs access prepare --data DIRECTORY");
         return Ok(
-            html! { (parts::heading("Users", TEXT, "")) div.card { (parts::empty(Icon::User, "This cluster is open", text, step)) } },
+            html! { (parts::heading("Users", TEXT, "")) div.card { (parts::empty(Icon::User, "This cluster is unsecured", text, step)) } },
         );
     }
     let mut users = context.fs.admin().list_users().await?;

@@ -1,4 +1,4 @@
-//! The names behind a finding, for administrators: files with bad chunks, and directories with full quotas.
+//! The names behind a health check, for administrators: files with bad chunks, and directories with full quotas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The screens that only `gfs page` has, because they show names of files, keys or users.
+//! The screens that only `gfs ui` has, because they show names of files, keys or users.
 //!
 //! May use: `address`, `context`, `look`, `shell`, `viewer`.
 

@@ -1,6 +1,6 @@
-//! Decides who gets an answer: only the browser that has opened the link first, and only from the page's own forms.
+//! Decides who gets an answer: only the browser that has opened the link first, and only from the web UI's own forms.
 //!
-//! Browsers send a cookie to all ports of a host. So the page lives under a random path, and its cookie is limited to it.
+//! Browsers send a cookie to all ports of a host. So the web UI lives under a random path, and its cookie is limited to it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,7 +66,7 @@ impl Guard {
         format!("{}://{}/{}/?code={}", self.scheme(), self.address, self.directory, self.code)
     }
 
-    /// Returns the path below the page's directory, or else the answer to the request.
+    /// Returns the path below the web UI's directory, or else the answer to the request.
     pub(super) fn admit<'a>(&self, request: &'a Parts) -> Result<&'a str, Box<Response<String>>> {
         // With TLS the browser has checked the name against the certificate.
         if !self.is_encrypted && !responses::is_own_host(request, &self.address) {
@@ -75,7 +75,7 @@ impl Guard {
         let (directory, path) =
             request.uri.path().trim_start_matches('/').split_once('/').unwrap_or_default();
         if !is_same(&self.directory, directory) {
-            return Err(refuse("Open the link that `gfs page` or `gfs dev` has printed."));
+            return Err(refuse("Open the link that `gfs ui` or `gfs dev` has printed."));
         }
         let cookies = cookies_of(request);
         let has_cookie = cookies
@@ -87,7 +87,7 @@ impl Guard {
             return Err(self.enter(request, code, has_cookie));
         }
         if !has_cookie {
-            return Err(refuse("This browser is not let in. Run `gfs page` for a new link."));
+            return Err(refuse("This browser is not let in. Run `gfs ui` for a new link."));
         }
         let is_own_form = header_of(request, "origin") == format!("{}://{}", self.scheme(), ca_of(request));
         // Other ports of this host count as the same site, so their requests have the cookie.
@@ -106,7 +106,7 @@ impl Guard {
         }
         if !has_cookie && (!is_same(&self.code, code) || self.is_code_used.swap(true, Ordering::SeqCst)) {
             return refuse(
-                "This link works once, and was used. If that was not you, stop the program that printed it. `gfs page` prints a new one.",
+                "This link works once, and was used. If that was not you, stop the program that printed it. `gfs ui` prints a new one.",
             );
         }
         // No redirect: after a click on another website, the browser would follow it without the cookie.

@@ -1,4 +1,4 @@
-//! The web server of `gfs page`. It has the user's token, and other local users and foreign websites can reach it: `guard`
+//! The web server of `gfs ui`. It has the user's token, and other local users and foreign websites can reach it: `guard`
 //! checks each request first.
 //!
 //! May use: `actions`, `address`, `cluster`, `context`, `look`, `responses`, `screens`, `shell`, `viewer`.
@@ -36,13 +36,13 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 const BUFFER_BYTES: usize = 256 << 10;
 /// Pause after a connection could not be accepted. The usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long running actions may take after the page was told to stop.
+/// How long running actions may take after the web UI was told to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct Config {
     pub fs: Gfs,
     pub shell: Arc<dyn Shell>,
-    /// Who the user is at the start. The page asks again for each screen.
+    /// Who the user is at the start. The web UI asks again for each screen.
     pub identity: Identity,
     /// The `host:port` in the link.
     pub address: String,
@@ -53,7 +53,7 @@ pub struct Config {
     pub tls: Option<TlsAcceptor>,
 }
 
-/// The page of one user.
+/// The web UI of one user.
 pub struct Page {
     config: Config,
     guard: Guard,

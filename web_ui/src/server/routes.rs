@@ -27,7 +27,7 @@ use crate::shell::{Content, Failure};
 use crate::viewer::{Screen, Viewer};
 use crate::{cluster, responses, screens};
 
-/// How long a screen waits for what only its frame needs: the user's identity, and the number of findings.
+/// How long a screen waits for what only its frame needs: the user's identity, and the number of failing health checks.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a screen or a dialog waits for its lookups. The script gives up after ten seconds.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
@@ -73,7 +73,7 @@ fn refusal(status: StatusCode, text: &str) -> Response<String> {
 
 impl Page {
     pub(super) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
-        // Screens refresh all the time. With trails, they would fill `gfs slow` whenever the cluster is unwell.
+        // Screens refresh all the time. With traces, they would fill `gfs slow` whenever the cluster is unwell.
         Timing::of_nobody().scope(self.route(request)).await
     }
 
@@ -88,9 +88,7 @@ impl Page {
             (&Method::GET, "") => self.show_cluster(Screen::Overview, &query).boxed().await,
             (&Method::GET, "servers") => self.show_cluster(Screen::Servers, &query).boxed().await,
             (&Method::GET, _) if let Some(asset) = responses::asset(path) => asset,
-            _ if self.config.is_wall => {
-                responses::text(StatusCode::FORBIDDEN, "This page is only to look at.")
-            }
+            _ if self.config.is_wall => responses::text(StatusCode::FORBIDDEN, "This web UI is read-only."),
             (&Method::GET, "download") => return self.send_file(&query, Purpose::Download).boxed().await,
             (&Method::GET, "image") => return self.send_file(&query, Purpose::Image).boxed().await,
             (&Method::GET, "ask" | "preview") => self.ask(path, &query).await,
@@ -99,7 +97,7 @@ impl Page {
             }
             (&Method::POST, "act") => self.receive_form(body).await,
             (&Method::POST, "upload") => self.receive_file(&request, query, body).await,
-            _ => responses::text(StatusCode::NOT_FOUND, "The page has no such address."),
+            _ => responses::text(StatusCode::NOT_FOUND, "The web UI has no such address."),
         };
         response.map(whole_body)
     }
@@ -116,7 +114,7 @@ impl Page {
         }
     }
 
-    /// Asks who the user is, for the next screen: the cluster may have been closed meanwhile.
+    /// Asks who the user is, for the next screen: the cluster may have been secured meanwhile.
     async fn refresh_identity(&self) {
         if let Ok(Ok(identity)) = timeout(FRAME_TIMEOUT, self.config.fs.identity()).await {
             *self.identity.lock() = identity;

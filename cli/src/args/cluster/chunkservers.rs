@@ -101,10 +101,10 @@ const STOP_HELP: &str = "\
 Prints yes, or the files that could not be read or would have fewer replicas than they want. For a short stop, \
 --enough 1 asks only whether all files can still be read.
 
-Exit codes: 0 if the answer is yes, 5 if it is no, or if a volume is silent.
+Exit codes: 0 if the answer is yes, 5 if it is no, or if a metadata volume is silent.
 
 Examples:
-  gfs ok-to-stop s4 --enough 2               before a restart
+  gfs ok-to-stop s4 --enough 2               before a restart, as in a rolling upgrade
   gfs ok-to-stop s4 s5";
 
 #[derive(Args, Debug)]

@@ -12,7 +12,7 @@ use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration
 /// The subcommands of `gfs master`. Without a subcommand, `gfs master` runs a master.
 #[derive(Subcommand, Debug)]
 pub(crate) enum MasterCommand {
-    /// Make a new cluster or volume: the directory of its first master
+    /// Make a new cluster or metadata volume: the directory of its first master
     Create(MasterCreate),
     /// List the masters and shadows, and how many may fail
     List(MasterList),
@@ -32,13 +32,13 @@ pub(crate) const NEW_CLUSTER_FLAGS: [&str; 4] = ["closed", "chunk_size", "replic
 /// Flags of both `gfs master create` and `gfs master --bootstrap`.
 #[derive(Args, Debug, Default)]
 pub(crate) struct NewCluster {
-    /// In a new cluster, let in only servers with invitations and clients with tokens
+    /// Secure a new cluster with authentication and TLS: let in only servers with invitations and clients with tokens
     #[arg(long, visible_alias = "secured")]
     pub(crate) closed: bool,
     /// Size of a chunk in a new cluster; can't change later [default: 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) chunk_size: Option<u64>,
-    /// Replicas of each file in a new cluster, unless `put --replication` says otherwise [default: 3]
+    /// Replication factor of each file in a new cluster, unless `put --replication` says otherwise [default: 3]
     #[arg(long, value_name = "N", value_parser = parse_number::<u32>)]
     pub(crate) replication: Option<u32>,
     /// How long deleted files stay in the trash of a new cluster [default: 3d]
@@ -51,15 +51,15 @@ Run it once, on the machine of the first master, and then start that master. The
 master at this address already.
 
 Example:
-  gfs master create --data /srv/gfs-master --listen 10.0.0.1:7000 --closed
+  gfs master create --data /srv/gfs-master --listen 10.0.0.1:7000 --secured
   gfs master --data /srv/gfs-master --listen 10.0.0.1:7000
 
-A volume of three masters in a closed cluster, with what `gfs invite master` prints:
+A volume of three masters in a secured cluster, with what `gfs invite master` prints:
   gfs master create --data /srv/photos --listen 10.0.2.1:7000 --volume /photos --invited
   gfs master --data /srv/photos --listen 10.0.2.1:7000
   gfs master --data /srv/photos --listen 10.0.2.2:7000 --volume /photos --invited
   gfs master --data /srv/photos --listen 10.0.2.3:7000 --volume /photos --invited
-In an open cluster, give the masters of the root group with --masters instead of --invited.";
+In an unsecured cluster, give the masters of the root group with --masters instead of --invited.";
 
 #[derive(Args, Debug)]
 #[command(after_help = CREATE_HELP)]
@@ -75,13 +75,13 @@ pub(crate) struct MasterCreate {
     pub(crate) advertise: Option<String>,
     #[command(flatten)]
     pub(crate) new_cluster: NewCluster,
-    /// Make a volume of a running cluster at this path, which must be new or an empty directory
+    /// Make a metadata volume of a running cluster at this path, which must be new or an empty directory
     #[arg(long, value_name = "PATH", conflicts_with_all = NEW_CLUSTER_FLAGS)]
     pub(crate) volume: Option<String>,
-    /// For a volume: the masters of the root group [env: GFS_MASTERS]
+    /// For a metadata volume: the masters of the root group [env: GFS_MASTERS]
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',', alias = "join")]
     pub(crate) masters: Vec<String>,
-    /// For a volume of a closed cluster: the file with an invitation for masters; without FILE it is asked for
+    /// For a metadata volume of a secured cluster: the file with an invitation for masters; without FILE it is asked for
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     pub(crate) invited: Option<PathBuf>,
     /// TOML file of the first master, with the same settings [env: GFS_CONFIG]
@@ -99,7 +99,7 @@ shows both. The masters of volumes follow those of the root group; the exit code
 #[derive(Args, Debug)]
 #[command(after_help = LIST_HELP)]
 pub(crate) struct MasterList {
-    /// List only the masters of this volume; / for the root group
+    /// List only the masters of this metadata volume; / for the root group
     #[arg(long, value_name = "PATH")]
     pub(crate) volume: Option<String>,
     #[command(flatten)]
@@ -119,7 +119,7 @@ pub(crate) struct MasterPromote {
     /// The shadow, as `gfs master list` shows it
     #[arg(value_parser = parse_master)]
     pub(crate) master: MasterName,
-    /// Look for the name only in this volume; / for the root group
+    /// Look for the name only in this metadata volume; / for the root group
     #[arg(long, value_name = "PATH")]
     pub(crate) volume: Option<String>,
     #[command(flatten)]
@@ -141,7 +141,7 @@ pub(crate) struct MasterRemove {
     /// The master or shadow, as `gfs master list` shows it
     #[arg(value_parser = parse_master)]
     pub(crate) master: MasterName,
-    /// Look for the name only in this volume; / for the root group
+    /// Look for the name only in this metadata volume; / for the root group
     #[arg(long, value_name = "PATH")]
     pub(crate) volume: Option<String>,
     #[command(flatten)]
@@ -153,7 +153,7 @@ pub(crate) struct MasterTransferLeader {
     /// The new leader, as `gfs master list` shows it [default: the master with the smallest lag]
     #[arg(value_parser = parse_master)]
     pub(crate) master: Option<MasterName>,
-    /// Change the leader of this volume [default: the group of MASTER, or the root group]
+    /// Change the leader of this metadata volume [default: the group of MASTER, or the root group]
     #[arg(long, value_name = "PATH")]
     pub(crate) volume: Option<String>,
     #[command(flatten)]

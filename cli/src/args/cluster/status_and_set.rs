@@ -60,7 +60,7 @@ pub(crate) struct ClusterSet {
 }
 
 const STATUS_HELP: &str = "\
-The findings are at the end, the worst first. The exit code is 0 whatever they are, and 5 without a leader.
+The failing health checks are at the end, the worst first. The exit code is 0 whatever they are, and 5 without a leader.
 
 Examples:
   gfs cluster status --since 1d
@@ -69,7 +69,7 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = STATUS_HELP)]
 pub(crate) struct ClusterStatus {
-    /// Instead, list the findings that began or ended within this time
+    /// Instead, list the health checks that failed or recovered within this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "tasks")]
     pub(crate) since: Option<Duration>,
     /// List all background tasks of the leader, not only those that fail

@@ -11,7 +11,7 @@ If you start it again with the same --dir, the cluster has the same data, ports 
 With one or two chunkservers, a new cluster stores one or two replicas of each file.
 DIR/cluster.json lists the masters and all processes; it is written when all of them are up.
 DIR/logs/ holds one log per process. DIR/s3.json holds the key for S3.
-The link to the page works once; `gfs page` makes another one.
+The link to the web UI works once; `gfs ui` makes another one.
 
 Example:
   gfs dev --dir ./gfs-dev --chunkservers 5 &
@@ -23,7 +23,7 @@ pub(crate) struct Dev {
     /// Directory for the data and logs of all servers
     #[arg(long, value_name = "DIR", default_value = "gfs-dev")]
     pub(crate) dir: PathBuf,
-    /// Number of masters: 1, 3 or 5 [default: 3]
+    /// Number of masters: 1, or 3 or 5 for high availability [default: 3]
     #[arg(long, value_name = "N")]
     pub(crate) masters: Option<u16>,
     /// Number of shadow masters [default: 1]
@@ -32,7 +32,7 @@ pub(crate) struct Dev {
     /// Number of chunkservers [default: 4]
     #[arg(long, value_name = "N")]
     pub(crate) chunkservers: Option<u16>,
-    /// Number of volumes, /vol1 and so on, each with as many masters as the root group [default: 0]
+    /// Number of metadata volumes, /vol1 and so on, each with as many masters as the root group [default: 0]
     #[arg(long, value_name = "N")]
     pub(crate) volumes: Option<u16>,
     /// First port; the servers use this one and the next ones [default: 7000]
@@ -44,16 +44,16 @@ pub(crate) struct Dev {
     /// Port of the S3 gateway; 0 for none [default: the first free one from 9000 on]
     #[arg(long, value_name = "PORT")]
     pub(crate) s3: Option<u16>,
-    /// Port of the web page; 0 for none [default: a free one]
+    /// Port of the web UI; 0 for none [default: a free one]
     #[arg(long, value_name = "PORT", visible_alias = "ui")]
     pub(crate) page: Option<u16>,
-    /// Make a new cluster a closed one; DIR/token is the token of an administrator
+    /// Secure a new cluster with authentication and TLS; DIR/token is the token of an administrator
     #[arg(long, visible_alias = "secured")]
     pub(crate) closed: bool,
     /// Restart a server that dies
     #[arg(long)]
     pub(crate) restart: bool,
-    /// Print the contents of cluster.json, and the link to the page, when all servers are up
+    /// Print the contents of cluster.json, and the link to the web UI, when all servers are up
     #[arg(long)]
     pub(crate) json: bool,
 }

@@ -55,7 +55,7 @@ pub(crate) struct Gateway {
     /// Which requests other websites may send to buckets without CORS rules: signed or all [default: signed]
     #[arg(long, value_name = "WHICH", value_parser = Gateway::parse_cors)]
     pub(crate) cors: Option<CorsDefault>,
-    /// Declare that all disks of the cluster are encrypted, so that the gateway confirms the encryption AES256
+    /// Declare that all disks of the cluster are encrypted, so that the gateway confirms encryption at rest (AES256)
     #[arg(long)]
     pub(crate) disks_encrypted: bool,
     /// Largest number of connections [default: 1000]
@@ -76,7 +76,7 @@ pub(crate) struct Gateway {
     /// Addresses of masters [env: GFS_MASTERS]
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
     pub(crate) masters: Vec<String>,
-    /// File with the gateway's token for a closed cluster [default: ~/.config/gfs/token, /etc/gfs/token] [env:
+    /// File with the gateway's token for a secured cluster [default: ~/.config/gfs/token, /etc/gfs/token] [env:
     /// GFS_TOKEN_FILE]
     #[arg(long, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,

@@ -10,14 +10,14 @@ use crate::values::data_directories::{Directories, directories_parser};
 use crate::values::units::{parse_bytes, parse_call_log_size};
 
 const MASTER_HELP: &str = "\
-A closed group of three and a shadow:
-  gfs master create --data /srv/m1 --listen 10.0.0.1:7000 --closed
+A secured group of three and a shadow:
+  gfs master create --data /srv/m1 --listen 10.0.0.1:7000 --secured
   gfs master --data /srv/m1 --listen 10.0.0.1:7000
   gfs login --data /srv/m1 && gfs invite master
   gfs master --data /srv/m2 --listen 10.0.0.2:7000 --invited
   gfs master --data /srv/m3 --listen 10.0.0.3:7000 --invited
   gfs master --data /srv/s1 --listen 10.0.0.4:7000 --invited --shadow
-The same commands restart the masters later: each continues with the data in its directory. Masters join an open cluster
+The same commands restart the masters later: each continues with the data in its directory. Masters join an unsecured cluster
 with --join 10.0.0.1:7000 instead of --invited. `gfs master create --help` shows how to add a volume.";
 
 #[derive(Args, Debug, Default)]
@@ -39,13 +39,13 @@ pub(crate) struct Master {
     pub(crate) bootstrap: bool,
     #[command(flatten)]
     pub(crate) new_cluster: NewCluster,
-    /// Serve this volume: join its masters, or make it with --bootstrap. Needed only for the first start
+    /// Serve this metadata volume: join its masters, or make it with --bootstrap. Needed only for the first start
     #[arg(long, value_name = "PATH", conflicts_with_all = NEW_CLUSTER_FLAGS)]
     pub(crate) volume: Option<String>,
     /// Join the cluster of these masters; with --volume, they are those of the root group
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',', alias = "masters")]
     pub(crate) join: Vec<String>,
-    /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
+    /// Join a secured cluster with the invitation in this file; without FILE it is asked for. Needed only for the
     /// first start, and after the masters have refused the server's certificate
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     pub(crate) invited: Option<PathBuf>,
@@ -55,7 +55,7 @@ pub(crate) struct Master {
     /// Join as a shadow: it answers lookups but has no vote
     #[arg(long)]
     pub(crate) shadow: bool,
-    /// Also write lookups to the audit log, which a prepared or closed cluster keeps in DIR/audit
+    /// Also write lookups to the audit log, which a prepared or secured cluster keeps in DIR/audit
     #[arg(long)]
     pub(crate) audit_reads: bool,
     /// Log every call to files of this total size in DIR/calls, such as 1GiB; they have all names [default: 0, no log]
@@ -72,7 +72,7 @@ pub(crate) struct Master {
 const DETACH_DISK_HELP: &str = "\
 For a disk of a dead or stopped chunkserver. Run it on the machine that has the disk; it needs no masters. Then add the \
 directory to the --data of any chunkserver of the same cluster, or start a new one with it. The directory loses the keys of \
-its former server, so a new server of a closed cluster needs an invitation.
+its former server, so a new server of a secured cluster needs an invitation.
 
 Example:
   gfs detach-disk /disk2/gfs";
@@ -91,7 +91,7 @@ const CHUNKSERVER_HELP: &str = "\
 Example:
   gfs chunkserver --data /disk1/gfs,/disk2/gfs --listen 10.0.0.5:7100 \\
       --masters 10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 --rack r1
-The first start in a closed cluster also needs --invited, and what `gfs invite chunkserver` prints.";
+The first start in a secured cluster also needs --invited, and what `gfs invite chunkserver` prints.";
 
 #[derive(Args, Debug, Default)]
 #[command(after_help = CHUNKSERVER_HELP)]
@@ -108,11 +108,11 @@ pub(crate) struct Chunkserver {
     /// Addresses of one or more masters, from which the server learns the others [env: GFS_MASTERS]
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
     pub(crate) masters: Vec<String>,
-    /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
+    /// Join a secured cluster with the invitation in this file; without FILE it is asked for. Needed only for the
     /// first start, and after the masters have refused the server's certificate
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     pub(crate) invited: Option<PathBuf>,
-    /// Rack of this server; the replicas of a chunk are spread over racks
+    /// Rack (failure domain) of this server; the replicas of a chunk are spread over racks
     #[arg(long, value_name = "NAME")]
     pub(crate) rack: Option<String>,
     /// Memory for data that was received but not written yet [default: 128MiB]

@@ -8,7 +8,7 @@ use super::gateway::Gateway;
 use crate::values::units::parse_number;
 
 const SINGLE_HELP: &str = "\
-The cluster is closed, keeps one replica of each file, and can grow later: see docs/run/single.md. The command also takes the \
+The cluster is secured, keeps one replica of each file, and can grow later: see docs/run/single.md. The command also takes the \
 flags of `gfs gateway`, such as --domain and --tls-cert. Without a secret it makes one, and prints it once.
 
 Environment:

@@ -1,4 +1,4 @@
-//! The arguments of `gfs page`.
+//! The arguments of `gfs ui`.
 
 use std::path::PathBuf;
 
@@ -7,14 +7,14 @@ use clap::Args;
 use crate::args::common_flags::ClientSettings;
 
 const WEB_UI_HELP: &str = "\
-Prints a link, and serves the page until Ctrl-C. The link works once: the browser that opens it gets your rights. \
+Prints a link, and serves the web UI until Ctrl-C. The link works once: the browser that opens it gets your rights. \
 Other machines need HTTPS, unless your token is that of a monitor, which can only look.
 
 Examples:
-  gfs page
-  gfs page --listen 127.0.0.1:7080                    a fixed port, for ssh -L 7080:127.0.0.1:7080
-  gfs page --listen admin.example.com:7443 --tls-cert admin.pem
-  gfs page --listen :7080 --token-file wall.token     a wall screen, with the token of a monitor";
+  gfs ui
+  gfs ui --listen 127.0.0.1:7080                      a fixed port, for ssh -L 7080:127.0.0.1:7080
+  gfs ui --listen admin.example.com:7443 --tls-cert admin.pem
+  gfs ui --listen :7080 --token-file wall.token       a wall screen, with the token of a monitor";
 
 #[derive(Args, Debug)]
 #[command(after_help = WEB_UI_HELP)]

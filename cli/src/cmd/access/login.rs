@@ -19,7 +19,7 @@ use crate::process::secret_input;
 use crate::values::local_path;
 use crate::values::owners::NameCache;
 
-/// How long to wait for a newly started master to get its certificate. In an open cluster, it never gets one.
+/// How long to wait for a newly started master to get its certificate. In an unsecured cluster, it never gets one.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The token with which somebody logs in.
@@ -153,9 +153,9 @@ fn identity_as_json(identity: &Identity) -> Value {
 fn describe(identity: &Identity) -> String {
     match (&identity.user, identity.mode) {
         (Some(user), _) => format!("you are {}: {}", user.name, user_and_invite::describe_rights(user)),
-        (None, AccessMode::Open) => "you have no token, and need none: the cluster is open".to_owned(),
+        (None, AccessMode::Open) => "you have no token, and need none: the cluster is unsecured".to_owned(),
         (None, _) => {
-            "you have no token, and will need one when the cluster is closed: `gfs login`".to_owned()
+            "you have no token, and will need one when the cluster is secured: `gfs login`".to_owned()
         }
     }
 }

@@ -61,7 +61,7 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
     if matches!(change, AccessChange::FinishRenewal { .. } | AccessChange::FinishRenewalDespiteClients)
         && session.fs.identity().await?.authorities.len() == 1
     {
-        let text = "the cluster has only one authority, which stays; `gfs access renew-ca` begins a renewal";
+        let text = "the cluster has only one CA, which stays; `gfs access rotate-ca` begins a rotation";
         return session.print(&json!({"renewing": false}), || text.to_owned());
     }
     session.fs.admin().change_access(*change).await?;
@@ -69,37 +69,39 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
         AccessChange::Close { open_metrics, .. } | AccessChange::CloseDespiteClients { open_metrics } => (
             json!({"access": "closed", "open_metrics": open_metrics}),
             match (was_secured, open_metrics) {
-                (true, true) => "the cluster stays closed; /metrics needs no token",
-                (true, false) => "the cluster stays closed; /metrics needs a token",
+                (true, true) => "the cluster stays secured; /metrics needs no token",
+                (true, false) => "the cluster stays secured; /metrics needs a token",
                 (false, _) => {
-                    "the cluster is closed; `gfs access open` opens it again\n\
+                    "the cluster is secured; `gfs access unsecure` undoes that\n\
              replace all S3 keys (`gfs key list`): until now everybody could read their secrets\n\
-             make a new backup now (`gfs backup FILE`): an older one brings back an open cluster"
+             make a new backup now (`gfs backup FILE`): an older one brings back an unsecured cluster"
                 }
             },
         ),
         AccessChange::Open => (
             json!({"access": "prepared"}),
-            "the cluster serves everybody; certificates and tokens stay, and `gfs access close` closes it again",
+            "the cluster serves everybody; certificates and tokens stay, and `gfs access secure` secures it again",
         ),
         AccessChange::PlainData(true) => (
             json!({"plain_data": true}),
             "clients exchange file data without TLS: whoever listens on the network can read and change it",
         ),
         AccessChange::PlainData(false) => (json!({"plain_data": false}), "file data travels through TLS"),
-        AccessChange::RenewPasses => (json!({"renewed": "passes"}), "all passes end; clients fetch new ones"),
+        AccessChange::RenewPasses => {
+            (json!({"renewed": "passes"}), "all chunk access tokens end; clients fetch new ones")
+        }
         AccessChange::EndInvitations => (
             json!({"ended": "invitations"}),
             "all invitations have ended; servers that have joined stay: `gfs server list` and `gfs master list` show them",
         ),
         AccessChange::RenewAuthority => (
             json!({"renewing": true}),
-            "the cluster has a new authority beside the old one; give others the output of `gfs access ca` again\n\
-             `gfs access status` names who lacks it, and `gfs access renew-ca --finish` ends the old one",
+            "the cluster has a new CA beside the old one; give others the output of `gfs access ca` again\n\
+             `gfs access status` names who lacks it, and `gfs access rotate-ca --finish` ends the old one",
         ),
         AccessChange::FinishRenewal { .. } | AccessChange::FinishRenewalDespiteClients => (
             json!({"renewing": false}),
-            "the old authority has ended\nmake a new backup now (`gfs backup FILE`): an older one brings it back",
+            "the old CA has ended\nmake a new backup now (`gfs backup FILE`): an older one brings it back",
         ),
         other => return Err(usage_error(format!("{other:?} has no command"))),
     };
@@ -134,7 +136,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
     settings.masters = master_certificate::addresses(&data, &settings.masters)?;
     let session = Session::connect_as_master(settings.clone(), &data).await?;
     if session.fs.identity().await?.mode == AccessMode::Closed {
-        return Err(usage_error("the cluster is closed already: `gfs login --data DIR` logs you in"));
+        return Err(usage_error("the cluster is secured already: `gfs login --data DIR` logs you in"));
     }
     let details = session.fs.admin().partial_cluster_details().await?;
     if !args.yes {
@@ -159,7 +161,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
             format!(
                 "the cluster has its keys, and still serves everybody; only `gfs backup` needs a token from now on, and a key (`gfs backup-key`)\n\
              you are the administrator {name}; the token is in {file}\n\
-             next: a token for each person and program (`gfs user add`), `gfs access status`, `gfs access close`"
+             next: a token for each person and program (`gfs user add`), `gfs access status`, `gfs access secure`"
             )
         },
     )
@@ -193,7 +195,7 @@ async fn confirm_servers(details: &ClusterDetails) -> Result<()> {
         .into())
 }
 
-/// Prepares the cluster for closing. The caller proves that it is the operator by creating a file in the master's data
+/// Prepares the cluster to be secured. The caller proves that it is the operator by creating a file in the master's data
 /// directory.
 async fn prepare_with_proof(session: &Session, data: &Path, servers: &[ServerId]) -> Result<()> {
     let proof = gfs_proto::access::random_secret()?;
@@ -213,17 +215,17 @@ async fn print_status(session: &Session, _: &Plain) -> Result<()> {
     session.print(&status_as_json(&status), || status_as_text(&status))
 }
 
-/// Describes in one line who may use the cluster, and the next step towards closing it.
-#[expect(clippy::wildcard_enum_match_arm, reason = "later modes are no less closed")]
+/// Describes in one line who may use the cluster, and the next step towards securing it.
+#[expect(clippy::wildcard_enum_match_arm, reason = "later modes are no less secure")]
 pub(crate) fn describe_mode(mode: AccessMode) -> &'static str {
     match mode {
         AccessMode::Open => {
-            "open: whoever reaches a server can do everything (`gfs access prepare` begins to close the cluster)"
+            "unsecured: whoever reaches a server can do everything (`gfs access prepare` begins to secure the cluster)"
         }
         AccessMode::Prepared => {
-            "open, and prepared to be closed: callers without a token can do almost everything (`gfs access close`)"
+            "unsecured, and prepared to be secured: callers without a token can do almost everything (`gfs access secure`)"
         }
-        _ => "closed: servers need a certificate, and clients a token",
+        _ => "secured: servers need a certificate, and clients a token",
     }
 }
 
@@ -251,10 +253,7 @@ fn status_as_text(status: &AccessStatus) -> String {
     let notes = [
         (status.plain_data, "clients exchange file data without TLS (`gfs access data tls`)"),
         (status.open_metrics, "/metrics needs no token"),
-        (
-            status.is_renewing,
-            "a new authority is about to replace the old one (`gfs access renew-ca --finish`)",
-        ),
+        (status.is_renewing, "a new CA is about to replace the old one (`gfs access rotate-ca --finish`)"),
     ];
     lines.extend(notes.into_iter().filter(|(holds, _)| *holds).map(|(_, note)| note.to_owned()));
     lines.push("servers:".to_owned());
@@ -283,8 +282,7 @@ fn status_as_text(status: &AccessStatus) -> String {
         )
     }));
     if !status.outdated_users.is_empty() {
-        lines
-            .push(format!("users whose tokens lack the new authority: {}", status.outdated_users.join(", ")));
+        lines.push(format!("users whose tokens lack the new CA: {}", status.outdated_users.join(", ")));
         lines.push(
             "  running programs add it by themselves; for other tokens: `gfs whoami --token-file FILE`"
                 .to_owned(),
@@ -296,7 +294,7 @@ fn status_as_text(status: &AccessStatus) -> String {
 async fn print_ca_certificates(session: &Session, _: &Plain) -> Result<()> {
     let identity = session.fs.identity().await?;
     if identity.authorities.is_empty() {
-        let what = "the cluster is open, and has no certificate authority".to_owned();
+        let what = "the cluster is unsecured, and has no certificate authority".to_owned();
         let step = "`gfs access prepare --data DIR` on the machine of a master makes one".to_owned();
         return Err(ErrorWithAdvice { what, step, code: exit::NOT_FOUND }.into());
     }
@@ -327,7 +325,7 @@ mod tests {
             (AccessMode::Prepared, vec![server], vec![stranger]);
         status.outdated_users = vec!["ann".into()];
         let text = status_as_text(&status);
-        for part in ["s7", "too old", "chmod 700", "10.0.0.9  12 calls", r"Look\n", "authority: ann"] {
+        for part in ["s7", "too old", "chmod 700", "10.0.0.9  12 calls", r"Look\n", "CA: ann"] {
             assert!(text.contains(part), "{part}: {text}");
         }
         assert_eq!(status_as_json(&status)["strangers"][0]["calls"], 12);

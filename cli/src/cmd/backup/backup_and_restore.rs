@@ -30,14 +30,14 @@ use crate::values::{address, local_path};
 const BEGINNING_BYTES: u64 = 256;
 
 const RESTORED_AS_IT_WAS: &str = "\
-users and servers that were removed or revoked since the backup are valid again; a backup from before the closing \
-brings back an open cluster, unless you add --closed";
+users and servers that were removed or revoked since the backup are valid again; a backup from before `gfs access secure` \
+brings back an unsecured cluster, unless you add --secured";
 const RESTORED_SECURED: &str = "\
-the cluster is closed; users and servers that were removed or revoked since the backup are valid again
+the cluster is secured; users and servers that were removed or revoked since the backup are valid again
 if the backup had no keys: `gfs login --data`, then a new invitation for the chunkservers, and new tokens for all users";
 const RESTORED_CA: &str = "\
-if the authority was renewed since the backup, the old one is back, and chunkservers and tokens refuse it: `gfs login --data`, \
-`gfs access renew-ca` and again with `--finish --anyway`, `gfs invite chunkserver` for their --invited FILE, and new tokens \
+if the CA was rotated since the backup, the old one is back, and chunkservers and tokens refuse it: `gfs login --data`, \
+`gfs access rotate-ca` and again with `--finish --anyway`, `gfs invite chunkserver` for their --invited FILE, and new tokens \
 (`gfs user add NAME --replace`)";
 
 /// The backup of one group of masters.

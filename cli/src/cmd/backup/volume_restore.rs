@@ -51,7 +51,7 @@ pub(super) async fn restore(
 ) -> Result<()> {
     if args.closed {
         return Err(usage_error(format!(
-            "this is the backup of the volume {path}, which is closed if its root group is: leave out --closed"
+            "this is the backup of the volume {path}, which is secured if its root group is: leave out --secured"
         )));
     }
     if args.file == Path::new("-") && args.invited.as_deref() == Some(Path::new(invitation::ASK)) {
@@ -79,7 +79,7 @@ pub(super) async fn restore(
         let error = anyhow::Error::from(error);
         let what =
             format!("the backup of {path} is sound, but was not restored: {}", exit::message_of(&error));
-        let step = "the root group must run at --masters, the volume's former masters must be stopped, and a closed cluster \
+        let step = "the root group must run at --masters, the volume's former masters must be stopped, and a secured cluster \
                     needs --invited with what `gfs invite master` prints";
         return Err(error_with_advice(exit::code_of(&error), what, step));
     }

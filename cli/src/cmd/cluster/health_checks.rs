@@ -1,4 +1,4 @@
-//! The findings of an overview as text and as JSON, for `gfs cluster status`, `gfs top` and `gfs notify`.
+//! The health checks of an overview as text and as JSON, for `gfs cluster status`, `gfs top` and `gfs notify`.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl Line {
     }
 }
 
-/// The headline, what may fail next, and each finding with its command.
+/// The headline, what may fail next, and each health check with its command.
 pub(crate) fn describe_health_checks(overview: &ClusterOverview) -> Vec<Line> {
     let mut lines = vec![Line { text: overview.headline(), color: Some(overview.color()) }];
     lines.extend(overview.spare_servers().map(|spare| Line::plain(format!("What may fail next: {spare}."))));
@@ -167,7 +167,7 @@ pub(crate) async fn print_changes(session: &Session, age: Duration) -> Result<()
         session.print(&value, || Line { text, color: Some(finding.color()) }.painted())?;
     }
     if changes.is_empty() && !session.json {
-        print_line(&format!("no finding began or ended in the last {}", show_rough_duration(age)))?;
+        print_line(&format!("no health check failed or recovered in the last {}", show_rough_duration(age)))?;
     }
     Ok(())
 }

@@ -66,8 +66,10 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
     }
     let next = match is_closed {
         true => format!("then become its administrator: gfs login --data {data}"),
-        false => "it is open: whoever reaches a server can do everything (--closed makes a closed cluster)"
-            .to_owned(),
+        false => {
+            "it is unsecured: whoever reaches a server can do everything (--secured makes a secured cluster)"
+                .to_owned()
+        }
     };
     print_line(&format!(
         "created cluster {cluster}\nstart its first master: gfs master --data {data} --listen {listen}\n{next}"

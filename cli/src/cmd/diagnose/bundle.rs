@@ -139,7 +139,7 @@ async fn write_cluster(admin: &Admin, out: &mut impl Write) -> Result<()> {
             overview.findings.iter().map(|finding| format!("{}: {}", finding.color().word(), finding.text));
         [overview.headline()].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
     });
-    write_part("Findings", findings, out)?;
+    write_part("Health checks", findings, out)?;
     let changes = changes.map(|changes| {
         let lines = changes.into_iter().map(|change| {
             let finding = change.finding.unwrap_or_default();
@@ -147,9 +147,9 @@ async fn write_cluster(admin: &Admin, out: &mut impl Write) -> Result<()> {
         });
         lines.collect()
     });
-    write_part("Findings of the last day", changes, out)?;
+    write_part("Health checks of the last day", changes, out)?;
     let slow = slow.map(|slow| {
-        let silent = slow.silent.iter().map(|server| format!("no notes of {server}\n"));
+        let silent = slow.silent.iter().map(|server| format!("no spans of {server}\n"));
         silent.chain(slow.notes.iter().map(|note| format!("{:016x} {note:?}\n", note.trail))).collect()
     });
     write_part("Slowest and failed calls of the last hour", slow, out)?;

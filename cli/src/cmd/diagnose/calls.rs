@@ -40,7 +40,7 @@ pub(crate) fn run(top: &TopSettings, args: &Calls) -> Result<()> {
 
 fn is_wanted(args: &Calls, record: &CallRecord, messages: &[Value; 2]) -> bool {
     let names = |name, value: Value| messages.iter().any(|message| has_field(message, name, &value));
-    // The parts of a group have trails of their own.
+    // The parts of a group have traces of their own.
     let has_trace = |trail: TrailId| record.trail == trail.raw() || names("trails", trail.to_string().into());
     let has_chunk = |handle: u64| {
         (record.handle == handle && handle > 0)

@@ -14,7 +14,7 @@ use super::process_tree::ProcessTree;
 /// More than the token's variable and a process id need.
 const INPUT_BYTES_MAX: u64 = 128;
 
-/// Dropping it ends the watcher, and leaves the command alone.
+/// Dropping it ends the second process, and leaves the command alone.
 pub(super) struct CommandGuard(Child);
 
 impl CommandGuard {

@@ -16,11 +16,11 @@ use crate::output::print_line;
 use crate::process::stop_signal::StopSignal;
 
 const PERIOD: Duration = Duration::from_secs(2);
-/// Each question reaches this much further back than the last one, for notes that were on their way.
+/// Each question reaches this much further back than the last one, for spans that were on their way.
 const OVERLAP: Duration = Duration::from_secs(10);
 /// How long the calls of an operation are held back, so that its client can tell about the whole.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
-/// Maximum number of notes that are remembered as done. After that the oldest may be sent twice.
+/// Maximum number of spans that are remembered as done. After that the oldest may be sent twice.
 const REMEMBERED_MAX: usize = 200_000;
 
 #[derive(Default)]
@@ -45,7 +45,7 @@ struct Follower<'a> {
     session: &'a Session,
     collector: Option<&'a Collector>,
     printed: Remembered,
-    /// The lines that wait for [`CLIENT_TIMEOUT`], by trail: at most those of three rounds.
+    /// The lines that wait for [`CLIENT_TIMEOUT`], by trace: at most those of three rounds.
     held: BTreeMap<u64, (Instant, String)>,
     posted: Remembered,
 }

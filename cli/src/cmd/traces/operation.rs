@@ -1,4 +1,4 @@
-//! The notes of one trail, and where its time went.
+//! The spans of one trace, and where its time went.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ pub(super) const SLOW_US: u64 = SLOW.subsec_micros() as u64;
 /// A caller gives up no sooner than this.
 const UNANSWERED_US: u64 = 250_000;
 
-/// The error in the note of a call whose caller did not wait for the answer.
+/// The error in the span of a call whose caller did not wait for the answer.
 pub(super) const CALLER_LEFT: &str = "the caller left";
 
 /// Time that went to one place, with the names of its processes.
@@ -23,7 +23,7 @@ pub(super) struct Share {
     pub(super) time_us: u64,
 }
 
-/// The place that is to blame, and what the other notes of the operation say about it.
+/// The place that is to blame, and what the other spans of the operation say about it.
 #[derive(Clone, Debug)]
 pub(super) struct Cause {
     pub(super) share: Share,
@@ -46,14 +46,14 @@ pub(super) fn shares_of(span: &TrailNote) -> Vec<Share> {
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
     pub(super) trace_id: TrailId,
-    /// The client's note about the whole operation. If it has told none: the worst note of a server.
+    /// The client's span of the whole operation. If it has told none: the worst span of a server.
     pub(super) main: TrailNote,
-    /// All notes, in the order of their beginnings.
+    /// All spans, in the order of their beginnings.
     pub(super) spans: Vec<TrailNote>,
 }
 
 impl Operation {
-    /// Sorts notes by their trails. The slowest operation comes first.
+    /// Sorts spans by their traces. The slowest operation comes first.
     pub(super) fn all_of(spans: Vec<TrailNote>) -> Vec<Self> {
         let mut trace_ids: BTreeMap<u64, Vec<TrailNote>> = BTreeMap::new();
         spans.into_iter().for_each(|span| trace_ids.entry(span.trail).or_default().push(span));
@@ -151,7 +151,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A note of trail 7. Each of `spent` is a place, its process, its peer and milliseconds.
+    /// A span of trace 7. Each of `spent` is a place, its process, its peer and milliseconds.
     pub(crate) fn span(by: &str, call: &str, spent: &[(Place, &str, &str, u64)]) -> TrailNote {
         let mut span = TrailNote::default();
         (span.trail, span.by, span.call, span.is_operation) = (7, by.into(), call.into(), by.contains(' '));

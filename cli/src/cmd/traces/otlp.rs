@@ -1,7 +1,7 @@
-//! Posts notes as spans to a collector of OpenTelemetry: OTLP over HTTP, in JSON (decision 0048).
+//! Posts spans to a collector of OpenTelemetry: OTLP over HTTP, in JSON (decision 0048).
 //!
-//! The id of a trace is the first half of the cluster's id, and the trail. The client's note is the root, and has the trail as
-//! its id. Each note of a server is a span below it.
+//! OTLP's trace id is the first half of the cluster's id, then our trace id. The client's span is the root, and has the latter as
+//! its id. The spans of servers are below it.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -51,7 +51,7 @@ impl Collector {
     }
 }
 
-/// The same for a note however often it is fetched. Its beginning is left out, because each answer computes that anew.
+/// The same for a span however often it is fetched. Its beginning is left out, because each answer computes that anew.
 pub(super) fn span_id(span: &TrailNote) -> u64 {
     if span.is_operation {
         return span.trail;

@@ -35,7 +35,7 @@ pub(super) fn table<const N: usize>(rows: &[[String; N]], numbers: &[usize]) -> 
     rows.iter().map(line).collect()
 }
 
-pub(super) const LIST_HEADING: [&str; 6] = ["TRAIL", "BEGAN", "TOOK", "OPERATION", "BY", "MOST TIME WENT TO"];
+pub(super) const LIST_HEADING: [&str; 6] = ["TRACE", "BEGAN", "TOOK", "OPERATION", "BY", "MOST TIME WENT TO"];
 
 pub(super) fn list_row(operation: &Operation) -> [String; 6] {
     let main = &operation.main;
@@ -95,7 +95,7 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
     if count > 0 {
         let which =
             if count > CALLS_MAX { format!(", the worst {CALLS_MAX} of {count}") } else { String::new() };
-        lines.extend([String::new(), format!("Calls that servers have noted{which}:")]);
+        lines.extend([String::new(), format!("Calls that servers have recorded{which}:")]);
         let began_us = operation.spans.iter().map(|span| span.began_us).min().unwrap_or(0);
         let heading = ["AT", "TOOK", "SERVER", "CALL", ""].map(str::to_owned);
         let rows: Vec<_> =
@@ -167,10 +167,10 @@ pub(super) fn to_json(operation: &Operation, found: &TrailNotes) -> Value {
     all
 }
 
-/// What is missing from the notes.
+/// What is missing from the spans.
 pub(super) fn gaps(found: &TrailNotes) -> Vec<String> {
     let list =
         |names: &[String], what| (!names.is_empty()).then(|| format!("gfs: {what}: {}", names.join(", ")));
-    let silent = list(&found.silent, "no notes from servers that do not answer");
-    silent.into_iter().chain(list(&found.older, "no notes from servers of an older release")).collect()
+    let silent = list(&found.silent, "no spans from servers that do not answer");
+    silent.into_iter().chain(list(&found.older, "no spans from servers of an older release")).collect()
 }

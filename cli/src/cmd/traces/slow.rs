@@ -16,13 +16,13 @@ use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, error_with_advice, print_to_stderr, usage_error};
 use crate::output::{print_json, print_line};
 
-/// Servers keep their notes for this long.
+/// Servers keep their spans for this long.
 const SINCE_MAX: Duration = Duration::from_secs(3600);
 
 pub(crate) async fn run(top: &TopSettings, args: &args::Slow) -> Result<()> {
     if args.since > SINCE_MAX {
         return Err(usage_error(
-            "--since: the servers keep their notes for 1h; `gfs slow --follow` collects them for longer",
+            "--since: the servers keep their spans for 1h; `gfs slow --follow` collects them for longer",
         ));
     }
     let collector = args.otlp.as_deref().map(Collector::parse).transpose()?;
@@ -38,13 +38,9 @@ async fn explain(session: &Session, trace_id: TrailId, collector: Option<&Collec
     let found = session.fs.admin().calls_of_trails(&[trace_id]).await?;
     report::gaps(&found).iter().for_each(|line| print_to_stderr(line));
     let Some(operation) = Operation::all_of(found.notes.clone()).pop() else {
-        let step = "servers keep the notes of quick calls for a short time, and others for an hour or until they restart; \
+        let step = "servers keep the spans of quick calls for a short time, and others for an hour or until they restart; \
                     `gfs slow` lists what they have";
-        return Err(error_with_advice(
-            exit::NOT_FOUND,
-            format!("no server has a note about {trace_id}"),
-            step,
-        ));
+        return Err(error_with_advice(exit::NOT_FOUND, format!("no server has a span of {trace_id}"), step));
     };
     session.print(&report::to_json(&operation, &found), || report::explain(&operation, &found))?;
     match collector {

@@ -56,7 +56,7 @@ fn to_text(statistics: &MountStatistics) -> String {
     lines.push(format!("\n{errors} in the last 5 min; {lost} with lost writes since the start"));
     if let Some(first) = statistics.slow.first() {
         let mut rows =
-            vec![["TRAIL", "BEGAN", "TOOK", "REQUEST", "SLOWEST CALL", "ERROR"].map(str::to_owned)];
+            vec![["TRACE", "BEGAN", "TOOK", "REQUEST", "SLOWEST CALL", "ERROR"].map(str::to_owned)];
         rows.extend(statistics.slow.iter().cloned().map(|it| {
             [it.trail, show_age(it.began_us), show_us(it.took_us), it.request, it.slowest_call, it.error]
         }));

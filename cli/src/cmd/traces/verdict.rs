@@ -4,7 +4,7 @@ use gfs_client::fs::Place;
 
 use super::operation::{Cause, Share};
 
-/// What notes call a master that a client has asked outside its usual connections.
+/// What spans call a master that a client has asked outside its usual connections.
 const UNNAMED_MASTER: &str = "a master";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,4 +1,4 @@
-//! Decides which changes of findings have lasted long enough to be reported.
+//! Decides which changes of health checks have lasted long enough to be reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use gfs_proto::time::{Moment, UnixMs};
 
 pub(super) struct LastingChanges {
     after: Duration,
-    /// The findings that the receiver knows.
+    /// The health checks that the receiver knows.
     reported: Vec<Finding>,
-    /// Since when each fault has differed from what was reported, by its light and subject.
+    /// Since when each fault has differed from what was reported, by its health check and subject.
     differing: BTreeMap<(String, String), Moment>,
 }
 
@@ -24,7 +24,7 @@ impl LastingChanges {
         &self.reported
     }
 
-    /// Takes the findings of this moment. Returns those to report, and counts them as reported. One that has ended is green.
+    /// Takes the failing checks of this moment. Returns those to report, and counts them as reported. One that has ended is green.
     pub(super) fn update(&mut self, findings: &[Finding], now: Moment) -> Vec<Finding> {
         let present = with_unjudged(&self.reported, findings);
         let changes = FindingChange::between(&self.reported, &present, UnixMs::default());
@@ -51,7 +51,7 @@ mod tests {
 
     use super::*;
 
-    /// What is reported each second, with a wait of two seconds, if these lights are on.
+    /// What is reported each second, with a wait of two seconds, if these health checks fail.
     fn reports(seconds: &[&[Light]]) -> Vec<String> {
         let mut changes = LastingChanges::new(Duration::from_secs(2), Vec::new());
         let mut reports = Vec::new();

@@ -1,4 +1,4 @@
-//! The file in which `gfs notify` keeps the findings that its receiver knows, so that it reports their end after a restart.
+//! The file in which `gfs notify` keeps the health checks that its receiver knows, so that it reports their recovery after a restart.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ impl ReportedChecks {
         Some(Self(directory.join(format!("gfs/notify-{hash:016x}.json"))))
     }
 
-    /// The findings have no color, so those that are still there count as changed, and are reported again.
+    /// The health checks have no color, so those that are still there count as changed, and are reported again.
     pub(super) fn load(&self) -> Vec<Finding> {
         let rows: Result<Vec<Row>> = match std::fs::read(&self.0) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Vec::new(),
@@ -60,7 +60,9 @@ impl ReportedChecks {
 
     fn warn(&self, error: &anyhow::Error) {
         let path = self.0.display();
-        print_to_stderr(&format!("gfs: {path}: {error}; findings that end during a restart get no report"));
+        print_to_stderr(&format!(
+            "gfs: {path}: {error}; health checks that recover during a restart get no report"
+        ));
     }
 }
 

@@ -1,4 +1,4 @@
-//! `gfs page`: serves the web page until a stop signal.
+//! `gfs ui`: serves the web UI until a stop signal.
 //!
 //! May use: `access`, `attributes`, `cluster`, `locks`, `namespace`, `transfer`.
 
@@ -49,14 +49,14 @@ pub(crate) async fn run(session: &Session, args: &args::WebUi) -> Result<()> {
     }
     let (page, mut signal) = (Page::new(config), StopSignal::listen()?);
     if !session.json {
-        print_to_stderr("Open this link in a browser. It works once; Ctrl-C ends the page.");
+        print_to_stderr("Open this link in a browser. It works once; Ctrl-C ends the web UI.");
     }
     session.print(&json!({"page": page.link()}), || page.link())?;
     page.serve(listener, async move { signal.wait().await }.boxed()).await;
     Ok(())
 }
 
-/// The settings of a page without TLS that acts through this connection.
+/// The settings of a web UI without TLS that acts through this connection.
 pub(super) async fn local_config(fs: &Gfs, address: String) -> Result<Config> {
     let identity = fs.identity().await?;
     let is_wall =

@@ -1,4 +1,4 @@
-//! Runs the command lines of the page. They are parsed like typed ones, and go to the same functions as their commands,
+//! Runs the command lines of the web UI. They are parsed like typed ones, and go to the same functions as their commands,
 //! which then only print.
 
 use anyhow::{Result, bail};
@@ -87,7 +87,7 @@ impl Commands {
             (Command::Server(args::Server::Maintenance(args)), None) => {
                 chunkservers::begin_or_end_maintenance(fs, args).await?;
             }
-            _ => bail!("the page can't run `{line}`"),
+            _ => bail!("the web UI can't run `{line}`"),
         }
         Ok(Outcome::Done)
     }

@@ -24,7 +24,7 @@ const FILE_BYTES_MAX: u64 = 4096;
 /// Docker mounts secrets here, and MinIO looks here for a file whose name is relative.
 const SECRETS_DIRECTORY: &str = "/run/secrets";
 
-pub(super) const NO_CONSOLE: &str = "there is no console; `gfs page` shows the cluster in a browser";
+pub(super) const NO_CONSOLE: &str = "there is no console; `gfs ui` shows the cluster in a browser";
 /// What to do instead of the variables whose names begin like this. The first match counts.
 const ADVICE: [(&str, &str); 16] = [
     (

@@ -23,7 +23,7 @@ pub(super) enum FieldValue {
 }
 
 impl Fields {
-    /// Adds the trail of the operation for which this task works.
+    /// Adds the trace id of the operation for which this task works.
     pub(super) fn of(event: impl RecordFields) -> Self {
         let mut fields = Self::default();
         event.record(&mut fields);

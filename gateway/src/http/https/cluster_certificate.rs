@@ -1,4 +1,4 @@
-//! A certificate of the cluster's authority. Its key exists only in this process.
+//! A certificate of the cluster's CA. Its key exists only in this process.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 pub(super) struct ClusterCertificates {
     fs: Gfs,
     names: Vec<String>,
-    /// The certificate of the authority that has signed the present certificate.
+    /// The certificate of the CA that has signed the present certificate.
     ca: Vec<u8>,
     signed: Instant,
     failed: Option<Instant>,

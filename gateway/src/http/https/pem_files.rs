@@ -63,7 +63,7 @@ impl CertificateFiles {
         let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| {
             file_error(&self.key, "the key must be RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
         })?;
-        // Find the gateway's certificate by its key: some authorities put their own first in the chain.
+        // Find the gateway's certificate by its key: some CAs put their own first in the chain.
         let has_key = |one: &CertificateDer<'static>| {
             CertifiedKey::new(vec![one.clone()], key.clone()).keys_match().is_ok()
         };

@@ -14,7 +14,7 @@ fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----\n")
 }
 
-/// A certificate for `localhost`, with its key and its authority in PEM.
+/// A certificate for `localhost`, with its key and its CA in PEM.
 struct Issued {
     own: String,
     ca: String,

@@ -1,4 +1,4 @@
-//! Connects to a dev cluster, with the token of its administrator if it is closed.
+//! Connects to a dev cluster, with the token of its administrator if it is secured.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

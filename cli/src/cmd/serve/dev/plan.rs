@@ -119,7 +119,7 @@ impl ClusterPlan {
     fn check_compatible_with(&self, saved: &Self, dir: &Path) -> Result<()> {
         if self.closed && !saved.closed {
             return Err(usage_error(format!(
-                "the cluster in {} was made without --closed: use another --dir, or close it with `gfs access`",
+                "the cluster in {} was made without --secured: use another --dir, or secure it with `gfs access`",
                 dir.display()
             )));
         }

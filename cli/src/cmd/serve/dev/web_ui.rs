@@ -1,4 +1,4 @@
-//! The web page of a dev cluster. It runs in the process of `gfs dev`, so that its link passes through no log file.
+//! The web UI of a dev cluster. It runs in the process of `gfs dev`, so that its link passes through no log file.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::credentials;
 use crate::args;
 use crate::cmd::web_ui::local_config;
 
-/// How long the page's calls wait for the cluster, like those of a command.
+/// How long the web UI's calls wait for the cluster, like those of a command.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct RunningWebUi {
@@ -21,13 +21,13 @@ pub(super) struct RunningWebUi {
     _server: AbortOnDropHandle<()>,
 }
 
-/// Starts the page, except with `--page 0`. If the start fails, the cluster runs without it.
+/// Starts the web UI, except with `--ui 0`. If the start fails, the cluster runs without it.
 pub(super) async fn start_web_ui(flags: &args::Dev, masters: &[String]) -> Option<RunningWebUi> {
     if flags.page == Some(0) {
         return None;
     }
     let warn = |error: &anyhow::Error| {
-        tracing::warn!("the cluster runs without a page: {}", crate::exit::message_of(error))
+        tracing::warn!("the cluster runs without the web UI: {}", crate::exit::message_of(error))
     };
     try_start_web_ui(flags, masters).await.inspect_err(warn).ok()
 }

@@ -1,4 +1,4 @@
-//! `gfs single`: a closed cluster on one machine, for S3 (decision 0059). The master and the chunkserver are child
+//! `gfs single`: a secured cluster on one machine, for S3 (decision 0059). The master and the chunkserver are child
 //! processes, and the gateway runs in this one. `gfs health` checks it.
 //!
 //! May use: `gateway`.
