@@ -7,19 +7,28 @@ const net = require("node:net");
 const readline = require("node:readline");
 
 const { GFS_BIN, OUTPUT } = process.env;
-// Below the ports that the kernel hands out.
-const PORTS = { first: 21000, last: 29000, step: 20 };
+// Below the ports of the demo and the integration tests, and those that the kernel hands out.
+const PORTS = { first: 16000, last: 17000, step: 20 };
 
-async function isFree(port) {
+// A server on the port, or null if the port is in use.
+function listen(port) {
   const server = net.createServer().listen(port, "127.0.0.1");
-  const isListening = await once(server, "listening").then(() => true, () => false);
-  await new Promise((resolve) => server.close(resolve));
-  return isListening;
+  return once(server, "listening").then(() => server, () => null);
 }
 
-async function firstOfFreePorts() {
+async function isFree(port) {
+  const server = await listen(port);
+  if (server) await new Promise((resolve) => server.close(resolve));
+  return server !== null;
+}
+
+// Returns the first port of a free range. Its last port stays bound until this process ends, which keeps other runs away.
+async function reservePorts() {
   for (let first = PORTS.first; first < PORTS.last; first += PORTS.step) {
-    const ports = Array.from({ length: PORTS.step }, (_, index) => isFree(first + index));
+    const reservation = await listen(first + PORTS.step - 1);
+    if (!reservation) continue;
+    reservation.unref();
+    const ports = Array.from({ length: PORTS.step - 1 }, (_, index) => isFree(first + index));
     if ((await Promise.all(ports)).every(Boolean)) return first;
   }
   throw new Error("no ports are free");
@@ -35,7 +44,7 @@ class Cluster {
   static async with(flags, use) {
     const cluster = new Cluster();
     try {
-      const dev = ["dev", "--dir", cluster.directory, "--port", await firstOfFreePorts(), "--s3", 0, "--shadows", 0, ...flags];
+      const dev = ["dev", "--dir", cluster.directory, "--port", await reservePorts(), "--s3", 0, "--shadows", 0, ...flags];
       Object.assign(cluster, await cluster.start(dev));
       cluster.env.GFS_MASTERS = cluster.masters.join(",");
       if (flags.includes("--secured")) cluster.env.GFS_TOKEN_FILE = `${cluster.directory}/token`;

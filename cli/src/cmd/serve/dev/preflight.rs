@@ -40,7 +40,7 @@ fn advice_for_used_address(dir: &Path, plan: &ClusterPlan, address: &str) -> Str
         let masters = plan.master_addresses().join(",");
         return format!("the cluster in {shown} runs already; to use it: export GFS_MASTERS={masters}");
     }
-    let Some(port) = first_port_of_free_range(plan) else {
+    let Some(port) = first_port_of_free_range(plan, |address| TcpListener::bind(address).is_ok()) else {
         return "stop the program that uses it".into();
     };
     if ClusterPlan::is_saved(dir) {
@@ -60,11 +60,10 @@ fn has_process_at(dir: &Path, address: &str) -> bool {
     at_address.any(|process| Path::new("/proc").join(process.pid.to_string()).exists())
 }
 
-fn first_port_of_free_range(plan: &ClusterPlan) -> Option<u16> {
+fn first_port_of_free_range(plan: &ClusterPlan, is_free: impl Fn(&str) -> bool) -> Option<u16> {
     let free = |first: &u16| {
         let moved = ClusterPlan { port: *first, ..plan.clone() };
-        moved.validate().is_ok()
-            && moved.servers(Path::new("")).iter().all(|server| TcpListener::bind(&server.address).is_ok())
+        moved.validate().is_ok() && moved.servers(Path::new("")).iter().all(|server| is_free(&server.address))
     };
     (plan.port..=u16::MAX).step_by(PORT_STEP.into()).skip(1).find(free)
 }
@@ -108,9 +107,12 @@ mod tests {
         let refuse =
             || ensure_ports_are_free(dir.path(), &plan, &plan.servers(dir.path())).unwrap_err().to_string();
         let error = refuse();
-        if let Some(free) = first_port_of_free_range(&plan) {
-            assert!(free > port && error.ends_with(&format!("--port {free}")), "{error}");
-        }
+        let named: u16 = error.rsplit_once("--port ").unwrap().1.parse().unwrap();
+        assert!(named > port && (named - port).is_multiple_of(PORT_STEP), "{error}");
+        // Other programs take and release real ports at any time, so the choice is checked with made-up ones.
+        let low = ClusterPlan { port: 7000, ..plan.clone() };
+        assert_eq!(first_port_of_free_range(&low, |_| true), Some(7100));
+        assert_eq!(first_port_of_free_range(&low, |address| !address.ends_with(":7100")), Some(7200));
         // A saved cluster can't change its ports.
         plan.save(dir.path()).unwrap();
         assert!(refuse().contains("stop the program"), "{}", refuse());
