@@ -5,7 +5,8 @@ use clap::{Args, Subcommand};
 use crate::args::ClientSettings;
 
 pub(super) const VOLUME_HELP: &str = "\
-A metadata volume is a directory with a group of masters of its own (namespace federation). `gfs master create --volume PATH` makes one. A volume and the \
+A metadata volume is a directory with a group of masters of its own (namespace federation). \
+`gfs master create --volume PATH` makes one. A volume and the \
 directories above it can't be moved, removed or copied as a whole; `gfs volume remove` removes an empty volume.";
 
 #[derive(Subcommand, Debug)]

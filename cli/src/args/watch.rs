@@ -8,7 +8,8 @@ use crate::args::ClientSettings;
 use crate::values::units::{parse_duration, parse_number, parse_timeout};
 
 const TOP_HELP: &str = "\
-Shows the failing health checks, the throughput and the servers, those with a fault first. It goes on while there is no leader. q or Ctrl-C \
+Shows the failing health checks, the throughput and the servers, those with a fault first. \
+It goes on while there is no leader. q or Ctrl-C \
 ends it. Without a terminal, or with --json, it prints one overview after the other.
 
 Examples:
@@ -40,7 +41,7 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 
 const NOTIFY_HELP: &str = "\
 Runs until it is stopped, and reports each health check that fails, changes its color or recovers; at its start, those that are \
-there. It also reports when no leader answers, so run it on a machine without a master. The token of a monitor is enough.
+failing. It also reports when no leader answers, so run it on a machine without a master. The token of a monitor is enough.
 
 A report is one object of JSON. Its field `text` is what Slack and Mattermost show. A command gets the JSON on its standard \
 input, and the variables GFS_TEXT, GFS_HEADLINE and GFS_COLOR. A report that fails is repeated. Without --url and --run, \

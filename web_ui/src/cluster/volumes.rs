@@ -24,7 +24,7 @@ pub(super) fn own_span(overview: &ClusterOverview) -> Markup {
     html! {
         @if let Some(volume) = own_volume(overview) {
             p #own-volume .note.accent { span {
-                "This master serves only the volume " strong { (name(&volume.path)) } ". The files, masters and health checks here are those of that volume. "
+                "This master serves only the metadata volume " strong { (name(&volume.path)) } ". The files, masters and health checks here are those of that volume. "
                 code { "gfs ui" } " and the masters of the root group show the whole cluster."
             } }
         }
@@ -37,7 +37,7 @@ pub(super) fn show(overview: &ClusterOverview) -> Markup {
     html! {
         @if !volumes.is_empty() {
             section #volumes {
-                header.section { h2 { "Volumes" } }
+                header.section { h2 { "Metadata volumes" } }
                 div.card { table {
                     thead { tr {
                         th.grow { "Volume" } th { "State" } th.wide { "Masters" } th.number.wide { "Files" }

@@ -77,9 +77,9 @@ impl Frame<'_> {
     fn who(&self) -> Markup {
         let (icon, title, text) = match self.viewer {
             Viewer::Visitor => {
-                (Icon::Overview, html! { "Only to look" }, html! { code { "gfs ui" } " also manages" })
+                (Icon::Overview, html! { "Read-only" }, html! { code { "gfs ui" } " also manages" })
             }
-            Viewer::Wall => (Icon::Overview, html! { "Wall screen" }, html! { "only to look" }),
+            Viewer::Wall => (Icon::Overview, html! { "Wall screen" }, html! { "read-only" }),
             Viewer::Client(identity) => match &identity.user {
                 Some(user) => (
                     Icon::User,

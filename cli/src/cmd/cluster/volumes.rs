@@ -44,7 +44,7 @@ pub(crate) fn first_silence(details: &ClusterDetails) -> Option<Cause> {
     details.volumes.iter().find_map(|volume| volume.details.as_ref().err().cloned())
 }
 
-/// Adds a failing health check for each volume that this command could not reach, if the root group has none. It notices a silence
+/// Adds a failing check for each volume that this command could not reach, if the root group has none. It notices a silence
 /// only after some seconds, and may reach masters that this machine can't.
 pub(crate) fn add_unreached_volumes(overview: &mut ClusterOverview, details: &ClusterDetails) {
     for volume in details.volumes.iter().filter(|volume| volume.details.is_err()) {

@@ -24,7 +24,8 @@ impl LastingChanges {
         &self.reported
     }
 
-    /// Takes the failing checks of this moment. Returns those to report, and counts them as reported. One that has ended is green.
+    /// Takes the failing checks of this moment. Returns those to report, and counts them as reported.
+    /// One that has recovered is green.
     pub(super) fn update(&mut self, findings: &[Finding], now: Moment) -> Vec<Finding> {
         let present = with_unjudged(&self.reported, findings);
         let changes = FindingChange::between(&self.reported, &present, UnixMs::default());

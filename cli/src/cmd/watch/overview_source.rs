@@ -25,7 +25,7 @@ impl OverviewSource {
         Self { settings, fs: None, has_answered: false, cluster: String::new() }
     }
 
-    /// Fails only at the first call, for a mistake of the user. Later errors are failing health checks: nobody reads the terminal of a
+    /// Fails only at the first call, for a mistake of the user. Later errors fail a health check: nobody reads the terminal of a
     /// notifier whose token was removed.
     pub(super) async fn next(&mut self) -> Result<ClusterOverview> {
         let is_first = !std::mem::replace(&mut self.has_answered, true);

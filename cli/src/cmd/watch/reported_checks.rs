@@ -1,4 +1,5 @@
-//! The file in which `gfs notify` keeps the health checks that its receiver knows, so that it reports their recovery after a restart.
+//! The file in which `gfs notify` keeps the health checks that its receiver knows, so that it reports
+//! their recovery after a restart.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
