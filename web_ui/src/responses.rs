@@ -55,7 +55,7 @@ pub(crate) fn header_of<'a>(request: &'a Parts, name: &str) -> &'a str {
 }
 
 /// The `host:port` that the browser has asked for.
-pub(crate) fn ca_of(request: &Parts) -> &str {
+pub(crate) fn host_and_port_of(request: &Parts) -> &str {
     request
         .uri
         .authority()
@@ -71,7 +71,7 @@ fn without_port(authority: &str) -> &str {
 /// Whether the browser has asked for an IP address, `localhost`, or the host of `own`. A foreign website can point its
 /// own name at this machine, and would then count as the same origin (DNS rebinding).
 pub(crate) fn is_own_host(request: &Parts, own: &str) -> bool {
-    let host = without_port(ca_of(request));
+    let host = without_port(host_and_port_of(request));
     host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().is_ok()
         || ["localhost", without_port(own)]
             .iter()

@@ -50,5 +50,5 @@ pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, 
         },
     };
     Frame { viewer, screen, overview: overview.as_ref().ok() }
-        .around(html! { @if let Ok(overview) = &overview { (volumes::own_span(overview)) } (content) })
+        .around(html! { @if let Ok(overview) = &overview { (volumes::own_note(overview)) } (content) })
 }

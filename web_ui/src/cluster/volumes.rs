@@ -20,7 +20,7 @@ pub(super) fn listed(overview: &ClusterOverview) -> &[VolumeOverview] {
     if own_volume(overview).is_some() { &[] } else { &overview.volumes }
 }
 
-pub(super) fn own_span(overview: &ClusterOverview) -> Markup {
+pub(super) fn own_note(overview: &ClusterOverview) -> Markup {
     html! {
         @if let Some(volume) = own_volume(overview) {
             p #own-volume .note.accent { span {

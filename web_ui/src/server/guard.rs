@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 
 use crate::address::Fields;
-use crate::responses::{self, ca_of, header_of};
+use crate::responses::{self, header_of, host_and_port_of};
 
 const COOKIE: &str = "gfs-page";
 /// A wall screen outlives restarts of its browser. The cookie is worthless once the process has ended.
@@ -89,7 +89,8 @@ impl Guard {
         if !has_cookie {
             return Err(refuse("This browser is not let in. Run `gfs ui` for a new link."));
         }
-        let is_own_form = header_of(request, "origin") == format!("{}://{}", self.scheme(), ca_of(request));
+        let is_own_form =
+            header_of(request, "origin") == format!("{}://{}", self.scheme(), host_and_port_of(request));
         // Other ports of this host count as the same site, so their requests have the cookie.
         let is_from_elsewhere = matches!(header_of(request, "sec-fetch-site"), "same-site" | "cross-site");
         if is_from_elsewhere || (request.method != Method::GET && !is_own_form) {

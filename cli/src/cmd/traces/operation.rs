@@ -55,14 +55,14 @@ pub(super) struct Operation {
 impl Operation {
     /// Sorts spans by their traces. The slowest operation comes first.
     pub(super) fn all_of(spans: Vec<TrailNote>) -> Vec<Self> {
-        let mut trace_ids: BTreeMap<u64, Vec<TrailNote>> = BTreeMap::new();
-        spans.into_iter().for_each(|span| trace_ids.entry(span.trail).or_default().push(span));
+        let mut traces: BTreeMap<u64, Vec<TrailNote>> = BTreeMap::new();
+        spans.into_iter().for_each(|span| traces.entry(span.trail).or_default().push(span));
         let operation = |(trace_id, spans): (u64, Vec<TrailNote>)| {
             let main =
                 spans.iter().max_by_key(|span| (span.is_operation, span.is_fault, span.took_us))?.clone();
             Some(Self { trace_id: TrailId::from_raw(trace_id)?, main, spans })
         };
-        let mut all: Vec<Self> = trace_ids.into_iter().filter_map(operation).collect();
+        let mut all: Vec<Self> = traces.into_iter().filter_map(operation).collect();
         all.sort_by_key(|operation| Reverse(operation.main.slowness_us()));
         all
     }
