@@ -1,0 +1,32 @@
+//! The types that all crates of gfs share: ids, paths, sizes, time, errors, credentials, data frames and protobuf
+//! messages. Nothing here opens a connection or a file.
+
+pub mod access;
+pub mod error;
+pub mod id;
+pub mod locks;
+pub mod overview;
+pub mod path;
+pub mod pattern;
+mod units;
+pub mod versions;
+pub mod volume;
+mod wire;
+
+pub use error::{Error, Result, Retry};
+pub use units::{limits, size, text, time};
+pub use wire::{frame, method, schema};
+
+/// The generated messages and services of `proto/proto/*.proto`.
+#[allow(
+    unreachable_pub,
+    unused_qualifications,
+    clippy::all,
+    clippy::pedantic,
+    clippy::restriction,
+    clippy::nursery,
+    reason = "generated code"
+)]
+pub mod pb {
+    tonic::include_proto!("gfs.v1");
+}

@@ -1,0 +1,9 @@
+//! What travels between processes: data frames, and the lists of all calls and their messages.
+//!
+//! May use: `error`, `id`, `units`.
+
+mod buffer;
+pub mod frame;
+pub mod method;
+mod note;
+pub mod schema;
