@@ -129,7 +129,7 @@ fn shape_of(kind: &str, type_name: &str) -> Option<String> {
         "TYPE_ENUM" => return Some(format!("Shape::Enum({:?})", short_name(type_name))),
         "TYPE_UINT32" | "TYPE_UINT64" => "Unsigned",
         "TYPE_SINT32" | "TYPE_SINT64" => "Signed",
-        "TYPE_FIXED64" => "Trail",
+        "TYPE_FIXED64" => "TraceId",
         "TYPE_BOOL" => "Switch",
         "TYPE_STRING" => "Text",
         "TYPE_BYTES" => "Bytes",

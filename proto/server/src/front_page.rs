@@ -14,7 +14,7 @@ use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
 /// The paths that a renderer answers.
 pub const PATHS: [&str; 5] = ["/", "/servers", "/page.css", "/page.js", "/icon.svg"];
 
-const NO_PAGE: &str = "This is a server of gfs. To see its cluster in a browser, run `gfs page`.\n";
+const NO_WEB_UI: &str = "This is a server of gfs. To see its cluster in a browser, run `gfs ui`.\n";
 
 /// A cluster, as everybody may see it who is let in. It has no names of files or users.
 pub trait Viewed: Send + Sync {
@@ -28,7 +28,7 @@ pub trait Viewed: Send + Sync {
 pub struct FrontPage {
     /// The `host:port` that the master advertises.
     pub address: String,
-    /// `None` unless the cluster is open: a browser has no token.
+    /// `None` unless the cluster is unsecured: a browser has no token.
     pub cluster: Option<Arc<dyn Viewed>>,
 }
 
@@ -43,6 +43,6 @@ pub fn set_renderer(render: Renderer) {
 pub(crate) async fn answer(page: Option<FrontPage>, request: Parts) -> axum::response::Response {
     match page.zip(RENDERER.get()) {
         Some((page, render)) => render(page, request).await.into_response(),
-        None => (StatusCode::NOT_FOUND, NO_PAGE).into_response(),
+        None => (StatusCode::NOT_FOUND, NO_WEB_UI).into_response(),
     }
 }

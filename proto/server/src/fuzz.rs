@@ -12,8 +12,10 @@ use gfs_fuzz::{Dice, Target};
 use gfs_transport::Environment;
 use gfs_transport::link::{Links, Peer};
 use gfs_transport::net::{Connection, Listener, Net, Stream};
-use gfs_types::access::pass::{Challenge, PassChecker, PassIssuer, Passes, Right, Terms};
-use gfs_types::access::server_pass_key;
+use gfs_types::access::chunk_token::{
+    Challenge, ChunkTokenChecker, ChunkTokenIssuer, ChunkTokens, Right, Terms,
+};
+use gfs_types::access::server_chunk_token_key;
 use gfs_types::error::Error;
 use gfs_types::frame::{self, Frame, HEAD_BYTES, Head, Kind, META_BYTES_MAX};
 use gfs_types::id::{ChunkHandle, ChunkVersion, ClusterId, ServerId, Uuid};
@@ -147,12 +149,12 @@ pub fn link(data: &[u8]) {
     });
 }
 
-/// Fuzz target for passes: a frame is admitted only with the unchanged bytes of a pass for its chunk, however many
-/// frames the connection has checked before.
+/// Fuzz target for chunk access tokens: a frame is admitted only with the unchanged bytes of a chunk access token
+/// for its chunk, however many frames the connection has checked before.
 pub fn passes(data: &[u8]) {
     let mut dice = Dice::new(data);
     let (root, server, challenge) = ([1; 32], ServerId::from_raw(1), Challenge([2; 16]));
-    let key = server_pass_key(&root, server);
+    let key = server_chunk_token_key(&root, server);
     let terms = Terms {
         epoch: dice.below(3),
         handle: ChunkHandle::from_raw(dice.below(2)),
@@ -160,17 +162,19 @@ pub fn passes(data: &[u8]) {
         right: Right::ALL[dice.index(Right::ALL.len())],
     };
     let replica = pb::Replica { server: server.raw(), ..Default::default() };
-    let passes = Passes::from(PassIssuer::new(&root).issue(terms, &[replica], pb::Transport::Tls));
-    let Some(pass) = passes.for_server(server) else { return };
+    let passes = ChunkTokens::from(ChunkTokenIssuer::new(&root).issue(terms, &[replica], pb::Transport::Tls));
+    let Some(chunk_token) = passes.for_server(server) else { return };
     let shown_in = |frame: &Frame| frame.meta::<pb::PassMeta>().ok();
-    let genuine =
-        shown_in(&Frame { meta: pass.add_to(&[], challenge), ..Frame::new(Head::new(Kind::Read, 0), &()) });
-    let mut checker = PassChecker::new(challenge);
+    let genuine = shown_in(&Frame {
+        meta: chunk_token.add_to(&[], challenge),
+        ..Frame::new(Head::new(Kind::Read, 0), &())
+    });
+    let mut checker = ChunkTokenChecker::new(challenge);
     while !dice.is_empty() {
         let mut head = Head::new(Kind::ALL[dice.index(Kind::ALL.len())], 0)
             .of_chunk(ChunkHandle::from_raw(dice.below(2)), ChunkVersion::from_raw(dice.below(2)));
         head.length = dice.small_number();
-        let mut meta = pass.add_to(if dice.coin() { dice.bytes(80) } else { &[] }, challenge).to_vec();
+        let mut meta = chunk_token.add_to(if dice.coin() { dice.bytes(80) } else { &[] }, challenge).to_vec();
         if dice.coin() {
             let at = dice.index(meta.len());
             meta[at] ^= dice.byte();
@@ -179,7 +183,7 @@ pub fn passes(data: &[u8]) {
         let frame = Frame { head, meta: meta.into(), crcs: Vec::new() };
         let oldest_epoch = dice.below(3);
         let is_admitted = checker.admits(&frame, &key, oldest_epoch);
-        assert_eq!(is_admitted, PassChecker::new(challenge).admits(&frame, &key, oldest_epoch));
+        assert_eq!(is_admitted, ChunkTokenChecker::new(challenge).admits(&frame, &key, oldest_epoch));
         if is_admitted {
             assert!(
                 shown_in(&frame) == genuine

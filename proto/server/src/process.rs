@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use crate::monitor::{Monitored, render_metrics};
 
 /// How long a report waits for gauges and readiness, which may need a disk that hangs.
-const MEASURE_PATIENCE: Duration = Duration::from_millis(700);
+const MEASURE_TIMEOUT: Duration = Duration::from_millis(700);
 /// A changed filter returns after at most this long, so that a forgotten one does not fill a disk.
 pub const LOG_CHANGE_MAX: Duration = Duration::from_secs(24 * 3600);
 const FILTER_BYTES_MAX: usize = 1024;
@@ -131,7 +131,7 @@ pub async fn answer_question(
             server.update_gauges().await;
             server.check_ready().await.err()
         });
-        report.not_ready = match tokio::time::timeout(MEASURE_PATIENCE, measured).await {
+        report.not_ready = match tokio::time::timeout(MEASURE_TIMEOUT, measured).await {
             Ok(Ok(why)) => why.unwrap_or_default(),
             Ok(Err(_)) | Err(_) => "it could not measure its state in time".to_owned(),
         };

@@ -24,7 +24,7 @@ use crate::Environment;
 use crate::fault;
 use crate::net::{self, Net};
 use crate::retry::Backoff;
-use crate::trail::{Callee, Notebook, TrailedChannel};
+use crate::trace::{Callee, SpanStore, TracedChannel};
 
 pub use master::{
     Access, CLUSTER_KEY, Claims, Drafts, ExpectedCluster, Files, Master, Masters, REV_KEY, Servers,
@@ -37,7 +37,7 @@ const LOG_TARGET: &str = "gfs_proto::leader";
 /// gives up earlier, so that it can say why.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a master holds the question for the next leader while it knows none.
-pub const NEXT_LEADER_PATIENCE: Duration = Duration::from_millis(500);
+pub const NEXT_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// After this long without an answer, other masters are asked whether the leader has changed.
 const DOUBT_AFTER: Duration = Duration::from_millis(250);
 /// How long one master may take to answer a lookup that any master can answer.
@@ -49,9 +49,9 @@ const SILENT_PAUSE: Duration = Duration::from_secs(1);
 const BUSY_MAX: u32 = 4;
 /// How long a call is retried after "the masters' disks are full". That answer may be wrong for a moment after an
 /// election, when the new leader knows only about its own disk.
-const FULL_PATIENCE: Duration = Duration::from_secs(1);
+const FULL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to retry while only a minority of masters refuse our credentials: they may be of another cluster.
-const LOGIN_PATIENCE: Duration = Duration::from_secs(3);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of masters that are remembered.
 const MASTERS_MAX: usize = 64;
 
@@ -67,7 +67,7 @@ pub struct MasterChannel {
 
 /// Behind a lock, because every call may update these fields. The lock is never held across an await.
 struct KnownMasters {
-    notebook: Arc<Notebook>,
+    span_store: Arc<SpanStore>,
     expected_cluster: ExpectedCluster,
     /// All known masters by address. The masters given at the start come first; there is at least one.
     masters: Vec<(String, Master)>,
@@ -96,24 +96,28 @@ impl std::fmt::Debug for MasterChannel {
 impl MasterChannel {
     /// A channel to these masters, not connected yet. Fails if the list is empty or an address is no `host:port`.
     pub fn new(environment: &Environment, masters: &[String]) -> Result<Self> {
-        Self::with_notebook(environment, masters, Notebook::new(environment))
+        Self::with_span_store(environment, masters, SpanStore::new(environment))
     }
 
-    /// A channel to the masters of a volume, bound to its cluster id. Its notes go where those of this channel go.
+    /// A channel to the masters of a volume, bound to its cluster id. Its spans go where those of this channel go.
     pub fn to_volume(&self, volume: &Volume) -> Result<Self> {
-        let channel = Self::with_notebook(&self.environment, &volume.masters, self.notebook())?;
+        let channel = Self::with_span_store(&self.environment, &volume.masters, self.notebook())?;
         channel.bind_to_cluster(volume.cluster)?;
         channel.remember_members(&volume.masters);
         Ok(channel)
     }
 
-    fn with_notebook(environment: &Environment, masters: &[String], notebook: Arc<Notebook>) -> Result<Self> {
+    fn with_span_store(
+        environment: &Environment,
+        masters: &[String],
+        span_store: Arc<SpanStore>,
+    ) -> Result<Self> {
         if masters.is_empty() {
             return Err(Error::bad_argument("no master is given (--masters HOST:PORT,.. or GFS_MASTERS)"));
         }
         let expected_cluster = ExpectedCluster::default();
         let mut shared = KnownMasters {
-            notebook,
+            span_store,
             expected_cluster: expected_cluster.clone(),
             masters: Vec::new(),
             initial_count: 0,
@@ -156,9 +160,9 @@ impl MasterChannel {
         self.expected_cluster.set_known_volumes(serial);
     }
 
-    /// Where the operations that use this channel leave their notes.
-    pub fn notebook(&self) -> Arc<Notebook> {
-        self.shared.lock().notebook.clone()
+    /// Where the operations that use this channel leave their spans.
+    pub fn notebook(&self) -> Arc<SpanStore> {
+        self.shared.lock().span_store.clone()
     }
 
     /// The known masters: the leader first, then the last known members.
@@ -185,16 +189,16 @@ impl MasterChannel {
         }
     }
 
-    /// Calls the leader until it answers, with the timeout `patience`. If a snapshot blocks the call, the timeout
+    /// Calls the leader until it answers, for at most `timeout`. If a snapshot blocks the call, the timeout
     /// restarts whenever the snapshot advances. `call` must be safe to repeat: a mutation has its request id.
     ///
     /// # Errors
     /// The first error that a repeat can't change, [`Error::MastersFull`], or [`Error::DeadlineExceeded`].
-    pub async fn call<T, F>(&self, patience: Duration, mut call: impl FnMut(Master) -> F) -> Result<T>
+    pub async fn call<T, F>(&self, timeout: Duration, mut call: impl FnMut(Master) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>> + Send,
     {
-        let mut backoff = Backoff::new(&self.environment, patience);
+        let mut backoff = Backoff::new(&self.environment, timeout);
         // Try each master once without a pause: a dead or deposed leader then costs no extra time.
         let mut tries_without_pause = 0;
         let mut last = None;
@@ -256,7 +260,7 @@ impl MasterChannel {
             match error.retry() {
                 Retry::Later if matches!(error, Error::MastersFull { .. }) => {
                     let now = self.environment.clock.moment();
-                    if now.since(*full_since.get_or_insert(now)) >= FULL_PATIENCE.min(patience / 2) {
+                    if now.since(*full_since.get_or_insert(now)) >= FULL_TIMEOUT.min(timeout / 2) {
                         return Err(error);
                     }
                 }
@@ -267,7 +271,7 @@ impl MasterChannel {
                     let now = self.environment.clock.moment();
                     refused_login.insert(address.clone());
                     if 2 * refused_login.len() > self.shared.lock().masters.len()
-                        || now.since(*refused_since.get_or_insert(now)) >= LOGIN_PATIENCE.min(patience / 2)
+                        || now.since(*refused_since.get_or_insert(now)) >= LOGIN_TIMEOUT.min(timeout / 2)
                     {
                         if !self.environment.net.log_in_again().await {
                             return Err(error);
@@ -320,7 +324,7 @@ impl MasterChannel {
     /// then the leader. At least half of the time is kept for the leader. `call` must change nothing.
     pub async fn ask_any_then_leader<T, F>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         mut call: impl FnMut(Master) -> F,
     ) -> Result<T>
     where
@@ -330,7 +334,7 @@ impl MasterChannel {
         let waited = || self.environment.clock.moment().since(started);
         let known = self.shared.lock().masters.len();
         for _ in 0..known {
-            let left = (patience / 2).saturating_sub(waited());
+            let left = (timeout / 2).saturating_sub(waited());
             if left.is_zero() {
                 break;
             }
@@ -354,7 +358,7 @@ impl MasterChannel {
                 Err(_) => tracing::debug!(target: LOG_TARGET, %address, "no answer, asking another master"),
             }
         }
-        self.call(patience.saturating_sub(waited()), call).await
+        self.call(timeout.saturating_sub(waited()), call).await
     }
 
     /// Asks all masters and shadows of the last membership list, each once and at the same time. Returns
@@ -495,7 +499,7 @@ impl KnownMasters {
         }
         let channel = net::channel(net.clone(), address, REQUEST_TIMEOUT)?;
         let channel =
-            TrailedChannel::new(channel, Callee::Master(address.into()), Some(self.notebook.clone()));
+            TracedChannel::new(channel, Callee::Master(address.into()), Some(self.span_store.clone()));
         self.masters.push((address.to_owned(), Master::for_cluster(channel, self.expected_cluster.clone())));
         Ok(())
     }

@@ -11,7 +11,7 @@ pub mod outcome;
 pub mod retry;
 mod system;
 pub mod tls;
-pub mod trail;
+pub mod trace;
 
 /// Makes an `async fn` return its future in a box, so that its body is compiled once, in its own crate. The body of a plain
 /// `async fn` is compiled again in every crate that awaits it, with that crate's level of optimisation. Functions that send a

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_types::access::pass::{Pass, Passes};
+use gfs_types::access::chunk_token::{ChunkToken, ChunkTokens};
 use gfs_types::error::{Error, Result};
 use gfs_types::frame::{Frame, Kind};
 use gfs_types::id::{ClusterId, ServerId};
@@ -27,7 +27,7 @@ use gfs_types::time::Moment;
 use parking_lot::Mutex;
 
 use crate::Environment;
-use crate::trail::{Callee, Notebook, OutgoingCall};
+use crate::trace::{Callee, OutgoingCall, SpanStore};
 
 pub use calls::{Mutation, Range, ReadOptions, ReadReply, Source};
 pub use connection::{CALLS_MAX, SIGN_OF_LIFE_PERIOD};
@@ -83,8 +83,8 @@ impl std::fmt::Display for Peer {
 #[derive(Clone)]
 pub struct Links {
     shared: Arc<Shared>,
-    /// The passes that are sent with calls: see [`Links::showing`].
-    passes: Passes,
+    /// The chunk access tokens that are sent with calls: see [`Links::showing`].
+    chunk_tokens: ChunkTokens,
 }
 
 struct Shared {
@@ -93,12 +93,13 @@ struct Shared {
     identity: Mutex<Option<Identity>>,
     /// Every call finds or adds its peer here. The lock is never held across an await.
     peers: Mutex<BTreeMap<Route, Peers>>,
-    notebook: OnceLock<Arc<Notebook>>,
+    span_store: OnceLock<Arc<SpanStore>>,
 }
 
 type Peers = BTreeMap<Peer, Arc<PeerLinks>>;
 
-/// Whether to connect with or without TLS, as a pass says. `None` (no pass): the [`crate::net::Net`] decides.
+/// Whether to connect with or without TLS, as a chunk access token says. `None` (no chunk access token): the
+/// [`crate::net::Net`] decides.
 type Route = Option<pb::Transport>;
 
 #[derive(Clone, Copy)]
@@ -140,26 +141,26 @@ impl Links {
             environment,
             identity: Mutex::default(),
             peers: Mutex::default(),
-            notebook: OnceLock::new(),
+            span_store: OnceLock::new(),
         };
-        Self { shared: Arc::new(shared), passes: Passes::default() }
+        Self { shared: Arc::new(shared), chunk_tokens: ChunkTokens::default() }
     }
 
-    /// The same links, for calls about one chunk: each call carries the pass for its server, if there is one.
-    pub fn showing(&self, passes: &Passes) -> Self {
-        Self { shared: self.shared.clone(), passes: passes.clone() }
+    /// The same links, for calls about one chunk: each call carries the chunk access token for its server, if there is one.
+    pub fn showing(&self, chunk_tokens: &ChunkTokens) -> Self {
+        Self { shared: self.shared.clone(), chunk_tokens: chunk_tokens.clone() }
     }
 
-    /// Sets where the operations that use these links leave their notes.
-    pub fn set_notebook(&self, notebook: Arc<Notebook>) {
-        self.shared.notebook.get_or_init(|| notebook);
+    /// Sets where the operations that use these links leave their spans.
+    pub fn set_notebook(&self, span_store: Arc<SpanStore>) {
+        self.shared.span_store.get_or_init(|| span_store);
     }
-    pub fn notebook(&self) -> Option<&Arc<Notebook>> {
-        self.shared.notebook.get()
+    pub fn notebook(&self) -> Option<&Arc<SpanStore>> {
+        self.shared.span_store.get()
     }
 
     fn route_to(&self, peer: &Peer) -> Route {
-        self.passes.for_server(peer.server).map(Pass::transport)
+        self.chunk_tokens.for_server(peer.server).map(ChunkToken::transport)
     }
 
     /// Sets our identity, which new connections send in their greeting: the cluster, and our server id
@@ -238,26 +239,26 @@ impl Links {
         mut body: impl FnMut() -> Body,
     ) -> Result<(Call, Duration)> {
         let started = self.shared.environment.clock.moment();
-        let patience = timeout_of(frame);
+        let timeout = timeout_of(frame);
         let mut is_linked = false;
         let sent = async {
             loop {
                 is_linked = false;
                 let link = self.pick_or_open_link(peer, frame).await?;
                 is_linked = true;
-                match link.send(frame, self.passes.for_server(peer.server), body()).await {
+                match link.send(frame, self.chunk_tokens.for_server(peer.server), body()).await {
                     Ok(call) => return Ok(call),
                     Err(SendError::Closed) => {}
                     Err(SendError::Refused(error)) => return Err(error),
                 }
             }
         };
-        let sent = tokio::time::timeout(patience, sent).await;
+        let sent = tokio::time::timeout(timeout, sent).await;
         let call = sent.map_err(|_| match is_linked {
             true => Error::Busy { what: format!("the link to {peer}") },
             false => Error::unavailable(format!("can't connect to {peer}")),
         })??;
-        Ok((call, patience.saturating_sub(self.shared.environment.clock.moment().since(started))))
+        Ok((call, timeout.saturating_sub(self.shared.environment.clock.moment().since(started))))
     }
 
     /// An open connection for this frame.

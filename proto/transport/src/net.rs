@@ -23,7 +23,7 @@ use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOw
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::page_cache::is_probably_cached;
-use crate::trail::{self, Place};
+use crate::trace::{self, Place};
 
 const LOG_TARGET: &str = "gfs_proto::net";
 
@@ -304,7 +304,7 @@ async fn send_file_tcp(tcp: &TcpStream, file: BorrowedFd<'_>, offset: u64, lengt
         let piece = usize::try_from((end - at).min(1 << 20)).unwrap_or(1 << 20);
         let sent = tcp.try_io(tokio::io::Interest::WRITABLE, || {
             let mut from = at;
-            let _waiting = trail::waiting(Place::Disk);
+            let _waiting = trace::waiting(Place::Disk);
             let send = || rustix::fs::sendfile(tcp, file, Some(&mut from), piece);
             blocking_unless_cached(file, at..at + piece as u64, send).map_err(io::Error::from)
         });
@@ -330,7 +330,7 @@ async fn send_file_copying(
     let end = offset + length;
     while at < end {
         let piece = usize::try_from((end - at).min(COPY_BYTES as u64)).unwrap_or(COPY_BYTES);
-        let waiting = trail::waiting(Place::Disk);
+        let waiting = trace::waiting(Place::Disk);
         let read = || rustix::io::pread(file, &mut buffer[..piece], at);
         let count = blocking_unless_cached(file, at..at + piece as u64, read)?;
         drop(waiting);

@@ -7,10 +7,10 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::Either;
 use gfs_types::error::Error;
-use gfs_types::id::TrailId;
+use gfs_types::id::TraceId;
 use parking_lot::Mutex;
 
-use crate::trail::{self, Timing};
+use crate::trace::{self, Timing};
 
 tokio::task_local! {
     static WATCH: Watch;
@@ -38,13 +38,14 @@ impl Watch {
     /// Runs a call under this watch. A nested call with its own watch reports only to that one.
     pub async fn observe<F: Future>(&self, call: F) -> F::Output {
         let own = || self.0.timing.get_or_init(|| Timing::of_operation("SDK call")).clone();
-        let timing = trail::with_timing(Timing::clone).unwrap_or_else(own);
+        let timing = trace::with_timing(Timing::clone).unwrap_or_else(own);
         timing.scope(WATCH.scope(self.clone(), call)).await
     }
-    /// Notes that the call has failed, and returns its trail. Whoever has begun a larger operation decides whether that fails.
-    pub fn fail(&self, error: &Error) -> Option<TrailId> {
+    /// Notes that the call has failed, and returns its trace id. Whoever has begun a larger operation decides
+    /// whether that fails.
+    pub fn fail(&self, error: &Error) -> Option<TraceId> {
         let own = self.0.timing.get().inspect(|timing| timing.fail(error.into()));
-        trail::current().or_else(|| own?.trail())
+        trace::current().or_else(|| own?.trail())
     }
     /// Whether the call may have happened, at least in part, although it failed.
     pub fn in_doubt(&self) -> bool {
@@ -80,9 +81,9 @@ pub async fn ignore_doubt<F: Future>(step: F) -> F::Output {
     output
 }
 
-/// Makes a task that will be spawned report to the watch of the current call, and keep its trail.
+/// Makes a task that will be spawned report to the watch of the current call, and keep its trace.
 pub fn inherit_watch<F: Future>(task: F) -> impl Future<Output = F::Output> {
-    let task = trail::inherit(task);
+    let task = trace::inherit(task);
     match WATCH.try_with(Watch::clone) {
         Ok(watch) => Either::Left(WATCH.scope(watch, task)),
         Err(_) => Either::Right(task),

@@ -7,7 +7,7 @@ use gfs_types::time::Moment;
 
 use crate::Environment;
 use crate::outcome;
-use crate::trail::{self, Place};
+use crate::trace::{self, Place};
 
 /// Longest pause between two attempts. It is short, so that a new leader is found soon after its election
 /// (promise P10).
@@ -20,18 +20,18 @@ pub struct Backoff {
     started: Moment,
     /// Time that the caller had waited before the start.
     waited: Duration,
-    patience: Duration,
+    timeout: Duration,
     pause: Duration,
 }
 
 impl Backoff {
-    /// Starts now and gives up after `patience`.
-    pub fn new(environment: &Environment, patience: Duration) -> Self {
+    /// Starts now and gives up after `timeout`.
+    pub fn new(environment: &Environment, timeout: Duration) -> Self {
         Self {
             environment: environment.clone(),
             started: environment.clock.moment(),
             waited: Duration::ZERO,
-            patience,
+            timeout,
             pause: RETRY_PAUSE_MIN,
         }
     }
@@ -44,7 +44,7 @@ impl Backoff {
 
     /// Time left before giving up.
     pub fn remaining(&self) -> Duration {
-        self.patience.saturating_sub(self.elapsed())
+        self.timeout.saturating_sub(self.elapsed())
     }
     fn elapsed(&self) -> Duration {
         self.waited + self.environment.clock.moment().since(self.started)
@@ -52,7 +52,7 @@ impl Backoff {
 
     /// Extends the deadline by a time in which the call made progress.
     pub fn extend_deadline(&mut self, time: Duration) {
-        self.patience = self.patience.saturating_add(time);
+        self.timeout = self.timeout.saturating_add(time);
     }
 
     /// Starts the time limit again, because the call makes progress.
@@ -68,7 +68,7 @@ impl Backoff {
         if pause >= self.remaining() {
             return Err(self.deadline_error(last));
         }
-        let _waiting = trail::waiting(Place::Retries);
+        let _waiting = trace::waiting(Place::Retries);
         tokio::time::sleep(pause).await;
         self.pause = (self.pause * 2).min(PAUSE_MAX);
         Ok(())

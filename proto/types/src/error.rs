@@ -85,7 +85,7 @@ pub enum Error {
         what: String,
         limit: u64,
     },
-    /// The cluster is closed, and the caller has no credentials, or they are not valid any more.
+    /// The cluster is secured, and the caller has no credentials, or they are not valid any more.
     #[error("{what}")]
     NotLoggedIn {
         /// The reason, and what to do.
@@ -220,9 +220,9 @@ pub enum Error {
         /// The version in the request.
         version: ChunkVersion,
     },
-    /// The chunkserver does not accept the pass for this chunk, or none was shown. Nothing was done: look the
-    /// chunk up again for a new pass.
-    #[error("{handle}: the chunkserver wants a new pass")]
+    /// The chunkserver does not accept the chunk access token for this chunk, or none was shown. Nothing was done: look the
+    /// chunk up again for a new one.
+    #[error("{handle}: the chunkserver wants a new chunk access token")]
     PassRefused { handle: ChunkHandle },
     /// This replica may not serve reads now: no leader has confirmed it recently, or it is partial or damaged. Try
     /// another replica.

@@ -1,7 +1,7 @@
 //! Id types. Each kind of id is a type of its own, so that a chunk handle can't be passed as a server id.
 
 mod master_name;
-mod trail;
+mod trace;
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::pb;
 
 pub(crate) use master_name::show_server_number;
 pub use master_name::{MasterName, master_names, shorten_server_id};
-pub use trail::{Traceparent, TrailId};
+pub use trace::{TraceId, Traceparent};
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($raw:ty), $letter:literal) => {

@@ -78,21 +78,21 @@ impl PublicKeyData for PublicKey {
 
 /// A cluster's certificate authority. Its certificate never expires.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Authority {
+pub struct CertificateAuthority {
     /// In DER.
     pub certificate: Vec<u8>,
     pub key: PrivateKey,
 }
 
-impl Authority {
+impl CertificateAuthority {
     pub fn generate() -> Result<Self> {
         let key = PrivateKey::generate()?;
         let certificate = Self::params_of(&key)?.self_signed(&key.pair()?).map_err(signing_error)?;
         Ok(Self { certificate: certificate.der().to_vec(), key })
     }
 
-    /// The parameters of an authority's certificate. Don't change them: the issuer name in signed certificates is
-    /// derived from them, and must match the authority's stored certificate.
+    /// The parameters of a CA's certificate. Don't change them: the issuer name in signed certificates is
+    /// derived from them, and must match the CA's stored certificate.
     fn params_of(key: &PrivateKey) -> Result<CertificateParams> {
         let mut params = params_with_name(&format!("gfs authority {:?}", key.public_key()?.fingerprint()));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -143,9 +143,9 @@ fn params_with_name(name: &str) -> CertificateParams {
     params
 }
 
-/// Signs a server's key with each authority, and returns the certificate chain.
+/// Signs a server's key with each CA, and returns the certificate chain.
 pub fn sign_chain(
-    authorities: &[Authority],
+    authorities: &[CertificateAuthority],
     role: Role,
     uuid: Uuid,
     key: &PublicKey,
@@ -155,9 +155,9 @@ pub fn sign_chain(
     let names = vec![format!("{uuid}.{kind}"), kind, DOMAIN.to_owned()];
     let purposes = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let mut chain = Vec::new();
-    for authority in authorities {
-        chain.push(authority.sign(key, names.clone(), purposes.clone(), now)?);
-        chain.push(authority.certificate.clone().into());
+    for ca in authorities {
+        chain.push(ca.sign(key, names.clone(), purposes.clone(), now)?);
+        chain.push(ca.certificate.clone().into());
     }
     Ok(chain)
 }
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn dates_count_only_if_they_are_asked_for() {
-        let authorities = [Authority::generate().unwrap()];
+        let authorities = [CertificateAuthority::generate().unwrap()];
         let trusted = [authorities[0].fingerprint()];
         let key = new_key();
         let chain = sign_chain(&authorities, Role::Chunkserver, UUID, &key, NOW).unwrap();
@@ -191,21 +191,23 @@ mod tests {
     }
 
     #[test]
-    fn either_authority_of_a_renewal_is_enough() {
-        let authorities = [Authority::generate().unwrap(), Authority::generate().unwrap()];
+    fn either_ca_of_a_rotation_is_enough() {
+        let authorities =
+            [CertificateAuthority::generate().unwrap(), CertificateAuthority::generate().unwrap()];
         let chain = sign_chain(&authorities, Role::Master, UUID, &new_key(), NOW).unwrap();
-        for authority in &authorities {
-            assert!(verify_chain(&chain, &[authority.fingerprint()], Some(NOW)).is_ok());
+        for ca in &authorities {
+            assert!(verify_chain(&chain, &[ca.fingerprint()], Some(NOW)).is_ok());
         }
     }
 
     #[test]
     fn chains_that_borrow_certificates_are_refused() {
-        let ours = [Authority::generate().unwrap()];
+        let ours = [CertificateAuthority::generate().unwrap()];
         let trusted = [ours[0].fingerprint()];
         let key = new_key();
         let real = sign_chain(&ours, Role::Master, UUID, &new_key(), NOW).unwrap();
-        let foreign = sign_chain(&[Authority::generate().unwrap()], Role::Master, UUID, &key, NOW).unwrap();
+        let foreign =
+            sign_chain(&[CertificateAuthority::generate().unwrap()], Role::Master, UUID, &key, NOW).unwrap();
         let https = ours[0].sign_for_https(&key, &[format!("{UUID}.master.{DOMAIN}")], NOW).unwrap();
         for chain in [
             foreign.clone(),

@@ -19,7 +19,7 @@ use super::certificate::{PrivateKey, PublicKey};
 const LOG_TARGET: &str = "gfs_proto::access::enrollment";
 
 /// How long one attempt looks for the leader.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where a server finds its invitation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -82,8 +82,8 @@ impl Applicant {
     }
 }
 
-/// Fetches certificates from masters that one of the `trusted` authorities has certified: for the present key if they
-/// know it, else for a new one. Without an invitation, this works only in a cluster that is not closed, for a server
+/// Fetches certificates from masters that one of the `trusted` CAs has certified: for the present key if they
+/// know it, else for a new one. Without an invitation, this works only in a cluster that is not secured, for a server
 /// that it knew when `gfs access prepare` ran.
 pub async fn enroll(
     gate: &Gate,
@@ -93,7 +93,7 @@ pub async fn enroll(
     trusted: &[Fingerprint],
 ) -> Result<()> {
     if invitation.is_some_and(|invitation| gate.is_outdated(invitation)) {
-        let what = "the masters refuse this server, and its invitation is from before a renewal of the authority: \
+        let what = "the masters refuse this server, and its invitation is from before a rotation of the CA: \
                     save a new one (`gfs invite`) in the file of its flag --invited FILE";
         return Err(Error::NotLoggedIn { what: what.to_owned() });
     }
@@ -113,7 +113,7 @@ pub async fn enroll(
         let request = request.clone();
         async move { Ok(master.access().enroll(request).await?.into_inner()) }
     };
-    let reply = masters.call(PATIENCE, ask).await?;
+    let reply = masters.call(TIMEOUT, ask).await?;
     let is_present_signed = Some(signed_key(&reply)?) == present_key.as_ref().map(PublicKey::fingerprint);
     install(gate, &present.filter(|_| is_present_signed).unwrap_or(key), reply).await?;
     if let Some(invitation) = invitation {
@@ -132,7 +132,7 @@ pub async fn renew(gate: &Gate, environment: &Environment, applicant: &Applicant
         async move { Ok(master.access().renew(request).await?.into_inner()) }
     };
     let masters = MasterChannel::new(environment, &applicant.masters)?;
-    install(gate, &key, masters.call(PATIENCE, ask).await?).await
+    install(gate, &key, masters.call(TIMEOUT, ask).await?).await
 }
 
 /// The key for which the masters have sent certificates.

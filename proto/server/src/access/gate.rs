@@ -58,14 +58,14 @@ impl From<&pb::AccessPolicy> for Policy {
     }
 }
 
-/// What a chunkserver needs to check passes.
+/// What a chunkserver needs to check chunk access tokens.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct PassCheck {
+pub struct ChunkTokenCheck {
     pub key: [u8; 32],
     pub oldest_epoch: u64,
 }
 
-impl std::fmt::Debug for PassCheck {
+impl std::fmt::Debug for ChunkTokenCheck {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "PassCheck(from epoch {})", self.oldest_epoch)
     }
@@ -79,9 +79,9 @@ pub struct Gate {
     current: RwLock<Arc<Current>>,
     /// Held while the credentials are changed and saved.
     changing: tokio::sync::Mutex<()>,
-    pass_check: RwLock<Option<PassCheck>>,
+    pass_check: RwLock<Option<ChunkTokenCheck>>,
     strangers: Mutex<Strangers>,
-    /// Set on the leader, when all masters have a certificate of the temporary authority.
+    /// Set on the leader, when all masters have a certificate of the temporary CA.
     are_masters_certified: AtomicBool,
 }
 
@@ -131,7 +131,7 @@ impl Gate {
     pub fn mode(&self) -> Mode {
         self.current.read().policy.mode
     }
-    /// The authorities from which this server has a certificate.
+    /// The CAs from which this server has a certificate.
     pub fn certified_by(&self) -> Vec<Fingerprint> {
         chain::authorities_of(&self.current().saved.chain)
     }
@@ -143,18 +143,18 @@ impl Gate {
         Some(PrivateKey(self.current().saved.key.to_vec())).filter(|key| !key.0.is_empty())
     }
 
-    /// Whether the certificates expire soon, are not valid today, or were not signed by the policy's authorities.
+    /// Whether the certificates expire soon, are not valid today, or were not signed by the policy's CAs.
     pub fn needs_new_certificates(&self, now: UnixMs) -> bool {
         let Current { saved, policy, .. } = &*self.current();
         let is_valid_at = |date| chain::verify_chain(&saved.chain, &policy.authorities, Some(date)).is_ok();
         self.certified_by() != policy.authorities || !is_valid_at(now) || !is_valid_at(now.plus(RENEW_BEFORE))
     }
 
-    /// What a chunkserver needs to check passes, as the leader last sent it.
-    pub fn pass_check(&self) -> Option<PassCheck> {
+    /// What a chunkserver needs to check chunk access tokens, as the leader last sent it.
+    pub fn pass_check(&self) -> Option<ChunkTokenCheck> {
         *self.pass_check.read()
     }
-    pub fn set_pass_check(&self, check: PassCheck) {
+    pub fn set_pass_check(&self, check: ChunkTokenCheck) {
         *self.pass_check.write() = Some(check);
     }
 
@@ -197,12 +197,12 @@ impl Gate {
         self.change(|saved| saved.used_invitation = invitation.hash().to_bytes()).await
     }
 
-    /// Whether this server has used the invitation, and an authority that it names has ended since. Its file may have
-    /// been left over, and must not make the server trust a thief of that authority's key.
+    /// Whether this server has used the invitation, and a CA that it names has ended since. Its file may have
+    /// been left over, and must not make the server trust a thief of that CA's key.
     pub(super) fn is_outdated(&self, invitation: &Invitation) -> bool {
         let Current { saved, policy, .. } = &*self.current();
         saved.used_invitation == invitation.hash().to_bytes()
-            && !invitation.authorities.iter().all(|authority| policy.authorities.contains(authority))
+            && !invitation.authorities.iter().all(|ca| policy.authorities.contains(ca))
     }
 
     /// Changes and saves the credentials. The change applies even if saving fails: a full disk must not keep a server
@@ -281,7 +281,7 @@ impl Gate {
     }
 
     /// Refuses everybody until a policy arrives; for a server with an invitation but no certificate yet. Not saved
-    /// to disk, because a later start without an invitation must not stay closed.
+    /// to disk, because a later start without an invitation must not stay secured.
     pub fn close_until_certified(&self) {
         Arc::make_mut(&mut self.current.write()).policy =
             Arc::new(Policy { mode: Mode::Closed, ..Policy::default() });
@@ -300,7 +300,7 @@ impl Gate {
         was_noted
     }
 
-    /// Whether other masters may still wait for the temporary authority, which must reach them without TLS.
+    /// Whether other masters may still wait for the temporary CA, which must reach them without TLS.
     fn may_masters_lack_certificates(&self, policy: &Policy) -> bool {
         policy.is_temporary
             && policy.authorities.len() == 1
@@ -357,7 +357,7 @@ impl Gate {
         Arc::new(ServerNet { gate: self.clone(), inner, carries_keys: false })
     }
 
-    /// Like [`Self::net`], for the masters' log. It contains keys, so it needs TLS even if the cluster is not closed.
+    /// Like [`Self::net`], for the masters' log. It contains keys, so it needs TLS even if the cluster is not secured.
     pub fn net_for_the_log(self: &Arc<Self>, inner: Arc<dyn Net>) -> Arc<dyn Net> {
         Arc::new(ServerNet { gate: self.clone(), inner, carries_keys: true })
     }
@@ -384,9 +384,9 @@ impl ServerNet {
                 let plain = self.inner.connect(address).await?;
                 match Box::pin(encrypt(tls, plain, &current.policy, address)).await {
                     Ok(connection) => return Ok(connection.ending_with(&current.encrypted)),
-                    // Guard plain_when_closed: fall back to plain TCP only if the cluster is not closed.
+                    // Guard plain_when_closed: fall back to plain TCP only if the cluster is not secured.
                     Err(error) if is_closed => return Err(error),
-                    // Guard keys_in_plain: only the temporary authority travels without TLS.
+                    // Guard keys_in_plain: only the temporary CA travels without TLS.
                     Err(error)
                         if self.carries_keys && !self.gate.may_masters_lack_certificates(&current.policy) =>
                     {
@@ -416,7 +416,7 @@ async fn encrypt(
     })?;
     let server = handshake.verify(&policy.authorities, None).map_err(|_| {
         login_error(format!(
-            "{address} has a certificate of another authority: is it of another cluster, or has one of the two \
+            "{address} has a certificate of another CA: is it of another cluster, or has one of the two \
              servers missed a renewal? Then that one needs a new invitation (--invited FILE)"
         ))
     })?;

@@ -1,4 +1,4 @@
-//! The names for which a cluster's authority signs certificates for HTTPS.
+//! The names for which a cluster's CA signs certificates for HTTPS.
 
 use std::net::IpAddr;
 

@@ -13,7 +13,7 @@ mod strangers;
 mod tests;
 
 pub use enrollment::{Applicant, InvitationSource, enroll, renew};
-pub use gate::{Gate, PassCheck, Policy};
+pub use gate::{ChunkTokenCheck, Gate, Policy};
 pub use host_names::parse_https_names;
 pub use request_check::{
     Authenticator, Call, CallNotes, CheckedRoutes, Lookup, Subject, current_call, with_access_check,

@@ -10,10 +10,10 @@ use axum::http::{HeaderMap, Request, Response, StatusCode, header};
 use axum::response::IntoResponse;
 use futures::future::{BoxFuture, FutureExt};
 use gfs_transport::net::Origin;
-use gfs_transport::trail::{Notebook, answer_with_note};
+use gfs_transport::trace::{SpanStore, answer_with_span};
 use gfs_types::access::table::Method;
 use gfs_types::access::{Caller, Credential, Mode, Token};
-use gfs_types::id::{EntryId, TrailId};
+use gfs_types::id::{EntryId, TraceId};
 use gfs_types::path::FilePath;
 use gfs_types::{Error, Result};
 use tonic::Status;
@@ -60,8 +60,8 @@ pub struct CallNotes {
     pub lookup: OnceLock<Lookup>,
     /// The log index at which the call's result was decided, or 0.
     pub index: AtomicU64,
-    /// The trail of a part of a group. Other calls have the trail of their task.
-    pub trail: Option<TrailId>,
+    /// The trace of a part of a group. Other calls have the trace of their task.
+    pub trail: Option<TraceId>,
 }
 
 tokio::task_local! {
@@ -69,14 +69,14 @@ tokio::task_local! {
     static NOTES: Arc<CallNotes>;
 }
 
-/// Adds to the notes of the call that this task is answering. Does nothing in other tasks, and in an open cluster.
+/// Adds to the notes of the call that this task is answering. Does nothing in other tasks, and in an unsecured cluster.
 pub fn with_call_notes(note: impl FnOnce(&CallNotes)) {
     NOTES.try_with(|notes| note(notes)).ok();
 }
 
 /// Runs a part of the current call that has notes of its own. Returns `None` for them where calls have no notes.
 pub async fn with_own_notes<F: Future>(
-    trail: Option<TrailId>,
+    trail: Option<TraceId>,
     part: F,
 ) -> (F::Output, Option<Arc<CallNotes>>) {
     if NOTES.try_with(|_| ()).is_err() {
@@ -102,7 +102,7 @@ impl Drop for AdmittedCall<'_> {
     }
 }
 
-/// The call that this task is answering. In other tasks, and in an open cluster, a call by `Caller::Stranger`.
+/// The call that this task is answering. In other tasks, and in an unsecured cluster, a call by `Caller::Stranger`.
 pub fn current_call() -> Call {
     CALL.try_with(Call::clone).unwrap_or_default()
 }
@@ -118,8 +118,8 @@ impl Call {
 pub trait Authenticator: Send + Sync + 'static {
     fn gate(&self) -> &Gate;
 
-    /// Where calls with a trail leave their notes.
-    fn notebook(&self) -> Option<&Arc<Notebook>> {
+    /// Where calls with a trace id leave their spans.
+    fn notebook(&self) -> Option<&Arc<SpanStore>> {
         None
     }
 
@@ -133,7 +133,7 @@ pub trait Authenticator: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Called with the result of each call, except in an open cluster. A call refused by the access check has no notes.
+    /// Called with the result of each call, except in an unsecured cluster. A call refused by the access check has no notes.
     fn record_call(&self, _call: &Call, _method: Method, _notes: Option<&CallNotes>, _error: Option<&Error>) {
     }
 }
@@ -194,7 +194,7 @@ impl CheckedRoutes {
     }
 
     fn answer(&self, request: Request<Body>) -> Answer {
-        let (front, notebook) = (self.0.clone(), self.0.server.notebook());
+        let (front, span_store) = (self.0.clone(), self.0.server.notebook());
         match (Method::from_path(request.uri().path()), front.server.gate().mode()) {
             (None, _) => Box::pin(async move { Ok(front.check_and_answer_page(request).await) }),
             (Some(method), Mode::Open) => {
@@ -202,11 +202,11 @@ impl CheckedRoutes {
                     return Box::pin(std::future::ready(Ok(Status::from(error).into_http())));
                 }
                 let answer = move |request| async move { front.routes.answer_call(method, request).await };
-                Box::pin(answer_with_note(notebook, method, request, answer).map(Ok))
+                Box::pin(answer_with_span(span_store, method, request, answer).map(Ok))
             }
             (Some(method), mode) => {
                 let answer = move |request| front.check_and_answer_call(method, mode, request);
-                Box::pin(answer_with_note(notebook, method, request, answer).map(Ok))
+                Box::pin(answer_with_span(span_store, method, request, answer).map(Ok))
             }
         }
     }
@@ -214,10 +214,10 @@ impl CheckedRoutes {
 
 impl Front {
     /// Only `/metrics` needs a check: the other paths are health pages, or don't exist. A master
-    /// offers its [front page](crate::front_page) only while the cluster is open.
+    /// offers its [front page](crate::front_page) only while the cluster is unsecured.
     async fn check_and_answer_page(&self, request: Request<Body>) -> Response<Body> {
         if request.uri().path() == "/metrics" && !may_read_metrics(self.server.gate(), &request) {
-            let text = "this cluster is closed: send the token of a monitor over HTTPS (`gfs user add NAME --monitor`)\n";
+            let text = "this cluster is secured: send the token of a monitor over HTTPS (`gfs user add NAME --monitor`)\n";
             let refusal = (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], text);
             return refusal.into_response().map(Body::new);
         }

@@ -1,4 +1,4 @@
-//! The machines from which clients came without credentials. Operators see them before they close a cluster.
+//! The machines from which clients came without credentials. Operators see them before they secure a cluster.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,5 +1,6 @@
 //! Connections between gates and clients, with real TLS.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,37 +8,38 @@ use gfs_transport::Environment;
 use gfs_transport::net::{Connection, Net, TcpNet};
 use gfs_transport::tls::token_net;
 use gfs_types::access::{
-    Caller, Credential, Fingerprint, Invitation, Mode, Role, ServerIdentity, Token, User, UserKind, table,
+    Caller, Confinement, Credential, Fingerprint, Invitation, Mode, Role, ServerIdentity, Token, User,
+    UserKind, secured_error, table,
 };
-use gfs_types::id::Uuid;
+use gfs_types::id::{EntryId, Uuid};
 use gfs_types::time::UnixMs;
 use gfs_types::{Error, pb};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::certificate::{Authority, PrivateKey, sign_chain};
+use super::certificate::{CertificateAuthority, PrivateKey, sign_chain};
 use super::*;
 
-fn policy(authority: &Authority, mode: Mode) -> pb::AccessPolicy {
-    let authorities = vec![authority.fingerprint().to_bytes()];
+fn policy(ca: &CertificateAuthority, mode: Mode) -> pb::AccessPolicy {
+    let authorities = vec![ca.fingerprint().to_bytes()];
     pb::AccessPolicy { serial: 1, mode: mode.to_wire(), authorities, ..Default::default() }
 }
 
-async fn gate_at(authority: &Authority, role: Role, mode: Mode, signed: UnixMs) -> Arc<Gate> {
+async fn gate_at(ca: &CertificateAuthority, role: Role, mode: Mode, signed: UnixMs) -> Arc<Gate> {
     let gate = Gate::in_memory(&Environment::real());
     let key = PrivateKey::generate().unwrap();
     let uuid = Uuid::from_bytes([1; 16]);
-    let chain = sign_chain(std::slice::from_ref(authority), role, uuid, &key.public_key().unwrap(), signed);
-    gate.set_certificates(&key, chain.unwrap(), policy(authority, mode)).await.unwrap();
+    let chain = sign_chain(std::slice::from_ref(ca), role, uuid, &key.public_key().unwrap(), signed);
+    gate.set_certificates(&key, chain.unwrap(), policy(ca, mode)).await.unwrap();
     gate
 }
 
-async fn gate(authority: &Authority, role: Role, mode: Mode) -> Arc<Gate> {
-    gate_at(authority, role, mode, Environment::real().clock.wall()).await
+async fn gate(ca: &CertificateAuthority, role: Role, mode: Mode) -> Arc<Gate> {
+    gate_at(ca, role, mode, Environment::real().clock.wall()).await
 }
 
-fn token_of(authority: &Authority) -> Token {
+fn token_of(ca: &CertificateAuthority) -> Token {
     let contact =
-        pb::ClusterContact { masters: Vec::new(), authorities: vec![authority.certificate.clone().into()] };
+        pb::ClusterContact { masters: Vec::new(), authorities: vec![ca.certificate.clone().into()] };
     Token::generate().unwrap().with_contact(&contact)
 }
 
@@ -62,8 +64,8 @@ async fn connect(net: &dyn Net, gate: &Gate) -> std::io::Result<(Connection, Con
 
 #[tokio::test]
 async fn only_masters_of_its_cluster_see_a_token() {
-    let ours = Authority::generate().unwrap();
-    let other = Authority::generate().unwrap();
+    let ours = CertificateAuthority::generate().unwrap();
+    let other = CertificateAuthority::generate().unwrap();
     let token = token_of(&ours);
     let net = token_net(Arc::new(TcpNet), vec![token_of(&other), token.clone()], Some("alice")).unwrap();
     let (_, accepted) = connect(&*net, &*gate(&ours, Role::Master, Mode::Closed).await).await.unwrap();
@@ -77,48 +79,48 @@ async fn only_masters_of_its_cluster_see_a_token() {
 
 #[tokio::test]
 async fn expired_certificates_stop_clients_but_not_servers() {
-    let authority = Authority::generate().unwrap();
+    let ca = CertificateAuthority::generate().unwrap();
     let now = Environment::real().clock.wall();
     let last_year = UnixMs::from_raw(now.raw() - 365 * 24 * 3_600_000);
-    let old = gate_at(&authority, Role::Master, Mode::Closed, last_year).await;
+    let old = gate_at(&ca, Role::Master, Mode::Closed, last_year).await;
     assert!(old.needs_new_certificates(now) && !old.needs_new_certificates(last_year));
     let (_, accepted) = connect(&*old.net(Arc::new(TcpNet)), &old).await.unwrap();
     assert!(matches!(old.identify(accepted.credential()), Ok(Caller::Server(_))));
-    let client = token_net(Arc::new(TcpNet), vec![token_of(&authority)], None).unwrap();
+    let client = token_net(Arc::new(TcpNet), vec![token_of(&ca)], None).unwrap();
     assert!(connect(&*client, &old).await.unwrap_err().to_string().contains("this machine's clock"));
 }
 
 #[tokio::test]
-async fn servers_fall_back_only_until_they_are_closed() {
-    let authority = Authority::generate().unwrap();
+async fn servers_fall_back_only_until_they_are_secured() {
+    let ca = CertificateAuthority::generate().unwrap();
     let uncertified = Gate::in_memory(&Environment::real());
-    let server = gate(&authority, Role::Master, Mode::Prepared).await;
+    let server = gate(&ca, Role::Master, Mode::Prepared).await;
     let net = server.net(Arc::new(TcpNet));
     let (mut opened, _accepted) = connect(&*net, &uncertified).await.unwrap();
     let (_opened, mut accepted) = connect(&TcpNet, &server).await.unwrap();
     assert!(!opened.is_encrypted());
-    server.set_policy(policy(&authority, Mode::Closed)).await.unwrap();
+    server.set_policy(policy(&ca, Mode::Closed)).await.unwrap();
     assert!(opened.read_u64().await.is_err() && accepted.read_u64().await.is_err());
     assert!(connect(&*net, &uncertified).await.is_err());
 }
 
 #[tokio::test]
 async fn revocation_reaches_connections_that_are_open() {
-    let authority = Authority::generate().unwrap();
-    let master = gate(&authority, Role::Master, Mode::Closed).await;
-    let server = gate(&authority, Role::Chunkserver, Mode::Closed).await;
+    let ca = CertificateAuthority::generate().unwrap();
+    let master = gate(&ca, Role::Master, Mode::Closed).await;
+    let server = gate(&ca, Role::Chunkserver, Mode::Closed).await;
     let (_, accepted) = connect(&*server.net(Arc::new(TcpNet)), &master).await.unwrap();
     assert!(master.identify(accepted.credential()).is_ok());
     let revoked = vec![server.key().unwrap().public_key().unwrap().fingerprint().to_bytes()];
-    master.set_policy(pb::AccessPolicy { revoked, ..policy(&authority, Mode::Closed) }).await.unwrap();
+    master.set_policy(pb::AccessPolicy { revoked, ..policy(&ca, Mode::Closed) }).await.unwrap();
     assert!(master.identify(accepted.credential()).is_err());
     assert!(connect(&*master.net(Arc::new(TcpNet)), &server).await.is_err());
 }
 
 #[tokio::test]
-async fn used_invitation_does_not_bring_an_ended_authority_back() {
+async fn used_invitation_does_not_bring_an_ended_ca_back() {
     let environment = Environment::real();
-    let [old, new] = [(); 2].map(|()| Authority::generate().unwrap());
+    let [old, new] = [(); 2].map(|()| CertificateAuthority::generate().unwrap());
     let gate = gate(&old, Role::Chunkserver, Mode::Closed).await;
     let contact =
         pb::ClusterContact { masters: Vec::new(), authorities: vec![old.certificate.clone().into()] };
@@ -130,7 +132,7 @@ async fn used_invitation_does_not_bring_an_ended_authority_back() {
     let applicant = Applicant { role, uuid, cluster: String::new(), masters: Vec::new() };
     let refused = enroll(&gate, &environment, &applicant, Some(&used), &used.authorities).await.unwrap_err();
     assert!(refused.to_string().contains("from before a renewal"), "{refused}");
-    assert!(!gate.is_outdated(&fresh), "a restored cluster invites with its old authority");
+    assert!(!gate.is_outdated(&fresh), "a restored cluster invites with its old CA");
 }
 
 /// Whether the connection has been ended on this side. Nothing is waiting to be read.
@@ -139,8 +141,8 @@ async fn has_ended(connection: &mut Connection) -> bool {
 }
 
 #[tokio::test]
-async fn connections_end_with_the_authority_or_the_key() {
-    let [old, new] = [(); 2].map(|()| Authority::generate().unwrap());
+async fn connections_end_with_the_ca_or_the_key() {
+    let [old, new] = [(); 2].map(|()| CertificateAuthority::generate().unwrap());
     for is_new_key in [false, true] {
         let server = gate(&old, Role::Master, Mode::Closed).await;
         let (_opened, mut accepted) = connect(&*server.net(Arc::new(TcpNet)), &server).await.unwrap();
@@ -158,10 +160,9 @@ async fn connections_end_with_the_authority_or_the_key() {
 
 #[tokio::test]
 async fn plain_connections_end_when_data_needs_tls_again() {
-    let authority = Authority::generate().unwrap();
-    let server = gate(&authority, Role::Chunkserver, Mode::Closed).await;
-    let with =
-        |serial, plain_data| pb::AccessPolicy { serial, plain_data, ..policy(&authority, Mode::Closed) };
+    let ca = CertificateAuthority::generate().unwrap();
+    let server = gate(&ca, Role::Chunkserver, Mode::Closed).await;
+    let with = |serial, plain_data| pb::AccessPolicy { serial, plain_data, ..policy(&ca, Mode::Closed) };
     server.set_policy(with(2, true)).await.unwrap();
     let (_opened, mut accepted) = connect(&TcpNet, &server).await.unwrap();
     server.set_policy(with(3, true)).await.unwrap();
@@ -171,8 +172,8 @@ async fn plain_connections_end_when_data_needs_tls_again() {
 }
 
 #[tokio::test]
-async fn log_travels_in_clear_only_with_the_temporary_authority() {
-    let [temporary, lasting] = [(); 2].map(|()| Authority::generate().unwrap());
+async fn log_travels_in_clear_only_with_the_temporary_ca() {
+    let [temporary, lasting] = [(); 2].map(|()| CertificateAuthority::generate().unwrap());
     let uncertified = Gate::in_memory(&Environment::real());
     let master = gate(&temporary, Role::Master, Mode::Prepared).await;
     let net = master.net_for_the_log(Arc::new(TcpNet));
@@ -189,7 +190,7 @@ async fn log_travels_in_clear_only_with_the_temporary_authority() {
 }
 
 #[tokio::test]
-async fn invited_server_is_closed_until_it_has_a_certificate() {
+async fn invited_server_is_secured_until_it_has_a_certificate() {
     let [invited, open] = [(); 2].map(|()| Gate::in_memory(&Environment::real()));
     invited.close_until_certified();
     assert_eq!(invited.mode(), Mode::Closed);
@@ -198,14 +199,14 @@ async fn invited_server_is_closed_until_it_has_a_certificate() {
 
 #[tokio::test]
 async fn newest_policy_is_found_after_a_restart() {
-    let (authority, environment) = (Authority::generate().unwrap(), Environment::real());
+    let (ca, environment) = (CertificateAuthority::generate().unwrap(), Environment::real());
     let disks = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [first, second] = disks.each_ref().map(|disk| disk.path().to_owned());
     let open =
         |dirs: &[&PathBuf]| Gate::open(&dirs.iter().copied().cloned().collect::<Vec<_>>(), &environment);
-    open(&[&first]).unwrap().set_policy(policy(&authority, Mode::Prepared)).await.unwrap();
+    open(&[&first]).unwrap().set_policy(policy(&ca, Mode::Prepared)).await.unwrap();
     open(&[&first, &second]).unwrap().save().await.unwrap();
-    open(&[&second]).unwrap().set_policy(policy(&authority, Mode::Closed)).await.unwrap();
+    open(&[&second]).unwrap().set_policy(policy(&ca, Mode::Closed)).await.unwrap();
     assert_eq!(open(&[&first]).unwrap().mode(), Mode::Prepared);
     for dirs in [[&first, &second], [&second, &first]] {
         assert_eq!(open(&dirs).unwrap().mode(), Mode::Closed);
@@ -293,13 +294,13 @@ impl crate::monitor::Monitored for Idle {
 }
 
 #[tokio::test]
-async fn closed_server_shows_its_metrics_only_to_monitors() {
-    let authority = Authority::generate().unwrap();
-    let server = Arc::new(Idle(gate(&authority, Role::Master, Mode::Prepared).await));
+async fn secured_server_shows_its_metrics_only_to_monitors() {
+    let ca = CertificateAuthority::generate().unwrap();
+    let server = Arc::new(Idle(gate(&ca, Role::Master, Mode::Prepared).await));
     let routes =
         crate::monitor::with_monitoring_pages(Default::default(), Environment::real().clock, server.clone());
     let routes = with_access_check(routes, server.clone());
-    let (monitor, other) = (token_of(&authority), token_of(&authority));
+    let (monitor, other) = (token_of(&ca), token_of(&ca));
     // No connection is made: the address is only a label of the request.
     let is_shown = async |token: &Token, is_encrypted| {
         let address = "192.0.2.1:1".parse().ok();
@@ -311,14 +312,14 @@ async fn closed_server_shows_its_metrics_only_to_monitors() {
     };
     assert!(is_shown(&other, false).await);
     let monitors = vec![monitor.hash().to_bytes()];
-    server.0.set_policy(pb::AccessPolicy { monitors, ..policy(&authority, Mode::Closed) }).await.unwrap();
+    server.0.set_policy(pb::AccessPolicy { monitors, ..policy(&ca, Mode::Closed) }).await.unwrap();
     assert!(is_shown(&monitor, true).await);
     assert!(!is_shown(&monitor, false).await && !is_shown(&other, true).await);
 }
 
 #[tokio::test]
-async fn token_is_not_shown_to_an_authority_that_has_ended() {
-    let [old, new] = [(); 2].map(|()| Authority::generate().unwrap());
+async fn token_is_not_shown_to_a_ca_that_has_ended() {
+    let [old, new] = [(); 2].map(|()| CertificateAuthority::generate().unwrap());
     let net = token_net(Arc::new(TcpNet), vec![token_of(&old)], None).unwrap();
     net.trust(&[new.fingerprint()]);
     assert!(connect(&*net, &*gate(&old, Role::Master, Mode::Closed).await).await.is_err());
@@ -327,21 +328,21 @@ async fn token_is_not_shown_to_an_authority_that_has_ended() {
 
 #[tokio::test]
 async fn refused_call_does_not_reach_its_service() {
-    let authority = Authority::generate().unwrap();
+    let ca = CertificateAuthority::generate().unwrap();
     for (mode, is_refused) in [(Mode::Prepared, false), (Mode::Closed, true)] {
-        let server = Arc::new(Idle(gate(&authority, Role::Master, mode).await));
+        let server = Arc::new(Idle(gate(&ca, Role::Master, mode).await));
         let clock = Environment::real().clock;
         let routes = crate::monitor::with_monitoring_pages(Default::default(), clock, server.clone());
         let call = axum::http::Request::post("/gfs.v1.Files/Look").body(Default::default()).unwrap();
         let answer = tower::ServiceExt::oneshot(with_access_check(routes, server), call).await.unwrap();
         let status = tonic::Status::from_header_map(answer.headers()).unwrap();
-        assert_eq!(Error::from(status) == closed_error(), is_refused);
+        assert_eq!(Error::from(status) == secured_error(), is_refused);
     }
 }
 
 #[tokio::test]
 async fn server_knows_when_it_needs_certificates() {
-    let [old, new] = [(); 2].map(|()| Authority::generate().unwrap());
+    let [old, new] = [(); 2].map(|()| CertificateAuthority::generate().unwrap());
     let (server, now) = (gate(&old, Role::Master, Mode::Closed).await, Environment::real().clock.wall());
     assert!(server.has_certificate() && !Gate::in_memory(&Environment::real()).has_certificate());
     assert!(server.needs_new_certificates(now.plus(certificate::LIFETIME / 2)));

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, Request, Response};
 use bytes::Bytes;
-use gfs_transport::trail::trail_of_request;
+use gfs_transport::trace::trace_of_request;
 use gfs_types::error::Error;
 use gfs_types::frame::{Frame, Kind};
-use gfs_types::id::TrailId;
+use gfs_types::id::TraceId;
 use gfs_types::method::Method;
 use gfs_types::pb::CallRecord;
 use gfs_types::time::machine_date_us;
@@ -46,11 +46,11 @@ struct OpenCall {
 }
 
 impl OpenCall {
-    fn begin(log: &'static CallLog, call: &str, trail: Option<TrailId>, peer: Option<SocketAddr>) -> Self {
+    fn begin(log: &'static CallLog, call: &str, trail: Option<TraceId>, peer: Option<SocketAddr>) -> Self {
         let record = CallRecord {
             began_us: machine_date_us(),
             call: call.to_owned(),
-            trail: trail.map_or(0, TrailId::raw),
+            trail: trail.map_or(0, TraceId::raw),
             peer: peer.map(|peer| peer.to_string()).unwrap_or_default(),
             ..CallRecord::default()
         };
@@ -111,7 +111,7 @@ pub(crate) async fn answer_and_log<F: Future<Output = Response<Body>>>(
     request: Request<Body>,
     answer: impl FnOnce(Request<Body>) -> F,
 ) -> Response<Body> {
-    let mut call = OpenCall::begin(log, method.name(), trail_of_request(request.headers()), peer);
+    let mut call = OpenCall::begin(log, method.name(), trace_of_request(request.headers()), peer);
     (call.detail, call.prefix) = (detail_of(method), GRPC_PREFIX_BYTES);
     if call.detail == Detail::Messages {
         call.messages = [Some(Vec::new()), Some(Vec::new())];

@@ -3,7 +3,7 @@
 
 use gfs_types::frame::Kind;
 use gfs_types::pb::CallRecord;
-use gfs_types::schema::{self, Shape};
+use gfs_types::schema::{self, Field, Shape};
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 use serde_json::{Map, Value};
 
@@ -69,7 +69,7 @@ fn for_each_field<'a>(
                     visit(field, Raw::Varint(decode_varint(&mut packed).ok()?))?;
                 }
             }
-            (Shape::Trail, Raw::Delimited(packed)) => {
+            (Shape::TraceId, Raw::Delimited(packed)) => {
                 packed
                     .as_chunks()
                     .0
@@ -82,8 +82,8 @@ fn for_each_field<'a>(
     Some(())
 }
 
-/// The message without passes and unknown fields, and with the decimal length of each field of bytes in its place. `None` if
-/// it is invalid.
+/// The message without chunk access tokens and unknown fields, and with the decimal length of each field of bytes in
+/// its place. `None` if it is invalid.
 pub(super) fn strip(message: &str, bytes: &[u8]) -> Option<Vec<u8>> {
     strip_at_depth(message, bytes, 0)
 }
@@ -97,7 +97,7 @@ fn strip_at_depth(message: &str, bytes: &[u8], depth: u32) -> Option<Vec<u8>> {
                 encode_varint(value, &mut kept);
                 return Some(());
             }
-            (Shape::Trail, Raw::Fixed(value)) => {
+            (Shape::TraceId, Raw::Fixed(value)) => {
                 prost::encoding::fixed64::encode(field.number, &value, &mut kept);
                 return Some(());
             }
@@ -141,7 +141,7 @@ fn to_json(message: &str, bytes: &[u8], depth: u32) -> Option<Value> {
             (Shape::Enum(list), Raw::Varint(value)) => {
                 schema::name_of_value(list, value).map_or(value.into(), Value::from)
             }
-            (Shape::Trail, Raw::Fixed(value)) => format!("{value:016x}").into(),
+            (Shape::TraceId, Raw::Fixed(value)) => format!("{value:016x}").into(),
             (Shape::Text, Raw::Delimited(bytes)) => str::from_utf8(bytes).ok()?.into(),
             (Shape::Bytes, Raw::Delimited(bytes)) => format!("{} bytes", length_of_stripped(bytes)).into(),
             (Shape::Message(inner), Raw::Delimited(bytes)) if depth < DEPTH_MAX => {

@@ -61,12 +61,12 @@ fn torn_or_damaged_record_loses_only_itself() {
 }
 
 #[test]
-fn passes_and_all_bytes_are_stripped() {
+fn chunk_tokens_and_all_bytes_are_stripped() {
     let secret = || bytes::Bytes::from_static(b"secret");
-    let pass = pb::Pass { server: 9, terms: secret(), key: secret(), transport: 0 };
+    let chunk_token = pb::Pass { server: 9, terms: secret(), key: secret(), transport: 0 };
     let extended = vec![pb::Extended { name: "user.a".into(), value: secret() }];
     let file = Some(pb::Attributes { id: 7, kind: 1, modified_ns: -2, extended, ..Default::default() });
-    let chunks = vec![pb::ChunkLocation { handle: 5, passes: vec![pass], ..Default::default() }];
+    let chunks = vec![pb::ChunkLocation { handle: 5, passes: vec![chunk_token], ..Default::default() }];
     let mut bytes = pb::FileReply { file, rev: 3, chunks }.encode_to_vec();
     prost::encoding::bytes::encode(99, &secret(), &mut bytes);
     let stripped = strip("FileReply", &bytes).unwrap();

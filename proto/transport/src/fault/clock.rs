@@ -110,7 +110,7 @@ impl<C: Clock> Clock for SkewedClock<C> {
     }
 }
 
-/// The clock of a process. It can be set wrong if [`start`] was called with a file.
+/// The clock of a process. It can be set wrong if `start` was called with a file.
 pub fn clock() -> Arc<dyn Clock> {
     match CLOCK.get() {
         Some(clock) => clock.clone(),

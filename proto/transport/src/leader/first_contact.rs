@@ -5,7 +5,6 @@
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::time::timeout;
 
 use super::{Duration, Error, Master, MasterChannel, Result, TURN_TIMEOUT, pb};
 
@@ -15,8 +14,8 @@ impl MasterChannel {
     /// Asks the masters for their cluster and leader. If they belong to different clusters, picks the one that the
     /// configured addresses most likely refer to. Fails with [`Error::BadArgument`] if that can't be decided, and
     /// with [`Error::DeadlineExceeded`] if no master answers.
-    pub async fn identify_cluster(&self, patience: Duration) -> Result<pb::LeaderReply> {
-        let first = self.ask_any_then_leader(patience, Master::ask_for_leader).await?;
+    pub async fn identify_cluster(&self, timeout: Duration) -> Result<pb::LeaderReply> {
+        let first = self.ask_any_then_leader(timeout, Master::ask_for_leader).await?;
         let (initial_count, unknown) = {
             let shared = self.shared.lock();
             let initial = &shared.masters[..shared.initial_count];
@@ -30,8 +29,10 @@ impl MasterChannel {
         }
         let mut agreeing = initial_count - unknown.len();
         let mut others = Vec::new();
-        let mut answers: FuturesUnordered<_> =
-            unknown.into_iter().map(|master| timeout(TURN_TIMEOUT, master.ask_for_leader())).collect();
+        let mut answers: FuturesUnordered<_> = unknown
+            .into_iter()
+            .map(|master| tokio::time::timeout(TURN_TIMEOUT, master.ask_for_leader()))
+            .collect();
         // Stop at a majority. A configured address that is missing in the member list may just be another name of
         // a member.
         while 2 * agreeing <= initial_count {

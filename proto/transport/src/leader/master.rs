@@ -27,7 +27,7 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
-use crate::trail::{Callee, TrailedChannel as Channel};
+use crate::trace::{Callee, TracedChannel as Channel};
 
 /// Metadata of a call to the Master service: the cluster that the call is meant for, as text. A master of another
 /// cluster refuses the call with [`Error::WrongCluster`]. Without this metadata, every master answers.

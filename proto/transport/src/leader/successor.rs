@@ -7,7 +7,7 @@ use gfs_types::pb;
 use super::{Master, MasterChannel};
 
 /// Time limit of one question.
-const QUESTION_TIMEOUT: Duration = super::NEXT_LEADER_PATIENCE.saturating_mul(2);
+const QUESTION_TIMEOUT: Duration = super::NEXT_LEADER_TIMEOUT.saturating_mul(2);
 /// Pause after a failed question. Masters of older releases refuse it at once.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Number of masters that are asked at once. One of them answers even if two more are silent.

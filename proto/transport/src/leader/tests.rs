@@ -147,16 +147,16 @@ async fn leader_is_ignored_if_the_list_of_masters_is_full() {
 async fn lookup_keeps_half_of_its_time_for_asking_the_leader() {
     let (channel, masters) = channel(60);
     channel.shared.lock().leader = Some(masters[0].clone());
-    let (patience, began) = (Duration::from_secs(10), tokio::time::Instant::now());
+    let (timeout, began) = (Duration::from_secs(10), tokio::time::Instant::now());
     let mut asked = 0;
     let outcome: Result<()> = channel
-        .ask_any_then_leader(patience, |_| {
+        .ask_any_then_leader(timeout, |_| {
             asked += 1;
             std::future::pending()
         })
         .await;
     assert!(matches!(outcome, Err(Error::DeadlineExceeded { .. })), "{outcome:?}");
-    assert!(began.elapsed() <= patience + Duration::from_millis(100), "{:?}", began.elapsed());
+    assert!(began.elapsed() <= timeout + Duration::from_millis(100), "{:?}", began.elapsed());
     assert!((11..=20).contains(&asked), "{asked}");
 }
 
@@ -203,10 +203,10 @@ fn master_channel_refuses_masters_of_another_cluster() {
 #[tokio::test(start_paused = true)]
 async fn full_disks_of_the_masters_are_reported_soon() {
     let full = Error::MastersFull { masters: vec![gfs_types::id::MasterId::from_raw(1)] };
-    for patience in [Duration::from_millis(300), Duration::from_secs(30)] {
+    for timeout in [Duration::from_millis(300), Duration::from_secs(30)] {
         let (channel, _) = channel(3);
         let began = tokio::time::Instant::now();
-        let outcome: Result<()> = channel.call(patience, |_| std::future::ready(Err(full.clone()))).await;
+        let outcome: Result<()> = channel.call(timeout, |_| std::future::ready(Err(full.clone()))).await;
         assert_eq!(outcome, Err(full.clone()));
         assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     }

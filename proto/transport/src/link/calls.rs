@@ -78,7 +78,7 @@ impl Links {
         handle: ChunkHandle,
         data: DataId,
         payload: &Payload,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<()> {
         let [first, rest @ ..] = chain else {
             return Err(Error::bad_argument("the push names no servers"));
@@ -87,7 +87,7 @@ impl Links {
             data_id: data.bytes().to_vec().into(),
             chain: rest.iter().map(pb::Replica::from).collect(),
         };
-        let mut head = with_deadline(Head::new(Kind::Push, 0), patience).of_chunk(handle, ChunkVersion::NONE);
+        let mut head = with_deadline(Head::new(Kind::Push, 0), timeout).of_chunk(handle, ChunkVersion::NONE);
         head.offset = payload.offset;
         let frame = frame_for_payload(head, &meta, payload);
         self.call_allowing_slow_link(first, frame, vec![payload.bytes.clone()]).await.map(drop)
@@ -106,11 +106,11 @@ impl Links {
         others: &[Peer],
         handle: ChunkHandle,
         payload: &Payload,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<()> {
         let meta = pb::DraftMeta { others: others.iter().map(pb::Replica::from).collect() };
         let head =
-            with_deadline(Head::new(Kind::Draft, 0), patience).of_chunk(handle, ChunkVersion::NONE.next());
+            with_deadline(Head::new(Kind::Draft, 0), timeout).of_chunk(handle, ChunkVersion::NONE.next());
         let frame = frame_for_payload(head, &meta, payload);
         let (frame, _) = self.call_allowing_slow_link(server, frame, vec![payload.bytes.clone()]).await?;
         decode_answer(&frame, Kind::Done)
@@ -123,9 +123,9 @@ impl Links {
         mutation: &Mutation,
         offset: u32,
         source: &Source,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<pb::WriteReplyMeta> {
-        self.mutate(primary, Kind::Write, mutation, offset, source, patience).await
+        self.mutate(primary, Kind::Write, mutation, offset, source, timeout).await
     }
 
     /// Asks the primary to append a record. The primary chooses the offset.
@@ -134,9 +134,9 @@ impl Links {
         primary: &Peer,
         mutation: &Mutation,
         source: &Source,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<pb::WriteReplyMeta> {
-        self.mutate(primary, Kind::Append, mutation, 0, source, patience).await
+        self.mutate(primary, Kind::Append, mutation, 0, source, timeout).await
     }
 
     /// Asks the primary to make all earlier mutations durable on all members: an empty write.
@@ -144,10 +144,10 @@ impl Links {
         &self,
         primary: &Peer,
         mutation: &Mutation,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<pb::WriteReplyMeta> {
         let nothing = Source::Inline(Payload::default());
-        self.mutate(primary, Kind::Write, mutation, 0, &nothing, patience).await
+        self.mutate(primary, Kind::Write, mutation, 0, &nothing, timeout).await
     }
 
     async fn mutate(
@@ -157,10 +157,9 @@ impl Links {
         mutation: &Mutation,
         offset: u32,
         source: &Source,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<pb::WriteReplyMeta> {
-        let mut head =
-            with_deadline(Head::new(kind, 0), patience).of_chunk(mutation.handle, mutation.version);
+        let mut head = with_deadline(Head::new(kind, 0), timeout).of_chunk(mutation.handle, mutation.version);
         head.offset = offset;
         let mut meta = pb::WriteMeta {
             request: Some(pb::RequestId { first_unacked: mutation.first_unacked, ..mutation.request.into() }),
@@ -190,11 +189,11 @@ impl Links {
         replica: &Peer,
         range: &Range,
         options: ReadOptions,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<ReadReply> {
         let max_age_ms = u64::try_from(options.max_age.as_millis()).unwrap_or(u64::MAX);
         let meta = pb::ReadMeta { verify: options.verify, max_age_ms, waits: false };
-        self.request_range(replica, Kind::Read, range, meta, patience).await
+        self.request_range(replica, Kind::Read, range, meta, timeout).await
     }
 
     /// Reads at the end of a chunk as soon as there are new bytes. The answer has none after
@@ -203,17 +202,17 @@ impl Links {
         &self,
         replica: &Peer,
         range: &Range,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<ReadReply> {
         let meta = pb::ReadMeta { waits: true, ..pb::ReadMeta::default() };
-        // Without a trail, so that the wait does not count as a slow call.
-        crate::trail::scope(None, self.request_range(replica, Kind::Read, range, meta, patience)).await
+        // Without a trace, so that the wait does not count as a slow call.
+        crate::trace::scope(None, self.request_range(replica, Kind::Read, range, meta, timeout)).await
     }
 
     /// Reads from the primary the content that a member has to adopt.
-    pub async fn fetch(&self, primary: &Peer, range: &Range, patience: Duration) -> Result<ReadReply> {
+    pub async fn fetch(&self, primary: &Peer, range: &Range, timeout: Duration) -> Result<ReadReply> {
         let meta = pb::ReadMeta { verify: true, ..pb::ReadMeta::default() };
-        self.request_range(primary, Kind::Fetch, range, meta, patience).await
+        self.request_range(primary, Kind::Fetch, range, meta, timeout).await
     }
 
     async fn request_range(
@@ -222,9 +221,9 @@ impl Links {
         kind: Kind,
         range: &Range,
         meta: pb::ReadMeta,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<ReadReply> {
-        let mut head = with_deadline(Head::new(kind, 0), patience).of_chunk(range.handle, range.version);
+        let mut head = with_deadline(Head::new(kind, 0), timeout).of_chunk(range.handle, range.version);
         head.offset = range.offset;
         head.length = range.length;
         let question = Frame::new(head, &meta);
@@ -247,9 +246,9 @@ impl Links {
         primary: &Peer,
         handle: ChunkHandle,
         version: ChunkVersion,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<pb::CommittedReplyMeta> {
-        self.ask_committed_or_wait(primary, handle, version, pb::CommittedMeta::default(), patience).await
+        self.ask_committed_or_wait(primary, handle, version, pb::CommittedMeta::default(), timeout).await
     }
 
     /// Like [`Self::ask_committed`], for a question that may wait for a commit.
@@ -259,9 +258,9 @@ impl Links {
         handle: ChunkHandle,
         version: ChunkVersion,
         meta: pb::CommittedMeta,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<pb::CommittedReplyMeta> {
-        let head = with_deadline(Head::new(Kind::Committed, 0), patience).of_chunk(handle, version);
+        let head = with_deadline(Head::new(Kind::Committed, 0), timeout).of_chunk(handle, version);
         let (frame, _) = self.call(primary, Frame::new(head, &meta), Vec::new()).await?;
         decode_answer(&frame, Kind::CommittedIs)
     }
@@ -273,9 +272,9 @@ impl Links {
         handle: ChunkHandle,
         version: ChunkVersion,
         request: RequestId,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<pb::OutcomeReplyMeta> {
-        let head = with_deadline(Head::new(Kind::Outcome, 0), patience).of_chunk(handle, version);
+        let head = with_deadline(Head::new(Kind::Outcome, 0), timeout).of_chunk(handle, version);
         let meta = pb::WriteMeta { request: Some(request.into()), ..Default::default() };
         let (frame, _) = self.call(replica, Frame::new(head, &meta), Vec::new()).await?;
         decode_answer(&frame, Kind::OutcomeIs)
@@ -288,9 +287,9 @@ impl Links {
         mut head: Head,
         meta: &pb::ApplyMeta,
         payload: Option<&Payload>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<pb::ApplyReplyMeta> {
-        head = with_deadline(head, patience);
+        head = with_deadline(head, timeout);
         let (frame, _) = match payload.filter(|_| meta.data_id.is_empty()) {
             Some(payload) => {
                 head.length = payload.length();
@@ -303,8 +302,8 @@ impl Links {
     }
 }
 
-fn with_deadline(mut head: Head, patience: Duration) -> Head {
-    head.deadline_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX).max(1);
+fn with_deadline(mut head: Head, timeout: Duration) -> Head {
+    head.deadline_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
     head
 }
 

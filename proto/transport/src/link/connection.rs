@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use gfs_types::access::pass::{Challenge, Pass};
+use gfs_types::access::chunk_token::{Challenge, ChunkToken};
 use gfs_types::error::{Error, Result};
 use gfs_types::frame::{self, Frame, Kind};
 use gfs_types::pb;
@@ -43,7 +43,7 @@ pub(super) struct Link {
     queue: mpsc::Sender<OutgoingFrame>,
     slots: Arc<Semaphore>,
     next_request: AtomicU64,
-    /// The challenge from the peer's greeting; `None` if the peer's release doesn't support passes.
+    /// The challenge from the peer's greeting; `None` if the peer's release doesn't support chunk access tokens.
     challenge: Option<Challenge>,
     shared: Arc<Shared>,
 }
@@ -170,7 +170,7 @@ impl Link {
     pub(super) async fn send(
         &self,
         frame: &Frame,
-        pass: Option<&Pass>,
+        chunk_token: Option<&ChunkToken>,
         body: Body,
     ) -> Result<Call, SendError> {
         if frame.head.kind == Kind::Draft && !self.shared.takes_drafts {
@@ -182,11 +182,11 @@ impl Link {
         let request = self.next_request.fetch_add(1, Ordering::Relaxed);
         let mut frame = frame.clone();
         frame.head.request = request;
-        if let Some((pass, challenge)) = pass.zip(self.challenge) {
-            frame.meta = pass.add_to(&frame.meta, challenge);
+        if let Some((chunk_token, challenge)) = chunk_token.zip(self.challenge) {
+            frame.meta = chunk_token.add_to(&frame.meta, challenge);
         }
         let head = frame
-            .encode_with_trail(crate::trail::current())
+            .encode_with_trail(crate::trace::current())
             .map_err(|error| SendError::Refused(Error::bad_argument(error)))?;
         let (sender, answer) = oneshot::channel();
         {
@@ -229,34 +229,34 @@ impl Call {
         self
     }
 
-    /// Waits for the answer. `patience` limits the silence of the peer: the call continues as long as the peer
-    /// sends signs of life. A peer of release 0.1 sends none, so it has to answer within `patience`.
-    pub(super) async fn wait_for_answer(self, patience: Duration) -> Result<(Frame, Bytes)> {
+    /// Waits for the answer. `timeout` limits the silence of the peer: the call continues as long as the peer
+    /// sends signs of life. A peer of release 0.1 sends none, so it has to answer within `timeout`.
+    pub(super) async fn wait_for_answer(self, timeout: Duration) -> Result<(Frame, Bytes)> {
         let Self { sent, answer } = self;
-        match sent.wait(patience, answer).await {
+        match sent.wait(timeout, answer).await {
             Some(answer) => answer.map_err(|_| sent.shared.connection_lost_error())?,
-            None => Err(sent.close_if_silent_and_error(patience)),
+            None => Err(sent.close_if_silent_and_error(timeout)),
         }
     }
 
-    /// Waits for `awaited`. `None` if the peer was silent for longer than `patience`.
-    pub(super) async fn wait<T>(&self, patience: Duration, awaited: impl Future<Output = T>) -> Option<T> {
-        self.sent.wait(patience, awaited).await
+    /// Waits for `awaited`. `None` if the peer was silent for longer than `timeout`.
+    pub(super) async fn wait<T>(&self, timeout: Duration, awaited: impl Future<Output = T>) -> Option<T> {
+        self.sent.wait(timeout, awaited).await
     }
 }
 
 impl SentRequest {
-    async fn wait<T>(&self, patience: Duration, awaited: impl Future<Output = T>) -> Option<T> {
+    async fn wait<T>(&self, timeout: Duration, awaited: impl Future<Output = T>) -> Option<T> {
         tokio::pin!(awaited);
         let began_ms = self.shared.now_ms();
-        let mut left = patience;
+        let mut left = timeout;
         loop {
             if let Ok(done) = tokio::time::timeout(left, &mut awaited).await {
                 return Some(done);
             }
             let last_received_ms = self.last_sign_ms()?.max(began_ms);
             let silence = Duration::from_millis(self.shared.now_ms().saturating_sub(last_received_ms));
-            left = patience.checked_sub(silence).filter(|left| !left.is_zero())?;
+            left = timeout.checked_sub(silence).filter(|left| !left.is_zero())?;
         }
     }
 
@@ -274,9 +274,9 @@ impl SentRequest {
         self.is_slow_link.then(transferred)
     }
 
-    fn close_if_silent_and_error(&self, patience: Duration) -> Error {
+    fn close_if_silent_and_error(&self, timeout: Duration) -> Error {
         self.shared.close_if_silent(self.sent_ms);
-        Error::unavailable(format!("{}: no answer within {} ms", self.shared.peer, patience.as_millis()))
+        Error::unavailable(format!("{}: no answer within {} ms", self.shared.peer, timeout.as_millis()))
     }
 }
 impl Drop for SentRequest {

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use crate::link::connection::{Body, Call, SILENCE_MAX};
 use crate::link::end_timing;
-use crate::trail::{Callee, OutgoingCall};
+use crate::trace::{Callee, OutgoingCall};
 
 /// Maximum number of pieces buffered between the receiver and the sender.
 const PIECES_WAITING_MAX: usize = 4;
@@ -79,7 +79,7 @@ impl PieceReceiver {
 pub struct Forward {
     call: Call,
     ends: PieceSender,
-    patience: Duration,
+    timeout: Duration,
     callee: Callee,
 }
 
@@ -90,8 +90,8 @@ impl std::fmt::Debug for Forward {
 }
 
 impl Forward {
-    pub(super) fn new(call: Call, ends: PieceSender, patience: Duration, server: ServerId) -> Self {
-        Self { call, ends, patience, callee: Callee::Chunkserver(server) }
+    pub(super) fn new(call: Call, ends: PieceSender, timeout: Duration, server: ServerId) -> Self {
+        Self { call, ends, timeout, callee: Callee::Chunkserver(server) }
     }
 
     /// Sends the next piece. Fails for good if the connection has failed or stalls.
@@ -109,7 +109,7 @@ impl Forward {
     /// Call after the last piece. Waits until all pieces are written, and returns them joined, with the server's
     /// answer.
     pub async fn finish(self) -> Result<(Bytes, Frame)> {
-        let Self { call, ends: PieceSender { pieces, mut written }, patience, callee } = self;
+        let Self { call, ends: PieceSender { pieces, mut written }, timeout, callee } = self;
         // The call counts from here: until now it has waited for the pieces, which is not the fault of the next link.
         let timed = OutgoingCall::begin(None, Kind::Push.name(), &callee);
         drop(pieces);
@@ -122,7 +122,7 @@ impl Forward {
             whole.freeze()
         };
         let (whole, (answer, _)) = tokio::try_join!(async { Ok(whole.await) }, async {
-            end_timing(timed, call.wait_for_answer(patience).await)
+            end_timing(timed, call.wait_for_answer(timeout).await)
         })?;
         Ok((whole, answer))
     }

@@ -3,7 +3,7 @@
 use std::io;
 
 use gfs_types::access::Role;
-use gfs_types::access::pass::Challenge;
+use gfs_types::access::chunk_token::Challenge;
 use gfs_types::error::{Error, Result};
 use gfs_types::frame::{self, Frame, Head, Kind};
 use gfs_types::id::{ClusterId, ServerId};
@@ -43,7 +43,7 @@ async fn connect(net: &dyn Net, address: &str, route: Route) -> io::Result<Conne
     match route {
         None | Some(pb::Transport::Tls) => net.connect(address).await,
         Some(pb::Transport::Plain) => net.connect_plain(address).await,
-        // Falling back to plain TCP is safe: masters send `Either` only while the cluster is not closed.
+        // Falling back to plain TCP is safe: masters send `Either` only while the cluster is not secured.
         Some(pb::Transport::Either) => match net.connect(address).await {
             Ok(connection) => Ok(connection),
             Err(_) => net.connect_plain(address).await,
@@ -57,7 +57,8 @@ fn check_greeting(answer: &Frame, peer: &Peer, ours: Option<ClusterId>) -> Resul
     }
     let theirs: pb::HelloMeta = answer.meta()?;
     if theirs.cluster.is_empty() && Challenge::from_greeting(&theirs).is_some() {
-        // A server of a closed cluster doesn't identify itself. If it is the wrong server, it will refuse our passes.
+        // A server of a secured cluster doesn't identify itself. If it is the wrong server, it will refuse our chunk
+        // access tokens.
         return Ok(pb::HelloMeta { signs_of_life: true, drafts: true, ..theirs });
     }
     if let Some(ours) = ours

@@ -1,7 +1,7 @@
 //! Verifies the certificates of servers.
 //!
-//! A *chain* is a list of pairs: a certificate for the server's key, then the certificate of the authority that signed
-//! it. It has two pairs while the authority is renewed.
+//! A *chain* is a list of pairs: a certificate for the server's key, then the certificate of the CA that signed
+//! it. It has two pairs while the CA is rotated.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use webpki::{EndEntityCert, KeyUsage};
 /// so no real host has such a name.
 pub const DOMAIN: &str = "gfs.invalid";
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Maximum number of authorities: the old one and the new one, during a renewal.
+/// Maximum number of CAs: the old one and the new one, during a CA rotation.
 pub const AUTHORITIES_MAX: usize = 2;
 
 /// Why a certificate chain is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Untrusted {
-    /// No trusted authority has signed it.
+    /// No trusted CA has signed it.
     Foreign,
     /// It is not valid at this date.
     Date,
@@ -39,11 +39,11 @@ pub fn verify_chain(
     let proved = EndEntityCert::try_from(&first).map_err(|_| Untrusted::Foreign)?.subject_public_key_info();
     let proved = Fingerprint::of(&proved);
     let mut refusal = Untrusted::Foreign;
-    for [certificate, authority] in chain.as_chunks::<2>().0.iter().take(AUTHORITIES_MAX) {
-        if !trusted.contains(&Fingerprint::of(authority.as_ref())) {
+    for [certificate, ca] in chain.as_chunks::<2>().0.iter().take(AUTHORITIES_MAX) {
+        if !trusted.contains(&Fingerprint::of(ca.as_ref())) {
             continue;
         }
-        match verify_pair(certificate.as_ref(), authority.as_ref(), now) {
+        match verify_pair(certificate.as_ref(), ca.as_ref(), now) {
             // Guard borrowed_certificate: the certificate must be for the key that the peer has proved to hold,
             // because anybody can append another server's certificate to a chain.
             Ok(identity) if identity.key == proved => return Ok(identity),
@@ -54,15 +54,11 @@ pub fn verify_chain(
     Err(refusal)
 }
 
-fn verify_pair(
-    certificate: &[u8],
-    authority: &[u8],
-    now: Option<UnixMs>,
-) -> Result<ServerIdentity, Untrusted> {
+fn verify_pair(certificate: &[u8], ca: &[u8], now: Option<UnixMs>) -> Result<ServerIdentity, Untrusted> {
     let certificate = CertificateDer::from(certificate);
     let certificate = EndEntityCert::try_from(&certificate).map_err(|_| Untrusted::Foreign)?;
-    let authority = CertificateDer::from(authority);
-    let anchors = [webpki::anchor_from_trusted_cert(&authority).map_err(|_| Untrusted::Foreign)?];
+    let ca = CertificateDer::from(ca);
+    let anchors = [webpki::anchor_from_trusted_cert(&ca).map_err(|_| Untrusted::Foreign)?];
     let algorithms = [webpki::ring::ECDSA_P256_SHA256];
     let verify_at = |time| {
         certificate
@@ -107,7 +103,7 @@ pub fn expiry_of(chain: &[Bytes]) -> Option<UnixMs> {
     }
 }
 
-/// The authorities that a chain names.
+/// The CAs that a chain names.
 pub fn authorities_of(chain: &[Bytes]) -> Vec<Fingerprint> {
-    chain.iter().skip(1).step_by(2).map(|authority| Fingerprint::of(authority)).collect()
+    chain.iter().skip(1).step_by(2).map(|ca| Fingerprint::of(ca)).collect()
 }

@@ -159,7 +159,7 @@ impl ServerTls {
         Ok(Self { connector: Connector::new(Some((chain(), key())))?, acceptor: Arc::new(config).into() })
     }
 
-    /// Answers a handshake, and reads the client's credential. A certificate of another authority counts as none.
+    /// Answers a handshake, and reads the client's credential. A certificate of another CA counts as none.
     pub async fn accept(&self, plain: Connection, trusted: &[Fingerprint]) -> io::Result<Connection> {
         let peer = plain.peer();
         let plain = Transport::with_capacity(READ_AHEAD_BYTES, plain);
@@ -296,14 +296,14 @@ impl TokenNet {
         self.logins.lock().first().and_then(|login| login.token.clone())
     }
 
-    /// Trusts only these authorities from now on. They must come from a master of the cluster.
+    /// Trusts only these CAs from now on. They must come from a master of the cluster.
     pub fn trust(&self, authorities: &[Fingerprint]) {
         if let [login] = &mut self.logins.lock()[..] {
             login.trusted = authorities.to_vec();
         }
     }
 
-    /// Picks the login whose trusted authorities have signed this server's certificate.
+    /// Picks the login whose trusted CAs have signed this server's certificate.
     fn choose_login(&self, handshake: &Handshake, address: &str) -> io::Result<(Login, ServerIdentity)> {
         let now = self.clock.as_ref().map(|clock| clock.wall());
         let logins = self.logins.lock().clone();
@@ -327,7 +327,7 @@ impl TokenNet {
             }
         }
         Err(login_error(format!(
-            "the token or invitation is not for the cluster at {address}, or older than its authority: ask the \
+            "the token or invitation is not for the cluster at {address}, or older than its CA: ask the \
              administrator for a new one"
         )))
     }
@@ -337,7 +337,7 @@ impl TokenNet {
         let handshake = self.connector.shake_hands(plain).await.map_err(|error| {
             io::Error::new(
                 error.kind(),
-                format!("{address} does not answer with TLS ({error}): if its cluster is open, use no token for it"),
+                format!("{address} does not answer with TLS ({error}): if its cluster is unsecured, use no token for it"),
             )
         })?;
         let (login, server) = self.choose_login(&handshake, address)?;

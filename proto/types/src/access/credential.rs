@@ -72,7 +72,7 @@ pub struct ServerIdentity {
 pub enum Credential {
     #[default]
     None,
-    /// A certificate of a trusted authority. Its key may be revoked by now.
+    /// A certificate of a trusted CA. Its key may be revoked by now.
     Server(ServerIdentity),
     /// A token or an invitation, which only masters can look up.
     Secret {

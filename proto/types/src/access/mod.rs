@@ -5,8 +5,8 @@
 //!
 //! <!-- May use: `error`, `id`, `wire`. -->
 
+pub mod chunk_token;
 mod credential;
-pub mod pass;
 mod secret;
 mod secret_text;
 pub mod table;
@@ -35,7 +35,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Converts a mode from the wire. An unknown mode, from a newer release, counts as closed.
+    /// Converts a mode from the wire. An unknown mode, from a newer release, counts as secured.
     pub fn from_wire(mode: i32) -> Self {
         match pb::AccessMode::try_from(mode) {
             Ok(pb::AccessMode::Open) => Self::Open,
@@ -164,7 +164,7 @@ impl From<User> for pb::UserRecord {
 /// Who makes a call.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Caller {
-    /// Has presented no credential. While the cluster is not closed, a stranger has all rights to files.
+    /// Has presented no credential. While the cluster is not secured, a stranger has all rights to files.
     #[default]
     Stranger,
     /// Has shown an invitation for a server of this kind.
@@ -184,14 +184,14 @@ impl fmt::Display for Caller {
     }
 }
 
-/// The error with which a closed cluster answers every call of a client without credentials.
-pub fn closed_error() -> Error {
-    let what = "this cluster is closed: ask its administrator for a token, then run `gfs login`";
+/// The error with which a secured cluster answers every call of a client without credentials.
+pub fn secured_error() -> Error {
+    let what = "this cluster is secured: ask its administrator for a token, then run `gfs login`";
     Error::NotLoggedIn { what: what.to_owned() }
 }
 
-/// The key with which one chunkserver checks passes. It tells nothing about the keys of other servers.
-pub fn server_pass_key(root: &[u8], server: ServerId) -> [u8; 32] {
+/// The key with which one chunkserver checks chunk access tokens. It tells nothing about the keys of other servers.
+pub fn server_chunk_token_key(root: &[u8], server: ServerId) -> [u8; 32] {
     let mut key = [0; 32];
     key.copy_from_slice(
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, root), &server.raw().to_be_bytes()).as_ref(),

@@ -33,22 +33,22 @@ macro_rules! secret_text {
             secret: [u8; 32],
             /// The addresses that the masters had when the secret was made.
             pub masters: Vec<String>,
-            /// The secret is sent only to a master with a certificate from one of these authorities.
+            /// The secret is sent only to a master with a certificate from one of these CAs.
             pub authorities: Vec<Fingerprint>,
             pub(super) is_automatic: bool,
         }
 
         impl $name {
-            /// A new secret, without the addresses and authorities of a cluster yet.
+            /// A new secret, without the addresses and CAs of a cluster yet.
             pub fn generate() -> Result<Self> {
                 random_secret().map(Self::from_secret_bytes)
             }
-            /// The same secret, with the masters and authorities of `contact`.
+            /// The same secret, with the masters and CAs of `contact`.
             pub fn with_contact(self, contact: &pb::ClusterContact) -> Self {
                 let authorities = contact.authorities.iter().map(|der| Fingerprint::of(der)).collect();
                 Self { masters: contact.masters.clone(), authorities, ..self }
             }
-            /// Only for the TLS handshake: a secret without the addresses and authorities of a cluster.
+            /// Only for the TLS handshake: a secret without the addresses and CAs of a cluster.
             #[doc(hidden)]
             pub fn from_secret_bytes(secret: [u8; 32]) -> Self {
                 Self { secret, masters: Vec::new(), authorities: Vec::new(), is_automatic: false }

@@ -1,6 +1,6 @@
 //! Who may call each RPC. `build.rs` lists the calls, so a new one does not compile until it has a row here.
 
-use super::{Caller, Mode, Role, UserKind, closed_error};
+use super::{Caller, Mode, Role, UserKind, secured_error};
 use crate::{Error, Result};
 
 pub use crate::method::Method;
@@ -21,7 +21,7 @@ pub enum Allowed {
     Monitors,
     Admins,
     /// Administrators. Callers without credentials are refused as soon as the cluster has keys, even before it is
-    /// closed, because these calls give access to its secrets.
+    /// secured, because these calls give access to its secrets.
     KeyHolders,
     /// Gateways and administrators. Callers without credentials are refused as soon as the cluster has keys.
     Gateways,
@@ -240,9 +240,9 @@ impl Method {
             Mode::Open | Mode::Prepared => Ok(()),
             // Return a retryable error: any other would make a chunkserver of an older release exit.
             Mode::Closed if self.is_only_for_servers() => Err(Error::unavailable(
-                "this cluster is closed: make an invitation with `gfs invite`, and start this server with --invited",
+                "this cluster is secured: make an invitation with `gfs invite`, and start this server with --invited",
             )),
-            Mode::Closed => Err(closed_error()),
+            Mode::Closed => Err(secured_error()),
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::pb;
 use crate::time::UnixMs;
 
 impl ClusterOverview {
-    /// An older leader makes no findings, so nothing is green.
+    /// An older leader runs no health checks, so nothing is green.
     pub fn of_older_leader(details: &pb::ClusterDetailsReply, now: UnixMs) -> Self {
         let mut overview = Self::from_details(details, now);
         let text = "The leader runs an older release, which does not look for faults.";
@@ -20,7 +20,7 @@ impl ClusterOverview {
         overview
     }
 
-    /// The servers and the totals of a cluster, without findings.
+    /// The servers and the totals of a cluster, without health checks.
     pub fn from_details(details: &pb::ClusterDetailsReply, now: UnixMs) -> Self {
         let none = pb::ClusterStatusReply::default();
         let status = details.status.as_ref().unwrap_or(&none);

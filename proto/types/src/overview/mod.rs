@@ -1,10 +1,10 @@
-//! The overview of a cluster, as the leader makes it and as the shell, the page and the metrics show it. The messages are
+//! The overview of a cluster, as the leader makes it and as the shell, the web UI and the metrics show it. The messages are
 //! in `proto/insight.proto`; here is what all who show them have to agree on.
 //!
 //! May use: `id`, `units`.
 
 mod from_details;
-mod light;
+mod health_checks;
 
 use crate::text::count_of;
 use crate::time::UnixMs;
@@ -13,7 +13,7 @@ pub use crate::pb::{
     BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange,
     MasterOverview, TrafficCurve, TrafficPoint,
 };
-pub use light::Light;
+pub use health_checks::Light;
 
 impl Color {
     /// `green`, `grey`, `yellow` or `red`.
@@ -38,12 +38,12 @@ impl Color {
 }
 
 impl Finding {
-    /// A finding about the whole cluster, without advice.
+    /// A health check about the whole cluster, without advice.
     pub fn new(light: Light, color: Color, text: impl Into<String>) -> Self {
         Self { light: light.name().to_owned(), color: color.into(), text: text.into(), ..Self::default() }
     }
 
-    /// Sets what the finding is about.
+    /// Sets what the health check is about.
     pub fn about(self, subject: impl Into<String>) -> Self {
         Self { subject: subject.into(), ..self }
     }
@@ -53,7 +53,7 @@ impl Finding {
         Self { advice: advice.into(), command: command.into(), ..self }
     }
 
-    /// Whether the finding is of this kind.
+    /// Whether the health check is of this kind.
     pub fn is(&self, light: Light) -> bool {
         self.light == light.name()
     }
@@ -65,7 +65,8 @@ impl Finding {
 }
 
 impl FindingChange {
-    /// What has changed between two lists of findings: those that are new or have another color, then those that have ended.
+    /// What has changed between two lists of health checks: those that are new or have another color, then those
+    /// that have ended.
     pub fn between(before: &[Finding], after: &[Finding], at: UnixMs) -> Vec<Self> {
         let is_known =
             |new: &Finding| before.iter().any(|old| old.is_same_fault(new) && old.color == new.color);
@@ -76,8 +77,8 @@ impl FindingChange {
     }
 }
 
-/// The findings `now`, and those from `before` that can't be judged now, and so have not ended: without a leader all, and while
-/// replicas are counted, those that need the count.
+/// The health checks `now`, and those from `before` that can't be judged now, and so have not ended: without a
+/// leader all, and while replicas are counted, those that need the count.
 pub fn with_unjudged(before: &[Finding], now: &[Finding]) -> Vec<Finding> {
     let has = |light| now.iter().any(|finding| finding.is(light));
     let needs_count = |finding: &Finding| {
@@ -103,13 +104,13 @@ impl ClusterOverview {
         Self { cluster, measured_at_ms: now.raw(), findings, ..Self::default() }
     }
 
-    /// The worst color of the findings. A color of a later release counts as grey.
+    /// The worst color of the health checks. A color of a later release counts as grey.
     pub fn color(&self) -> Color {
         let color = |finding: &Finding| Color::try_from(finding.color).unwrap_or(Color::Grey);
         self.findings.iter().map(color).max().unwrap_or(Color::Green)
     }
 
-    /// Whether there is a finding of this kind.
+    /// Whether there is a health check of this kind.
     pub fn has(&self, light: Light) -> bool {
         self.findings.iter().any(|finding| finding.is(light))
     }

@@ -26,4 +26,4 @@ pub fn is_webhook_name(name: &str) -> bool {
 /// How long a chunkserver holds a read that waits for new bytes.
 pub const COMMIT_WAIT: Duration = Duration::from_secs(1);
 /// How long a master waits for the server to which it relays a question.
-pub const RELAY_PATIENCE: Duration = Duration::from_secs(2);
+pub const RELAY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Names, sizes and times as text for people: in terminals, pages, logs and advice.
+//! Names, sizes and times as text for people: in terminals, the web UI, logs and advice.
 
 use std::time::Duration;
 

@@ -32,10 +32,12 @@ impl UnixMs {
     pub const fn raw(self) -> u64 {
         self.0
     }
+    #[inline]
     pub fn plus(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
     }
     /// The time since `earlier`; zero if `earlier` is the later of the two.
+    #[inline]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
@@ -56,14 +58,17 @@ impl Moment {
     pub const fn from_start(since_start: Duration) -> Self {
         Self(since_start)
     }
+    #[inline]
     pub fn plus(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(duration))
     }
     /// An earlier moment, but none before the clock's start.
+    #[inline]
     pub fn minus(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(duration))
     }
     /// The time since `earlier`; zero if `earlier` is the later of the two.
+    #[inline]
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }

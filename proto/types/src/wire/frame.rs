@@ -19,7 +19,7 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::error::Error;
-use crate::id::TrailId;
+use crate::id::TraceId;
 use crate::id::{ChunkHandle, ChunkVersion};
 use crate::pb;
 use crate::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX, block_pieces};
@@ -100,8 +100,9 @@ impl Kind {
         Self::Failed,
     ];
 
-    /// The name of a request in notes.
+    /// The name of a request in spans.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other frames are no requests")]
+    #[inline]
     pub fn name(self) -> &'static str {
         match self {
             Self::Push => "Push",
@@ -193,13 +194,14 @@ impl Frame {
         M::decode(self.meta.clone()).map_err(|error| Error::bad_argument(format!("frame metadata: {error}")))
     }
     /// This frame, or the error it carries if its kind is [`Kind::Failed`].
+    #[inline]
     pub fn into_result(self) -> Result<Self, Error> {
         if self.head.kind == Kind::Failed { Err(Error::from_wire(&self.meta)) } else { Ok(self) }
     }
 
-    /// The trail of a request, if it has one.
-    pub fn trail(&self) -> Option<TrailId> {
-        TrailId::from_raw(pb::TrailMeta::decode(&self.meta[..]).ok()?.trail)
+    /// The trace id of a request, if it has one.
+    pub fn trail(&self) -> Option<TraceId> {
+        TraceId::from_raw(pb::TrailMeta::decode(&self.meta[..]).ok()?.trail)
     }
     /// What the server says in this answer about its time.
     pub fn served(&self) -> Option<pb::Served> {
@@ -218,9 +220,9 @@ impl Frame {
         self.encode_with_trail(None)
     }
 
-    /// Like [`Self::encode`], with a trail behind the metadata. Two protobuf messages in a row read as one.
-    pub fn encode_with_trail(&self, trail: Option<TrailId>) -> io::Result<Bytes> {
-        let trail = pb::TrailMeta { served: None, trail: trail.map_or(0, TrailId::raw) };
+    /// Like [`Self::encode`], with a trace id behind the metadata. Two protobuf messages in a row read as one.
+    pub fn encode_with_trail(&self, trail: Option<TraceId>) -> io::Result<Bytes> {
+        let trail = pb::TrailMeta { served: None, trail: trail.map_or(0, TraceId::raw) };
         let meta_bytes = self.meta.len() + trail.encoded_len();
         let meta_length = check_limit(meta_bytes, META_BYTES_MAX, "bytes of metadata in a frame")?;
         let crc_count = check_limit(self.crcs.len(), CRC_COUNT_MAX, "checksums in a frame")?;
@@ -284,6 +286,7 @@ impl Payload {
         let crcs = payload_crcs(offset, &bytes);
         Self { offset, bytes, crcs }
     }
+    #[inline]
     pub fn length(&self) -> u32 {
         u32::try_from(self.bytes.len()).unwrap_or(u32::MAX)
     }
@@ -481,8 +484,8 @@ mod tests {
     }
 
     #[test]
-    fn trail_and_report_leave_the_metadata_readable() {
-        let trail = TrailId::from_raw(u64::MAX);
+    fn trace_id_and_report_leave_the_metadata_readable() {
+        let trail = TraceId::from_raw(u64::MAX);
         let wire = sample(0, b"").encode_with_trail(trail).unwrap();
         let mut frame = run(read_frame(&mut &wire[..])).unwrap().unwrap();
         frame.add_served(pb::Served { took_us: 7, ..Default::default() });

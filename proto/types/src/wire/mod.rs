@@ -5,5 +5,5 @@
 mod buffer;
 pub mod frame;
 pub mod method;
-mod note;
 pub mod schema;
+mod span;

@@ -14,7 +14,7 @@ pub enum Shape {
     Unsigned,
     Signed,
     /// 64 bits that people know as hexadecimal digits.
-    Trail,
+    TraceId,
     Switch,
     Enum(&'static str),
     Text,

@@ -1,17 +1,17 @@
-//! Trails: one id for all that an operation touches, and notes about where its time went (docs/run/slow-requests.md;
+//! Tracing: one id for all that an operation touches, and spans about where its time went (docs/run/slow-requests.md;
 //! decision 0047).
 //!
 //! An operation, and each call that a server answers for it, has a [`Timing`] in a task-local value. Code that waits adds to
-//! it, and its end leaves a note in a [`Notebook`]. Callers choose the id, so it proves nothing.
+//! it, and its end leaves a span in a [`SpanStore`]. Callers choose the id, so it proves nothing.
 //!
 //! May use: `system`.
 
 mod failure;
 mod grpc;
-mod note;
-mod notebook;
 mod outgoing;
 mod requests;
+mod span;
+mod span_store;
 mod stalls;
 #[cfg(test)]
 mod tests;
@@ -24,29 +24,29 @@ use std::time::Duration;
 use tokio::task::futures::TaskLocalFuture;
 
 pub use failure::Failure;
-pub use gfs_types::id::{Traceparent, TrailId};
+pub use gfs_types::id::{TraceId, Traceparent};
 pub use gfs_types::pb::{Place, TimeSpent, TrailNote};
-pub use grpc::{TrailedChannel, answer_with_note, trail_of_request};
-pub use notebook::{NOTES_TOLD_MAX, Notebook, TRAILS_ASKED_MAX, keep_worst};
+pub use grpc::{TracedChannel, answer_with_span, trace_of_request};
 pub use outgoing::{Callee, OutgoingCall};
 pub use requests::{RequestCounts, RequestTotals};
+pub use span_store::{SPANS_TOLD_MAX, SpanStore, TRACES_ASKED_MAX, keep_worst};
 pub use stalls::watch_for_stalls;
 pub use timing::{Backlog, SPENT_MAX, Timing, Waiting};
 pub use worst::Worst;
 
 /// Shorter waits are not looked into, which keeps the usual call free of allocations. A server reports no shorter call.
 const NOTABLE: Duration = Duration::from_millis(5);
-/// A call that takes this long is slow: its note may be kept for an hour.
+/// A call that takes this long is slow: its span may be kept for an hour.
 pub const SLOW: Duration = Duration::from_millis(100);
-/// The call in the note of a chunkserver about sending a file. Its caller takes that time for the link's.
+/// The call in the span of a chunkserver about sending a file. Its caller takes that time for the link's.
 pub const SENDING: &str = "Send";
 
 tokio::task_local! {
     static CURRENT: Option<Timing>;
 }
 
-/// The trail of the operation for which this task works.
-pub fn current() -> Option<TrailId> {
+/// The trace of the operation for which this task works.
+pub fn current() -> Option<TraceId> {
     with_timing(Timing::trail).flatten()
 }
 
@@ -60,13 +60,13 @@ pub fn scope<F: Future>(timing: Option<Timing>, work: F) -> TaskLocalFuture<Opti
     CURRENT.scope(timing, work)
 }
 
-/// Lets a task that will be spawned work for the current operation. Unless the operation is [ended](Timing::end), its note
+/// Lets a task that will be spawned work for the current operation. Unless the operation is [ended](Timing::end), its span
 /// waits for the task.
 pub fn inherit<F: Future>(task: F) -> TaskLocalFuture<Option<Timing>, F> {
     scope(with_timing(Timing::clone), task)
 }
 
-/// Notes why the current operation fails.
+/// Records why the current operation fails.
 pub fn fail(failure: Failure) {
     with_timing(|timing| timing.fail(failure));
 }

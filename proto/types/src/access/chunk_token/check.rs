@@ -1,4 +1,4 @@
-//! Who may send which kind of frame to a chunkserver of a closed cluster, and the check of passes.
+//! Who may send which kind of frame to a chunkserver of a secured cluster, and the check of chunk access tokens.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,7 @@ use super::{
 use crate::frame::{Frame, Kind};
 use crate::pb;
 
-/// Maximum number of verified passes that a connection caches. When the cache is full, it is cleared.
+/// Maximum number of verified chunk tokens that a connection caches. When the cache is full, it is cleared.
 pub(super) const REMEMBERED_MAX: usize = 256;
 
 /// Who may send a kind of frame to a chunkserver.
@@ -18,7 +18,7 @@ pub(super) const REMEMBERED_MAX: usize = 256;
 pub enum Sender {
     /// Anybody, as the first frame of a connection.
     Anybody,
-    /// The holder of a pass with one of these rights.
+    /// The holder of a chunk token with one of these rights.
     Holder(&'static [Right]),
     /// Like `Holder`; also any chunkserver, because it forwards such frames.
     HolderOrChunkserver(&'static [Right]),
@@ -49,36 +49,36 @@ pub const fn sender_of(kind: Kind) -> Sender {
     }
 }
 
-/// Checks the passes that are shown on one connection.
-pub struct PassChecker {
+/// Checks the chunk tokens that are shown on one connection.
+pub struct ChunkTokenChecker {
     challenge: Challenge,
-    /// The server's key, under which the passes in `genuine` were checked.
+    /// The server's key, under which the chunk tokens in `genuine` were checked.
     key: [u8; 32],
     pub(super) genuine: HashSet<[u8; TERMS_BYTES + PROOF_BYTES]>,
 }
 
-impl std::fmt::Debug for PassChecker {
+impl std::fmt::Debug for ChunkTokenChecker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "PassChecker({} passes)", self.genuine.len())
+        write!(f, "ChunkTokenChecker({} tokens)", self.genuine.len())
     }
 }
 
-impl PassChecker {
+impl ChunkTokenChecker {
     pub fn new(challenge: Challenge) -> Self {
         Self { challenge, key: [0; 32], genuine: HashSet::new() }
     }
 
-    /// Whether the frame carries a pass, valid or not.
+    /// Whether the frame carries a chunk token, valid or not.
     pub fn is_pass_shown(frame: &Frame) -> bool {
         frame.meta::<pb::PassMeta>().is_ok_and(|meta| !meta.pass.is_empty())
     }
 
-    /// Whether the frame shows a pass that allows it, on the server with this key.
+    /// Whether the frame shows a chunk token that allows it, on the server with this key.
     pub fn admits(&mut self, frame: &Frame, key: &[u8; 32], oldest_epoch: u64) -> bool {
-        let Ok(pb::PassMeta { pass }) = frame.meta() else { return false };
-        let Ok(shown) = pass.as_ref().try_into() else { return false };
-        let Some((terms, peers)) = Terms::decode(&pass[..TERMS_BYTES]) else { return false };
-        // Check the proof first, so that a caller without a valid pass can't learn `oldest_epoch` from the timing.
+        let Ok(pb::PassMeta { pass: chunk_token }) = frame.meta() else { return false };
+        let Ok(shown) = chunk_token.as_ref().try_into() else { return false };
+        let Some((terms, peers)) = Terms::decode(&chunk_token[..TERMS_BYTES]) else { return false };
+        // Check the proof first, so that a caller without a valid chunk token can't learn `oldest_epoch` from the timing.
         self.verify_and_remember(shown, key) && terms.epoch >= oldest_epoch && allows(&terms, &peers, frame)
     }
 
@@ -112,7 +112,7 @@ fn allows(terms: &Terms, peers: &PeerDigest, frame: &Frame) -> bool {
         head.version == terms.version
             && frame.meta::<pb::DraftMeta>().is_ok_and(|meta| are_named(&meta.others))
     } else if head.kind == Kind::Read {
-        // A pass also allows reads that name an older version. The replica decides whether it serves them.
+        // A chunk token also allows reads that name an older version. The replica decides whether it serves them.
         head.version <= terms.version
     } else {
         head.version == terms.version

@@ -10,8 +10,8 @@ use gfs_types::size::ADDRESS_BYTES_MAX;
 use tokio::time::Instant;
 
 use super::timing::SPENT_MAX;
-use super::waits::{Spot, add_to_sums};
-use super::{NOTABLE, Notebook, Timing, TrailId, stalls, with_timing};
+use super::waits::{WaitSite, add_to_sums};
+use super::{NOTABLE, SpanStore, Timing, TraceId, stalls, with_timing};
 
 /// Shorter calls are only added up: most of their time may be the server's, which it does not report.
 const SHORT: Duration = NOTABLE.saturating_mul(2);
@@ -55,17 +55,17 @@ pub struct OutgoingCall {
 }
 
 impl OutgoingCall {
-    /// `None` if this task works for no operation. An operation without a trail gets one from `notebook`.
-    pub fn begin(notebook: Option<&Arc<Notebook>>, call: &'static str, callee: &Callee) -> Option<Self> {
+    /// `None` if this task works for no operation. An operation without a trace id gets one from `span_store`.
+    pub fn begin(span_store: Option<&Arc<SpanStore>>, call: &'static str, callee: &Callee) -> Option<Self> {
         let timing = with_timing(Timing::clone)?;
-        if let Some(notebook) = notebook {
-            timing.begin_trail(notebook);
+        if let Some(span_store) = span_store {
+            timing.begin_trail(span_store);
         }
         let (callee, began) = (callee.clone(), Instant::now());
         Some(Self { timing, call, callee, began, ended: None, outcome: Outcome::Unanswered })
     }
 
-    pub fn trail(&self) -> Option<TrailId> {
+    pub fn trail(&self) -> Option<TraceId> {
         self.timing.trail()
     }
 
@@ -87,39 +87,42 @@ impl OutgoingCall {
         self.outcome = Outcome::Sent;
     }
 
-    fn shares(&self, took: Duration, now: Instant) -> Vec<(Spot, Duration)> {
+    fn shares(&self, took: Duration, now: Instant) -> Vec<(WaitSite, Duration)> {
         let callee = self.callee.to_string();
-        let towards = |place| Spot { place, at: String::new(), peer: callee.clone() };
+        let towards = |place| WaitSite { place, at: String::new(), peer: callee.clone() };
         let theirs = |spent: &TimeSpent| {
             let name = |name: &str| name[..name.floor_char_boundary(ADDRESS_BYTES_MAX)].to_owned();
             let at = if spent.at.is_empty() { callee.clone() } else { name(&spent.at) };
-            (Spot { place: spent.place(), at, peer: name(&spent.peer) }, Duration::from_micros(spent.time_us))
+            (
+                WaitSite { place: spent.place(), at, peer: name(&spent.peer) },
+                Duration::from_micros(spent.time_us),
+            )
         };
         let (mut shares, mut rest) = (Vec::new(), took);
-        let mut take = |shares: &mut Vec<_>, (spot, time): (Spot, Duration)| {
-            add_to_sums(shares, &spot, time.min(rest));
+        let mut take = |shares: &mut Vec<_>, (site, time): (WaitSite, Duration)| {
+            add_to_sums(shares, &site, time.min(rest));
             rest = rest.saturating_sub(time);
         };
         let mut before = None;
         let last = match &self.outcome {
             Outcome::Unanswered => towards(Place::Silence),
-            Outcome::Refused => Spot { at: callee.clone(), ..Spot::here(Place::Work) },
+            Outcome::Refused => WaitSite { at: callee.clone(), ..WaitSite::local(Place::Work) },
             Outcome::Sent => towards(Place::Link),
             Outcome::Answered(None) => {
-                take(&mut shares, (Spot::here(Place::ShortCalls), NOTABLE));
+                take(&mut shares, (WaitSite::local(Place::ShortCalls), NOTABLE));
                 towards(Place::Link)
             }
             Outcome::Answered(Some(served)) => {
                 // The callee's places may overlap, so their sum says nothing about the rest.
-                for (spot, time) in served.spent.iter().take(SPENT_MAX).map(theirs) {
-                    add_to_sums(&mut shares, &spot, time.min(took));
+                for (site, time) in served.spent.iter().take(SPENT_MAX).map(theirs) {
+                    add_to_sums(&mut shares, &site, time.min(took));
                 }
-                take(&mut Vec::new(), (Spot::here(Place::Work), Duration::from_micros(served.took_us)));
+                take(&mut Vec::new(), (WaitSite::local(Place::Work), Duration::from_micros(served.took_us)));
                 before = served.before.as_ref().map(theirs);
                 towards(Place::Link)
             }
         };
-        let stalled = (Spot::here(Place::Queue), stalls::behind(self.began..now));
+        let stalled = (WaitSite::local(Place::Queue), stalls::behind(self.began..now));
         before.into_iter().chain([stalled, (last, took)]).for_each(|share| take(&mut shares, share));
         shares
     }

@@ -1,20 +1,20 @@
-//! The id of a trail, and the id of the trace of a program that has caused it.
+//! The id of a trace, and the W3C trace context of the program that has caused it.
 
 use std::fmt;
 use std::num::NonZeroU64;
 use std::str::FromStr;
 
-/// The id of one operation, which all servers note. It is shown as 16 hexadecimal digits.
+/// The id of one operation, which all servers record. It is shown as 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TrailId(NonZeroU64);
+pub struct TraceId(NonZeroU64);
 
-impl TrailId {
+impl TraceId {
     /// A new id from random bits.
     #[doc(hidden)]
     pub fn from_random_bits(bits: u64) -> Self {
         Self(NonZeroU64::new(bits).unwrap_or(NonZeroU64::MIN))
     }
-    /// The id with this number. 0 stands for no trail.
+    /// The id with this number. 0 stands for no trace.
     #[inline]
     pub fn from_raw(raw: u64) -> Option<Self> {
         NonZeroU64::new(raw).map(Self)
@@ -42,25 +42,25 @@ impl TrailId {
     }
 }
 
-impl FromStr for TrailId {
+impl FromStr for TraceId {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Self::from_digits(text.as_bytes())
-            .ok_or("a trail has 16 hexadecimal digits, as in 5f0c9a31d27be846; `gfs slow` lists trails")
+            .ok_or("a trace id has 16 hexadecimal digits, as in 5f0c9a31d27be846; `gfs slow` lists traces")
     }
 }
-impl fmt::Display for TrailId {
+impl fmt::Display for TraceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
 }
-impl fmt::Debug for TrailId {
+impl fmt::Debug for TraceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
-impl serde::Serialize for TrailId {
+impl serde::Serialize for TraceId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }

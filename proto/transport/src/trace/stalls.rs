@@ -1,7 +1,7 @@
 //! Finds the times in which this process could not take up a call. A call that waits in the socket of a busy server would
 //! otherwise look like a slow link.
 //!
-//! Two tickers note when they are late. A thread is late only if the whole process gets no processor. A task is also late
+//! Two tickers record when they are late. A thread is late only if the whole process gets no processor. A task is also late
 //! if the runtime has too much to do, or if its threads wait for a disk. While the task is on time, it ticks for both.
 
 use std::collections::VecDeque;
@@ -73,7 +73,7 @@ fn period_at(now_us: u64, last_use_s: u64) -> Duration {
     if now_us / 1_000_000 > last_use_s + IDLE_AFTER_S { IDLE_PERIOD } else { PERIOD }
 }
 
-/// Notes that an operation was timed at this moment, so that the tickers keep their short period.
+/// Records that an operation was timed at this moment, so that the tickers keep their short period.
 pub(super) fn note_use(moment: Instant) {
     let second = since_start(moment).unwrap_or_default() / 1_000_000;
     // Read first: a write by each call would make the processors contend for this memory.
@@ -160,7 +160,7 @@ impl Stalls {
         self.due.store(now + to_micros(next_in), Ordering::Release);
     }
 
-    /// The stall that the ticker has not noted yet: after a stall, calls may run before it does.
+    /// The stall that the ticker has not recorded yet: after a stall, calls may run before it does.
     fn overdue(&self, now: u64) -> Option<Range<u64>> {
         let due = self.due.load(Ordering::Acquire);
         (now > due.saturating_add(LATE_US)).then_some(due..now)

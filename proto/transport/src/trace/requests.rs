@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::note::Note;
+use super::span::Span;
 
 /// For this long an error is recent, and a file counts as lost lately.
 const ERRORS_FOR: Duration = Duration::from_secs(300);
@@ -18,7 +18,7 @@ const STEPS: u32 = 60;
 pub struct RequestTotals {
     pub request: &'static str,
     pub count: u64,
-    /// Those that failed by a fault of the cluster or of the door.
+    /// Those that failed by a fault of the cluster or of the gateway or mount.
     pub errors: u64,
     pub bytes: u64,
     /// Calls to the cluster that they needed.
@@ -46,19 +46,19 @@ pub(super) struct RequestCounter {
 }
 
 impl RequestCounter {
-    pub(super) fn count(&mut self, note: &Note) {
-        let request = note.facts.call;
+    pub(super) fn count(&mut self, span: &Span) {
+        let request = span.facts.call;
         let at = self.totals.iter().position(|totals| totals.request == request).unwrap_or_else(|| {
             self.totals.push(RequestTotals { request, ..RequestTotals::default() });
             self.totals.len() - 1
         });
         let totals = &mut self.totals[at];
         totals.count += 1;
-        totals.bytes = totals.bytes.saturating_add(note.facts.bytes);
-        totals.calls += u64::from(note.facts.calls);
-        totals.time += note.took;
-        totals.longest = totals.longest.max(note.took);
-        if note.is_fault() {
+        totals.bytes = totals.bytes.saturating_add(span.facts.bytes);
+        totals.calls += u64::from(span.facts.calls);
+        totals.time += span.took;
+        totals.longest = totals.longest.max(span.took);
+        if span.is_fault() {
             totals.errors += 1;
             self.errors.add(ERRORS_FOR);
         }

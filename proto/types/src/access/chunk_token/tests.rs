@@ -1,8 +1,8 @@
-//! What a pass allows, and what it does not.
+//! What a chunk access token allows, and what it does not.
 
 use super::check::REMEMBERED_MAX;
 use super::*;
-use crate::access::server_pass_key;
+use crate::access::server_chunk_token_key;
 use crate::frame::{Frame, Head, Kind};
 
 const ROOT: [u8; 32] = [7; 32];
@@ -20,7 +20,7 @@ fn replica(server: u64) -> pb::Replica {
 }
 
 fn issue(terms: Terms) -> Vec<pb::Pass> {
-    PassIssuer::new(&ROOT).issue(terms, &[1, 2, 3].map(replica), pb::Transport::Tls)
+    ChunkTokenIssuer::new(&ROOT).issue(terms, &[1, 2, 3].map(replica), pb::Transport::Tls)
 }
 
 fn head(kind: Kind) -> Head {
@@ -28,17 +28,17 @@ fn head(kind: Kind) -> Head {
 }
 
 fn showing(terms: Terms, mut frame: Frame) -> Frame {
-    frame.meta = Passes::from(issue(terms)).for_server(SERVER).unwrap().add_to(&frame.meta, CHALLENGE);
+    frame.meta = ChunkTokens::from(issue(terms)).for_server(SERVER).unwrap().add_to(&frame.meta, CHALLENGE);
     frame
 }
 
 fn admits(terms: Terms, head: Head, meta: &impl Message) -> bool {
     let frame = showing(terms, Frame::new(head, meta));
-    PassChecker::new(CHALLENGE).admits(&frame, &server_pass_key(&ROOT, SERVER), TERMS.epoch)
+    ChunkTokenChecker::new(CHALLENGE).admits(&frame, &server_chunk_token_key(&ROOT, SERVER), TERMS.epoch)
 }
 
 #[test]
-fn pass_encoding_is_stable() {
+fn chunk_token_encoding_is_stable() {
     let shown = showing(TERMS, Frame::new(head(Kind::Read), &())).meta;
     let hex = gfs_fuzz::hex(&shown);
     expect_test::expect!["7a390a000000000000000500000000000000030000000000000003a5dc04b868833f43665608ecf78a5cceebde13be2955e86d3b6250d130b23244"].assert_eq(&hex);
@@ -62,7 +62,7 @@ fn each_right_allows_only_its_kinds_of_frames() {
 }
 
 #[test]
-fn pass_does_not_reach_later_versions() {
+fn chunk_token_does_not_reach_later_versions() {
     let at =
         |kind, version| admits(TERMS, Head { version: ChunkVersion::from_raw(version), ..head(kind) }, &());
     assert_eq!([2, 3, 4].map(|version| at(Kind::Read, version)), [true, true, false]);
@@ -91,12 +91,12 @@ fn data_is_forwarded_only_to_the_named_addresses() {
 }
 
 #[test]
-fn remembered_pass_ends_with_its_epoch_or_key() {
-    let (mut checker, key) = (PassChecker::new(CHALLENGE), server_pass_key(&ROOT, SERVER));
+fn remembered_chunk_token_ends_with_its_epoch_or_key() {
+    let (mut checker, key) = (ChunkTokenChecker::new(CHALLENGE), server_chunk_token_key(&ROOT, SERVER));
     let frame = showing(TERMS, Frame::new(head(Kind::Read), &()));
     assert!(checker.admits(&frame, &key, 0) && checker.admits(&frame, &key, TERMS.epoch));
     assert!(!checker.admits(&frame, &key, TERMS.epoch + 1));
-    assert!(!checker.admits(&frame, &server_pass_key(&[8; 32], SERVER), 0));
+    assert!(!checker.admits(&frame, &server_chunk_token_key(&[8; 32], SERVER), 0));
     for epoch in 0..3 * REMEMBERED_MAX as u64 {
         assert!(checker.admits(
             &showing(Terms { epoch, ..TERMS }, Frame::new(head(Kind::Read), &())),
@@ -108,8 +108,8 @@ fn remembered_pass_ends_with_its_epoch_or_key() {
 }
 
 #[test]
-fn no_bit_of_a_shown_pass_can_be_changed() {
-    let (mut checker, key) = (PassChecker::new(CHALLENGE), server_pass_key(&ROOT, SERVER));
+fn no_bit_of_a_shown_chunk_token_can_be_changed() {
+    let (mut checker, key) = (ChunkTokenChecker::new(CHALLENGE), server_chunk_token_key(&ROOT, SERVER));
     let frame = showing(TERMS, Frame::new(head(Kind::Read), &()));
     assert!(checker.admits(&frame, &key, 0));
     for bit in 0..8 * frame.meta.len() {
@@ -121,18 +121,18 @@ fn no_bit_of_a_shown_pass_can_be_changed() {
 
 #[test]
 fn receipt_names_the_user_the_draft_and_its_servers() {
-    let issuer = PassIssuer::new(&ROOT);
+    let issuer = ChunkTokenIssuer::new(&ROOT);
     let receipt = issuer.receipt(1, TERMS.handle, &[1, 2]);
     assert!(issuer.is_receipt(&receipt, 1, TERMS.handle, &[1, 2]));
     assert!(!issuer.is_receipt(&receipt, 2, TERMS.handle, &[1, 2]));
     assert!(!issuer.is_receipt(&receipt, 1, ChunkHandle::from_raw(6), &[1, 2]));
     assert!(!issuer.is_receipt(&receipt, 1, TERMS.handle, &[1]));
     assert!(!issuer.is_receipt(&[], 1, TERMS.handle, &[1, 2]));
-    assert!(!PassIssuer::new(&[8; 32]).is_receipt(&receipt, 1, TERMS.handle, &[1, 2]));
+    assert!(!ChunkTokenIssuer::new(&[8; 32]).is_receipt(&receipt, 1, TERMS.handle, &[1, 2]));
 }
 
 #[test]
-fn key_of_a_pass_is_not_printed() {
+fn key_of_a_chunk_token_is_not_printed() {
     let terms = "Terms { epoch: 10, handle: c5, version: v3, right: ReadAndWrite }";
     assert_eq!(format!("{:?}", issue(TERMS)[0]), format!("Pass(Some({terms}) on s1)"));
 }

@@ -3,7 +3,7 @@
 use crate::pb::{Place, TimeSpent, TrailNote};
 
 impl TrailNote {
-    /// How slow notes are ranked: by their slowest call. A large transfer takes long without being slow.
+    /// How slow spans are ranked: by their slowest call. A large transfer takes long without being slow.
     pub fn slowness_us(&self) -> u64 {
         if self.is_operation { self.slowest_call_us } else { self.took_us }
     }

@@ -1,4 +1,4 @@
-//! Makes passes, and receipts: signatures that prove that the masters gave a draft's handle to this user.
+//! Makes chunk access tokens, and receipts: signatures that prove that the masters gave a draft's handle to this user.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +7,28 @@ use parking_lot::Mutex;
 use ring::hmac;
 
 use super::{PeerDigest, Right, Terms, digest_of_peers, is_same_secret};
-use crate::access::server_pass_key;
+use crate::access::server_chunk_token_key;
 use crate::id::{ChunkHandle, ServerId};
 use crate::pb;
 
 /// Maximum number of cached chunkserver keys. When the cache is full, it is cleared.
 const KEYS_MAX: usize = 4096;
 
-/// Makes passes with the cluster's root key, from which the key of each chunkserver is derived.
-pub struct PassIssuer {
+/// Makes chunk tokens with the cluster's root key, from which the key of each chunkserver is derived.
+pub struct ChunkTokenIssuer {
     root: Vec<u8>,
     receipts: hmac::Key,
-    /// Cached chunkserver keys, which halve the work of making a pass. The lock is held only briefly.
+    /// Cached chunkserver keys, which halve the work of making a chunk token. The lock is held only briefly.
     server_keys: Mutex<BTreeMap<u64, hmac::Key>>,
 }
 
-impl std::fmt::Debug for PassIssuer {
+impl std::fmt::Debug for ChunkTokenIssuer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("PassIssuer")
     }
 }
 
-impl PassIssuer {
+impl ChunkTokenIssuer {
     pub fn new(root: &[u8]) -> Self {
         let receipts = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, root), b"receipts for drafts");
         let receipts = hmac::Key::new(hmac::HMAC_SHA256, receipts.as_ref());
@@ -39,9 +39,9 @@ impl PassIssuer {
         self.root == root
     }
 
-    /// A pass for each of these servers. If it allows sending data, the server may forward it to the others.
+    /// A chunk token for each of these servers. If it allows sending data, the server may forward it to the others.
     pub fn issue(&self, terms: Terms, servers: &[pb::Replica], transport: pb::Transport) -> Vec<pb::Pass> {
-        let pass_for = |replica: &pb::Replica| {
+        let chunk_token_for = |replica: &pb::Replica| {
             let peers = match terms.right {
                 Right::Read => PeerDigest::default(),
                 Right::Write | Right::ReadAndWrite | Right::Draft => {
@@ -57,7 +57,7 @@ impl PassIssuer {
                 transport: transport.into(),
             }
         };
-        servers.iter().map(pass_for).collect()
+        servers.iter().map(chunk_token_for).collect()
     }
 
     fn key_of(&self, server: u64) -> hmac::Key {
@@ -65,7 +65,7 @@ impl PassIssuer {
         if keys.len() >= KEYS_MAX {
             keys.clear();
         }
-        let derive = || server_pass_key(&self.root, ServerId::from_raw(server));
+        let derive = || server_chunk_token_key(&self.root, ServerId::from_raw(server));
         keys.entry(server).or_insert_with(|| hmac::Key::new(hmac::HMAC_SHA256, &derive())).clone()
     }
 

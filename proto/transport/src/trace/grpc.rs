@@ -1,4 +1,4 @@
-//! Trails in gRPC: a request has its trail in a header, and the answer to a call that was not short says where its time went.
+//! Tracing in gRPC: a request has its trace id in a header, and the answer to a call that was not short says where its time went.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use tonic::transport::channel::ResponseFuture;
 use tonic::{Code, Status};
 use tower::Service;
 
-use super::{Callee, Failure, Notebook, OutgoingCall, Timing, TrailId, scope, with_timing};
+use super::{Callee, Failure, OutgoingCall, SpanStore, Timing, TraceId, scope, with_timing};
 
-/// The trail, as 16 hexadecimal digits.
-const TRAIL: HeaderName = HeaderName::from_static("gfs-trail");
+/// The trace id, as 16 hexadecimal digits.
+const TRACE_HEADER: HeaderName = HeaderName::from_static("gfs-trail");
 /// The message `Served`.
 const SERVED: HeaderName = HeaderName::from_static("gfs-served-bin");
 
@@ -32,58 +32,58 @@ fn unindexed(value: &[u8]) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// A channel whose calls carry the trail of the current operation, and count for its timing.
+/// A channel whose calls carry the trace id of the current operation, and count for its timing.
 #[derive(Clone, Debug)]
-pub struct TrailedChannel {
+pub struct TracedChannel {
     channel: Channel,
     ends: Arc<Ends>,
 }
 
 #[derive(Debug)]
 struct Ends {
-    notebook: Option<Arc<Notebook>>,
+    span_store: Option<Arc<SpanStore>>,
     callee: Callee,
 }
 
-impl TrailedChannel {
-    /// `notebook` is for operations that begin with a call on this channel.
-    pub fn new(channel: Channel, callee: Callee, notebook: Option<Arc<Notebook>>) -> Self {
-        Self { channel, ends: Arc::new(Ends { notebook, callee }) }
+impl TracedChannel {
+    /// `span_store` is for operations that begin with a call on this channel.
+    pub fn new(channel: Channel, callee: Callee, span_store: Option<Arc<SpanStore>>) -> Self {
+        Self { channel, ends: Arc::new(Ends { span_store, callee }) }
     }
 }
 
-impl Service<Request<Body>> for TrailedChannel {
+impl Service<Request<Body>> for TracedChannel {
     type Response = Response<Body>;
     type Error = tonic::transport::Error;
-    type Future = TrailedAnswer;
+    type Future = TracedAnswer;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.channel.poll_ready(cx)
     }
 
-    fn call(&mut self, mut request: Request<Body>) -> TrailedAnswer {
+    fn call(&mut self, mut request: Request<Body>) -> TracedAnswer {
         let method = with_timing(|_| Method::from_path(request.uri().path())).flatten();
-        let Ends { notebook, callee } = &*self.ends;
-        let call = method.and_then(|method| OutgoingCall::begin(notebook.as_ref(), method.name(), callee));
+        let Ends { span_store, callee } = &*self.ends;
+        let call = method.and_then(|method| OutgoingCall::begin(span_store.as_ref(), method.name(), callee));
         if let Some(value) =
-            call.as_ref().and_then(OutgoingCall::trail).and_then(|trail| unindexed(&trail.digits()))
+            call.as_ref().and_then(OutgoingCall::trail).and_then(|trace_id| unindexed(&trace_id.digits()))
         {
-            request.headers_mut().insert(TRAIL, value);
+            request.headers_mut().insert(TRACE_HEADER, value);
         }
         let is_long = matches!(method, Some(Method::FilesBrowse | Method::FilesFind | Method::MasterList));
-        TrailedAnswer { answer: self.channel.call(request), call, is_long }
+        TracedAnswer { answer: self.channel.call(request), call, is_long }
     }
 }
 
 #[derive(Debug)]
-pub struct TrailedAnswer {
+pub struct TracedAnswer {
     answer: ResponseFuture,
     call: Option<OutgoingCall>,
     /// Whether the body of the answer may need much longer than its head.
     is_long: bool,
 }
 
-impl Future for TrailedAnswer {
+impl Future for TracedAnswer {
     type Output = Result<Response<Body>, tonic::transport::Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -102,23 +102,23 @@ impl Future for TrailedAnswer {
     }
 }
 
-pub fn trail_of_request(headers: &HeaderMap) -> Option<TrailId> {
-    TrailId::from_digits(headers.get(TRAIL)?.as_bytes())
+pub fn trace_of_request(headers: &HeaderMap) -> Option<TraceId> {
+    TraceId::from_digits(headers.get(TRACE_HEADER)?.as_bytes())
 }
 
-/// Runs the handler of a call under the trail of its request, and leaves a note. Calls without a trail, such as heartbeats and
-/// those of Raft, get none.
-#[expect(clippy::wildcard_enum_match_arm, reason = "all other calls are noted if they have a trail")]
-pub fn answer_with_note<F: Future<Output = Response<Body>>, H: FnOnce(Request<Body>) -> F>(
-    notebook: Option<&Arc<Notebook>>,
+/// Runs the handler of a call under the trace of its request, and leaves a span. Calls without a trace id, such as
+/// heartbeats and those of Raft, get none.
+#[expect(clippy::wildcard_enum_match_arm, reason = "all other calls are traced if they have a trace id")]
+pub fn answer_with_span<F: Future<Output = Response<Body>>, H: FnOnce(Request<Body>) -> F>(
+    span_store: Option<&Arc<SpanStore>>,
     method: Method,
     request: Request<Body>,
     handler: H,
 ) -> impl Future<Output = Response<Body>> + use<F, H> {
-    let trail = trail_of_request(request.headers());
-    let is_noted = match method {
+    let trace_id = trace_of_request(request.headers());
+    let is_traced = match method {
         Method::FilesLookAll | Method::DraftsPublishAll => true,
-        // These wait on purpose, or would only be notes about notes.
+        // These wait on purpose, or would only be spans about spans.
         Method::ClaimsWatch
         | Method::EventsRead
         | Method::EventsListQueues
@@ -126,10 +126,11 @@ pub fn answer_with_note<F: Future<Output = Response<Body>>, H: FnOnce(Request<Bo
         | Method::TrailsCalls
         | Method::TrailsTell => false,
         Method::ChunkserverCalls => false,
-        _ => trail.is_some(),
+        _ => trace_id.is_some(),
     };
-    let timing =
-        notebook.filter(|_| is_noted).map(|notebook| Timing::of_call(notebook, trail, method.name()));
+    let timing = span_store
+        .filter(|_| is_traced)
+        .map(|span_store| Timing::of_call(span_store, trace_id, method.name()));
     let end = |mut response: Response<Body>| {
         let served = with_timing(|timing| {
             failure_of(response.headers()).into_iter().for_each(|failure| timing.fail(failure));

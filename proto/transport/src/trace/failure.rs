@@ -1,4 +1,4 @@
-//! What a note says about an error: its kind, but never its text, which may have names of files.
+//! What a span says about an error: its kind, but never its text, which may have names of files.
 
 use gfs_types::error::Error;
 

@@ -1,9 +1,9 @@
-//! The kinds of findings. docs/run/monitoring.md explains each of them.
+//! The kinds of health checks. docs/run/monitoring.md explains each of them.
 
 /// Defines [`Light`] and the names of its variants.
 macro_rules! lights {
     ($($(#[$doc:meta])* $light:ident = $name:literal,)*) => {
-        /// A kind of finding. Findings of one color are shown in this order.
+        /// A kind of health check. Health checks of one color are shown in this order.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         #[non_exhaustive]
         pub enum Light {

@@ -1,4 +1,4 @@
-//! The timing of an operation or of a call, from its beginning to its note.
+//! The timing of an operation or of a call, from its beginning to its span.
 
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,24 +12,24 @@ use parking_lot::Mutex;
 use tokio::task::futures::TaskLocalFuture;
 use tokio::time::Instant;
 
-use super::note::{Details, Facts, Kind, Note};
-use super::waits::{Spot, Waits, add_to_sums};
-use super::{CURRENT, Failure, NOTABLE, Notebook, TrailId, stalls, to_micros, with_timing};
+use super::span::{Details, Facts, Kind, Span};
+use super::waits::{WaitSite, Waits, add_to_sums};
+use super::{CURRENT, Failure, NOTABLE, SpanStore, TraceId, stalls, to_micros, with_timing};
 
-/// Maximum number of places in a note, and in a server's answer.
+/// Maximum number of places in a span, and in a server's answer.
 pub const SPENT_MAX: usize = 8;
 /// A request that is read this soon after a wait of the reader has probably been in the socket meanwhile.
 const BACKLOG_GAP: Duration = Duration::from_millis(20);
 
-/// Clones share the timing. It leaves its note when it is ended, or else when the last clone is dropped.
+/// Clones share the timing. It leaves its span when it is ended, or else when the last clone is dropped.
 #[derive(Clone)]
 pub struct Timing(Arc<Shared>);
 
 struct Shared {
     kind: Kind,
-    /// 0 until the first call of an operation, which also sets `notebook`.
-    trail: AtomicU64,
-    notebook: OnceLock<Arc<Notebook>>,
+    /// 0 until the first call of an operation, which also sets `span_store`.
+    trace_id: AtomicU64,
+    span_store: OnceLock<Arc<SpanStore>>,
     began: Instant,
     /// If this is the timing of a group's call: the operations that wait for it. They get all that it would get.
     members: Option<Vec<Timing>>,
@@ -46,8 +46,8 @@ pub(super) struct State {
     /// Time in which the request was still arriving.
     receiving: Duration,
     backlog: Option<(Place, Duration)>,
-    /// The trails of the parts of a group's call.
-    group: Vec<TrailId>,
+    /// The traces of the parts of a group's call.
+    group: Vec<TraceId>,
     has_ended: bool,
 }
 
@@ -61,33 +61,33 @@ impl Timing {
     fn new(
         kind: Kind,
         facts: Facts,
-        origin: Option<(&Arc<Notebook>, u64)>,
+        origin: Option<(&Arc<SpanStore>, u64)>,
         members: Option<Vec<Self>>,
     ) -> Self {
         Self(Arc::new(Shared {
             kind,
-            trail: origin.map_or(0, |(_, trail)| trail).into(),
-            notebook: origin.map_or_else(OnceLock::new, |(notebook, _)| notebook.clone().into()),
+            trace_id: origin.map_or(0, |(_, trace_id)| trace_id).into(),
+            span_store: origin.map_or_else(OnceLock::new, |(span_store, _)| span_store.clone().into()),
             began: Instant::now(),
             members,
             state: Mutex::new(State { facts, ..State::default() }),
         }))
     }
 
-    /// Begins a command or a call of the SDK. Its first call to the cluster gives it a trail and a notebook.
+    /// Begins a command or a call of the SDK. Its first call to the cluster gives it a trace id and a span store.
     pub fn of_operation(call: &'static str) -> Self {
         Self::new(Kind::Operation, Facts { call, ..Facts::default() }, None, None)
     }
 
-    /// Begins a request to a gateway or a mount, with a new trail.
-    pub fn of_request(notebook: &Arc<Notebook>, call: &'static str) -> Self {
-        let origin = (notebook, notebook.new_trail().raw());
+    /// Begins a request to a gateway or a mount, with a new trace.
+    pub fn of_request(span_store: &Arc<SpanStore>, call: &'static str) -> Self {
+        let origin = (span_store, span_store.new_trace_id().raw());
         Self::new(Kind::Request, Facts { call, ..Facts::default() }, Some(origin), None)
     }
 
-    /// Begins a call that a server answers. That of a group has no trail of its own.
-    pub fn of_call(notebook: &Arc<Notebook>, trail: Option<TrailId>, call: &'static str) -> Self {
-        let origin = (notebook, trail.map_or(0, TrailId::raw));
+    /// Begins a call that a server answers. That of a group has no trace of its own.
+    pub fn of_call(span_store: &Arc<SpanStore>, trace_id: Option<TraceId>, call: &'static str) -> Self {
+        let origin = (span_store, trace_id.map_or(0, TraceId::raw));
         Self::new(Kind::Served, Facts { call, ..Facts::default() }, Some(origin), None)
     }
 
@@ -96,7 +96,7 @@ impl Timing {
         Self::new(Kind::Operation, Facts::default(), None, Some(members))
     }
 
-    /// Begins work whose calls get no trail and leave no note.
+    /// Begins work whose calls get no trace id and leave no span.
     pub fn of_nobody() -> Self {
         Self::of_group(Vec::new())
     }
@@ -104,20 +104,21 @@ impl Timing {
     /// Begins what a server does for the same call after it has answered.
     pub fn sequel(&self, call: &'static str) -> Self {
         let Facts { chunk, bytes, .. } = self.0.state.lock().facts;
-        let origin = self.0.notebook.get().map(|notebook| (notebook, self.0.trail.load(Ordering::Relaxed)));
+        let origin =
+            self.0.span_store.get().map(|span_store| (span_store, self.0.trace_id.load(Ordering::Relaxed)));
         Self::new(Kind::Served, Facts { call, chunk, bytes, ..Facts::default() }, origin, None)
     }
 
-    pub fn trail(&self) -> Option<TrailId> {
-        TrailId::from_raw(self.0.trail.load(Ordering::Relaxed))
+    pub fn trail(&self) -> Option<TraceId> {
+        TraceId::from_raw(self.0.trace_id.load(Ordering::Relaxed))
     }
 
-    /// Gives an operation its trail, unless it has one, and returns the trail.
-    pub fn begin_trail(&self, notebook: &Arc<Notebook>) -> Option<TrailId> {
+    /// Gives an operation its trace id, unless it has one, and returns the id.
+    pub fn begin_trail(&self, span_store: &Arc<SpanStore>) -> Option<TraceId> {
         if self.0.members.is_none() {
-            self.0.notebook.get_or_init(|| {
-                self.0.trail.store(notebook.new_trail().raw(), Ordering::Relaxed);
-                notebook.clone()
+            self.0.span_store.get_or_init(|| {
+                self.0.trace_id.store(span_store.new_trace_id().raw(), Ordering::Relaxed);
+                span_store.clone()
             });
         }
         self.trail()
@@ -150,12 +151,12 @@ impl Timing {
     pub fn set_traceparent(&self, traceparent: &str) {
         traceparent.clone_into(&mut self.0.state.lock().details.get_or_insert_default().traceparent);
     }
-    /// Lets a server note the call of a group for each of these trails.
-    pub fn set_group(&self, trails: &[u64]) {
+    /// Lets a server record the call of a group for each of these traces.
+    pub fn set_group(&self, trace_ids: &[u64]) {
         self.0.state.lock().group =
-            trails.iter().take(GROUP_MAX).copied().filter_map(TrailId::from_raw).collect();
+            trace_ids.iter().take(GROUP_MAX).copied().filter_map(TraceId::from_raw).collect();
     }
-    /// Notes why the operation fails. The first fault stays.
+    /// Records why the operation fails. The first fault stays.
     pub fn fail(&self, failure: Failure) {
         let known = &mut self.0.state.lock().facts.failure;
         *known = known.filter(|known| known.is_fault).or(Some(failure));
@@ -168,7 +169,7 @@ impl Timing {
         Some((details.slowest_call.clone(), details.slowest_call_time))
     }
 
-    /// Leaves the note now. Returns what a server has to tell its caller: nothing, if the call was short.
+    /// Leaves the span now. Returns what a server has to tell its caller: nothing, if the call was short.
     pub fn end(&self) -> Option<Served> {
         self.0.end(&mut self.0.state.lock())
     }
@@ -183,7 +184,7 @@ impl Timing {
 
 impl Shared {
     fn end(&self, state: &mut State) -> Option<Served> {
-        let notebook = self.notebook.get().filter(|_| !state.has_ended)?;
+        let span_store = self.span_store.get().filter(|_| !state.has_ended)?;
         state.has_ended = true;
         let now = Instant::now();
         let took = now.duration_since(self.began).saturating_sub(state.receiving);
@@ -191,12 +192,14 @@ impl Shared {
             self.add_up(state, took, now);
         }
         let served = (self.kind == Kind::Served).then(|| self.report(state, took)).flatten();
-        let trail = TrailId::from_raw(self.trail.load(Ordering::Relaxed)).or(state.group.first().copied());
-        if let Some(trail) = trail {
+        let trace_id =
+            TraceId::from_raw(self.trace_id.load(Ordering::Relaxed)).or(state.group.first().copied());
+        if let Some(trace_id) = trace_id {
             stalls::note_use(now);
             let details = state.details.clone();
-            let note = Note { trail, kind: self.kind, began: self.began, took, facts: state.facts, details };
-            notebook.write(note, &state.group);
+            let span =
+                Span { trace_id, kind: self.kind, began: self.began, took, facts: state.facts, details };
+            span_store.write(span, &state.group);
         }
         served
     }
@@ -211,18 +214,18 @@ impl Shared {
         for (place, time) in
             [(Place::ShortCalls, short_calls), (Place::Queue, stalled), (Place::Work, own - stalled)]
         {
-            add_to_sums(&mut sums, &Spot::here(place), time);
+            add_to_sums(&mut sums, &WaitSite::local(place), time);
         }
         sums.sort_by_key(|(_, time)| Reverse(*time));
         let notable = sums.into_iter().take(SPENT_MAX).filter(|(_, time)| *time >= NOTABLE / 5);
         let details = state.details.get_or_insert_default();
-        details.spent = notable.map(|(spot, time)| spot.with_time(time)).collect();
+        details.spent = notable.map(|(site, time)| site.with_time(time)).collect();
         details.waited = waited;
     }
 
     fn report(&self, state: &State, took: Duration) -> Option<Served> {
         let before = state.backlog.unwrap_or_else(|| (Place::Queue, stalls::before(self.began)));
-        let before = (before.1 >= NOTABLE).then(|| Spot::here(before.0).with_time(before.1));
+        let before = (before.1 >= NOTABLE).then(|| WaitSite::local(before.0).with_time(before.1));
         let spent = || state.details.as_ref().map(|details| details.spent.clone()).unwrap_or_default();
         (took >= NOTABLE || before.is_some()).then(|| Served {
             took_us: to_micros(took),
@@ -274,7 +277,7 @@ impl Waiting {
         let Some(place) = self.place else {
             // A push is forwarded while it arrives. Waits for the next server are not the caller's link.
             let receive = |state: &mut State, _| {
-                let forwarding = state.waits.sums().into_iter().filter(|(spot, _)| spot.place == Place::Link);
+                let forwarding = state.waits.sums().into_iter().filter(|(site, _)| site.place == Place::Link);
                 state.receiving += whole.saturating_sub(forwarding.map(|(_, time)| time).sum());
             };
             with_timing(|timing| timing.update(now, receive));
@@ -286,7 +289,7 @@ impl Waiting {
         let stalled = stalls::behind(began..now).clamp(frozen, whole - disk);
         let mut shares = Vec::with_capacity(3);
         for (place, time) in [(Place::Disk, disk), (Place::Queue, stalled), (place, whole - disk - stalled)] {
-            add_to_sums(&mut shares, &Spot::here(place), time);
+            add_to_sums(&mut shares, &WaitSite::local(place), time);
         }
         with_timing(|timing| timing.update(now, |state, age| state.waits.add(age, whole, shares.clone())));
     }
@@ -314,10 +317,10 @@ impl Backlog {
     /// Call when the reader is done with a request, with what it has waited for so far.
     pub fn learn_from(&mut self, timing: &Timing) {
         let sums = timing.0.state.lock().waits.sums();
-        let own = sums.into_iter().filter(|(spot, _)| spot.at.is_empty() && spot.peer.is_empty());
-        if let Some((spot, time)) = own.max_by_key(|(_, time)| *time) {
+        let own = sums.into_iter().filter(|(site, _)| site.at.is_empty() && site.peer.is_empty());
+        if let Some((site, time)) = own.max_by_key(|(_, time)| *time) {
             let earlier = self.0.map_or(Duration::ZERO, |(_, time, _)| time);
-            self.0 = Some((spot.place, earlier + time, Instant::now()));
+            self.0 = Some((site.place, earlier + time, Instant::now()));
         }
     }
 }

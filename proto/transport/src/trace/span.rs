@@ -1,4 +1,4 @@
-//! The note about one call or operation, as a process keeps it.
+//! The span of one call or operation, as a process keeps it.
 
 use std::time::Duration;
 
@@ -6,9 +6,10 @@ use gfs_types::pb::{TimeSpent, TrailNote};
 use gfs_types::time::UnixMs;
 use tokio::time::Instant;
 
-use super::{Failure, SLOW, TrailId, to_micros};
+use super::{Failure, SLOW, TraceId, to_micros};
 
-/// Without a slow call, an operation is slow if it has waited this long for the cluster, or a request to a door took this long.
+/// Without a slow call, an operation is slow if it has waited this long for the cluster, or a request to a gateway
+/// or mount took this long.
 const LONG: Duration = Duration::from_millis(500);
 
 /// Who has timed what.
@@ -24,8 +25,8 @@ pub(super) enum Kind {
 
 /// Small, and without allocations if the call was short: a server writes one for each call.
 #[derive(Clone, Debug)]
-pub(super) struct Note {
-    pub(super) trail: TrailId,
+pub(super) struct Span {
+    pub(super) trace_id: TraceId,
     pub(super) kind: Kind,
     pub(super) began: Instant,
     pub(super) took: Duration,
@@ -52,7 +53,7 @@ pub(super) struct Details {
     pub(super) traceparent: String,
 }
 
-impl Note {
+impl Span {
     pub(super) fn is_fault(&self) -> bool {
         self.facts.failure.is_some_and(|failure| failure.is_fault)
     }
@@ -70,7 +71,7 @@ impl Note {
         let details = self.details.as_deref().cloned().unwrap_or_default();
         let Facts { call, chunk, bytes, index, calls, failure } = self.facts;
         let mut message = TrailNote::default();
-        message.trail = self.trail.raw();
+        message.trail = self.trace_id.raw();
         message.by = by.to_owned();
         message.call = call.to_owned();
         message.is_operation = self.kind != Kind::Served;

@@ -1,4 +1,4 @@
-//! Passes: the right to use one chunk on one chunkserver (docs/develop/protocol.md, Passes; decision 0035).
+//! Chunk access tokens: the right to use one chunk on one chunkserver (docs/develop/protocol.md; decision 0035).
 //!
 //! ```text
 //! terms   0 epoch u64   8 handle u64   16 version u64   24 right u8   25 digest of the other servers, 16 bytes
@@ -22,14 +22,14 @@ use ring::{digest, hmac};
 use crate::id::{ChunkHandle, ChunkVersion, ServerId};
 use crate::pb;
 
-pub use check::{PassChecker, Sender, sender_of};
-pub use issue::PassIssuer;
+pub use check::{ChunkTokenChecker, Sender, sender_of};
+pub use issue::ChunkTokenIssuer;
 
 const TERMS_BYTES: usize = 41;
 const PROOF_BYTES: usize = 16;
 const DIGEST_BYTES: usize = 16;
 
-/// What the holder of a pass may do. The numbers are on the wire: never reuse one.
+/// What the holder of a chunk token may do. The numbers are on the wire: never reuse one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Right {
@@ -44,12 +44,12 @@ impl Right {
     pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::ReadAndWrite, Self::Draft];
 }
 
-/// What a pass allows, on whichever server.
+/// What a chunk token allows, on whichever server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Terms {
     pub epoch: u64,
     pub handle: ChunkHandle,
-    /// The chunk version for which the pass was issued. It covers no later version: by then the chunk may belong
+    /// The chunk version for which the chunk token was issued. It covers no later version: by then the chunk may belong
     /// only to a snapshot, which the holder may have no right to use.
     pub version: ChunkVersion,
     pub right: Right,
@@ -96,7 +96,7 @@ fn digest_of_peers<'a>(peers: impl Iterator<Item = &'a pb::Replica>) -> PeerDige
     short
 }
 
-/// The random number that a chunkserver sends when a connection opens. A pass is proved for this number, so the
+/// The random number that a chunkserver sends when a connection opens. A chunk token is proved for this number, so the
 /// proof is useless on another connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Challenge(pub [u8; 16]);
@@ -121,27 +121,28 @@ fn is_same_secret(ours: &[u8], theirs: &[u8]) -> bool {
     ours.len() == theirs.len() && difference == 0
 }
 
-/// A pass in the hands of a client.
+/// A chunk token in the hands of a client.
 #[derive(Debug)]
-pub struct Pass {
+pub struct ChunkToken {
     message: pb::Pass,
     /// The encoded `PassMeta` for the connection that was used last. The lock is held only briefly.
     last_shown: Mutex<Option<(Challenge, Bytes)>>,
 }
 
-impl Pass {
+impl ChunkToken {
     pub fn transport(&self) -> pb::Transport {
         self.message.transport()
     }
 
-    /// Returns a frame's metadata with this pass appended, proved for the connection with this challenge.
+    /// Returns a frame's metadata with this chunk token appended, proved for the connection with this challenge.
     pub fn add_to(&self, meta: &[u8], challenge: Challenge) -> Bytes {
         let mut last = self.last_shown.lock();
         let shown = match &*last {
             Some((known, shown)) if *known == challenge => shown,
             Some(_) | None => {
-                let pass = [&self.message.terms[..], &prove(&self.message.key, challenge)].concat().into();
-                &last.insert((challenge, pb::PassMeta { pass }.encode_to_vec().into())).1
+                let chunk_token =
+                    [&self.message.terms[..], &prove(&self.message.key, challenge)].concat().into();
+                &last.insert((challenge, pb::PassMeta { pass: chunk_token }.encode_to_vec().into())).1
             }
         };
         // Two protobuf messages in a row read as one with the fields of both.
@@ -152,12 +153,12 @@ impl Pass {
     }
 }
 
-impl PartialEq for Pass {
+impl PartialEq for ChunkToken {
     fn eq(&self, other: &Self) -> bool {
         self.message == other.message
     }
 }
-impl Eq for Pass {}
+impl Eq for ChunkToken {}
 
 impl std::fmt::Debug for pb::Pass {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -165,25 +166,26 @@ impl std::fmt::Debug for pb::Pass {
     }
 }
 
-/// The passes for the servers of one chunk; none in an open cluster. Cheap to clone.
+/// The chunk tokens for the servers of one chunk; none in an unsecured cluster. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Passes(Option<Arc<[Pass]>>);
+pub struct ChunkTokens(Option<Arc<[ChunkToken]>>);
 
-impl Passes {
+impl ChunkTokens {
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
-    pub fn for_server(&self, server: ServerId) -> Option<&Pass> {
-        self.0.as_ref()?.iter().find(|pass| pass.message.server == server.raw())
+    #[inline]
+    pub fn for_server(&self, server: ServerId) -> Option<&ChunkToken> {
+        self.0.as_ref()?.iter().find(|chunk_token| chunk_token.message.server == server.raw())
     }
 }
 
-impl From<Vec<pb::Pass>> for Passes {
+impl From<Vec<pb::Pass>> for ChunkTokens {
     fn from(messages: Vec<pb::Pass>) -> Self {
         // Copy the bytes: they would keep the buffer of the master's whole answer alive.
         let hold = |message: pb::Pass| {
             let (terms, key) = (Bytes::copy_from_slice(&message.terms), Bytes::copy_from_slice(&message.key));
-            Pass { message: pb::Pass { terms, key, ..message }, last_shown: Mutex::default() }
+            ChunkToken { message: pb::Pass { terms, key, ..message }, last_shown: Mutex::default() }
         };
         Self((!messages.is_empty()).then(|| messages.into_iter().map(hold).collect()))
     }
