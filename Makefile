@@ -146,7 +146,7 @@ release-check:
 releases: setup
 	@tests/releases/build $(RELEASES)
 
-# The programs come from PyPI, crates.io and conda-forge, and are kept in target/doors. Building those in Rust takes minutes, once.
+# The programs come from PyPI, crates.io and conda-forge, and are kept in target/s3_clients. Building those in Rust takes minutes, once.
 CLIENTS ?= $(DOORS)
 test-s3-clients: setup-tests build
 	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/s3_clients/run $(CLIENTS)

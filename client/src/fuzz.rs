@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gfs_fuzz::{Dice, Target};
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
-use gfs_proto::time::Moment;
-use gfs_proto::{Error, pb};
+use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
+use gfs_types::time::Moment;
+use gfs_types::{Error, pb};
 use prost::Message;
 
 use crate::chunk::leases::{self, RetryStep};
@@ -161,7 +161,7 @@ pub fn replies(data: &[u8]) {
                 let error = Error::from_wire(dice.bytes(100));
                 let primary = ServerId::from_raw(1);
                 let step = leases::retry_step_after(&error, primary);
-                assert!(step != RetryStep::Fail || error.retry() == gfs_proto::Retry::Never);
+                assert!(step != RetryStep::Fail || error.retry() == gfs_types::Retry::Never);
             }
         }
     }

@@ -73,13 +73,13 @@ pub use values::client_options::{Durability, Options};
 pub use values::entry::{Chunk, Entry, EntryKind, Server};
 pub use values::unfinished_names::is_unfinished;
 
-pub use gfs_proto::id::EntryId;
-pub use gfs_proto::pb::{
+pub use gfs_types::id::EntryId;
+pub use gfs_types::pb::{
     CheckChunksReply, CheckedChunk, CheckedReplica, ChunkHealth, ClusterStatusReply, InspectReplicaReply,
     LeaderReply, MasterMember, MasterStatus, ReplicaState, ServerStatus, SurveyCursor, SurveyReply,
     SurveyedChunk,
 };
-pub use gfs_proto::{Error, Result};
+pub use gfs_types::{Error, Result};
 
 /// Compiles the examples of the manual.
 #[cfg(doctest)]

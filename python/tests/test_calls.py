@@ -249,7 +249,7 @@ def test_cluster_without_chunkservers_stores_no_file():
 
 def test_secured_cluster_wants_a_token(monkeypatch):
     with Cluster(masters=1, chunkservers=1, secured=True) as cluster:
-        with pytest.raises(PermissionError, match="closed") as refused:
+        with pytest.raises(PermissionError, match="secured") as refused:
             gfs.Gfs(cluster.masters).exists("/")
         assert refused.value.kind == gfs.ErrorKind.PERMISSION_DENIED
         with gfs.Gfs(cluster.masters, token_file=cluster.token_file) as fs:

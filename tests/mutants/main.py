@@ -82,7 +82,7 @@ def lines_to_change(files: list[str], base: str) -> dict[str, set[int] | None]:
             hunks = re.findall(r"^@@ \S+ \+(\d+),?(\d*)", git("diff", "-U0", base, "--", file), re.MULTILINE)
             lines[file] = {int(first) - 1 + at for first, count in hunks for at in range(int(count or 1))}
     product = re.compile(
-        r"(proto|master|chunkserver|client|gateway|mount|page|cli)/src/(?!.*\b(tests|fake|fuzz)\b).*\.rs"
+        r"(proto/\w+|master|chunkserver|client|gateway|mount|page|cli)/src/(?!.*\b(tests|fake|fuzz)\b).*\.rs"
     )
     return {file: wanted for file, wanted in lines.items() if product.fullmatch(file)}
 
@@ -111,7 +111,7 @@ def build_tests(mutants: list[Mutant], results: Results, integration: list[str])
     arguments = ["test", "--no-run", "--lib", "--package=gfs"] + (
         ["--package=gfs-tests", f"--test={INTEGRATION}"] if integration else []
     )
-    for crate in sorted({mutant.file.split("/")[0] for mutant in mutants}):
+    for crate in sorted({mutant.file.split("/src/")[0] for mutant in mutants}):
         arguments.append(
             f"--package={tomllib.loads((ROOT / crate / 'Cargo.toml').read_text())['package']['name']}"
         )

@@ -1,4 +1,4 @@
-//! Chooses the mutant that runs. `make mutants` adds this module to its copy of gfs-proto.
+//! Chooses the mutant that runs. `make mutants` adds this module to its copy of gfs-types.
 //!
 //! The choice is in a file beside the program, because some tests start programs with an empty environment.
 

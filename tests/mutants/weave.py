@@ -15,8 +15,16 @@ from changes import Change, changes_of_file
 ROOT = Path(__file__).resolve().parents[2]
 # `switch.rs` has the same limit.
 MUTANTS_MAX = 1 << 16
-SWITCH_HOME = "proto/src/lib.rs"
-SWITCH = b'extern crate self as gfs_proto;\n#[path = "../../tests/mutants/switch.rs"]\npub mod switch;\n'
+# What is appended to these files, so that every crate finds the switch at `gfs_proto::switch`.
+SWITCH = {
+    "proto/types/src/lib.rs": (
+        b'extern crate self as gfs_proto;\n#[path = "../../../tests/mutants/switch.rs"]\npub mod switch;\n'
+    ),
+    "proto/transport/src/lib.rs": b"extern crate gfs_types as gfs_proto;\n",
+    "proto/server/src/lib.rs": b"extern crate gfs_types as gfs_proto;\n",
+    "proto/src/lib.rs": b"pub use gfs_types::switch;\n",
+    "client/src/lib.rs": b"#[cfg(not(test))]\nextern crate gfs_types as gfs_proto;\n",
+}
 # What surrounds the `match` that takes the place of a node, unless that is an expression.
 BRACKETS = {"block": ("{", "}"), "expression_statement": (" ", ";")}
 
@@ -118,7 +126,7 @@ def _write_copy(copy: Path, mutants: list[Mutant]) -> dict[str, WovenFile]:
         if not (ROOT / file).is_file():
             continue
         woven[file] = WovenFile((ROOT / file).read_bytes(), of_file[file])
-        content = woven[file].text + (SWITCH if file == SWITCH_HOME else b"")
+        content = woven[file].text + SWITCH.get(file, b"")
         path = copy / file
         if not path.exists() or path.read_bytes() != content:
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -133,7 +141,7 @@ def build(copy: Path, mutants: list[Mutant], refused: set[str], arguments: list[
     Returns cargo's messages about the programs that it has built.
     """
     command = [os.environ.get("CARGO", "cargo"), *arguments, "--locked", "--release", "--quiet"]
-    command += ["--config=.ci/tests.toml", "--config=profile.release.debug=false", "--message-format=json"]
+    command += ["--config=.ci/mutants.toml", "--config=profile.release.debug=false", "--message-format=json"]
     # A target folder of its own: cargo takes the crates of two checkouts in one folder for the same.
     environment = os.environ | {"CARGO_TARGET_DIR": str(copy / "target"), "CARGO_INCREMENTAL": "1"}
     # Each round but the last drops a mutant.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::access::{Invitation, Token};
-use gfs_proto::id::ServerId;
-use gfs_proto::leader::Master;
-use gfs_proto::pb::change_access_request::Change;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::access::{Invitation, Token};
+use gfs_types::id::ServerId;
+use gfs_types::pb::change_access_request::Change;
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 use crate::tree::route::Effect;
@@ -146,7 +146,7 @@ pub struct Identity {
     /// Whether `/metrics` needs no token.
     pub open_metrics: bool,
     /// The hashes of the tokens of all users of the kind `Monitor`.
-    monitors: Vec<gfs_proto::access::Fingerprint>,
+    monitors: Vec<gfs_types::access::Fingerprint>,
 }
 
 impl Identity {
@@ -256,7 +256,7 @@ macro_rules! ask {
 }
 
 impl Core {
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn identify(&self, request: pb::IdentifyRequest) -> Result<pb::IdentifyReply> {
         match ask!(self.identify(request)) {
             // Masters that are too old for this call have no access control: report an unsecured cluster.
@@ -272,18 +272,18 @@ impl Core {
             user: reply.user.map(User::from_wire),
             authorities: reply.contact.unwrap_or_default().authorities.into_iter().map(Vec::from).collect(),
             open_metrics: reply.open_metrics,
-            monitors: gfs_proto::access::Fingerprint::from_wire(&reply.monitors),
+            monitors: gfs_types::access::Fingerprint::from_wire(&reply.monitors),
         })
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn certify_https(&self, public_key: &[u8], names: &[String]) -> Result<Vec<Vec<u8>>> {
         let request =
             pb::CertifyHttpsRequest { public_key: public_key.to_vec().into(), names: names.to_vec() };
         Ok(ask!(self.certify_https(request))?.chain.into_iter().map(Vec::from).collect())
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn access_status(&self) -> Result<AccessStatus> {
         let reply = ask!(self.status(pb::AccessStatusRequest {}))?;
         let servers = reply.servers.into_iter().map(|server| ServerAccess {
@@ -309,7 +309,7 @@ impl Core {
         })
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn prepare_access(&self, proof: &[u8], servers: &[ServerId]) -> Result<()> {
         let servers = servers.iter().map(|server| server.raw()).collect();
         let reply = ask!(self.prepare(pb::PrepareAccessRequest { proof: proof.to_vec().into(), servers }))?;
@@ -317,7 +317,7 @@ impl Core {
         Ok(())
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn change_access(&self, change: AccessChange) -> Result<()> {
         let lock_out_clients = matches!(
             change,
@@ -376,7 +376,7 @@ impl Core {
     }
 
     /// Stores a user. The token is made here, so the masters see only its hash, and a retry is harmless.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn put_user(&self, request: pb::PutUserRequest) -> Result<Token> {
         let token = Token::generate()?;
         let token_hash = token.hash().to_bytes();
@@ -385,14 +385,14 @@ impl Core {
         Ok(token.with_contact(&reply.contact.unwrap_or_default()))
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn remove_user(&self, name: &str) -> Result<()> {
         let reply = ask!(self.remove_user(pb::RemoveUserRequest { name: name.to_owned() }))?;
         self.observe_rev(reply.rev);
         Ok(())
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn list_users(&self) -> Result<Vec<User>> {
         let mut users: Vec<User> = Vec::new();
         loop {
@@ -414,7 +414,7 @@ impl Core {
         self.invite(pb::InviteRequest::default()).await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn invite(&self, request: pb::InviteRequest) -> Result<(Invitation, Duration)> {
         let invitation = Invitation::generate()?;
         let secret_hash = invitation.hash().to_bytes();
@@ -423,7 +423,7 @@ impl Core {
         Ok((invitation, Duration::from_millis(reply.expires_in_ms)))
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn revoke_server(&self, server: ServerId) -> Result<()> {
         let reply = ask!(self.revoke(pb::RevokeServerRequest { server: server.raw() }))?;
         self.observe_rev(reply.rev);

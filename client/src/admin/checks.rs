@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use gfs_proto::leader::Master;
-use gfs_proto::{Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::{Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 
@@ -14,7 +14,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(200);
 const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Core {
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn check_status(&self) -> Result<pb::CheckStatus> {
         self.ask_upgraded_leader(|master: Master| async move {
             master.checks().status(pb::CheckStatusRequest {}).await
@@ -22,7 +22,7 @@ impl Core {
         .await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn compare_states(&self) -> Result<pb::StateComparison> {
         let mut request = pb::CompareAllRequest { ticket: 0 };
         loop {
@@ -36,13 +36,13 @@ impl Core {
         }
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn set_deletions(&self, allowed: bool) -> Result<()> {
         let request = pb::SetDeletionsRequest { allowed };
         self.change_setting(move |master| async move { master.checks().set_deletions(request).await }).await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn set_backup_period(&self, period: Duration) -> Result<()> {
         let request =
             pb::SetBackupPeriodRequest { period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX) };
@@ -50,7 +50,7 @@ impl Core {
             .await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn note_backup(&self) -> Result<()> {
         let ask = |master: Master| async move {
             master.checks().note_backup(pb::NoteBackupRequest {}).map(unimplemented_to_not_upgraded).await

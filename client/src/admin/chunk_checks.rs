@@ -1,8 +1,8 @@
 //! Checks the replicas of chunks, and accepts a partial replica after a loss (docs/develop/decisions/0020).
 
-use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
-use gfs_proto::leader::Master;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 
@@ -10,7 +10,7 @@ use crate::state::core::Core;
 const PAGE_CHUNKS: u32 = 1024;
 
 impl Core {
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn check_chunks(&self, file: EntryId, first: u32) -> Result<pb::CheckChunksReply> {
         let request = pb::CheckChunksRequest { file: file.raw(), first, count: PAGE_CHUNKS };
         let ask = move |mut master: Master| async move { master.check_chunks(request).await };
@@ -19,7 +19,7 @@ impl Core {
         Ok(reply)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn survey(
         &self,
         directory: EntryId,
@@ -32,7 +32,7 @@ impl Core {
         Ok(reply)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
         let request = pb::InspectChunkRequest { handle: handle.raw() };
         let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
@@ -41,7 +41,7 @@ impl Core {
         reply.chunk.ok_or_else(|| Error::internal("a master's answer lacks the chunk"))
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn set_min_replicas(&self, replicas: u32) -> Result<()> {
         let change = |mut master: Master, request| {
             let message = pb::SetMinReplicasRequest { request: Some(request), replicas };
@@ -50,7 +50,7 @@ impl Core {
         self.change_and_observe(self.timeout(), change).await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn accept_replica(
         &self,
         handle: ChunkHandle,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::{EntryId, ServerId};
-use gfs_proto::leader::Master;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::id::{EntryId, ServerId};
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::state::session::Answer;
@@ -87,7 +87,7 @@ impl Core {
         Ok(())
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn list_servers(&self) -> Result<Vec<ListedServer>> {
         let ask = |master: Master| async move { master.servers().list(pb::ListServersRequest {}).await };
         let reply = self.ask_upgraded_leader(ask).await?;
@@ -128,7 +128,7 @@ impl Core {
             .await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn check_stop(&self, servers: &[ServerId], enough: Option<u32>) -> Result<StopCheck> {
         let servers = servers.iter().map(|server| server.raw()).collect();
         let request = pb::CheckStopRequest { servers, enough: enough.unwrap_or(0) };

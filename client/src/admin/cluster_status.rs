@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::{ChunkHandle, EntryId, MasterId, ServerId};
-use gfs_proto::leader::Master;
-use gfs_proto::pb::{ClusterStatusReply, LeaderReply, ServerStatus};
-use gfs_proto::volume::Volume;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::id::{ChunkHandle, EntryId, MasterId, ServerId};
+use gfs_types::pb::{self, ClusterStatusReply, LeaderReply, ServerStatus};
+use gfs_types::volume::Volume;
+use gfs_types::{Error, Result};
 use tonic::{Code, Response, Status};
 
 use crate::admin::chunkservers::Drain;
@@ -303,14 +303,14 @@ pub(super) fn none_if_unimplemented<T>(
 }
 
 impl Core {
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn disk_free(&self) -> Result<Vec<ServerStatus>> {
         let ask = |mut master: Master| async move { master.disk_free(pb::DiskFreeRequest {}).await };
         let reply = self.ask_leader(self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
         Ok(reply.servers)
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn cluster_status(&self) -> Result<ClusterStatusReply> {
         let ask =
             |mut master: Master| async move { master.cluster_status(pb::ClusterStatusRequest {}).await };
@@ -322,7 +322,7 @@ impl Core {
         self.masters.discover_leader().await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn cluster_details(&self) -> Result<ClusterDetails> {
         let ask = |mut master: Master| async move {
             none_if_unimplemented(master.cluster_details(pb::ClusterDetailsRequest {}).await)
@@ -335,7 +335,7 @@ impl Core {
         Ok(details)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn hold_version(&self, hold: bool) -> Result<u32> {
         self.masters.refresh_members().await?;
         let ask = |mut master: Master| async move {
@@ -360,7 +360,7 @@ impl Core {
         }
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn misplaced_chunks(&self, file: EntryId) -> Result<Vec<MisplacedChunk>> {
         let mut found = Vec::new();
         let mut first = 0;
@@ -383,7 +383,7 @@ impl Core {
         }
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn forget_server(&self, server: ServerId, give_up: bool) -> Result<()> {
         let request = pb::ForgetServerRequest { server: server.raw(), give_up };
         let ask = move |mut master: Master| async move { master.forget_server(request).await };

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use gfs_proto::id::{ChunkIndex, ServerId};
-use gfs_proto::link::{Range, ReadOptions};
-use gfs_proto::size::BLOCK_BYTES;
-use gfs_proto::{Error, Result};
+use gfs_transport::link::{Range, ReadOptions};
+use gfs_types::id::{ChunkIndex, ServerId};
+use gfs_types::size::BLOCK_BYTES;
+use gfs_types::{Error, Result};
 
 use crate::file::open_file::OpenFile;
 use crate::file::read::UNIT_BYTES;
@@ -193,7 +193,7 @@ impl OpenFile {
 
 #[cfg(test)]
 mod tests {
-    use gfs_proto::id::{ChunkHandle, ChunkVersion};
+    use gfs_types::id::{ChunkHandle, ChunkVersion};
 
     use super::*;
 

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use gfs_proto::id::{EntryId, shorten_server_id};
-use gfs_proto::leader::{Master, MasterChannel};
-use gfs_proto::process::RELAY_PATIENCE;
-use gfs_proto::volume::Volume;
-use gfs_proto::{Error, Result, Retry, net, pb};
+use gfs_transport::leader::{Master, MasterChannel};
+use gfs_transport::net;
+use gfs_types::id::{EntryId, shorten_server_id};
+use gfs_types::limits::RELAY_TIMEOUT;
+use gfs_types::volume::Volume;
+use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 
@@ -80,7 +81,7 @@ pub(super) async fn list_processes(masters: &MasterChannel) -> Result<Vec<Server
 }
 
 impl Core {
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn explain(&self, file: EntryId, first: u32) -> Result<pb::Explanation> {
         let request = pb::ExplainRequest { file: file.raw(), first };
         self.ask_upgraded_leader(|master: Master| async move { master.diagnosis().explain(request).await })
@@ -106,7 +107,7 @@ impl Core {
         self.ask_process(process, pb::ProcessQuestion { log, ..Default::default() }).await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn ask_process(
         &self,
         process: &ServerProcess,
@@ -118,7 +119,7 @@ impl Core {
         let mut failure = Error::unavailable("no master answers");
         for relay in &process.relays {
             // The usual connection would give up before the relay does.
-            let timeout = 2 * RELAY_PATIENCE;
+            let timeout = 2 * RELAY_TIMEOUT;
             let channel = net::channel(self.environment.net.clone(), relay, timeout)?;
             // A volume answers only calls that name it.
             let master = if process.volume.is_some() {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::id::MasterId;
-use gfs_proto::leader::Master;
-use gfs_proto::pb::{BackupPart, MasterMember};
-use gfs_proto::retry::Backoff;
-use gfs_proto::{Error, Result, Retry, pb};
+use gfs_transport::leader::Master;
+use gfs_transport::retry::Backoff;
+use gfs_types::id::MasterId;
+use gfs_types::pb::{self, BackupPart, MasterMember};
+use gfs_types::{Error, Result, Retry};
 use tonic::Streaming;
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
@@ -59,21 +59,21 @@ impl Backup {
 }
 
 impl Core {
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn promote_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
         let request = pb::PromoteMasterRequest { master: master.raw() };
         let ask = move |master: Master| async move { master.masters().promote(request).await };
         Ok(self.ask_upgraded_leader(ask).await?.members)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn remove_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
         let request = pb::RemoveMasterRequest { master: master.raw() };
         let ask = move |master: Master| async move { master.masters().remove(request).await };
         Ok(self.ask_upgraded_leader(ask).await?.members)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn transfer_leader(&self, master: Option<MasterId>) -> Result<String> {
         let master = match master {
             Some(master) => master.raw(),
@@ -98,7 +98,7 @@ impl Core {
         Ok(Backup { core: self.clone(), parts, deadline: None, has_begun: false, is_complete: false })
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn open_backup_stream(&self, timeout: Duration) -> Result<Streaming<BackupPart>> {
         let ask = |master: Master| async move {
             unimplemented_to_not_upgraded(master.masters().backup(pb::BackupRequest {}).await)

@@ -1,9 +1,9 @@
 //! Chunks that the masters don't know, because their state was restored from an older copy
 //! (docs/develop/decisions/0026).
 
-use gfs_proto::id::{ChunkHandle, ServerId};
-use gfs_proto::leader::Master;
-use gfs_proto::{Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::id::{ChunkHandle, ServerId};
+use gfs_types::{Result, pb};
 
 use crate::state::core::Core;
 
@@ -18,7 +18,7 @@ pub struct Orphan {
 }
 
 impl Core {
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn orphans(&self, after: ChunkHandle) -> Result<Vec<Orphan>> {
         let request = pb::ListOrphansRequest { after: after.raw() };
         let ask = move |mut master: Master| async move { master.list_orphans(request).await };
@@ -31,7 +31,7 @@ impl Core {
         Ok(reply.orphans.into_iter().map(orphan).collect())
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn release_orphans(&self) -> Result<()> {
         let change = |mut master: Master, request| {
             let message = pb::ReleaseOrphansRequest { request: Some(request) };

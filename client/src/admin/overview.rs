@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use gfs_proto::leader::Master;
-use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
-use gfs_proto::{Error, Result, Retry, pb};
+use gfs_transport::leader::Master;
+use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
+use gfs_types::{Error, Result, Retry, pb};
 
 use crate::admin::cluster_status::none_if_unimplemented;
 use crate::state::core::Core;
@@ -24,7 +24,7 @@ pub enum Span {
 }
 
 impl Core {
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn overview(&self) -> Result<ClusterOverview> {
         let why = match self.ask_for_overview().await {
             Err(Error::DeadlineExceeded { last, .. }) => last,
@@ -54,14 +54,14 @@ impl Core {
         Ok(ClusterOverview::of_older_leader(&details, self.environment.clock.wall()))
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn traffic(&self, span: Span) -> Result<TrafficCurve> {
         let request = pb::TrafficRequest { day: span == Span::Day };
         self.ask_upgraded_leader(|master: Master| async move { master.insight().traffic(request).await })
             .await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn finding_changes(&self, age: Duration) -> Result<Vec<FindingChange>> {
         let request =
             pb::FindingChangesRequest { age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX) };
@@ -69,7 +69,7 @@ impl Core {
         Ok(self.ask_upgraded_leader(ask).await?.changes)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn full_quotas(&self) -> Result<Vec<String>> {
         let ask =
             |master: Master| async move { master.insight().full_quotas(pb::FullQuotasRequest {}).await };

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
-use gfs_proto::leader::Master;
-use gfs_proto::trail::TrailNote;
-use gfs_proto::volume::Volume;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_transport::trace::TrailNote;
+use gfs_types::volume::Volume;
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 
@@ -31,7 +31,7 @@ pub struct TrailNotes {
 
 impl Core {
     /// Asks each master, because an earlier leader has what clients told it, and the leader also for the chunkservers.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(super) async fn collect_notes(
         &self,
         request: pb::CallsRequest,

@@ -1,18 +1,18 @@
 //! The chunk access tokens that come with the locations of chunks (docs/develop/protocol.md, Chunk access tokens).
 
-use gfs_proto::access::pass::Passes;
-use gfs_proto::id::EntryId;
-use gfs_proto::leader::Master;
-use gfs_proto::{Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::access::chunk_token::ChunkTokens;
+use gfs_types::id::EntryId;
+use gfs_types::{Result, pb};
 
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
 use crate::state::location_cache::ListedChunk;
-use crate::values::entry::{Chunk, ChunkTokens};
+use crate::values::entry::{Chunk, TokensByChunk};
 
 impl Core {
     /// Caches the access tokens of chunks that are listed for the caller, who may then read single replicas of them.
-    pub(crate) fn remember_listed_chunks(&self, file: EntryId, passes: ChunkTokens) {
+    pub(crate) fn remember_listed_chunks(&self, file: EntryId, passes: TokensByChunk) {
         for (handle, passes) in passes.0 {
             self.cache.put_listed_chunk(handle, ListedChunk { file: Some(file), passes }, self.now());
         }
@@ -20,12 +20,12 @@ impl Core {
 
     /// Asks the masters for new chunk access tokens to read a chunk that was listed for the caller. Without `file`, the
     /// chunk is looked up by its handle, which only an administrator may do.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn renew_listed_chunk_tokens(
         &self,
         chunk: &Chunk,
         file: Option<EntryId>,
-    ) -> Result<Passes> {
+    ) -> Result<ChunkTokens> {
         let passes = match file {
             Some(file) => {
                 let located =

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId};
-use gfs_proto::leader::Master;
-use gfs_proto::time::Moment;
-use gfs_proto::{Error, Result, Retry, pb};
+use gfs_transport::leader::Master;
+use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId};
+use gfs_types::time::Moment;
+use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
 use crate::state::location_cache::{Lease, Location};
 use crate::state::session::acquire_within;
-use crate::values::entry::{Chunk, ChunkTokens, Entry, Server};
+use crate::values::entry::{Chunk, Entry, Server, TokensByChunk};
 
 /// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).
 const LOCATE_COUNT: u32 = 16;
@@ -24,12 +24,12 @@ pub(crate) const CUTS_MAX: u32 = 16;
 pub(crate) struct LocatedChunks {
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) chunk_count: u32,
-    pub(crate) passes: ChunkTokens,
+    pub(crate) passes: TokensByChunk,
 }
 
 impl Core {
     /// Asks the master for chunks from `first` on, and caches the answer.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn locate_chunks(
         &self,
         file: &FileState,
@@ -48,7 +48,7 @@ impl Core {
         self.observe_rev(reply.rev);
         file.update_chunk_count(reply.chunk_count, reply.rev);
         self.cache.avoid_slow(&reply.slow, self.now());
-        let passes = ChunkTokens::take_from(&mut reply.chunks);
+        let passes = TokensByChunk::take_from(&mut reply.chunks);
         let chunks: Vec<Chunk> = reply.chunks.into_iter().map(Chunk::from).collect();
         for chunk in &chunks {
             let location = Location::new(chunk, &passes);
@@ -141,7 +141,7 @@ impl Core {
     }
 
     /// Asks how many chunks the file has now.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn refresh_chunk_count(&self, file: &FileState, timeout: Duration) -> Result<()> {
         let id = file.id.raw();
         let ask = |mut master: Master| async move {
@@ -172,7 +172,7 @@ impl Core {
 
     /// Asks the master for the lease of a chunk. The master may have to make a new grant. `failed` is the
     /// last lease, if a mutation has failed under it.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn find_lease(
         &self,
         file: &FileState,
@@ -199,7 +199,7 @@ impl Core {
     }
 
     /// Adds the chunk at index `count`. Returns `None` if the chunk exists already and has no lease now.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn add_chunk(&self, file: &FileState, count: u32, timeout: Duration) -> Result<Option<Arc<Lease>>> {
         let id = file.id.raw();
         let (reply, asked_at) = self
@@ -255,7 +255,7 @@ impl Lease {
 }
 
 impl Location {
-    pub(crate) fn new(chunk: &Chunk, passes: &ChunkTokens) -> Self {
+    pub(crate) fn new(chunk: &Chunk, passes: &TokensByChunk) -> Self {
         let lacks_some = chunk.replicas.len() < chunk.members as usize;
         let Chunk { handle, version, .. } = *chunk;
         Self { handle, version, replicas: chunk.replicas.clone(), lacks_some, passes: passes.of(handle) }
@@ -302,8 +302,9 @@ pub(crate) fn retry_step_after(error: &Error, primary: ServerId) -> RetryStep {
 
 #[cfg(test)]
 mod tests {
+    use gfs_types::id::DataId;
+
     use super::*;
-    use gfs_proto::id::DataId;
 
     #[test]
     fn mutation_errors_decide_the_next_step() {

@@ -5,15 +5,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::frame::Payload;
-use gfs_proto::id::{ChunkIndex, DataId, ServerId};
-use gfs_proto::limits::LEASE_GRACE;
-use gfs_proto::link::{Mutation, Source};
-use gfs_proto::outcome::mark_in_doubt;
-use gfs_proto::pb::MutationKind;
-use gfs_proto::retry::Backoff;
-use gfs_proto::size::BLOCK_BYTES;
-use gfs_proto::{Error, Result, Retry, fault, pb};
+use gfs_transport::fault;
+use gfs_transport::link::{Mutation, Source};
+use gfs_transport::outcome::mark_in_doubt;
+use gfs_transport::retry::Backoff;
+use gfs_types::frame::Payload;
+use gfs_types::id::{ChunkIndex, DataId, ServerId};
+use gfs_types::limits::LEASE_GRACE;
+use gfs_types::pb::{self, MutationKind};
+use gfs_types::size::BLOCK_BYTES;
+use gfs_types::{Error, Result, Retry};
 
 use crate::chunk::leases::{RetryStep, retry_step_after};
 use crate::state::core::Core;
@@ -145,7 +146,7 @@ impl UnsyncedMutations {
     /// [`Error::Sealed`] if the chunk is sealed: the mutation stays queued, and the caller has to find out its
     /// outcome. [`Error::DeadlineExceeded`] if there was no progress until the client's timeout. Any other error
     /// is final.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn commit(
         &mut self,
         core: &Core,
@@ -383,7 +384,7 @@ impl PendingMutation {
 }
 
 /// Pushes data along the chain to all members.
-#[gfs_proto::boxed]
+#[gfs_transport::boxed]
 pub(crate) async fn push_along_chain(
     core: &Core,
     file: &FileState,
@@ -408,7 +409,7 @@ pub(crate) async fn push_along_chain(
 }
 
 /// Pushes data before it is written. Errors are ignored here, because the write pushes the data again.
-#[gfs_proto::boxed]
+#[gfs_transport::boxed]
 pub(crate) async fn push_ahead(
     core: &Core,
     file: &FileState,

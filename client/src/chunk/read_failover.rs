@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion};
-use gfs_proto::leader::Master;
-use gfs_proto::link::{Range, ReadOptions};
-use gfs_proto::{Error, Result, Retry, pb};
+use gfs_transport::leader::Master;
+use gfs_transport::link::{Range, ReadOptions};
+use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion};
+use gfs_types::{Error, Result, Retry, pb};
 
 use crate::state::core::Core;
 use crate::state::file_state::{FileEnd, FileState};
@@ -142,7 +142,7 @@ impl ReadRetries {
 
 /// Tries one replica after another until one answers, and locates the chunk again after each round. A replica
 /// that has fewer bytes than are known to be acknowledged is outdated and not used.
-#[gfs_proto::boxed]
+#[gfs_transport::boxed]
 pub(crate) async fn read_piece(
     core: &Core,
     file: &FileState,
@@ -214,7 +214,7 @@ pub(crate) async fn wait_for_piece(
 /// Asks the master for a new grant, to unblock reads. A replica that doesn't know how much of its data is
 /// committed must ask the primary before it serves reads. If the primary is down or has restarted, only a new
 /// grant helps.
-#[gfs_proto::boxed]
+#[gfs_transport::boxed]
 async fn request_new_grant(
     core: &Core,
     file: &FileState,

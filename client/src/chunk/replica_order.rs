@@ -2,9 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use gfs_proto::Error;
-use gfs_proto::id::ChunkHandle;
-use gfs_proto::link::Peer;
+use gfs_transport::link::Peer;
+use gfs_types::Error;
+use gfs_types::id::ChunkHandle;
 
 use crate::state::core::Core;
 use crate::state::location_cache::Lease;
@@ -101,8 +101,9 @@ fn distance(host: &str, rack: &str, to: &Server) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use gfs_types::id::ServerId;
+
     use super::*;
-    use gfs_proto::id::ServerId;
 
     fn server(id: u64, address: &str, rack: &str) -> Server {
         Server { id: ServerId::from_raw(id), address: address.into(), rack: rack.into() }

@@ -9,11 +9,13 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use gfs_proto::access::{Credential, Fingerprint, Role, Token, TokenNet, token_net};
-use gfs_proto::leader::{Master, MasterChannel};
-use gfs_proto::net::{Connection, Listener, Net};
-use gfs_proto::time::Moment;
-use gfs_proto::{Environment, Error, Result, pb};
+use gfs_transport::Environment;
+use gfs_transport::leader::{Master, MasterChannel};
+use gfs_transport::net::{Connection, Listener, Net};
+use gfs_transport::tls::{TokenNet, token_net};
+use gfs_types::access::{Credential, Fingerprint, Role, Token};
+use gfs_types::time::Moment;
+use gfs_types::{Error, Result, pb};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +33,7 @@ const OLD_REFUSALS_FOR: Duration = Duration::from_secs(2);
 /// Timeout of the TLS probe that tells if masters at an unknown address belong to a saved token's cluster.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[gfs_proto::boxed]
+#[gfs_transport::boxed]
 pub(crate) async fn connect_and_log_in(
     environment: &Environment,
     masters: &[String],

@@ -4,12 +4,13 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
-use gfs_proto::id::ClusterId;
-use gfs_proto::leader::MasterChannel;
-use gfs_proto::link::Links;
-use gfs_proto::size::ChunkBytes;
-use gfs_proto::volume::{Group, Volume};
-use gfs_proto::{Environment, Error, Result};
+use gfs_transport::Environment;
+use gfs_transport::leader::MasterChannel;
+use gfs_transport::link::Links;
+use gfs_types::id::ClusterId;
+use gfs_types::size::ChunkBytes;
+use gfs_types::volume::{Group, Volume};
+use gfs_types::{Error, Result};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +25,7 @@ use crate::state::volume_list::VolumeList;
 use crate::values::client_options::Options;
 
 /// Asks the masters for the cluster's id, and starts the tasks that renew the session and the holds on files.
-#[gfs_proto::boxed]
+#[gfs_transport::boxed]
 pub(crate) async fn connect(
     environment: &Environment,
     masters: &[String],

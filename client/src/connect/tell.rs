@@ -4,9 +4,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use gfs_proto::leader::Master;
-use gfs_proto::trail::{self, Notebook};
-use gfs_proto::{Error, pb};
+use gfs_transport::leader::Master;
+use gfs_transport::trace::{self, SpanStore};
+use gfs_types::{Error, pb};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 /// Ends with the client.
-pub(crate) async fn keep_telling(core: Weak<Core>, notebook: Arc<Notebook>) {
+pub(crate) async fn keep_telling(core: Weak<Core>, notebook: Arc<SpanStore>) {
     let mut period = IDLE_PERIOD;
     loop {
         let began = Instant::now();
@@ -60,7 +60,7 @@ impl Core {
     }
 
     /// Sends the untold spans and this report, if there is anything to send. False if that is worth another try.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn tell(&self, door: Option<pb::DoorReport>) -> bool {
         let request = pb::TellRequest { notes: self.notebook.take_untold(&self.name_in_notes()), door };
         if request == pb::TellRequest::default() {
@@ -73,7 +73,7 @@ impl Core {
             let request = request.clone();
             async move { Ok(unimplemented_to_not_upgraded(master.trails().tell(request).await)?) }
         };
-        let told = trail::scope(None, self.masters.call(time_limit.min(self.timeout()), tell)).await;
+        let told = trace::scope(None, self.masters.call(time_limit.min(self.timeout()), tell)).await;
         let told =
             told.inspect_err(|error| tracing::debug!(%error, "can't tell the masters about slow operations"));
         !matches!(told, Err(Error::DeadlineExceeded { .. }))

@@ -9,10 +9,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use gfs_proto::access::{SavedPart, Token, TokenNet, decode_saved_text, split_saved_text, token_net};
-use gfs_proto::files::replace_private_file;
-use gfs_proto::net::Net;
-use gfs_proto::{Error, Result};
+use gfs_transport::files::replace_private_file;
+use gfs_transport::net::Net;
+use gfs_transport::tls::{TokenNet, token_net};
+use gfs_types::access::{SavedPart, Token, decode_saved_text, split_saved_text};
+use gfs_types::{Error, Result};
 
 /// The variable that names a token file.
 pub const FILE_VARIABLE: &str = "GFS_TOKEN_FILE";
@@ -243,7 +244,7 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
 mod tests {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-    use gfs_proto::pb;
+    use gfs_types::pb;
 
     use super::*;
 

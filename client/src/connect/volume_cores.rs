@@ -3,8 +3,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use gfs_proto::volume::{Group, Volume};
-use gfs_proto::{Error, Result};
+use gfs_types::volume::{Group, Volume};
+use gfs_types::{Error, Result};
 
 use crate::connect::open_and_close::start_for_volume;
 use crate::state::core::Core;

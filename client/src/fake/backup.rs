@@ -2,8 +2,8 @@
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use gfs_proto::pb;
-use gfs_proto::pb::masters_server::Masters;
+use gfs_types::pb;
+use gfs_types::pb::masters_server::Masters;
 use tonic::{Request, Response, Status};
 
 use super::Verdict;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::frame::{self, Frame, Head, Kind};
-use gfs_proto::id::{ChunkHandle, ChunkVersion, DataId, RequestId, ServerId};
-use gfs_proto::net::{Connection, Net};
-use gfs_proto::{Error, pb};
+use gfs_transport::net::{Connection, Net};
+use gfs_types::frame::{self, Frame, Head, Kind};
+use gfs_types::id::{ChunkHandle, ChunkVersion, DataId, RequestId, ServerId};
+use gfs_types::{Error, pb};
 
 use super::{CHUNK_BYTES, Cluster, Fake, Verdict, cluster_id, small_files};
 

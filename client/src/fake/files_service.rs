@@ -1,8 +1,8 @@
 //! The service `Files` of a fake master. It follows symbolic links only at the end of a path, and does not
 //! match patterns.
 
-use gfs_proto::pb::files_server::Files;
-use gfs_proto::{Error, pb};
+use gfs_types::pb::files_server::Files;
+use gfs_types::{Error, pb};
 use tonic::{Request, Response, Status};
 
 use super::master::{FakeMaster, location, not_found};

@@ -1,13 +1,13 @@
 //! A fake master: it has a namespace of files, grants leases at once, and stores replies.
 
 use futures::StreamExt;
-use gfs_proto::leader::{CLUSTER_KEY, REV_KEY};
-use gfs_proto::net::Net;
-use gfs_proto::pb::drafts_server::DraftsServer;
-use gfs_proto::pb::files_server::FilesServer;
-use gfs_proto::pb::master_server::{Master, MasterServer};
-use gfs_proto::pb::masters_server::MastersServer;
-use gfs_proto::{Error, pb};
+use gfs_transport::leader::{CLUSTER_KEY, REV_KEY};
+use gfs_transport::net::Net;
+use gfs_types::pb::drafts_server::DraftsServer;
+use gfs_types::pb::files_server::FilesServer;
+use gfs_types::pb::master_server::{Master, MasterServer};
+use gfs_types::pb::masters_server::MastersServer;
+use gfs_types::{Error, pb};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
@@ -95,7 +95,7 @@ impl FakeMaster {
             cluster.first_unacked = request.first_unacked;
             if cluster.expired.contains(&request.client) {
                 return Err(Error::SessionExpired {
-                    client: gfs_proto::id::ClientId::from_raw(request.client),
+                    client: gfs_types::id::ClientId::from_raw(request.client),
                 });
             }
             let first = cluster.windows.entry(request.client).or_default();
@@ -190,7 +190,7 @@ impl Master for FakeMaster {
         let pb::RenewSessionRequest { client, first_unacked } = request.into_inner();
         self.call("renew_session", |cluster| {
             if cluster.expired.contains(&client) {
-                return Err(Error::SessionExpired { client: gfs_proto::id::ClientId::from_raw(client) });
+                return Err(Error::SessionExpired { client: gfs_types::id::ClientId::from_raw(client) });
             }
             cluster.first_unacked = first_unacked;
             Ok(pb::RenewSessionReply { expires_in_ms: cluster.session_ms, rev: cluster.next_rev() })

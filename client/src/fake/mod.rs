@@ -16,11 +16,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::id::{ClusterId, RequestId};
-use gfs_proto::random::SeededRandom;
-use gfs_proto::time::{Clock, Moment, SystemClock, UnixMs};
-use gfs_proto::work::Workers;
-use gfs_proto::{Environment, Error, pb};
+use gfs_transport::Environment;
+use gfs_transport::random::SeededRandom;
+use gfs_transport::work::Workers;
+use gfs_types::id::{ClusterId, RequestId};
+use gfs_types::time::{Clock, Moment, SystemClock, UnixMs};
+use gfs_types::{Error, pb};
 use parking_lot::Mutex;
 
 use crate::Client;

@@ -1,9 +1,9 @@
 //! A fake master's service for small files.
 
-use gfs_proto::frame::{Frame, Head, Kind};
-use gfs_proto::id::{ChunkHandle, ServerId};
-use gfs_proto::pb::drafts_server::Drafts;
-use gfs_proto::{Error, pb};
+use gfs_types::frame::{Frame, Head, Kind};
+use gfs_types::id::{ChunkHandle, ServerId};
+use gfs_types::pb::drafts_server::Drafts;
+use gfs_types::{Error, pb};
 use tonic::{Request, Response, Status};
 
 use super::chunkserver::Answer;

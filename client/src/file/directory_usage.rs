@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::ready;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use gfs_proto::leader::Files;
-use gfs_proto::versions::Versioning;
-use gfs_proto::volume::Group;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Files;
+use gfs_types::versions::Versioning;
+use gfs_types::volume::Group;
+use gfs_types::{Error, Result, pb};
 
 use crate::namespace::search::Search;
 use crate::state::core::Core;
@@ -123,7 +123,7 @@ impl Core {
         Ok(usage)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn stored_usage(&self, at: &At, knows_volumes: bool) -> Result<GroupUsage> {
         let freshness = self.freshness(self.options.max_staleness);
         let at = Some(at.to_request_address(true)?);

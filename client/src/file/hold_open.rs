@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use gfs_proto::id::EntryId;
-use gfs_proto::leader::Files;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Files;
+use gfs_types::id::EntryId;
+use gfs_types::{Error, Result, pb};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -66,7 +66,7 @@ impl OpenFile {
 }
 
 /// Asks the masters to keep a file as long as this client's session exists.
-#[gfs_proto::boxed]
+#[gfs_transport::boxed]
 async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
     for _ in 0..ATTEMPTS {
         let session = AtomicU64::new(0);
@@ -82,7 +82,7 @@ async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
     Err(Error::unavailable("can't hold the file open: the client's session ended during each attempt"))
 }
 
-#[gfs_proto::boxed]
+#[gfs_transport::boxed]
 async fn request_release(core: &Arc<Core>, id: EntryId) -> Result<()> {
     let turn = core.holds.turns.lock_for(id).lock_owned();
     let (_one_at_a_time, _) = acquire_within(&*core.environment.clock, turn, core.timeout()).await?;

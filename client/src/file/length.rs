@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::ChunkIndex;
-use gfs_proto::leader::Files;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Files;
+use gfs_types::id::ChunkIndex;
+use gfs_types::{Error, Result, pb};
 
 use crate::chunk::leases::{CUTS_MAX, LocatedChunks};
 use crate::chunk::read_failover::{AcknowledgedBytes, Piece, PieceReply, read_piece};
@@ -137,14 +137,14 @@ async fn end_of_data_in_chunk(
 
 impl OpenFile {
     /// The exact current length of the file in bytes: the end of the acknowledged data.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn len(&self) -> Result<u64> {
         exact_length(&self.core, &self.state).await
     }
 
     /// A length that covers all writes that were acknowledged before the lookup that has just returned `seen`. It
     /// needs no second lookup, which would fail if another user has replaced the file since.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn len_at_open(&self, seen: &Attributes) -> Result<u64> {
         // `settled` means that no client can be writing the file.
         if let Some(length) = seen.length.filter(|_| seen.settled) {
@@ -165,7 +165,7 @@ impl OpenFile {
     }
     /// Waits until the masters know the length of the written data, and returns the file's new attributes. `None` if
     /// there was nothing to report, or the masters are of an older release.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn report_length(&self) -> Result<Option<Attributes>> {
         self.report_length_within(self.core.timeout()).await
     }
@@ -188,7 +188,7 @@ impl OpenFile {
         self.state.unreported.lock().mark_reported(unreported);
         Ok(attributes)
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn report_chunk_length(&self, written: WrittenChunk, timeout: Duration) -> Result<Attributes> {
         let request = pb::SettleRequest {
             request: None,

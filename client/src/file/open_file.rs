@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use gfs_proto::id::{ChunkIndex, EntryId};
-use gfs_proto::size::ByteOffset;
-use gfs_proto::{Error, Result, pb};
+use gfs_types::id::{ChunkIndex, EntryId};
+use gfs_types::size::ByteOffset;
+use gfs_types::{Error, Result, pb};
 
 use crate::chunk::leases::LocatedChunks;
 use crate::state::core::Core;
@@ -14,7 +14,7 @@ use crate::state::file_state::{FileEnd, FileState};
 use crate::state::location_cache::Location;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind, LookupReply};
-use crate::values::entry::{Chunk, ChunkTokens, Entry};
+use crate::values::entry::{Chunk, Entry, TokensByChunk};
 
 /// Number of chunks that are located when a file is opened: most files have fewer.
 pub(crate) const OPEN_CHUNKS: u32 = 16;
@@ -151,7 +151,7 @@ impl Core {
     }
     /// Opens the file with these attributes without asking a master.
     pub(crate) fn file_from_attributes(self: &Arc<Self>, attributes: &Attributes) -> Result<OpenFile> {
-        let passes = ChunkTokens::default();
+        let passes = TokensByChunk::default();
         let looked = LookupReply { attributes: attributes.clone(), chunks: Vec::new(), passes, rev: 0 };
         OpenFile::from_lookup(self, &looked, &attributes.name)
     }

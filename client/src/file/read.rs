@@ -8,10 +8,9 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};
-use gfs_proto::outcome::{Watch, record_last_error};
-use gfs_proto::size::ChunkBytes;
-use gfs_proto::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
-use gfs_proto::{Error, Result};
+use gfs_transport::outcome::{Watch, record_last_error};
+use gfs_types::size::{BLOCK_BYTES, ChunkBytes, PAYLOAD_BYTES_MAX};
+use gfs_types::{Error, Result};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -73,7 +72,7 @@ pub(crate) fn split_into_pieces(
         if at >= range.end {
             return None;
         }
-        let (index, within) = size.locate(gfs_proto::size::ByteOffset::from_raw(at))?;
+        let (index, within) = size.locate(gfs_types::size::ByteOffset::from_raw(at))?;
         let border = (within / UNIT_BYTES + 1).saturating_mul(UNIT_BYTES).min(size.raw());
         let length = border - within;
         let length = u32::try_from(range.end - at).map_or(length, |rest| length.min(rest));
@@ -117,7 +116,7 @@ fn stream_pieces(
             let core = core.clone();
             let file = file.clone();
             // A separate task keeps reading while the consumer is busy. Dropping the stream aborts it.
-            AbortOnDropHandle::new(tokio::spawn(gfs_proto::trail::inherit(async move {
+            AbortOnDropHandle::new(tokio::spawn(gfs_transport::trace::inherit(async move {
                 let watch = Watch::default();
                 let read = watch.observe(read_full_piece(&core, &file, piece)).await;
                 read.map_err(|error| (error, watch.last_error()))

@@ -5,11 +5,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gfs_proto::frame::Payload;
-use gfs_proto::id::{ChunkIndex, RequestId};
-use gfs_proto::outcome::mark_in_doubt;
-use gfs_proto::pb::MutationKind;
-use gfs_proto::{Error, Result, trail};
+use gfs_transport::outcome::mark_in_doubt;
+use gfs_transport::trace;
+use gfs_types::frame::Payload;
+use gfs_types::id::{ChunkIndex, RequestId};
+use gfs_types::pb::MutationKind;
+use gfs_types::{Error, Result};
 
 use crate::chunk::leases::CUTS_MAX;
 use crate::chunk::mutations::{DataPath, INLINE_BYTES_MAX, PendingMutation, UnsyncedMutations};
@@ -41,7 +42,7 @@ impl OpenFile {
     }
 
     /// Like [`Self::append`]. If the record is sent alone, `path` says how its bytes reach the replicas.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn append_via(&self, record: Bytes, path: DataPath) -> Result<u64> {
         let limit = self.core.chunk_bytes.record_bytes_max();
         if record.len() > limit as usize {
@@ -84,13 +85,13 @@ impl OpenFile {
             answer_callers(callers, appended).await;
             groups.end_turn_after_expected_calls(turn).await;
         };
-        trail::with_timing(|timing| timing.begin_trail(&self.core.notebook));
+        trace::with_timing(|timing| timing.begin_trail(&self.core.notebook));
         let joined = self.state.append_groups.join_up_to(self.joined_bytes_max(), record, record.len(), send);
         joined.outcome_of_change().await
     }
 
     /// Appends bytes under one request id, and returns their offset.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn send_append(&self, record: Bytes, path: DataPath) -> Result<u64> {
         let length = u64::from(u32::try_from(record.len()).unwrap_or(u32::MAX));
         let payload = Payload::new(0, record);
@@ -185,7 +186,7 @@ impl OpenFile {
     }
 
     /// Asks the primary of a sealed chunk whether an earlier attempt has written a record there.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn ask_append_outcome(
         &self,
         index: ChunkIndex,

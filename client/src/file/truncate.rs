@@ -1,8 +1,8 @@
 //! Makes a file shorter or longer.
 
 use bytes::Bytes;
-use gfs_proto::leader::Files;
-use gfs_proto::{Result, pb};
+use gfs_transport::leader::Files;
+use gfs_types::{Result, pb};
 
 use crate::file::open_file::OpenFile;
 use crate::values::attributes::Attributes;
@@ -12,7 +12,7 @@ impl OpenFile {
     ///
     /// A lengthened file gets all its chunks at once, which takes time if there are thousands. Don't lengthen
     /// a file while other programs write beyond its end.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn truncate(&self, length: u64) -> Result<Attributes> {
         if length > self.len().await? {
             // Add the chunks before the write. This may take long, and must not use up the write's timeout.

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::frame::Payload;
-use gfs_proto::id::{ChunkIndex, EntryId};
-use gfs_proto::outcome::mark_in_doubt;
-use gfs_proto::pb::MutationKind;
-use gfs_proto::time::Moment;
-use gfs_proto::{Error, Result};
+use gfs_transport::outcome::mark_in_doubt;
+use gfs_types::frame::Payload;
+use gfs_types::id::{ChunkIndex, EntryId};
+use gfs_types::pb::MutationKind;
+use gfs_types::time::Moment;
+use gfs_types::{Error, Result};
 
 use crate::chunk::mutations::{PendingMutation, UnsyncedMutations};
 use crate::file::open_file::OpenFile;
@@ -69,7 +69,7 @@ impl OpenFile {
     }
 
     /// Appends data in one piece and returns its offset. After an error, the call can be repeated with the same value.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn try_append(&self, append: &mut Appending) -> Result<u64> {
         let size = append.data.len() as u64;
         let limit = self.appended_bytes_max() as u64;

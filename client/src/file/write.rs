@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use gfs_proto::frame::Payload;
-use gfs_proto::id::{ChunkIndex, DataId};
-use gfs_proto::outcome::{Watch, inherit_watch, mark_in_doubt};
-use gfs_proto::pb::MutationKind;
-use gfs_proto::time::Moment;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::outcome::{Watch, inherit_watch, mark_in_doubt};
+use gfs_types::frame::Payload;
+use gfs_types::id::{ChunkIndex, DataId};
+use gfs_types::pb::{self, MutationKind};
+use gfs_types::time::Moment;
+use gfs_types::{Error, Result};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -30,7 +30,7 @@ const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
 
 impl OpenFile {
     /// Writes at `offset`. The file grows as needed; gaps read as zeros.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn write_at(&self, offset: u64, data: Bytes) -> Result<()> {
         let Some(end) = offset.checked_add(data.len() as u64).filter(|_| !data.is_empty()) else {
             return if data.is_empty() {

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::Error as Cause;
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, MasterId, ServerId};
-use gfs_proto::outcome::mark_in_doubt;
-use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
-use gfs_proto::pb::{
+use gfs_transport::outcome::mark_in_doubt;
+use gfs_types::Error as Cause;
+use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, MasterId, ServerId};
+use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
+use gfs_types::pb::{
     CheckChunksReply, CheckStatus, CheckedChunk, ClusterStatusReply, Explanation, LeaderReply, MasterMember,
     ProcessReport, ServerStatus, StateComparison, SurveyCursor, SurveyReply,
 };
 
-use super::{File, Invitation, Result, Token, TrailId, Volume, run_change, run_read};
+use super::{File, Invitation, Result, Token, TraceId, Volume, run_change, run_read};
 use crate::admin::access::{AccessChange, AccessStatus, User};
 use crate::admin::all_groups::Scope;
 use crate::admin::chunkservers::{ListedServer, StopCheck};
@@ -142,7 +142,7 @@ impl Admin {
         /// this, and the next one.
         slow_calls(age: Duration) -> TrailNotes, fails "`Unsupported`.";
         /// All spans that are left of these traces.
-        calls_of_trails(trails: &[TrailId]) -> TrailNotes, fails "`InvalidInput` for more than 64 traces; `Unsupported`.";
+        calls_of_trails(trails: &[TraceId]) -> TrailNotes, fails "`InvalidInput` for more than 64 traces; `Unsupported`.";
         /// The state of the cluster as the leader sees it.
         cluster_status() -> ClusterStatusReply, fails "`Unavailable`.";
         /// The state of the cluster with its disks, silent masters and misplaced chunks. Older masters report only the
@@ -260,7 +260,7 @@ impl Admin {
         hold_version(hold: bool) -> u32,
             fails "`Unsupported` if all masters are too old; `Unavailable` if a silent master may still hold the version.";
         /// Gives an unsecured cluster its keys, and lets these chunkservers fetch a certificate. To prove its right,
-        /// the caller first creates the file that [`proof_path`](gfs_proto::access::proof_path) names for the
+        /// the caller first creates the file that [`proof_path`](gfs_types::access::proof_path) names for the
         /// random bytes `proof`, in a master's data directory.
         @root prepare_access(proof: &[u8], servers: &[ServerId]) -> (),
             fails "`PermissionDenied` without that file; `Unsupported`.";

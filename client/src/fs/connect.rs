@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use gfs_proto::Environment;
+use gfs_transport::Environment;
 
 use super::{Error, Gfs, Result, Token, impl_into_future, run_read};
 use crate::connect::login::connect_and_log_in;

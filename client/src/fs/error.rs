@@ -7,10 +7,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::outcome::Watch;
-use gfs_proto::trail::TrailId;
-use gfs_proto::versions::VersionRule;
-use gfs_proto::{Error as Cause, Retry};
+use gfs_transport::outcome::Watch;
+use gfs_types::id::TraceId;
+use gfs_types::versions::VersionRule;
+use gfs_types::{Error as Cause, Retry};
 
 use crate::record::RecordId;
 use crate::state::session::scope::is_unfenced_change;
@@ -106,7 +106,7 @@ struct ErrorDetails {
     is_replaced: bool,
     path: String,
     record: Option<RecordId>,
-    trail: Option<TrailId>,
+    trail: Option<TraceId>,
 }
 
 #[derive(Clone)]
@@ -143,7 +143,7 @@ impl Error {
     }
     /// The trace id under which the servers have recorded the call: `gfs slow TRACE` shows their spans. `None` if no
     /// server was called. The text of the error ends with it if the cluster is at fault.
-    pub fn trail(&self) -> Option<TrailId> {
+    pub fn trail(&self) -> Option<TraceId> {
         self.0.trail
     }
     /// The error of the server or, if the client gave up, the last one before that. `None` for
@@ -486,8 +486,8 @@ impl From<Error> for io::Error {
 
 #[cfg(test)]
 mod tests {
-    use gfs_proto::id::{ChunkHandle, ClientId, ServerId};
-    use gfs_proto::path::PathError;
+    use gfs_types::id::{ChunkHandle, ClientId, ServerId};
+    use gfs_types::path::PathError;
 
     use super::*;
 

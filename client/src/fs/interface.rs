@@ -3,8 +3,8 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use gfs_proto::pb;
-use gfs_proto::trail::{RequestCounts, Timing, TrailNote};
+use gfs_transport::trace::{RequestCounts, Timing, TrailNote};
+use gfs_types::pb;
 
 use super::Gfs;
 use crate::connect::tell::host_name;

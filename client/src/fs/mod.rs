@@ -47,9 +47,9 @@ mod tests;
 use std::sync::Arc;
 
 use futures::TryFutureExt;
-use gfs_proto::id::ClusterId;
-use gfs_proto::outcome;
-use gfs_proto::size::ChunkBytes;
+use gfs_transport::outcome;
+use gfs_types::id::ClusterId;
+use gfs_types::size::ChunkBytes;
 
 use crate::state::core::Core;
 use crate::state::handle::Client;
@@ -103,18 +103,19 @@ pub use crate::values::attributes::{Attributes, Kind};
 pub use crate::values::changes::{Changes, New};
 pub use crate::values::client_options::Durability;
 pub use crate::values::versions::{DefaultRetention, ObjectLock, Retention};
-pub use gfs_proto::Error as Cause;
-pub use gfs_proto::access::{Invitation, Token};
-pub use gfs_proto::id::EntryId;
-pub use gfs_proto::overview::{
+pub use gfs_transport::trace::{Place, TimeSpent, TrailNote};
+pub use gfs_types::Error as Cause;
+pub use gfs_types::access::{Invitation, Token};
+pub use gfs_types::id::EntryId;
+pub use gfs_types::id::{TraceId, TraceId as TrailId};
+pub use gfs_types::overview::{
     BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange, Light,
     MasterOverview, TrafficCurve, TrafficPoint,
 };
-pub use gfs_proto::pb::{CheckStatus, ListedLock, LockList, StateComparison, VolumeOverview};
-pub use gfs_proto::pb::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation, ProcessReport};
-pub use gfs_proto::trail::{Place, TimeSpent, TrailId, TrailNote};
-pub use gfs_proto::versions::{RetentionMode, VersionId, VersionRule, Versioning};
-pub use gfs_proto::volume::VolumeState;
+pub use gfs_types::pb::{CheckStatus, ListedLock, LockList, StateComparison, VolumeOverview};
+pub use gfs_types::pb::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation, ProcessReport};
+pub use gfs_types::versions::{RetentionMode, VersionId, VersionRule, Versioning};
+pub use gfs_types::volume::VolumeState;
 
 /// A connection to a cluster. Clones share it, and can be used by several tasks at a time.
 #[derive(Clone, Debug)]

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use gfs_proto::Error as Cause;
-use gfs_proto::id::EntryId;
+use gfs_types::Error as Cause;
+use gfs_types::id::EntryId;
 
 use super::{Error, Result};
 use crate::values::attributes::Attributes;
@@ -28,7 +28,7 @@ impl Version {
                 "the masters don't count changes yet, so no call can depend on them: upgrade the masters";
             return Err(Cause::NotUpgraded { what: what.to_owned() }.into());
         }
-        Ok(Condition(gfs_proto::pb::Condition { id: self.id.raw(), change: self.change }))
+        Ok(Condition(gfs_types::pb::Condition { id: self.id.raw(), change: self.change }))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Volumes: subtrees that have masters of their own.
 
-use gfs_proto::id::{ClusterId, EntryId};
-use gfs_proto::volume::{self, Group, VolumeState};
+use gfs_types::id::{ClusterId, EntryId};
+use gfs_types::volume::{self, Group, VolumeState};
 
 use super::{Gfs, Result, run_read};
 

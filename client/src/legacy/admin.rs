@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use gfs_proto::Result;
-use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, MasterId, ServerId};
-use gfs_proto::pb::{
+use gfs_types::Result;
+use gfs_types::id::{ChunkHandle, ChunkVersion, EntryId, MasterId, ServerId};
+use gfs_types::pb::{
     CheckChunksReply, CheckedChunk, ClusterStatusReply, LeaderReply, MasterMember, ServerStatus,
     SurveyCursor, SurveyReply,
 };

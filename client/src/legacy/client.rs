@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use gfs_proto::id::{ClusterId, EntryId};
-use gfs_proto::size::ChunkBytes;
-use gfs_proto::{Environment, Error, Result};
+use gfs_transport::Environment;
+use gfs_types::id::{ClusterId, EntryId};
+use gfs_types::size::ChunkBytes;
+use gfs_types::{Error, Result};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::file::{Claim, File};

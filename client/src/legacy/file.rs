@@ -4,8 +4,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gfs_proto::Result;
-use gfs_proto::id::{ChunkIndex, EntryId, ServerId};
+use gfs_types::Result;
+use gfs_types::id::{ChunkIndex, EntryId, ServerId};
 
 use crate::admin::compare_replicas::{Comparison, ReplicaBytes};
 use crate::file::hold_open::HoldGuard;
@@ -53,7 +53,7 @@ impl File {
     }
     /// The chunk size of the cluster.
     #[deprecated(note = "use `fs::File::chunk_bytes`")]
-    pub fn chunk_bytes(&self) -> gfs_proto::size::ChunkBytes {
+    pub fn chunk_bytes(&self) -> gfs_types::size::ChunkBytes {
         self.inner.core.chunk_bytes
     }
     /// The chunks and the locations of their replicas, fresh from the master.

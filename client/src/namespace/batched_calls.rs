@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use gfs_proto::leader::Master;
-use gfs_proto::time::Moment;
-use gfs_proto::{Error, Result, pb, trail};
+use gfs_transport::leader::Master;
+use gfs_transport::trace;
+use gfs_types::time::Moment;
+use gfs_types::{Error, Result, pb};
 use prost::Message;
 
 use crate::state::call_batching::{Group, Grouped, Joined, Turn, answer_callers};
@@ -26,7 +27,7 @@ impl Core {
     }
 
     /// Makes a file together with others, if others wait. Only for a name that is probably free.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn publish_in_group(&self, file: &pb::PublishRequest) -> Grouped<pb::FileReply> {
         let now = self.now();
         if file.replace || file.condition.is_some() || self.groups_support.is_missing(now) {
@@ -52,7 +53,7 @@ impl Core {
             };
             answer_callers(callers, published).await;
         };
-        trail::with_timing(|timing| timing.begin_trail(&self.notebook));
+        trace::with_timing(|timing| timing.begin_trail(&self.notebook));
         self.publish_groups.join(file, file.encoded_len(), send).outcome_of_change().await
     }
 
@@ -91,7 +92,7 @@ impl Core {
                 };
                 answer_callers(callers, looked).await;
             };
-        trail::with_timing(|timing| timing.begin_trail(&self.notebook));
+        trace::with_timing(|timing| timing.begin_trail(&self.notebook));
         self.look_groups.join(lookup, lookup.encoded_len(), send).outcome_of_lookup().await
     }
 }

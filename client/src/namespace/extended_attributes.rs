@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gfs_proto::leader::Files;
-use gfs_proto::{Result, pb};
+use gfs_transport::leader::Files;
+use gfs_types::{Result, pb};
 
 use crate::state::core::Core;
 use crate::values::address::At;
@@ -34,7 +34,7 @@ impl Core {
         }
         Ok(self.list_extended(&at.into(), name).await?.remove(name))
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn list_extended(&self, at: &At, name: &str) -> Result<BTreeMap<String, Bytes>> {
         let freshness = self.freshness(self.options.max_staleness);
         let at = Some(at.to_request_address(true)?);
@@ -75,7 +75,7 @@ impl Core {
         })
         .await
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn send_set_extended(&self, request: pb::SetExtendedRequest) -> Result<Attributes> {
         let call = |mut files: Files, id| {
             let request = pb::SetExtendedRequest { request: id, ..request.clone() };

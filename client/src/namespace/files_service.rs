@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::stream::BoxStream;
-use gfs_proto::leader::{Files, Master};
-use gfs_proto::versions::VersionId;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::{Files, Master};
+use gfs_types::versions::VersionId;
+use gfs_types::{Error, Result, pb};
 
 use crate::state::call_batching::Grouped;
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
@@ -105,7 +105,7 @@ impl Core {
         let request = pb::LookRequest { at: Some(at), chunks, ..pb::LookRequest::default() };
         self.send_look_request(request, max_staleness).await
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn send_look_request(
         &self,
         request: pb::LookRequest,
@@ -180,7 +180,7 @@ impl Core {
             async move { core.list_attributes_page(&directory, names).await }
         })
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn list_attributes_page(
         &self,
         directory: &At,
@@ -215,7 +215,7 @@ impl Core {
     }
 
     /// Makes a file, directory, symbolic link, FIFO, socket or device.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn make_entry(&self, at: At, new: New) -> Result<Attributes> {
         let request = pb::MakeRequest {
             request: None,
@@ -237,7 +237,7 @@ impl Core {
     }
 
     /// Gives a file another name (a hard link). The new name must be free.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn hard_link(&self, file: At, name: At) -> Result<Attributes> {
         let at = file.to_request_address(false)?;
         let target = name.to_request_address(false)?;
@@ -254,7 +254,7 @@ impl Core {
         self.remove_with_timeout(&at.into(), options, self.timeout()).await.map(drop)
     }
     /// Returns the delete marker, if the masters have made one.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn remove_with_timeout(
         &self,
         at: &At,
@@ -303,7 +303,7 @@ impl Core {
         };
         options.changes.check_lock_is_kept(moved?)
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn move_with_timeout(
         &self,
         source: &At,
@@ -336,7 +336,7 @@ impl Core {
         };
         self.attributes_from_reply(self.change_via_files_service(timeout, call).await?)
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn change_attributes(
         &self,
         at: At,

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use gfs_proto::id::{ClientId, EntryId};
-use gfs_proto::leader::Master;
-use gfs_proto::locks::{Coverage, LOCK_POLL, LockRange, LockTarget};
-use gfs_proto::time::VALIDITY;
-use gfs_proto::{Error, Result, pb, trail};
+use gfs_transport::leader::Master;
+use gfs_transport::trace;
+use gfs_types::id::{ClientId, EntryId};
+use gfs_types::locks::{Coverage, LOCK_POLL, LockRange, LockTarget};
+use gfs_types::time::VALIDITY;
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 use crate::state::lock_watch::LockWatch;
@@ -26,7 +27,7 @@ const KEEP_TIMEOUT: Duration = Duration::from_secs(1);
 impl Core {
     /// Asks once for a lock; `request` gets the session and the client's names here. A wait is no slow operation, so it
     /// has no trace.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn request_lock(&self, mut request: pb::LockRequest) -> Result<pb::LockReply> {
         request.process = this_process().unwrap_or_default();
         let client = self.sessions.session_for_locks().await?;
@@ -39,7 +40,7 @@ impl Core {
                 Ok((unimplemented_to_not_upgraded(master.locks().lock(request).await)?.into_inner(), asked))
             }
         };
-        let (reply, asked) = match trail::scope(None, self.sessions.call_leader(self.timeout(), ask)).await {
+        let (reply, asked) = match trace::scope(None, self.sessions.call_leader(self.timeout(), ask)).await {
             Err(Error::SessionExpired { client }) => {
                 self.sessions.expire(client);
                 self.sessions.check_not_lost()?;
@@ -76,7 +77,7 @@ impl Core {
     ///
     /// # Cancel safety
     /// Not cancel safe: the next call could give locks back although a write may still land.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn give_back_locks(
         &self,
         kept: &[(LockTarget, Coverage)],

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::EntryId;
-use gfs_proto::leader::Master;
-use gfs_proto::path::FilePath;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::id::EntryId;
+use gfs_types::path::FilePath;
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::state::session::Answer;
@@ -23,7 +23,7 @@ impl Core {
         Entry::parse(reply.entry)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn create_entry(&self, path: &str, replication: u32) -> Result<Entry> {
         let path = parse_path(path)?;
         let change = |mut master: Master, request| {
@@ -32,7 +32,7 @@ impl Core {
         };
         self.change_and_get_entry(change).await
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn make_directory(&self, path: &str, parents: bool) -> Result<Entry> {
         let path = parse_path(path)?;
         let change = |mut master: Master, request| {
@@ -41,7 +41,7 @@ impl Core {
         };
         self.change_and_get_entry(change).await
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn delete_entry(&self, path: &str, recursive: bool, timeout: Duration) -> Result<()> {
         let path = parse_path(path)?;
         let change = |mut master: Master, request| {
@@ -50,7 +50,7 @@ impl Core {
         };
         self.change_and_observe(timeout, change).await
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn rename_entry(&self, source: &str, target: &str, replace: bool) -> Result<()> {
         let source = parse_path(source)?;
         let target = parse_path(target)?;
@@ -62,7 +62,7 @@ impl Core {
         };
         self.change_and_observe(self.timeout(), change).await
     }
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn list_page(
         &self,
         path: &FilePath,
@@ -91,7 +91,7 @@ impl Core {
 
     /// Copies a file or a tree (GFS §3.4). While a large one is copied, calls `progress` with the number of names and
     /// chunks that are done. The masters complete it even if this call gives up.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn snapshot(
         &self,
         source: &str,
@@ -117,7 +117,7 @@ impl Core {
         self.change_and_get_entry(change).await
     }
     /// Looks up an entry by `path`, or by `id` if `path` is empty. Also returns the log index of the answer.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn stat_entry(
         &self,
         path: String,
@@ -135,7 +135,7 @@ impl Core {
         Ok((Entry::parse(reply.entry)?, reply.rev))
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn remove_from_trash(&self, id: EntryId, timeout: Duration) -> Result<()> {
         let change = |mut master: Master, request| {
             let message = pb::ExpediteRequest { request: Some(request), id: id.raw() };

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::EntryId;
-use gfs_proto::{Error, Result, pb};
+use gfs_types::id::EntryId;
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::values::address::{At, parse_path};

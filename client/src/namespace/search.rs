@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use futures::stream::BoxStream;
-use gfs_proto::leader::Files;
-use gfs_proto::volume::Group;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Files;
+use gfs_types::volume::Group;
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::values::address::At;
@@ -155,7 +155,7 @@ impl Core {
         })
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn find_page(
         &self,
         start: &At,

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{BoxStream, TryStreamExt};
-use gfs_proto::id::EntryId;
-use gfs_proto::leader::Master;
-use gfs_proto::path::FilePath;
-use gfs_proto::time::UnixMs;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::id::EntryId;
+use gfs_types::path::FilePath;
+use gfs_types::time::UnixMs;
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::values::address::parse_path;
@@ -60,7 +60,7 @@ impl Core {
         })
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn trash_page(
         &self,
         path: &FilePath,
@@ -101,7 +101,7 @@ impl Core {
     }
 
     /// Restores a deleted file or directory, with everything in it, to a path that does not exist.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn undelete_entry(&self, id: EntryId, target: &str) -> Result<Entry> {
         let target = parse_path(target)?;
         let change = |mut master: Master, request| {

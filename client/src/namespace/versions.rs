@@ -3,9 +3,9 @@
 use std::time::SystemTime;
 
 use futures::FutureExt;
-use gfs_proto::leader::{Master, Versions};
-use gfs_proto::versions::VersionId;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::{Master, Versions};
+use gfs_types::versions::VersionId;
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 use crate::state::session::Answer;
@@ -85,7 +85,7 @@ impl Core {
         self.sessions.change_once(self.timeout(), change).await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn configure_versions(
         &self,
         at: At,
@@ -99,7 +99,7 @@ impl Core {
         self.attributes_from_reply(self.change_versions(call).await?)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn look_up_version(
         &self,
         at: At,
@@ -119,7 +119,7 @@ impl Core {
     }
 
     /// Returns a page that is not empty unless it is the last, and the request for the next one.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn list_versions(
         &self,
         at: At,
@@ -153,7 +153,7 @@ impl Core {
         }
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn mark_deleted(&self, at: At) -> Result<VersionId> {
         let at = Some(at.to_request_address(false)?);
         let call = |mut versions: Versions, request| {
@@ -165,7 +165,7 @@ impl Core {
         Ok(reply.marker.unwrap_or_default().into())
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn remove_version(&self, at: At, request: &pb::RemoveVersionRequest) -> Result<()> {
         let at = Some(at.to_request_address(false)?);
         let call = |mut versions: Versions, id| {
@@ -176,7 +176,7 @@ impl Core {
         Ok(())
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn restore_version(&self, at: At, version: Option<VersionId>) -> Result<Attributes> {
         let (at, version) = (Some(at.to_request_address(false)?), version.map(Into::into));
         let call = |mut versions: Versions, request| {
@@ -186,7 +186,7 @@ impl Core {
         self.attributes_from_reply(self.change_versions(call).await?)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn retain(&self, at: At, request: &pb::RetainRequest) -> Result<Attributes> {
         let at = Some(at.to_request_address(false)?);
         let call = |mut versions: Versions, id| {
@@ -196,7 +196,7 @@ impl Core {
         self.attributes_from_reply(self.change_versions(call).await?)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn release_orphans_even_locked(&self) -> Result<()> {
         let call = |mut versions: Versions, request| async move {
             versions.release_orphans(pb::ReleaseOrphansRequest { request }).await

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
-use gfs_proto::{Error, Result};
+use gfs_types::{Error, Result};
 use tokio::io::AsyncReadExt;
 
 use super::{HEAD_BYTES, PAYLOAD_BYTES_MAX, Record, RecordId, Scanner, encode_all};

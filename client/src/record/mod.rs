@@ -19,7 +19,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use gfs_proto::{Error, Result};
+use gfs_types::{Error, Result};
 
 pub use append_and_read::RecordReader;
 
@@ -28,7 +28,7 @@ const MAGIC: [u8; 4] = *b"GFSR";
 /// Length of a record's head, which comes before the payload.
 pub const HEAD_BYTES: usize = 32;
 /// Largest payload: with its head it fits into a quarter of the largest chunk, and into a data frame.
-pub const PAYLOAD_BYTES_MAX: usize = gfs_proto::size::PAYLOAD_BYTES_MAX as usize - HEAD_BYTES;
+pub const PAYLOAD_BYTES_MAX: usize = gfs_types::size::PAYLOAD_BYTES_MAX as usize - HEAD_BYTES;
 /// Number of record ids that a reader remembers.
 const SEEN_MAX: usize = 65_536;
 

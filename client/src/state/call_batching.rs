@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::outcome::{Watch, mark_in_doubt, record_last_error};
-use gfs_proto::size::GROUP_MAX;
-use gfs_proto::trail::{self, Timing, TrailId};
-use gfs_proto::{Error, Result};
+use gfs_transport::outcome::{Watch, mark_in_doubt, record_last_error};
+use gfs_transport::trace::{self, Timing};
+use gfs_types::id::TraceId;
+use gfs_types::size::GROUP_MAX;
+use gfs_types::{Error, Result};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
@@ -24,7 +25,7 @@ const EXPECTED_WAIT_MAX: Duration = Duration::from_micros(500);
 const EXPECTED_CALLS_MIN: usize = 4;
 /// Maximum size of the requests of a group, well below the limit of the masters for one message.
 const BYTES_MAX: usize = 48 * 1024;
-const _: () = assert!(BYTES_MAX < gfs_proto::size::MESSAGE_BYTES_MAX / 2);
+const _: () = assert!(BYTES_MAX < gfs_types::size::MESSAGE_BYTES_MAX / 2);
 
 /// Lets the next group go when it is dropped. `None` for a call that goes out of turn.
 pub(crate) type Turn = Option<OwnedSemaphorePermit>;
@@ -140,7 +141,7 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
             return Joined::Alone(Some(turn));
         }
         let (caller, answer) = oneshot::channel();
-        let member = Member { request: request.clone(), caller, timing: trail::with_timing(Timing::clone) };
+        let member = Member { request: request.clone(), caller, timing: trace::with_timing(Timing::clone) };
         let mut newest = self.newest.lock();
         if let Some(mut group) = newest.as_ref().map(|group| group.lock())
             && !group.has_left
@@ -164,7 +165,7 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
             let mut members = unsent.take_members();
             members.retain(|member| !member.caller.is_closed());
             let trace_of = |member: &Member<_, _>| member.timing.as_ref()?.trail();
-            let trails = members.iter().map(|member| trace_of(member).map_or(0, TrailId::raw)).collect();
+            let trails = members.iter().map(|member| trace_of(member).map_or(0, TraceId::raw)).collect();
             // The group's call has no trace of its own. Its time counts for each member.
             let timing =
                 Timing::of_group(members.iter_mut().filter_map(|member| member.timing.take()).collect());

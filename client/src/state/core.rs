@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_proto::id::{ClusterId, EntryId};
-use gfs_proto::leader::{Master, MasterChannel};
-use gfs_proto::link::Links;
-use gfs_proto::retry::Backoff;
-use gfs_proto::size::ChunkBytes;
-use gfs_proto::time::Moment;
-use gfs_proto::trail::Notebook;
-use gfs_proto::volume::Group;
-use gfs_proto::{Environment, Error, Result, pb};
+use gfs_transport::Environment;
+use gfs_transport::leader::{Master, MasterChannel};
+use gfs_transport::link::Links;
+use gfs_transport::retry::Backoff;
+use gfs_transport::trace::SpanStore;
+use gfs_types::id::{ClusterId, EntryId};
+use gfs_types::size::ChunkBytes;
+use gfs_types::time::Moment;
+use gfs_types::volume::Group;
+use gfs_types::{Error, Result, pb};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -46,7 +47,7 @@ pub(crate) struct Core {
     pub(crate) environment: Environment,
     pub(crate) masters: MasterChannel,
     pub(crate) links: Links,
-    pub(crate) notebook: Arc<Notebook>,
+    pub(crate) notebook: Arc<SpanStore>,
     /// Set if this client is a gateway or a mount, and reports as one.
     pub(crate) door: Mutex<Option<pb::DoorReport>>,
     pub(crate) sessions: Arc<Sessions>,

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use gfs_proto::id::EntryId;
-use gfs_proto::time::{Moment, VALIDITY};
+use gfs_types::id::EntryId;
+use gfs_types::time::{Moment, VALIDITY};
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

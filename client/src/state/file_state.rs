@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
-use gfs_proto::time::Moment;
+use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
+use gfs_types::time::Moment;
 use parking_lot::Mutex;
 
 use crate::state::call_batching::{GroupAnswer, Groups};

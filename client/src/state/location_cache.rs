@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::access::pass::Passes;
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
-use gfs_proto::link::Peer;
-use gfs_proto::time::Moment;
+use gfs_transport::link::Peer;
+use gfs_types::access::chunk_token::ChunkTokens;
+use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
+use gfs_types::time::Moment;
 use parking_lot::Mutex;
 
 use crate::values::entry::Server;
@@ -36,7 +36,7 @@ pub(crate) struct Location {
     pub(crate) replicas: Vec<Server>,
     /// Whether `replicas` lacks a confirmed member. That server is down, but may have good data.
     pub(crate) lacks_some: bool,
-    pub(crate) passes: Passes,
+    pub(crate) passes: ChunkTokens,
 }
 
 /// The lease of a chunk: names the primary, which orders the mutations.
@@ -51,7 +51,7 @@ pub(crate) struct Lease {
     pub(crate) ends: Moment,
     /// How many times an operator has accepted a replica as the chunk's content.
     pub(crate) decisions: u64,
-    pub(crate) passes: Passes,
+    pub(crate) passes: ChunkTokens,
 }
 
 /// The file and chunk access tokens of a [`crate::Chunk`] given to the caller. That public type has no fields for them.
@@ -59,7 +59,7 @@ pub(crate) struct Lease {
 pub(crate) struct ListedChunk {
     /// The chunk's file, if it is known.
     pub(crate) file: Option<EntryId>,
-    pub(crate) passes: Passes,
+    pub(crate) passes: ChunkTokens,
 }
 
 type ChunkKey = (EntryId, ChunkIndex);
@@ -230,7 +230,7 @@ mod tests {
             version: ChunkVersion::from_raw(version),
             replicas: vec![server(1)],
             lacks_some: false,
-            passes: Passes::default(),
+            passes: ChunkTokens::default(),
         }
     }
     fn lease(version: u64) -> Arc<Lease> {
@@ -242,7 +242,7 @@ mod tests {
             replicas: vec![server(1)],
             ends: at(60),
             decisions: 0,
-            passes: Passes::default(),
+            passes: ChunkTokens::default(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! The state of the task that keeps a session's locks valid.
 
-use gfs_proto::pb;
+use gfs_types::pb;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

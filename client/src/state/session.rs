@@ -8,21 +8,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use gfs_proto::id::{ClientId, ClusterId, RequestId};
-use gfs_proto::leader::{Master, MasterChannel, log_index_of_refusal};
-use gfs_proto::limits::SESSION_REQUESTS_MAX;
-use gfs_proto::outcome::mark_in_doubt;
-use gfs_proto::retry::Backoff;
-use gfs_proto::size::ChunkBytes;
-use gfs_proto::time::{Clock, Moment};
-use gfs_proto::{Environment, Error, Result, pb};
-use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
-use tokio_util::sync::CancellationToken;
-
+use gfs_transport::Environment;
+use gfs_transport::leader::{Master, MasterChannel, log_index_of_refusal};
+use gfs_transport::outcome::mark_in_doubt;
+use gfs_transport::retry::Backoff;
+use gfs_types::id::{ClientId, ClusterId, RequestId};
+use gfs_types::limits::SESSION_REQUESTS_MAX;
+use gfs_types::size::ChunkBytes;
+use gfs_types::time::{Clock, Moment};
+use gfs_types::{Error, Result, pb};
 use lock_holding::LockHolding;
+use parking_lot::Mutex;
 use request_ids::RequestIds;
 use scope::SessionScope;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio_util::sync::CancellationToken;
 
 /// How many times a session is renewed during its lifetime.
 const RENEWALS_PER_LIFE: u32 = 4;
@@ -268,7 +268,7 @@ impl Sessions {
         place.map_err(Error::internal)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn open_new_session(&self, timeout: Duration) -> Result<(ClusterId, ChunkBytes)> {
         let asked_at = self.environment.clock.moment();
         // All repeats have the same nonce, so that the masters open only one session.
@@ -300,7 +300,7 @@ impl Sessions {
 
     /// Closes the session if none of its requests is in progress, so that the masters need not keep the
     /// session until it expires. The next request that needs an id opens a new session.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn close(&self) {
         let client = {
             let mut window = self.window.lock();
@@ -475,6 +475,6 @@ mod tests {
         assert!(proves_no_effect(&Error::NotLeader { leader: None }));
         assert!(proves_no_effect(&Error::NotFound { what: "/a".into() }));
         assert!(!proves_no_effect(&Error::unavailable("the connection broke")));
-        assert!(!proves_no_effect(&Error::GrantPending { handle: gfs_proto::id::ChunkHandle::from_raw(1) }));
+        assert!(!proves_no_effect(&Error::GrantPending { handle: gfs_types::id::ChunkHandle::from_raw(1) }));
     }
 }

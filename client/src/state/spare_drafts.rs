@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gfs_proto::limits::DRAFTS_MAX;
-use gfs_proto::pb;
-use gfs_proto::time::Moment;
+use gfs_types::limits::DRAFTS_MAX;
+use gfs_types::pb;
+use gfs_types::time::Moment;
 use parking_lot::Mutex;
 
 use crate::state::file_state::KeyedLocks;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use gfs_proto::leader::{Master, MasterChannel};
-use gfs_proto::time::Moment;
-use gfs_proto::volume::{Group, Volume};
-use gfs_proto::{Result, pb};
+use gfs_transport::leader::{Master, MasterChannel};
+use gfs_types::time::Moment;
+use gfs_types::volume::{Group, Volume};
+use gfs_types::{Result, pb};
 use tokio::sync::watch;
 use tonic::Code;
 
@@ -101,7 +101,7 @@ impl VolumeList {
     }
 
     /// Fetches the list from any master of the root group. Older masters have no volumes.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn refresh(&self, timeout: Duration) -> Result<pb::ListVolumesReply> {
         let ask = |master: Master| async move {
             match master.volumes().list(pb::ListVolumesRequest {}).await {
@@ -124,9 +124,9 @@ impl VolumeList {
 
 #[cfg(test)]
 mod tests {
-    use gfs_proto::id::ClusterId;
-    use gfs_proto::path::FilePath;
-    use gfs_proto::volume::VolumeState;
+    use gfs_types::id::ClusterId;
+    use gfs_types::path::FilePath;
+    use gfs_types::volume::VolumeState;
 
     use super::*;
 

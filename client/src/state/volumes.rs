@@ -1,8 +1,8 @@
 //! What a `Core` knows about the volumes of its cluster.
 
-use gfs_proto::id::EntryId;
-use gfs_proto::volume::{Group, Volume};
-use gfs_proto::{Error, Result, pb};
+use gfs_types::id::EntryId;
+use gfs_types::volume::{Group, Volume};
+use gfs_types::{Error, Result, pb};
 
 use crate::state::core::Core;
 use crate::values::address::At;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_types::id::{ChunkHandle, ChunkVersion, ServerId};
 
 use super::*;
 

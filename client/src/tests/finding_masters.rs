@@ -86,7 +86,7 @@ async fn blocked_change_does_not_stop_thousands_of_others() {
     let (fake, client) = start().await;
     let file = client.create("/leased", 0).await.unwrap();
     file.write_at(0, bytes::Bytes::from_static(b"a")).await.unwrap();
-    let handle = gfs_proto::id::ChunkHandle::from_raw(1);
+    let handle = gfs_types::id::ChunkHandle::from_raw(1);
     let mut busy = 3;
     fake.judge(move |call, _| {
         if call.contains(" write ") && busy > 0 {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gfs_proto::id::ChunkHandle;
+use gfs_types::id::ChunkHandle;
 use tokio::time::Instant;
 
 use super::*;

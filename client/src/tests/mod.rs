@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
-use gfs_proto::Error;
+use gfs_types::Error;
 use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::time::Instant;

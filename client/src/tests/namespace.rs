@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use gfs_proto::id::EntryId;
+use gfs_types::id::EntryId;
 
 use super::*;
 use crate::{

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::Error;
-use gfs_proto::id::{ChunkHandle, ServerId};
-
+use gfs_types::Error;
+use gfs_types::id::{ChunkHandle, ServerId};
 use tokio::io::AsyncReadExt;
 
 use super::{UNIT, pattern, put, start};

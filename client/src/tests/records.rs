@@ -1,7 +1,7 @@
 //! Tests of appending and reading records.
 
 use bytes::Bytes;
-use gfs_proto::Error;
+use gfs_types::Error;
 
 use super::start;
 use crate::fake::Verdict;

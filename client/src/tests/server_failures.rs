@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::join_all;
-use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_types::id::{ChunkHandle, ServerId};
 use tokio::time::Instant;
 
 use super::*;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use gfs_proto::Error;
+use gfs_types::Error;
 use tokio::time::Instant;
 
 use super::{CHUNK_BYTES, start};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::id::ChunkHandle;
-use gfs_proto::{Error, Retry};
+use gfs_types::id::ChunkHandle;
+use gfs_types::{Error, Retry};
 
 use super::{UNIT, pattern, put, start};
 use crate::fake::{CHUNK_BYTES, Fake, Verdict};
@@ -334,8 +334,8 @@ async fn flush_reports_data_loss_accepted_by_an_operator() {
     file.append(Bytes::from_static(b"def")).await.unwrap();
     // All replicas lose power, and an operator accepts a replica that lacks acknowledged data.
     fake.with(|cluster| cluster.chunks.get_mut(&1).unwrap().bytes.truncate(3));
-    let (handle, server) = (ChunkHandle::from_raw(1), gfs_proto::id::ServerId::from_raw(2));
-    client.accept_replica(handle, gfs_proto::id::ChunkVersion::from_raw(2), server, &[]).await.unwrap();
+    let (handle, server) = (ChunkHandle::from_raw(1), gfs_types::id::ServerId::from_raw(2));
+    client.accept_replica(handle, gfs_types::id::ChunkVersion::from_raw(2), server, &[]).await.unwrap();
     for _ in 0..2 {
         let error = file.flush().await.unwrap_err();
         assert!(
@@ -415,8 +415,8 @@ async fn request_ids_are_released_when_data_is_synced() {
 #[tokio::test(start_paused = true)]
 async fn refused_repeat_does_not_prove_the_first_try_failed() {
     let handle = ChunkHandle::from_raw(1);
-    let version = gfs_proto::id::ChunkVersion::from_raw(1);
-    let server = gfs_proto::id::ServerId::from_raw(2);
+    let version = gfs_types::id::ChunkVersion::from_raw(1);
+    let server = gfs_types::id::ServerId::from_raw(2);
     let refusal = Error::bad_argument("no");
     for (first, is_refusal_final) in [
         (Error::unavailable("x"), false),
@@ -479,7 +479,7 @@ async fn failed_members_are_retried_until_the_timeout_ends() {
     let client = fake.client(Options { patience: Duration::from_secs(20), ..Options::default() }).await;
     let file = client.create("/a", 0).await.unwrap();
     file.write_at(0, Bytes::from_static(b"a")).await.unwrap();
-    let server = gfs_proto::id::ServerId::from_raw(2);
+    let server = gfs_types::id::ServerId::from_raw(2);
     let handle = ChunkHandle::from_raw(1);
     let mut slow = 3;
     fake.judge(move |call, _| match call.contains(" write ") && slow > 0 {

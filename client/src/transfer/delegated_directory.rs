@@ -7,13 +7,13 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use gfs_proto::id::EntryId;
-use gfs_proto::leader::Master;
-use gfs_proto::limits::RESERVED_IDS_MAX;
-use gfs_proto::path::Name;
-use gfs_proto::time::VALIDITY;
-use gfs_proto::versions::{VersionId, Versioning};
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::id::EntryId;
+use gfs_types::limits::RESERVED_IDS_MAX;
+use gfs_types::path::Name;
+use gfs_types::time::VALIDITY;
+use gfs_types::versions::{VersionId, Versioning};
+use gfs_types::{Error, Result, pb};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::{Error, Result};
+use gfs_types::{Error, Result};
 
 use crate::state::core::Core;
 use crate::values::address::At;
@@ -119,7 +119,7 @@ impl<'a> StorePlan<'a> {
 
     /// Prepares another attempt after `error`: creates missing parents, or looks up the target again. Returns the error
     /// if a retry would not help.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn prepare_retry_or_fail(&mut self, error: Error) -> Result<()> {
         let missing = matches!(error, Error::NotFound { .. });
         if missing && self.options.parents && !self.has_made_parents {

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::join_all;
-use gfs_proto::frame::Payload;
-use gfs_proto::id::{ChunkHandle, EntryId};
-use gfs_proto::leader::Master;
-use gfs_proto::link::{Links, Peer};
-use gfs_proto::size::DRAFT_BYTES_MAX;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_transport::link::{Links, Peer};
+use gfs_types::frame::Payload;
+use gfs_types::id::{ChunkHandle, EntryId};
+use gfs_types::size::DRAFT_BYTES_MAX;
+use gfs_types::{Error, Result, pb};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::file::open_file::OpenFile;
@@ -70,7 +70,7 @@ struct StoredDraft {
 impl Core {
     /// Makes a file with this content in one step. `None` if that is not possible now: nothing was changed, and the
     /// caller can store the file in several steps. An error may leave the outcome unknown.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn try_store_in_one_step(
         &self,
         target: &At,
@@ -172,7 +172,7 @@ impl Core {
     }
 
     /// An unused draft for a file at this address: a spare one, or else a new one from a master.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn take_or_request_draft(&self, at: &pb::Address, replication: u32) -> Result<pb::Draft> {
         // The servers of a spare draft must suit the file's replication: the given one, or else that of its
         // directory.
@@ -208,7 +208,7 @@ impl Core {
         Ok(draft)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn publish(
         &self,
         target: &At,
@@ -250,7 +250,7 @@ impl OpenFile {
     /// Returns `None` if this is not possible: the file is not empty, the content is empty or longer than 1
     /// MiB, or a server fails or is too old. Nothing was changed then, and the caller can write the file as
     /// usual.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn write_whole(&self, content: Bytes) -> Result<Option<Attributes>> {
         let core = &self.core;
         let is_older = core.drafts_support.is_missing(core.now());
@@ -282,7 +282,7 @@ impl OpenFile {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "most errors stay as they are")]
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn publish_into(&self, draft: StoredDraft) -> Result<pb::FileReply, PublishError> {
         let file = self.id().raw();
         let StoredDraft { handle, servers, length, receipt } = draft;

@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::Error;
-use gfs_proto::id::EntryId;
-use gfs_proto::limits::UNFINISHED_IDLE_MAX;
-use gfs_proto::outcome::{self, Watch};
-use gfs_proto::path::UNFINISHED_PREFIX;
+use gfs_transport::outcome::{self, Watch};
+use gfs_types::Error;
+use gfs_types::id::EntryId;
+use gfs_types::limits::UNFINISHED_IDLE_MAX;
+use gfs_types::path::UNFINISHED_PREFIX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::BoxStream;
-use gfs_proto::Result;
-use gfs_proto::volume::Group;
+use gfs_types::Result;
+use gfs_types::volume::Group;
 
 use crate::namespace::files_service::Names;
 use crate::state::core::Core;

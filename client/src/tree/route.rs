@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::Either;
-use gfs_proto::outcome::mark_in_doubt;
-use gfs_proto::retry::Backoff;
-use gfs_proto::volume::Group;
-use gfs_proto::{Error, Result};
+use gfs_transport::outcome::mark_in_doubt;
+use gfs_transport::retry::Backoff;
+use gfs_types::volume::Group;
+use gfs_types::{Error, Result};
 
 use crate::state::core::Core;
 use crate::state::session::scope::is_unfenced_change;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures::future::{Either, ready};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_proto::volume::Group;
-use gfs_proto::{Error, Result};
+use gfs_types::volume::Group;
+use gfs_types::{Error, Result};
 
 use crate::namespace::search::{Found, Search, SearchStep};
 use crate::state::core::Core;

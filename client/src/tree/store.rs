@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use gfs_proto::outcome::ignore_doubt;
-use gfs_proto::path::UNFINISHED_PREFIX;
-use gfs_proto::{Error, Result};
+use gfs_transport::outcome::ignore_doubt;
+use gfs_types::path::UNFINISHED_PREFIX;
+use gfs_types::{Error, Result};
 use tokio::io::AsyncRead;
 
 use crate::file::open_file::OpenFile;

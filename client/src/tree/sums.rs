@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use gfs_proto::id::EntryId;
-use gfs_proto::versions::Versioning;
-use gfs_proto::{Result, pb};
+use gfs_types::id::EntryId;
+use gfs_types::versions::Versioning;
+use gfs_types::{Result, pb};
 
 use crate::file::directory_usage::{GroupUsage, Usage};
 use crate::state::core::Core;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_proto::id::EntryId;
-use gfs_proto::volume::Volume;
-use gfs_proto::{Error, Result};
+use gfs_types::id::EntryId;
+use gfs_types::volume::Volume;
+use gfs_types::{Error, Result};
 
 use crate::namespace::trash::Trashed;
 use crate::state::core::Core;

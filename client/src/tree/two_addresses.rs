@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use gfs_proto::volume::Group;
-use gfs_proto::{Error, Result};
+use gfs_types::volume::Group;
+use gfs_types::{Error, Result};
 
 use crate::state::core::Core;
 use crate::state::session::scope::is_unfenced_change;

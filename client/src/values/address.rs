@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use gfs_proto::id::EntryId;
-use gfs_proto::path::FilePath;
-use gfs_proto::{Error, Result, pb};
+use gfs_types::id::EntryId;
+use gfs_types::path::FilePath;
+use gfs_types::{Error, Result, pb};
 
 use crate::values::attributes::Attributes;
 use crate::values::entry::Entry;
@@ -150,7 +150,7 @@ pub(crate) fn parse_path(path: &str) -> Result<FilePath> {
 
 #[cfg(test)]
 mod tests {
-    use gfs_proto::path::PathError;
+    use gfs_types::path::PathError;
 
     use super::*;
 

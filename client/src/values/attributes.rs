@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use gfs_proto::id::EntryId;
-use gfs_proto::versions::{VersionId, Versioning};
-use gfs_proto::volume::Group;
-use gfs_proto::{Error, Result, pb};
+use gfs_types::id::EntryId;
+use gfs_types::versions::{VersionId, Versioning};
+use gfs_types::volume::Group;
+use gfs_types::{Error, Result, pb};
 
-use crate::values::entry::{Chunk, ChunkTokens, Entry, EntryKind};
+use crate::values::entry::{Chunk, Entry, EntryKind, TokensByChunk};
 use crate::values::versions::{ObjectLock, Retention};
 
 /// Mode that is shown for a file if the masters are of an older release, which stores no modes.
@@ -214,7 +214,7 @@ pub(crate) struct LookupReply {
     pub(crate) attributes: Attributes,
     /// The first chunks, if they were asked for.
     pub(crate) chunks: Vec<Chunk>,
-    pub(crate) passes: ChunkTokens,
+    pub(crate) passes: TokensByChunk,
     /// The log index of the answer.
     pub(crate) rev: u64,
 }
@@ -223,7 +223,7 @@ impl LookupReply {
     pub(crate) fn parse(mut reply: pb::FileReply, freshness: pb::Freshness) -> Result<Self> {
         Ok(Self {
             attributes: Attributes::parse_lookup(reply.file, freshness)?,
-            passes: ChunkTokens::take_from(&mut reply.chunks),
+            passes: TokensByChunk::take_from(&mut reply.chunks),
             chunks: reply.chunks.into_iter().map(Chunk::from).collect(),
             rev: reply.rev,
         })

@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use gfs_proto::id::EntryId;
-use gfs_proto::pb;
+use gfs_types::id::EntryId;
+use gfs_types::pb;
 
 use crate::values::attributes::{Attributes, Kind, to_ns};
 use crate::values::versions::Retention;
@@ -110,12 +110,12 @@ impl Changes {
         self
     }
     /// Fails if the masters have named a file without its retention or legal hold: older ones ignore these fields.
-    pub(crate) fn check_lock_is_kept(&self, named: Attributes) -> gfs_proto::Result<Attributes> {
+    pub(crate) fn check_lock_is_kept(&self, named: Attributes) -> gfs_types::Result<Attributes> {
         if named.is_immutable || (self.0.retention.is_none() && self.0.legal_hold.is_none()) {
             return Ok(named);
         }
         let what = "the file was stored without its lock, because the masters are too old: upgrade them";
-        Err(gfs_proto::Error::NotUpgraded { what: what.to_owned() })
+        Err(gfs_types::Error::NotUpgraded { what: what.to_owned() })
     }
 
     /// Sets an extended attribute. Call this again to set more of them.

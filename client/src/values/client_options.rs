@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_proto::{Error, Result, pb};
+use gfs_types::{Error, Result, pb};
 
 /// Default number of 1 MiB pieces in flight for one stream. Measurements showed that 4 to 8 fill a fast network,
 /// and that more only cause CPU cache misses.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use gfs_proto::access::pass::Passes;
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
-use gfs_proto::time::UnixMs;
-use gfs_proto::{Error, Result, pb};
+use gfs_types::access::chunk_token::ChunkTokens;
+use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
+use gfs_types::time::UnixMs;
+use gfs_types::{Error, Result, pb};
 
 /// File or directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,9 +121,9 @@ impl From<pb::ChunkLocation> for Chunk {
 
 /// The chunk access tokens for the chunks of one answer of a master; none in an unsecured cluster.
 #[derive(Debug, Default)]
-pub(crate) struct ChunkTokens(pub(crate) BTreeMap<ChunkHandle, Passes>);
+pub(crate) struct TokensByChunk(pub(crate) BTreeMap<ChunkHandle, ChunkTokens>);
 
-impl ChunkTokens {
+impl TokensByChunk {
     /// Moves the chunk access tokens out of these locations.
     pub(crate) fn take_from(chunks: &mut [pb::ChunkLocation]) -> Self {
         let with_chunk_tokens = chunks.iter_mut().filter(|chunk| !chunk.passes.is_empty());
@@ -132,7 +132,7 @@ impl ChunkTokens {
         };
         Self(with_chunk_tokens.map(take).collect())
     }
-    pub(crate) fn of(&self, handle: ChunkHandle) -> Passes {
+    pub(crate) fn of(&self, handle: ChunkHandle) -> ChunkTokens {
         self.0.get(&handle).cloned().unwrap_or_default()
     }
 }

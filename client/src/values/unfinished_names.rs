@@ -1,6 +1,6 @@
 //! The temporary names of files whose upload is not finished.
 
-use gfs_proto::path::{EXPIRING_PREFIX, UNFINISHED_PREFIX};
+use gfs_types::path::{EXPIRING_PREFIX, UNFINISHED_PREFIX};
 
 pub(crate) fn unfinished_name(number: u64) -> String {
     format!("{UNFINISHED_PREFIX}{number:016x}")
@@ -13,5 +13,5 @@ pub(crate) fn expiring_name(random: u64) -> String {
 
 /// Whether this is the temporary name of a file whose upload is not finished.
 pub fn is_unfinished(name: &str) -> bool {
-    gfs_proto::versions::is_unfinished(name)
+    gfs_types::versions::is_unfinished(name)
 }

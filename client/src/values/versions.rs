@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use gfs_proto::pb;
-use gfs_proto::versions::RetentionMode;
+use gfs_types::pb;
+use gfs_types::versions::RetentionMode;
 
 /// The latest date of a retention: the end of the year 9999.
 const UNTIL_MAX_MS: u64 = 253_402_300_799_000;

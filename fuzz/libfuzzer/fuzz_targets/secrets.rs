@@ -1,4 +1,4 @@
-//! Runs the fuzz target `secrets` of `proto/src/fuzz.rs` under libFuzzer.
+//! Runs the fuzz target `secrets` of `proto/server/src/fuzz.rs` under libFuzzer.
 #![no_main]
 
 gfs_libfuzzer::target!(gfs_proto::fuzz::TARGETS, "secrets");

@@ -33,7 +33,7 @@ def test_one_command_makes_a_secured_cluster(installed: Release) -> None:
     assert status["access"] == "closed"
     assert (len(status["masters"]), len(status["chunkservers"])) == (3, 3)
     assert "".join(installed.namespace.events("Created")).count("made a new cluster") == 1
-    assert "is closed" in installed.client().run("env", "GFS_TOKEN_FILE=", "gfs", "ls", "/", check=False).err
+    assert "is secured" in installed.client().run("env", "GFS_TOKEN_FILE=", "gfs", "ls", "/", check=False).err
     for component in ("master", "chunkserver", "gateway"):
         assert [pod.name for pod in installed.pods(component) if pod.restarts()] == []
 

@@ -4,7 +4,7 @@
 #![cfg(test)]
 
 #[allow(unreachable_pub, reason = "the file is public in its own crate")]
-#[path = "../../../proto/src/fault/list.rs"]
+#[path = "../../../proto/transport/src/fault/list.rs"]
 mod fail_points;
 mod layers;
 mod test_suite;

@@ -32,7 +32,7 @@ const PURE: [(&str, &[&str]); 3] = [
 /// For each crate, the higher crates that it must not use.
 const LAYERS: [(&str, &[&str]); 7] = [
     ("proto", &["gfs_master::", "gfs_chunkserver::", "gfs_client::"]),
-    ("client", &["gfs_master::", "gfs_chunkserver::"]),
+    ("client", &["gfs_master::", "gfs_chunkserver::", "gfs_proto::", "gfs_server_support::"]),
     ("master", &["gfs_chunkserver::", "gfs_client::", "gfs_page::"]),
     ("chunkserver", &["gfs_master::", "gfs_client::"]),
     ("gateway", &["gfs_master::", "gfs_chunkserver::", "gfs_mount::"]),
@@ -179,12 +179,23 @@ fn only_listed_files_use_clocks_sockets_and_randomness() {
         "TcpListener::bind",
         "rand::rng",
     ];
-    let allowed = ["proto/src/time.rs", "proto/src/net.rs", "proto/src/random.rs"];
-    let files: Vec<_> = ["proto/src", "client/src", "chunkserver/src", "master/src"]
-        .into_iter()
-        .flat_map(sources)
-        .filter(|(name, _)| !allowed.contains(&name.as_str()) && !is_test(name))
-        .collect();
+    let allowed = [
+        "proto/types/src/units/time.rs",
+        "proto/transport/src/net.rs",
+        "proto/transport/src/system/random.rs",
+    ];
+    let files: Vec<_> = [
+        "proto/types/src",
+        "proto/transport/src",
+        "proto/server/src",
+        "client/src",
+        "chunkserver/src",
+        "master/src",
+    ]
+    .into_iter()
+    .flat_map(sources)
+    .filter(|(name, _)| !allowed.contains(&name.as_str()) && !is_test(name))
+    .collect();
     let wrong = complaints(&files, |_, text| {
         calls.iter().find(|call| code(text).contains(**call)).map(|call| format!("calls {call}"))
     });
@@ -289,9 +300,18 @@ fn wheel_compiles_no_crate_a_second_time() {
 
 /// The sources that may have fail points.
 fn sources_with_fail_points() -> Vec<(String, String)> {
-    let files =
-        ["proto/src", "client/src", "chunkserver/src", "master/src", "cli/src"].into_iter().flat_map(sources);
-    files.filter(|(name, _)| !name.starts_with("proto/src/fault") && !is_test(name)).collect()
+    let files = [
+        "proto/types/src",
+        "proto/transport/src",
+        "proto/server/src",
+        "client/src",
+        "chunkserver/src",
+        "master/src",
+        "cli/src",
+    ]
+    .into_iter()
+    .flat_map(sources);
+    files.filter(|(name, _)| !name.starts_with("proto/transport/src/fault") && !is_test(name)).collect()
 }
 
 /// The text in quotes after each `start`.
@@ -312,7 +332,7 @@ fn each_fail_point_is_listed_and_used_once() {
     }
     let listed: BTreeMap<&str, bool> = POINTS.iter().map(|point| (point.name, point.fails)).collect();
     assert_eq!(listed.len(), POINTS.len(), "a name is listed twice");
-    assert_eq!(called, listed, "proto/src/fault/list.rs differs from the code");
+    assert_eq!(called, listed, "proto/transport/src/fault/list.rs differs from the code");
     for point in POINTS {
         let name = format!("\"{}\"", point.name);
         let places = files.iter().map(|(_, text)| text.matches(&name).count()).sum::<usize>();

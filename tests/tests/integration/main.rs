@@ -47,7 +47,8 @@ fn run_once(cluster: &Cluster, line: &str, parts: &[&str]) -> String {
 
 /// Whether a command only shows something.
 fn only_reads(line: &str) -> bool {
-    const COMMANDS: [&str; 14] = [
+    const COMMANDS: [&str; 15] = [
+        "calls",
         "cat",
         "chunks",
         "df",

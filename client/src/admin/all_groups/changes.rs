@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::access::Token;
-use gfs_proto::id::{MasterId, ServerId};
-use gfs_proto::leader::Master;
-use gfs_proto::pb::MasterMember;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::access::Token;
+use gfs_types::id::{MasterId, ServerId};
+use gfs_types::pb::{self, MasterMember};
+use gfs_types::{Error, Result};
 use parking_lot::Mutex;
 
 use super::{SHORT_TIMEOUT, Scope, VolumeAnswer};
@@ -37,7 +37,7 @@ impl Scope {
         revoke_server(server: ServerId);
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn await_volumes(&self) -> Result<()> {
         if !self.has_volumes() {
             return Ok(());
@@ -87,13 +87,13 @@ impl Scope {
         token
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn drain_server(&self, server: ServerId, cancel: bool) -> Result<()> {
         let drain = |core: Arc<Core>| async move { core.drain_server(server, cancel).await };
         self.change_after_checks(!cancel, drain).await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn forget_server(&self, server: ServerId, give_up: bool) -> Result<()> {
         if !give_up {
             self.refuse_unlisted_volumes().await?;
@@ -148,7 +148,7 @@ impl Scope {
         self.ask_all(|core| async move { core.hold_version(hold).await }, lowest).await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn backup(&self) -> Result<Backup> {
         let backup = self.ask_first(|core| async move { core.backup().await }).await?;
         // Guard partial_backup: a program would keep the root group's backup, and believe that it has all files.

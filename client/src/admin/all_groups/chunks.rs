@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
-use gfs_proto::leader::Master;
-use gfs_proto::volume::{Group, Volume};
-use gfs_proto::{Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
+use gfs_types::volume::{Group, Volume};
+use gfs_types::{Result, pb};
 
 use super::{Scope, Selection};
 use crate::admin::cluster_status::MisplacedChunk;
@@ -47,7 +47,7 @@ impl Scope {
         .await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn survey(
         &self,
         directory: EntryId,
@@ -76,7 +76,7 @@ impl Scope {
     }
 
     /// The volumes of this scope that lie below a directory, by number.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn volumes_below(&self, directory: EntryId) -> Result<Vec<Volume>> {
         let mut volumes = self.other_volumes();
         if volumes.is_empty() || directory == WHOLE_GROUP || directory == EntryId::ROOT {
@@ -96,7 +96,7 @@ impl Scope {
         Ok(volumes)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn orphans(&self, after: ChunkHandle) -> Result<Vec<Orphan>> {
         let mut page = self.ask_first(|core| async move { core.orphans(after).await }).await?;
         for volume in self.other_volumes() {

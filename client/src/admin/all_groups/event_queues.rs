@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gfs_proto::{Result, pb};
+use gfs_types::{Result, pb};
 
 use super::{SHORT_TIMEOUT, Scope};
 use crate::state::core::Core;

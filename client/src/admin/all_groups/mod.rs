@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use gfs_proto::outcome::Watch;
-use gfs_proto::volume::{Group, Volume, VolumeState};
-use gfs_proto::{Error, Result, Retry};
+use gfs_transport::outcome::Watch;
+use gfs_types::volume::{Group, Volume, VolumeState};
+use gfs_types::{Error, Result, Retry};
 
 use crate::state::core::Core;
 

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use gfs_proto::trail::{self, TrailId};
-use gfs_proto::volume::Volume;
-use gfs_proto::{Result, pb};
+use gfs_transport::trace;
+use gfs_types::id::TraceId;
+use gfs_types::volume::Volume;
+use gfs_types::{Result, pb};
 
 use super::{SHORT_TIMEOUT, Scope, Selection};
 use crate::admin::diagnosis::{ServerProcess, list_processes};
 use crate::admin::traces::TrailNotes;
 
 impl Scope {
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn processes(&self) -> Result<Vec<ServerProcess>> {
         let mut processes = list_processes(&self.root.masters).await?;
         if let Selection::One(_) = self.groups {
@@ -54,7 +55,7 @@ impl Scope {
         self.collect_notes(pb::CallsRequest { age_ms, ..Default::default() }).await
     }
 
-    pub(crate) async fn calls_of_trails(&self, trails: &[TrailId]) -> Result<TrailNotes> {
+    pub(crate) async fn calls_of_trails(&self, trails: &[TraceId]) -> Result<TrailNotes> {
         if trails.is_empty() {
             return Ok(TrailNotes::default());
         }
@@ -62,12 +63,12 @@ impl Scope {
         self.collect_notes(pb::CallsRequest { trails, ..Default::default() }).await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     async fn collect_notes(&self, request: pb::CallsRequest) -> Result<TrailNotes> {
         let collect = async {
             let volumes = self.volumes_with_processes().await;
             self.root.collect_notes(request, volumes).await
         };
-        trail::scope(None, collect).await
+        trace::scope(None, collect).await
     }
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use gfs_proto::id::ServerId;
-use gfs_proto::volume::Volume;
-use gfs_proto::{Error, Result, pb};
+use gfs_types::id::ServerId;
+use gfs_types::volume::Volume;
+use gfs_types::{Error, Result, pb};
 
 use super::{SHORT_TIMEOUT, Scope, VolumeAnswer};
 use crate::admin::chunkservers::{Drain, ListedServer, StopCheck};
@@ -35,7 +35,7 @@ impl Scope {
         self.ask_all(|core| async move { core.cluster_details().await }, add_details).await
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn partial_cluster_details(&self) -> Result<ClusterDetails> {
         let ask = |core: Arc<Core>| async move { core.cluster_details().await };
         let mut all = self.ask_first(ask).await?;
@@ -53,7 +53,7 @@ impl Scope {
         Ok(all)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn list_servers(&self) -> Result<Vec<ListedServer>> {
         let ask = |core: Arc<Core>| async move { core.list_servers().await };
         let mut servers = self.ask_first(ask).await?;
@@ -79,7 +79,7 @@ impl Scope {
         Ok(servers)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn check_stop(&self, servers: &[ServerId], enough: Option<u32>) -> Result<StopCheck> {
         let check = self
             .ask_all(|core| async move { core.check_stop(servers, enough).await }, add_stop_check)

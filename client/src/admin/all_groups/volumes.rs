@@ -1,15 +1,15 @@
 //! Lists, selects, attaches and removes volumes.
 
-use gfs_proto::leader::Master;
-use gfs_proto::path::FilePath;
-use gfs_proto::volume::Volume;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::leader::Master;
+use gfs_types::path::FilePath;
+use gfs_types::volume::Volume;
+use gfs_types::{Error, Result, pb};
 
 use super::{Scope, Selection, with_last_error};
 
 impl Scope {
     /// The scope of the volume with this path, or of the root group alone.
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn of_volume(&self, path: &str) -> Result<Self> {
         let path = parse_path(path)?;
         let groups = match path.is_root() {
@@ -19,14 +19,14 @@ impl Scope {
         Ok(Self { root: self.root.clone(), groups })
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn volumes(&self) -> Result<Vec<Volume>> {
         let mut volumes = parse_volumes(&self.root.refresh_volumes().await?.volumes)?;
         volumes.retain(|volume| volume.state.is_in_tree());
         Ok(volumes)
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn unlisted_volumes(&self) -> Result<Vec<Volume>> {
         parse_volumes(&self.root.refresh_volumes().await?.unlisted)
     }
@@ -42,7 +42,7 @@ impl Scope {
         Err(Error::VolumeUnavailable { volume: unlisted.path.to_string(), why })
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn remove_volume(&self, path: &str, lost: bool) -> Result<()> {
         let mut volumes = self.volumes().await?;
         if lost {
@@ -57,7 +57,7 @@ impl Scope {
         Ok(())
     }
 
-    #[gfs_proto::boxed]
+    #[gfs_transport::boxed]
     pub(crate) async fn attach_volume(&self, path: &str, masters: &[String]) -> Result<()> {
         let request =
             pb::AttachVolumeRequest { path: parse_path(path)?.to_string(), masters: masters.to_vec() };

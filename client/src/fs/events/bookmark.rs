@@ -9,8 +9,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use gfs_proto::id::{ClusterId, EntryId};
-use gfs_proto::pb;
+use gfs_types::id::{ClusterId, EntryId};
+use gfs_types::pb;
 use serde::{Deserialize, Serialize};
 
 use crate::fs::{Error, Result};

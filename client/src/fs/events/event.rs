@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use gfs_proto::id::EntryId;
-use gfs_proto::pb;
+use gfs_types::id::EntryId;
+use gfs_types::pb;
 
 use crate::values::attributes::Kind;
 
@@ -83,7 +83,7 @@ impl Event {
     }
 
     /// A kind that only newer masters know counts as a change of attributes.
-    pub(super) fn parse(directory: &str, event: pb::Event) -> gfs_proto::Result<Self> {
+    pub(super) fn parse(directory: &str, event: pb::Event) -> gfs_types::Result<Self> {
         let kind = match event.kind() {
             pb::EventKind::Created => EventKind::Created,
             pb::EventKind::Written => EventKind::Written,

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use futures::stream::{self, BoxStream, StreamExt};
-use gfs_proto::id::EntryId;
-use gfs_proto::pb;
+use gfs_types::id::EntryId;
+use gfs_types::pb;
 
 use super::bookmark::EventBookmark;
 use super::event::Event;
@@ -169,7 +169,7 @@ impl Events {
             let position = event.position.unwrap_or_default();
             Ok((Event::parse(&self.path, event)?, position))
         };
-        self.ready = page.events.into_iter().map(parse).collect::<gfs_proto::Result<_>>()?;
+        self.ready = page.events.into_iter().map(parse).collect::<gfs_types::Result<_>>()?;
         if page.has_gap {
             let date_ms = self.fs.core().environment.clock.wall().raw();
             self.ready.push_back((Event::gap(&self.path, directory, date_ms), next));

@@ -1,7 +1,7 @@
 //! Lets gateways send the events of webhooks. Not a part of the SDK.
 
-use gfs_proto::id::EntryId;
-use gfs_proto::pb;
+use gfs_types::id::EntryId;
+use gfs_types::pb;
 
 use crate::admin::all_groups::Scope;
 use crate::fs::{Gfs, Result, run_read};

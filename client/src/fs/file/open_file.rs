@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryFutureExt;
-use gfs_proto::Error as Cause;
-use gfs_proto::id::EntryId;
-use gfs_proto::size::ChunkBytes;
+use gfs_types::Error as Cause;
+use gfs_types::id::EntryId;
+use gfs_types::size::ChunkBytes;
 
 use crate::chunk::leases::CUTS_MAX;
 use crate::file::hold_open::HoldGuard;

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use futures::stream::{self, BoxStream, StreamExt};
-use gfs_proto::Error as Cause;
+use gfs_types::Error as Cause;
 use tokio::io::{AsyncBufRead, AsyncRead, ReadBuf};
 
 use crate::file::read::Reader as Inner;

@@ -7,7 +7,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use gfs_proto::outcome::Watch;
+use gfs_transport::outcome::Watch;
 use tokio::io::AsyncWrite;
 use tokio_util::sync::ReusableBoxFuture;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::locks::{Coverage, LockRange, LockTarget, UNLOCKED_FILES_MAX};
-use gfs_proto::pb;
-use gfs_proto::volume::Group;
+use gfs_types::locks::{Coverage, LockRange, LockTarget, UNLOCKED_FILES_MAX};
+use gfs_types::pb;
+use gfs_types::volume::Group;
 use tokio::sync::watch;
 
 use crate::fs::{Error, Gfs, Result};

@@ -8,10 +8,10 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::lock_ranges::{LockMode, Span};
-use gfs_proto::locks::{LockKind, LockRange, LockTarget};
-use gfs_proto::pb::LockList;
-use gfs_proto::time::Moment;
+use gfs_types::locks::ranges::{LockMode, Span};
+use gfs_types::locks::{LockKind, LockRange, LockTarget};
+use gfs_types::pb::LockList;
+use gfs_types::time::Moment;
 
 pub use host::{HostGrant, HostLocks, HostRecall, LockAnswer};
 

@@ -18,7 +18,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use gfs_proto::id::{ClusterId, EntryId};
+use gfs_types::id::{ClusterId, EntryId};
 use serde::{Deserialize, Serialize};
 
 use super::deduplication::{Range, SeenRecords};

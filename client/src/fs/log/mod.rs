@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use gfs_proto::Error as Cause;
-use gfs_proto::time::Moment;
+use gfs_types::Error as Cause;
+use gfs_types::time::Moment;
 use parking_lot::Mutex;
 
 use super::{Error, ErrorKind, Gfs, Result, attribute_options, impl_into_future, run_change};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use gfs_proto::Error as Cause;
-use gfs_proto::id::{ChunkHandle, ChunkIndex};
-use gfs_proto::size::BLOCK_BYTES;
+use gfs_types::Error as Cause;
+use gfs_types::id::{ChunkHandle, ChunkIndex};
+use gfs_types::size::BLOCK_BYTES;
 use parking_lot::Mutex;
 
 use super::bookmark::FileProgress;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::stream::{self, BoxStream, StreamExt};
-use gfs_proto::Error as Cause;
-use gfs_proto::id::EntryId;
-use gfs_proto::limits::COMMIT_WAIT;
-use gfs_proto::time::Moment;
+use gfs_types::Error as Cause;
+use gfs_types::id::EntryId;
+use gfs_types::limits::COMMIT_WAIT;
+use gfs_types::time::Moment;
 
 use super::LOOK_AGAIN;
 use super::bookmark::{Bookmark, CreationOrder, FileProgress};

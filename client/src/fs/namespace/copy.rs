@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use gfs_proto::id::EntryId;
-use gfs_proto::outcome::{Watch, ignore_doubt};
+use gfs_transport::outcome::{Watch, ignore_doubt};
+use gfs_types::id::EntryId;
 
 use crate::fs::{Cause, ErrorKind, Gfs, Result, impl_into_future, run_change};
 use crate::state::core::Core;

@@ -1,6 +1,6 @@
 //! Makes files, directories and links.
 
-use gfs_proto::Error as Cause;
+use gfs_types::Error as Cause;
 
 use crate::fs::{Error, ErrorKind, File, Gfs, Result, attribute_options, impl_into_future, run_change};
 use crate::tree::two_addresses::Ends;

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_proto::outcome::Watch;
+use gfs_transport::outcome::Watch;
 
 use crate::fs::{Error, Gfs, Result, impl_into_future, run_read};
 use crate::namespace::files_service::Names;
@@ -15,7 +15,7 @@ use crate::values::attributes::{Attributes, Kind};
 /// Converts a stream's errors to SDK errors that name the path.
 fn convert_errors<T: 'static>(
     at: &At,
-    found: BoxStream<'static, gfs_proto::Result<T>>,
+    found: BoxStream<'static, gfs_types::Result<T>>,
 ) -> BoxStream<'static, Result<T>> {
     let path = at.to_string();
     let items = stream::unfold((found, path, Watch::default()), |(mut found, path, watch)| async move {

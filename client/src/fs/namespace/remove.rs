@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
-use gfs_proto::id::EntryId;
-use gfs_proto::versions::{VersionId, VersionRule};
+use gfs_types::id::EntryId;
+use gfs_types::versions::{VersionId, VersionRule};
 
 use crate::fs::version::ExpectedEntry;
 use crate::fs::{ErrorKind, Gfs, Result, Version, impl_into_future, run_change, run_read};

@@ -1,8 +1,8 @@
 //! Lists, removes and restores the versions of files, and sets their retention.
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_proto::pb;
-use gfs_proto::versions::{VersionId, Versioning};
+use gfs_types::pb;
+use gfs_types::versions::{VersionId, Versioning};
 
 use crate::fs::{Content, Error, ErrorKind, Gfs, Result, impl_into_future};
 use crate::namespace::versions::{FileVersion, VersionPage};

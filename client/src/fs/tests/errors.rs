@@ -1,6 +1,6 @@
 //! Each failure has the right kind, and says whether the call may have happened.
 
-use gfs_proto::id::ServerId;
+use gfs_types::id::ServerId;
 use tokio::io::AsyncWriteExt;
 
 use super::*;

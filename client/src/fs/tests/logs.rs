@@ -214,7 +214,7 @@ async fn many_records_keep_their_order_and_can_be_repeated() {
     let mut appends = 0;
     fake.judge(move |call, _| {
         appends += u32::from(call.contains(" append "));
-        if appends < 3 { Verdict::Go } else { Verdict::Refuse(gfs_proto::Error::bad_argument("no")) }
+        if appends < 3 { Verdict::Go } else { Verdict::Refuse(gfs_types::Error::bad_argument("no")) }
     });
     let error = log.append_all(&lines).await.unwrap_err();
     assert!(error.may_have_happened());

@@ -4,7 +4,7 @@ mod errors;
 mod logs;
 
 use futures::TryStreamExt;
-use gfs_proto::Error as Cause;
+use gfs_types::Error as Cause;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 
 use super::{At, Changes, ErrorKind, Gfs, Kind};
@@ -65,7 +65,7 @@ async fn write_wins_over_clients_that_replace_the_file() {
             let path = "/a".to_owned();
             let id = *cluster.names.get(&path).unwrap();
             let other = cluster.attributes.len() as u64 + 10;
-            let attributes = gfs_proto::pb::Attributes { id: other, ..cluster.attributes[&id].clone() };
+            let attributes = gfs_types::pb::Attributes { id: other, ..cluster.attributes[&id].clone() };
             cluster.attributes.insert(other, attributes);
             cluster.files.insert(other, Vec::new());
             cluster.names.insert(path, other);
@@ -189,7 +189,7 @@ async fn unfinished_file_is_touched_until_it_is_discarded() {
     let (fake, fs) = start().await;
     let new = fs.begin_file("/a").await.unwrap();
     let before = fs.list("/").await.unwrap().remove(0);
-    assert!(crate::is_unfinished(&before.name) && before.name.starts_with(gfs_proto::path::EXPIRING_PREFIX));
+    assert!(crate::is_unfinished(&before.name) && before.name.starts_with(gfs_types::path::EXPIRING_PREFIX));
     tokio::time::sleep(std::time::Duration::from_secs(90)).await;
     assert_ne!(new.attributes().await.unwrap().version(), before.version());
     new.discard().await;

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use gfs_proto::outcome;
+use gfs_transport::outcome;
 
 use super::upload::{OverwriteOptions, store_options};
 use crate::file::write::sync_written_chunks;

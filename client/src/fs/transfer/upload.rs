@@ -5,7 +5,7 @@ use std::io::Cursor;
 use std::ops::Range;
 
 use futures::future::BoxFuture;
-use gfs_proto::outcome::Watch;
+use gfs_transport::outcome::Watch;
 use tokio::io::AsyncRead;
 
 use crate::fs::{Content, Error, Gfs, Result, Version, impl_into_future};

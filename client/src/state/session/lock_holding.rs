@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::ClientId;
-use gfs_proto::locks::LOCK_VALIDITY;
-use gfs_proto::retry::Backoff;
-use gfs_proto::time::Moment;
-use gfs_proto::{Error, Result, pb};
+use gfs_transport::retry::Backoff;
+use gfs_types::id::ClientId;
+use gfs_types::locks::LOCK_VALIDITY;
+use gfs_types::time::Moment;
+use gfs_types::{Error, Result, pb};
 
 use super::Sessions;
 

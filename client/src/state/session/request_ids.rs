@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use gfs_proto::id::{ClientId, RequestId};
-use gfs_proto::limits::SESSION_REQUESTS_MAX;
-use gfs_proto::time::Moment;
+use gfs_types::id::{ClientId, RequestId};
+use gfs_types::limits::SESSION_REQUESTS_MAX;
+use gfs_types::time::Moment;
 
 use super::lock_holding::LockHolding;
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt;
-use gfs_proto::id::ClientId;
-use gfs_proto::leader::Master;
-use gfs_proto::outcome::record_last_error;
-use gfs_proto::volume::{Group, Volume};
-use gfs_proto::{Error, Result};
+use gfs_transport::leader::Master;
+use gfs_transport::outcome::record_last_error;
+use gfs_types::id::ClientId;
+use gfs_types::volume::{Group, Volume};
+use gfs_types::{Error, Result};
 
 use super::Sessions;
 

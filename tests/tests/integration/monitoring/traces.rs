@@ -105,7 +105,7 @@ async fn trace_id_of_an_error_leads_to_logs_and_spans() {
     cluster.kill("chunkserver-1").unwrap();
     let impatient = cluster.connect().patience(Duration::from_secs(8)).await.unwrap();
     let lost = impatient.read("/large").await.unwrap_err();
-    assert!(lost.to_string().ends_with(&format!("(trail {})", lost.trail().unwrap())), "{lost}");
+    assert!(lost.to_string().ends_with(&format!("(trace {})", lost.trail().unwrap())), "{lost}");
     let failed = complaint(&cluster.run_gfs(&["cat", "--timeout", "8s", "/large"]).unwrap());
     let trace_id = &failed.split_once("`gfs slow ").expect(&failed).1[..16];
     let look = async || {

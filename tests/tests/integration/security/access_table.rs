@@ -36,7 +36,7 @@ async fn is_let_through(channel: &Channel, method: Method) -> bool {
     let is_unreadable = signs.iter().any(|sign| status.message().contains(sign));
     let error = Error::from(status);
     let is_refused = matches!(error, Error::NotLoggedIn { .. } | Error::Denied { .. })
-        || error.to_string().contains("this cluster is closed");
+        || error.to_string().contains("this cluster is secured");
     assert!(is_unreadable || is_refused, "{method:?}: {error}");
     is_unreadable
 }

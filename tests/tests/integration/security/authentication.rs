@@ -105,13 +105,13 @@ async fn seven_invited_servers_serve_only_those_with_tokens() {
 
     let stranger = Person::new(&cluster, "stranger");
     let refused = stranger.run(&["ls", "/", "--masters", &masters]);
-    assert_refused(&refused, "this cluster is closed");
+    assert_refused(&refused, "this cluster is secured");
     assert_eq!(complaint(&refused).lines().count(), 1, "{refused:?}");
     for release in [0, 4].map(Release::with_cluster_version).into_iter().filter(Release::is_met) {
         let old = release.program().unwrap();
         let refused = stranger.command(old.path(), &["ls", "/", "--masters", &masters]).output().unwrap();
         let told = complaint(&refused);
-        assert!(!refused.status.success() && told.contains("this cluster is closed"), "{refused:?}");
+        assert!(!refused.status.success() && told.contains("this cluster is secured"), "{refused:?}");
         assert_eq!(told.lines().count(), 1, "{told}");
     }
 
@@ -131,7 +131,7 @@ async fn seven_invited_servers_serve_only_those_with_tokens() {
     assert_eq!(["master-2", "chunkserver-1"].map(|name| mode_of(&cluster.data_of(name))), [0o700; 2]);
 
     printed(&ann.run(&["logout"]));
-    assert_refused(&ann.run(&["ls", "/", "--masters", &masters]), "this cluster is closed");
+    assert_refused(&ann.run(&["ls", "/", "--masters", &masters]), "this cluster is secured");
 }
 
 fn mode_of(path: &Path) -> u32 {

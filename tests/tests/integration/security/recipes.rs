@@ -101,7 +101,7 @@ async fn manual_makes_a_secured_cluster_and_a_user() {
         shell = shell.with(address, free_address().unwrap());
     }
     let shell = shell.with("/srv/gfs-master", "first").with("/disk1/gfs", "disk");
-    let [first, others] = blocks("Make a closed cluster");
+    let [first, others] = blocks("Make a secured cluster");
     shell.type_all(&first[..1]);
     let mut servers = vec![shell.start_server(first[1], "")];
     shell.type_all(&first[2..3]);
@@ -124,7 +124,7 @@ async fn manual_makes_a_secured_cluster_and_a_user() {
 async fn manual_secures_a_cluster_while_programs_work() {
     let cluster = Cluster::start(Shape { masters: 3, closed: false, ..Shape::default() }).await.unwrap();
     let shell = Shell::new(&cluster).with("/srv/gfs-master", cluster.data_of("master-2"));
-    let [prepare, close] = blocks("Close a running cluster");
+    let [prepare, close] = blocks("Secure a running cluster");
     printed(&shell.run(prepare[0], "yes\n"));
     let stranger = Person::new(&cluster, "stranger");
     let list = || stranger.run(&["ls", "/", "--masters", &cluster.masters().join(",")]);
@@ -132,9 +132,9 @@ async fn manual_secures_a_cluster_while_programs_work() {
     let programs = Programs::start(&cluster).await;
     assert!(shell.type_all(&close).contains("replace all S3 keys"));
     programs.have_not_failed().await;
-    assert_refused(&list(), "this cluster is closed");
+    assert_refused(&list(), "this cluster is secured");
     let again = shell.type_all(&["gfs access close --open-metrics"]);
-    assert!(again.contains("stays closed") && !again.contains("S3 keys"), "{again}");
+    assert!(again.contains("stays secured") && !again.contains("S3 keys"), "{again}");
     for lines in [&["gfs access open"][..], &close[..2]] {
         shell.type_all(lines);
         programs.have_not_failed().await;
@@ -200,7 +200,7 @@ async fn manual_rotates_the_ca_while_programs_work() {
     }
     let confirm = ["for user in pc s3 job; do gfs whoami --token-file $user.copy || exit; done"];
     let old = operate(&cluster, &["access", "ca"]);
-    let [renew] = blocks("Renew the authority");
+    let [renew] = blocks("Rotate the CA");
     assert_ends_invitations(&cluster, || {
         drop(shell.type_all(&[&renew[..1], &confirm, &renew[1..]].concat()))
     })

@@ -122,7 +122,7 @@ async fn running_cluster_is_secured_and_unsecured_under_load() {
         load.goes_on().await;
     }
     load.stop().await;
-    assert_refused(&list(), "this cluster is closed");
+    assert_refused(&list(), "this cluster is secured");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -132,8 +132,8 @@ async fn cluster_without_strangers_is_secured_without_force() {
     assert!(operate(&cluster, &["access", "close"]).contains("make a new backup"));
     let again = ["access", "prepare", "--yes", "--data", cluster.data_of("master-1").to_str().unwrap()]
         .map(str::to_owned);
-    assert!(complaint(&cluster.gfs(&[]).unwrap().args(again).output().unwrap()).contains("closed already"));
-    assert!(operate(&cluster, &["access", "renew-ca", "--finish"]).contains("only one authority"));
+    assert!(complaint(&cluster.gfs(&[]).unwrap().args(again).output().unwrap()).contains("secured already"));
+    assert!(operate(&cluster, &["access", "renew-ca", "--finish"]).contains("only one CA"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -312,7 +312,7 @@ async fn backups_from_before_and_after_securing_are_restored() {
     // The backup has all keys, and the user who was removed since.
     assert!(restore(&mut cluster, &after, &[]).contains("valid again"));
     assert_eq!(printed(&ann.run(&["cat", "/kept", "--timeout", "90s"])), "kept");
-    assert_refused(&stranger.run(&["ls", "/", "--masters", &masters]), "this cluster is closed");
+    assert_refused(&stranger.run(&["ls", "/", "--masters", &masters]), "this cluster is secured");
 
     // After a rotation of the CA, the same backup needs what `gfs restore` says.
     let invitation = cluster.invitation_file(Role::Chunkserver);
@@ -323,7 +323,7 @@ async fn backups_from_before_and_after_securing_are_restored() {
     printed(&ann.run(&["access", "renew-ca"]));
     operate(&cluster, &["access", "renew-ca", "--finish"]);
     assert_eq!(printed(&ann.run(&["cat", "/kept"])), "kept");
-    assert!(restore(&mut cluster, &after, &[]).contains("if the authority was renewed since the backup"));
+    assert!(restore(&mut cluster, &after, &[]).contains("if the CA was rotated since the backup"));
     assert_refused(&ann.run(&["ls", "/"]), "not for the cluster");
     let data = cluster.data_of("master-1");
     printed(&ann.run(&["login", "--data", data.to_str().unwrap()]));
@@ -334,7 +334,7 @@ async fn backups_from_before_and_after_securing_are_restored() {
 
     // The older backup has none: the cluster gets new ones.
     restore(&mut cluster, &before, &["--closed"]);
-    assert_refused(&stranger.run(&["ls", "/", "--masters", &masters]), "this cluster is closed");
+    assert_refused(&stranger.run(&["ls", "/", "--masters", &masters]), "this cluster is secured");
     assert_refused(&ann.run(&["ls", "/"]), "not for the cluster");
     printed(&ann.run(&["login", "--data", data.to_str().unwrap()]));
     std::fs::write(&invitation, printed(&ann.run(&["invite", "chunkserver"]))).unwrap();

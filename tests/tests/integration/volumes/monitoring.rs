@@ -57,7 +57,7 @@ async fn faults_and_silence_of_a_volume_are_found() {
     for of_the_root_group in ["\ngfs_master_leads", "\ngfs_finding", "\ngfs_files", "\ngfs_chunkserver_"] {
         assert!(!metrics.contains(of_the_root_group), "{metrics}");
     }
-    until_served(&cluster, &leader, "/", &["This master serves only the volume"]).await;
+    until_served(&cluster, &leader, "/", &["This master serves only the metadata volume"]).await;
     until_served(&cluster, "master-1", "/", &["id=\"volumes\"", "/data/photos"]).await;
 
     let visitor = Visitor::enter(cluster.gfs(&["page"]).unwrap());

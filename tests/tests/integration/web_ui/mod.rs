@@ -317,7 +317,7 @@ async fn other_machines_need_tls_or_a_monitor() {
     for path in ["/", "/servers"] {
         let answer = get(&cluster.masters()[0], path);
         assert!(
-            answer.status == 403 && answer.body.contains("gfs page") && !answer.body.contains("127.0.0."),
+            answer.status == 403 && answer.body.contains("gfs ui") && !answer.body.contains("127.0.0."),
             "{answer:?}"
         );
     }
@@ -336,7 +336,7 @@ async fn masters_of_an_unsecured_cluster_show_it_without_names_or_buttons() {
         assert_eq!(request(&master, "GET /", &[("host", "other.example")], b"").status, 421);
         assert!(!get(&master, "/files").body.contains("private-name"));
     }
-    assert!(get(&chunkserver, "/").body.contains("run `gfs page`"));
+    assert!(get(&chunkserver, "/").body.contains("run `gfs ui`"));
 
     let data = cluster.data_of(&cluster.names(Role::Master)[0]);
     let mut prepare = cluster.gfs(&["access", "prepare", "--yes", "--data", data.to_str().unwrap()]).unwrap();
