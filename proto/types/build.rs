@@ -1,6 +1,7 @@
 //! Compiles the .proto files with protox, so that no `protoc` is needed.
 
-const FOLDER: &str = "../proto";
+/// A link to `proto/proto`, so that `cargo package` and `cargo vendor` take the files along.
+const FOLDER: &str = "proto";
 
 /// Messages that the SDK returns as they are. Programs can't build or match them whole, so they can get new fields.
 const SHOWN_TO_PROGRAMS: &[&str] = &[
