@@ -257,7 +257,7 @@ fn fuzz_targets_pass_on_corpus_and_random_input() {
 
 /// Runs without coverage: the targets of this crate exist only in its tests, so they can't be linked to libFuzzer.
 #[test]
-#[ignore = "runs for a while; make fuzz calls it"]
+#[ignore = "runs for a while; make fuzz runs it"]
 fn fuzz_targets_pass_a_long_run() {
     gfs_fuzz::drive(TARGETS);
 }

@@ -107,11 +107,11 @@ impl Push {
                 }
             }
         }
-        debug_assert_eq!(start + buffer.len(), length as usize, "the next frame must start here");
+        assert_eq!(start + buffer.len(), length as usize, "the next frame must start here");
         if let Some(error) = failed {
             return Ok(Err(error));
         }
-        debug_assert!(next.is_none() || buffer.is_empty(), "a forwarded push keeps no bytes back");
+        assert!(next.is_none() || buffer.is_empty(), "a forwarded push keeps no bytes back");
         let held = match next {
             Some((peer, forward)) => PushedBytes::Forwarding(peer, forward),
             None => PushedBytes::InMemory(buffer.freeze()),

@@ -159,7 +159,7 @@ impl Inner {
 impl Reservation {
     /// Stores the received data in the reserved room, replacing data with the same id.
     pub(crate) fn fill(mut self, handle: ChunkHandle, data: DataId, payload: Payload) {
-        debug_assert!(payload.bytes.len() <= self.bytes);
+        assert!(payload.bytes.len() <= self.bytes);
         let now = self.buffer.clock.moment();
         let mut inner = self.buffer.inner.lock();
         inner.remove((handle, data));
@@ -170,8 +170,8 @@ impl Reservation {
         inner.bytes -= self.bytes - payload.bytes.len();
         self.bytes = 0;
         inner.entries.insert((handle, data), Entry { payload, used: now, order });
-        debug_assert_eq!(inner.entries.len(), inner.order.len());
-        debug_assert!(inner.bytes <= self.buffer.bytes_max);
+        assert_eq!(inner.entries.len(), inner.order.len());
+        assert!(inner.bytes <= self.buffer.bytes_max);
     }
 }
 impl Drop for Reservation {

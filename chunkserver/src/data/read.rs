@@ -105,7 +105,7 @@ pub(crate) fn plan_parts_and_read_edges(
     if last < end {
         parts.push(read(last, end)?);
     }
-    debug_assert_eq!(parts.iter().map(ReadPart::length).sum::<u32>(), length);
+    assert_eq!(parts.iter().map(ReadPart::length).sum::<u32>(), length);
     Ok(Some(parts))
 }
 

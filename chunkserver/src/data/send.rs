@@ -72,7 +72,7 @@ impl Answer {
         head.length = length;
         let mut frame = Frame::new(head, &meta);
         frame.crcs = plan.parts.iter().flat_map(ReadPart::crcs).copied().collect();
-        debug_assert_eq!(frame.crcs.len(), block_pieces(read.offset, length).count());
+        assert_eq!(frame.crcs.len(), block_pieces(read.offset, length).count());
         Self { frame, parts: plan.parts, permits: Vec::new(), sending: None }
     }
     /// Ends the timing of the request, and tells the peer where the time went.

@@ -221,7 +221,7 @@ impl Replica {
         held: ReplicaSummary,
         now: Moment,
     ) {
-        debug_assert!(held.version == grant.version);
+        assert!(held.version == grant.version);
         let counts = grant.accepts_as_source(self.us, &held);
         // Any role at the old version ends. Only the grant's primary gets a new one, if its replica is usable.
         self.role = match participation {
@@ -282,7 +282,7 @@ impl Replica {
 
     /// Grant step 4: records that the adopted content is on the disk. `same` is true if the replica had it already.
     pub(crate) fn on_adopted(&mut self, held: ReplicaSummary, same: bool) {
-        debug_assert!(held.adopted == held.version && !held.partial);
+        assert!(held.adopted == held.version && !held.partial);
         // Guard committed_before_confirm: adopted content doesn't count as committed before the primary is
         // active. The exception is content that was known to be committed before and has not changed.
         let known = same && self.progress.is_all_committed();

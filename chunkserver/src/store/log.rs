@@ -169,7 +169,7 @@ impl Log {
         let covered = cost.min(permit.left);
         permit.left -= covered;
         queue.reserved_bytes += cost - covered;
-        debug_assert!(queue.entries.back().is_none_or(|last| last.sequence + 1 == sequence));
+        assert!(queue.entries.back().is_none_or(|last| last.sequence + 1 == sequence));
         queue.entries.push_back(Entry { sequence, head, data, sync_level, done, cost });
         drop(queue);
         match &self.inline_writer {
@@ -218,7 +218,7 @@ impl Log {
     /// Frees the segments whose records all have a sequence number below `cut`.
     pub(crate) fn recycle_segments_before(&self, cut: u64) {
         let mut queue = self.shared.queue.lock();
-        debug_assert!(cut <= queue.next_sequence, "a table can only replace records that exist");
+        assert!(cut <= queue.next_sequence, "a table can only replace records that exist");
         while queue.full.front().is_some_and(|(_, last)| *last < cut) {
             if let Some((segment, _)) = queue.full.pop_front() {
                 queue.free.push_back(segment);
@@ -342,7 +342,7 @@ impl Writer {
                 let place = PartHead { life, sequence, durable, length, part, last };
                 put_part(&mut self.buffer, place, [&head[..from_head], &data[..from_data]]);
                 let added = self.buffer.len() as u64 - buffered;
-                debug_assert_eq!(added, part_bytes(from_head + from_data) as u64);
+                assert_eq!(added, part_bytes(from_head + from_data) as u64);
                 head = &head[from_head..];
                 data = &data[from_data..];
                 part += 1;
@@ -369,7 +369,7 @@ impl Writer {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        debug_assert!(self.buffer.len() as u64 <= left, "a write must end within its segment");
+        assert!(self.buffer.len() as u64 <= left, "a write must end within its segment");
         segment.write(&self.buffer, self.shared.segment_bytes - left)
     }
 
@@ -398,7 +398,7 @@ impl Writer {
         let full = std::mem::replace(&mut queue.current, segment.clone());
         let last = if is_mid_record { next } else { next - 1 };
         // `recycle_segments_before` frees segments from the front, so they must be in order.
-        debug_assert!(queue.full.back().is_none_or(|(_, earlier)| *earlier <= last));
+        assert!(queue.full.back().is_none_or(|(_, earlier)| *earlier <= last));
         queue.full.push_back((full, last));
         queue.current_left = self.shared.segment_bytes;
         Ok(segment)
@@ -413,7 +413,7 @@ impl Writer {
             queue.reserved_bytes -= batch.iter().map(|entry| entry.cost).sum::<u64>();
             if let (Ok(()), Some(last)) = (result, batch.last()) {
                 // No batch succeeds after a failed one, so the written records have no gaps.
-                debug_assert_eq!(queue.written + batch.len() as u64, last.sequence);
+                assert_eq!(queue.written + batch.len() as u64, last.sequence);
                 queue.written = last.sequence;
                 if synced {
                     queue.durable = last.sequence;

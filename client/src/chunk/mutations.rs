@@ -157,7 +157,7 @@ impl UnsyncedMutations {
         let backoff = core.backoff().with_time_waited(unit.waited);
         self.units.push(unit);
         let reply = self.send_until_acknowledged(core, file, backoff).await?;
-        debug_assert_eq!(self.confirmed, self.units.len(), "all mutations are acknowledged at one version");
+        assert_eq!(self.confirmed, self.units.len(), "all mutations are acknowledged at one version");
         if syncs {
             self.units.clear();
             self.confirmed = 0;
@@ -283,8 +283,8 @@ impl UnsyncedMutations {
             self.grant = Grant::from_lease(lease);
             self.confirmed = 0;
         }
-        debug_assert_eq!(lease.index, self.index, "the lease is that of this chunk");
-        debug_assert!(self.confirmed < self.units.len(), "the newest mutation is not acknowledged yet");
+        assert_eq!(lease.index, self.index, "the lease is that of this chunk");
+        assert!(self.confirmed < self.units.len(), "the newest mutation is not acknowledged yet");
         let mut reply = pb::WriteReplyMeta::default();
         while let Some(unit) = self.units.get_mut(self.confirmed) {
             let timeout = ATTEMPT_TIMEOUT.min(backoff.remaining());

@@ -98,7 +98,7 @@ pub(crate) async fn read_range(
     while let Some(unit) = units.next().await {
         all.extend_from_slice(&unit?);
     }
-    debug_assert!(all.len() <= length, "pieces don't overlap");
+    assert!(all.len() <= length, "pieces don't overlap");
     Ok(all.freeze())
 }
 
@@ -135,7 +135,7 @@ fn stream_pieces(
 
 /// Reads a piece within the file's known length. Fails with [`Error::NotFound`] if it was truncated away.
 async fn read_full_piece(core: &Core, file: &FileState, piece: Piece) -> Result<Bytes> {
-    debug_assert!(piece.within + piece.length <= core.chunk_bytes.raw(), "a piece lies within one chunk");
+    assert!(piece.within + piece.length <= core.chunk_bytes.raw(), "a piece lies within one chunk");
     let start = core.chunk_bytes.start_of(piece.index).raw();
     // If the file ends in this chunk, the replica must have all bytes of the piece. An earlier chunk may be
     // shorter than the piece: its unwritten rest reads as zeros (traps T13, T39).

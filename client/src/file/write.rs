@@ -271,7 +271,7 @@ impl Writer {
         let permit = poll_fn(|cx| self.window.poll_acquire(cx)).await;
         let data = std::mem::take(&mut self.buffer).freeze();
         let (index, within) = self.file.locate_offset(self.position - data.len() as u64)?;
-        debug_assert!(
+        assert!(
             !data.is_empty() && data.len() <= (UNIT_BYTES - within % UNIT_BYTES) as usize,
             "a unit ends at its border"
         );
@@ -326,7 +326,7 @@ impl Writer {
     pub(crate) async fn wait_for_flush(&mut self) -> Result<()> {
         match (&mut self.turn).await {
             Ok(queue) => {
-                debug_assert!(queue.is_synced(), "a flush leaves no unsynced mutation");
+                assert!(queue.is_synced(), "a flush leaves no unsynced mutation");
                 // If nothing was written, the position does not tell the length of the file.
                 if self.position > self.begin {
                     self.file.state.update_end(queue.file_end_at(self.position));
@@ -451,7 +451,7 @@ impl SharedStream {
         pushed: Option<DataId>,
     ) -> Result<()> {
         if queue.index != job.index {
-            debug_assert!(queue.is_synced(), "the last unit of a chunk must sync it");
+            assert!(queue.is_synced(), "the last unit of a chunk must sync it");
             *queue = UnsyncedMutations::new(job.index);
         }
         let waiting = queue.unsynced_bytes() + u64::from(payload.length());

@@ -159,7 +159,7 @@ impl Disk {
     ) -> u64 {
         self.dirty.lock().insert(chunk.handle, chunk.clone());
         let sequence = self.log.append(permit, record.encode(), options);
-        debug_assert!(sequence > state.last_sequence, "a replay relies on the order of a chunk's records");
+        assert!(sequence > state.last_sequence, "a replay relies on the order of a chunk's records");
         state.last_sequence = sequence;
         sequence
     }
@@ -175,7 +175,7 @@ impl Disk {
 
     /// The file of a locked chunk, created if needed.
     pub(crate) fn open_or_create_file(&self, chunk: &Chunk, state: &mut State) -> io::Result<Arc<dyn File>> {
-        debug_assert!(state.meta.packed.is_none(), "a replica leaves its pack before it is written");
+        assert!(state.meta.packed.is_none(), "a replica leaves its pack before it is written");
         let path = self.path_of(chunk.handle, state.meta.generation);
         if state.created {
             return self.open_file(&path, Open::Existing);

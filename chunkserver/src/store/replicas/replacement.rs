@@ -46,7 +46,7 @@ impl Replacement {
                 file.write(disk, offset, blocks)
             }
             Self::Packed { occupant, place, data } => {
-                debug_assert!(place.is_none() && blocks.len() == occupant.length as usize);
+                assert!(place.is_none() && blocks.len() == occupant.length as usize);
                 *place = Some(disk.write_to_pack(*occupant, blocks, Reservation::Replica)?);
                 *data = Bytes::copy_from_slice(blocks);
                 Ok(())

@@ -204,9 +204,9 @@ impl GrantDriver {
             Ok::<_, Error>(choice)
         })?;
         let ChosenMembers { members, base, primary } = choice;
-        debug_assert!(base.iter().chain([&primary]).all(|server| members.contains(server)));
-        debug_assert!(if fresh { base.is_empty() } else { base.contains(&primary) });
-        debug_assert!(!fresh || older.is_empty(), "a chunk that was never confirmed has no older replicas");
+        assert!(base.iter().chain([&primary]).all(|server| members.contains(server)));
+        assert!(if fresh { base.is_empty() } else { base.contains(&primary) });
+        assert!(!fresh || older.is_empty(), "a chunk that was never confirmed has no older replicas");
         // Guard version_reuse: the state accepts this command only at `expected_version`, and then raises the
         // version by 1.
         let expected_version = chunk.version;

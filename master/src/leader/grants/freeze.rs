@@ -70,7 +70,7 @@ impl Drop for FrozenChunks {
         let mut gates = self.gates.0.lock();
         for (handle, gate) in &self.chunks {
             let removed = gates.remove(handle);
-            debug_assert!(removed.is_some_and(|removed| Arc::ptr_eq(&removed, gate)), "a gate has one owner");
+            assert!(removed.is_some_and(|removed| Arc::ptr_eq(&removed, gate)), "a gate has one owner");
             gate.open.cancel();
         }
     }

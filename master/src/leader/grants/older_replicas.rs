@@ -60,7 +60,7 @@ impl OlderReplicas {
         if !sources.contains(&source) && sources.len() < POINTS_MAX {
             sources.push(source);
         }
-        debug_assert!((1..=POINTS_MAX).contains(&sources.len()), "the confirm can store all points");
+        assert!((1..=POINTS_MAX).contains(&sources.len()), "the confirm can store all points");
         if origins.len() >= ORIGINS_MAX {
             origins.clear();
         }

@@ -186,7 +186,7 @@ impl Grants {
         let arrived: Vec<Result<()>> =
             futures::stream::iter(gates).map(arrive).buffer_unordered(REVOCATIONS_MAX).collect().await;
         arrived.into_iter().collect::<Result<()>>()?;
-        debug_assert!(frozen.chunks.values().all(|gate| gate.arrived.borrow().is_some()));
+        assert!(frozen.chunks.values().all(|gate| gate.arrived.borrow().is_some()));
         Ok(frozen)
     }
 

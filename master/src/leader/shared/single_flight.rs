@@ -61,7 +61,7 @@ impl<K: Ord + Copy + Send + 'static, T: Send + Sync + 'static> SharedTasks<K, T>
                 outcome = work => outcome,
             };
             let own = all.lock().remove(&key);
-            debug_assert!(own.is_some(), "only a task itself frees its key");
+            assert!(own.is_some(), "only a task itself frees its key");
             sender.send_replace(Some(outcome));
         });
         Some(receiver)

@@ -307,7 +307,7 @@ pub async fn write_frame(
     frame: &Frame,
     payload: &[u8],
 ) -> io::Result<()> {
-    debug_assert_eq!(frame.head.payload_length() as usize, payload.len());
+    assert_eq!(frame.head.payload_length() as usize, payload.len());
     stream.write_all(&frame.encode()?).await?;
     stream.write_all(payload).await?;
     stream.flush().await

@@ -74,7 +74,7 @@ impl LogSize {
         while let Some(piece) = self.pieces.pop_front_if(|piece| piece.next <= last + 1) {
             self.bytes -= piece.bytes;
         }
-        debug_assert_eq!(self.bytes, self.pieces.iter().map(|piece| piece.bytes).sum::<u64>());
+        assert_eq!(self.bytes, self.pieces.iter().map(|piece| piece.bytes).sum::<u64>());
     }
 
     /// If the log is larger than `bytes_max`: the index of the last entry to purge, so that about half of
