@@ -12,7 +12,7 @@ export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 
 .PHONY: help setup setup-tests build build-kube python demo install optimised package check-package check-install docs
 .PHONY: test test-all test-secured test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
-.PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance faults bugs mutants bench
+.PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance faults bugs mutants bench bench-long
 .PHONY: model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
@@ -55,6 +55,7 @@ Check a release
   make sim              simulates a whole cluster per seed (SEEDS=0..40 TIME=20s); make sim-faults: with fail points
   make model            explores the chunk protocol exhaustively: half an hour and 6 GiB
   make bench            the benchmarks, each next to the limit of the machine without gfs, and the timing claims
+  make bench-long       the other measurements of docs/benchmarks.md: rivals, ten million files, repair; needs root
   make check-package    installs and uses the .deb on a temporary copy of this system; needs root
   make check-install    installs this commit with cargo install --git, and runs the README's tour
 endef
@@ -129,11 +130,11 @@ test-secured: setup-tests
 
 # `make test` repeats the same cases.
 test-random: setup
-	GFS_SEED=$(or $(SEED),$(shell date +%s)) PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-master state::tests
+	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-master state::tests
 
 test-releases: setup-tests
 	@tests/releases/build --all
-	@tests/run ignored RELEASES_TEST
+	@tests/run ignored from_all_other_releases
 
 # Writes tests/releases/new.log, which later releases must apply with the same results.
 record-logs: setup
@@ -161,7 +162,7 @@ test-ui: setup
 
 # Kubernetes comes from conda-forge and Debian, and is kept in target/kubernetes. tests/kubernetes/run can also leave a cluster running.
 # The upgrade test begins with the last release that has a lower cluster version, or with the program in GFS_OLD_BIN.
-LAST_RELEASE = d60651da
+LAST_RELEASE = $(shell tests/releases/build --previous-cluster-version)
 kubernetes: build build-kube
 	@$(if $(GFS_OLD_BIN),,tests/releases/build $(LAST_RELEASE))
 	@GFS_OLD_BIN=$(or $(GFS_OLD_BIN),$(TARGET)/releases/$(LAST_RELEASE)/gfs) tests/kubernetes/run all $(ONLY) $(PROOFS)
@@ -183,7 +184,6 @@ verify:
 	@$(call lint,cargo-deny,--log-level error check licenses bans sources)
 	RUSTC_WRAPPER=$(CURDIR)/.ci/rustc $(UNIT_TESTS) --quiet --package gfs-style
 	@python/run lint
-	@docs/site/build
 	@.ci/rocksdb
 	$(CARGO) clippy --locked --release --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --release --workspace --no-deps
@@ -240,13 +240,14 @@ acceptance: setup-tests build
 	$(JEPSEN) measure primary --rounds 50 --within 500ms
 	$(JEPSEN) measure primary --by cut --rounds 20 --within 5s
 	$(JEPSEN) measure chunkserver --rounds 3 --within 60s
+	$(JEPSEN) power
 	$(JEPSEN) rot --corruptions 1000
 	$(JEPSEN) run --workload locks --nemesis leader --time 60s
 	$(JEPSEN) run --workload locks --nemesis holder-cut-10s --time 90s
 	$(JEPSEN) run --workload locks --nemesis holder-cut-60s --time 270s
 	$(JEPSEN) run --workload locks --nemesis holder-freeze-60s --time 135s
 	PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-master state::tests
-	@tests/run ignored ACCEPTANCE_TESTS
+	@tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
 
 # Builds programs with fail points (docs/develop/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen
@@ -255,7 +256,8 @@ faulty-programs: setup-tests
 	$(BUILD) --features faults --bin gfs --bin gfs-jepsen
 	@mkdir -p $(TARGET)/faults && cp $(TARGET)/release/gfs $(TARGET)/release/gfs-jepsen $(TARGET)/faults/
 faults: faulty-programs
-	@GFS_BIN=$(TARGET)/faults/gfs tests/run ignored FAULT_TESTS
+	@GFS_BIN=$(TARGET)/faults/gfs tests/run ignored \
+		events_that_had_no_room removed_when_empty_or_given_up without_an_answer_stays_with_its_volume
 	$(FAULTY) faults
 	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+kill+pause+leader+cut-heartbeats+cut-servers
 	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+leader+cut-groups --volumes 2 --workload mixed,volumes
@@ -274,7 +276,18 @@ mutants: setup
 bench: setup-tests build
 	$(RUN) gfs-bench
 	@python/run bench
-	@tests/run ignored ::timing_
+	@tests/run ignored ::timing_ ten_million_chunks
+
+bench-long: setup-tests build
+	$(RUN) gfs-bench -- --rivals
+	$(RUN) gfs-bench -- names --files 10000000 --rounds 3 --seconds 6
+	$(RUN) gfs-bench -- volumes
+	$(RUN) gfs-bench -- versions
+	$(RUN) gfs-bench -- paper
+	$(RUN) gfs-bench -- counts
+	$(JEPSEN) repair
+	$(JEPSEN) grow
+	$(JEPSEN) stop primary --rounds 8
 
 # Explores all states of the protocol model; `make test` explores only the first ones.
 model:

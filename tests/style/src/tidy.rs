@@ -85,7 +85,7 @@ pub(crate) fn all_sources() -> Vec<(String, String)> {
 
 /// The pages of the manual.
 fn documents() -> Vec<(String, String)> {
-    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "STYLE.md"];
+    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "STYLE.md", "SECURITY.md", "CONTRIBUTING.md"];
     let read = |name: &str| (name.to_owned(), std::fs::read_to_string(workspace().join(name)).unwrap());
     top.into_iter().map(read).chain(files("docs", "md")).collect()
 }
