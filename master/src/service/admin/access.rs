@@ -270,7 +270,7 @@ impl Service {
                 }
                 version => {
                     let what = format!(
-                        "such a token needs cluster version {CONFINEMENT_LEVEL}, and the volume {path} has {version}: upgrade its masters"
+                        "such a token needs cluster version {CONFINEMENT_LEVEL}, and the volume {path} has {version}: upgrade its masters, or, if it is new, wait until `gfs volume list` shows the higher version"
                     );
                     return Err(Error::NotUpgraded { what });
                 }
