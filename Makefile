@@ -241,6 +241,7 @@ acceptance: setup-tests build
 	$(JEPSEN) measure primary --by cut --rounds 20 --within 5s
 	$(JEPSEN) measure chunkserver --rounds 3 --within 60s
 	$(JEPSEN) power
+	$(JEPSEN) restore
 	$(JEPSEN) rot --corruptions 1000
 	$(JEPSEN) run --workload locks --nemesis leader --time 60s
 	$(JEPSEN) run --workload locks --nemesis holder-cut-10s --time 90s
@@ -286,6 +287,8 @@ bench-long: setup-tests build
 	$(RUN) gfs-bench -- paper
 	$(RUN) gfs-bench -- counts
 	$(JEPSEN) repair
+	$(JEPSEN) repair --lost 2 --chunks 1000
+	$(JEPSEN) repair --chunk-kib 4 --rate-mb 1000
 	$(JEPSEN) grow
 	$(JEPSEN) stop primary --rounds 8
 
