@@ -40,8 +40,13 @@ impl Report {
         let listing = self.text("listing").unwrap();
         // Release 5ff9131 has no modes: it shows the kind as a single letter.
         let has_modes = listing.find(' ') > Some(1);
-        let before = entries(&listing, has_modes);
-        let now = entries(&run(&["ls", "-lR", "/"]), has_modes);
+        let mut before = entries(&listing, has_modes);
+        let mut now = entries(&run(&["ls", "-lR", "/"]), has_modes);
+        if listing.contains(" /.gfs/buckets/") && !listing.contains(" /.gfs/runs/") {
+            // The release's gateway recorded its first lifecycle run after the listing, which changed `/.gfs`.
+            before.retain(|line| !line.ends_with(" /.gfs/"));
+            now.retain(|line| !line.ends_with(" /.gfs/") && !line.contains(" /.gfs/runs/"));
+        }
         assert_eq!(before.difference(&now).collect::<Vec<_>>(), [""; 0], "lost or changed");
         let is_new = |line: &&String| !added.iter().any(|path| line.ends_with(path));
         assert_eq!(now.difference(&before).filter(is_new).collect::<Vec<_>>(), [""; 0], "unexpected");
