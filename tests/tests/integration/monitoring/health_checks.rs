@@ -9,8 +9,9 @@ pub(crate) mod seen;
 use std::time::{Duration, Instant};
 
 use gfs_client::ClusterStatusReply;
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_tests::{Cluster, Need, Role, Shape, TIMEOUT, eventually, require};
 
+use crate::monitoring::slow_requests::{slow_disk_flag, start_with_slow_disks};
 use crate::{chunkserver_at, printed, until_printed};
 use seen::{REPORT_TIMEOUT, see, see_green, try_to_see, until_check_fails};
 
@@ -168,15 +169,27 @@ async fn unreachable_server_and_failing_deletions_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stuck_drain_and_misplaced_chunks_are_found() {
-    let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
-    let drained = chunkserver_at(&cluster, &cluster.address_of("chunkserver-1").unwrap()).await;
-    operate(&cluster, &format!("server drain {drained} --no-wait"));
-    // A drained server still gets a replica that no other server can take.
+    require!(Need::Program("cc"));
+    let mut cluster = start_with_slow_disks(unsecured(Shape::default())).await;
     store(&cluster, "/file", 100, 3).await;
     until_all_have_a_replica(&cluster).await;
+    let drained = chunkserver_at(&cluster, &cluster.address_of("chunkserver-1").unwrap()).await;
+    // Only this server could take the replica. It lets the drain begin, and then freezes.
+    let spare = cluster.prepare_server(Role::Chunkserver).unwrap();
+    cluster.restart(&spare).unwrap();
+    cluster.wait_until_up().await.unwrap();
+    cluster.wait_for_status("it has reported", TIMEOUT, |status| status.counted).await.unwrap();
+    // Until then, stalled disks keep the others from sending the replica.
+    let stalls = [1, 2, 3]
+        .map(|number| slow_disk_flag(&cluster, &format!("chunkserver-{number}")).with_extension("stalled"));
+    stalls.iter().for_each(|flag| std::fs::write(flag, "").unwrap());
+    operate(&cluster, &format!("server drain {drained} --no-wait"));
+    cluster.pause(&spare).unwrap();
+    stalls.iter().for_each(|flag| std::fs::remove_file(flag).unwrap());
     see(&cluster, "drain_stuck", &["GfsFinding"]).await;
     let stuck = until_check_fails(&cluster, "drain_stuck", |found| found["subject"] == drained).await;
     operate(&cluster, stuck["command"].as_str().unwrap().strip_prefix("gfs ").unwrap());
+    cluster.resume(&spare).unwrap();
     see_green(&cluster).await;
 
     // The new rack has a server that can't take replicas yet.
