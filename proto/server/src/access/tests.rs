@@ -131,7 +131,7 @@ async fn used_invitation_does_not_bring_an_ended_ca_back() {
     let (role, uuid) = (Role::Chunkserver, Uuid::from_bytes([1; 16]));
     let applicant = Applicant { role, uuid, cluster: String::new(), masters: Vec::new() };
     let refused = enroll(&gate, &environment, &applicant, Some(&used), &used.authorities).await.unwrap_err();
-    assert!(refused.to_string().contains("from before a renewal"), "{refused}");
+    assert!(refused.to_string().contains("from before a rotation"), "{refused}");
     assert!(!gate.is_outdated(&fresh), "a restored cluster invites with its old CA");
 }
 

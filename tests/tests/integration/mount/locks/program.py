@@ -37,7 +37,7 @@ def lock(name: str, kind: str, mode: str, start: str = "0", length: str = "0") -
 
 
 def wait(name: str, kind: str, mode: str, start: str = "0", length: str = "0") -> None:
-    """Prints a line before its answer, so that the story knows that the call begins."""
+    """Prints a line before its answer, so that the test knows that the call begins."""
     print("waiting", flush=True)
     if kind == "flock":
         fcntl.flock(descriptors[name], FLOCK_TYPES[mode])
