@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use fuser::{FileHandle, FileType, INodeNo, ReplyEntry};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
@@ -68,26 +69,28 @@ impl FuseHandler {
         F: Future<Output = ()> + Send + 'static,
     {
         let _runtime = self.runtime.enter();
-        let Some(tree) = self.tree.get() else { return self.answer_when_connected(request, caller, answer) };
+        // Boxed, so that the code that times and spawns an answer is compiled once, not for each kind of call.
+        let answer = move |tree| answer(tree).boxed();
+        let Some(tree) = self.tree.get() else {
+            return self.answer_when_connected(request, caller, Box::new(answer));
+        };
         self.finish_or_spawn(tree.door().begin_request(request).scope(answer(tree.clone())));
     }
     pub(super) fn finish_or_spawn(&self, answer: impl Future<Output = ()> + Send + 'static) {
         let _runtime = self.runtime.enter();
-        let mut answer = Box::pin(answer);
+        let mut answer = answer.boxed();
         // Passing a call to another thread takes longer than most answers from memory.
         if answer.as_mut().now_or_never().is_none() {
             self.runtime.spawn(answer);
         }
     }
     /// Waits in the background until the cluster is reached, then answers the call.
-    fn answer_when_connected<F>(
+    fn answer_when_connected(
         &self,
         request: &'static str,
         caller: Caller,
-        answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static,
-    ) where
-        F: Future<Output = ()> + Send + 'static,
-    {
+        answer: Box<dyn FnOnce(Arc<Tree>) -> BoxFuture<'static, ()> + Send>,
+    ) {
         let tree = self.tree.clone();
         let timeout = self.timeout;
         self.runtime.spawn(async move {

@@ -1,5 +1,6 @@
 //! Sends calls to the leader of the masters. Any master can tell which one leads.
 
+mod attempts;
 mod first_contact;
 mod master;
 mod successor;
@@ -8,9 +9,11 @@ mod successor;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use gfs_types::error::{Error, Result, Retry};
 use gfs_types::id::ClusterId;
 use gfs_types::pb;
@@ -20,6 +23,7 @@ use gfs_types::volume::Volume;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::attempts::{Attempts, Failure};
 use crate::Environment;
 use crate::fault;
 use crate::net::{self, Net};
@@ -47,11 +51,6 @@ const TURN_TIMEOUT: Duration = Duration::from_millis(500);
 const SILENT_PAUSE: Duration = Duration::from_secs(1);
 /// How often the remembered leader may answer "busy" in a row before another master is asked who leads.
 const BUSY_MAX: u32 = 4;
-/// How long a call is retried after "the masters' disks are full". That answer may be wrong for a moment after an
-/// election, when the new leader knows only about its own disk.
-const FULL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to retry while only a minority of masters refuse our credentials: they may be of another cluster.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of masters that are remembered.
 const MASTERS_MAX: usize = 64;
 
@@ -198,99 +197,24 @@ impl MasterChannel {
     where
         F: Future<Output = Result<T>> + Send,
     {
-        let mut backoff = Backoff::new(&self.environment, timeout);
-        // Try each master once without a pause: a dead or deposed leader then costs no extra time.
-        let mut tries_without_pause = 0;
-        let mut last = None;
-        let mut full_since = None;
-        let mut refused_login = BTreeSet::new();
-        let mut refused_since = None;
-        // How many names and chunks the snapshot that blocks this call had copied at the last attempt.
-        let mut snapshot_progress = None;
+        let mut attempts = Attempts::new(self, timeout);
         loop {
-            let now = self.environment.clock.moment();
-            let ((address, master), lost) = {
-                let shared = self.shared.lock();
-                let lost = shared.avoided(now).filter(|_| shared.leader.is_none()).map(str::to_owned);
-                (shared.pick_leader_or_next(now), lost)
-            };
-            let budget = backoff.remaining().min(REQUEST_TIMEOUT);
+            let (attempt, master) = attempts.begin();
             let asked = call(master);
             let asked = async {
                 fault::try_reach("client::request_sent").await?;
                 let value = asked.await?;
                 fault::try_reach("client::reply_received").await.map(|()| value)
             };
-            let answered = tokio::select! {
-                biased;
-                answered = tokio::time::timeout(budget, asked) => answered,
-                () = self.until_overtaken(&address, lost.as_deref()) => {
-                    last = Some(Error::unavailable(format!("{address} did not answer")));
-                    continue;
-                }
-            };
-            // Don't report a master as unresponsive if it had less time than usual.
-            let was_cut_short = answered.is_err() && budget < REQUEST_TIMEOUT;
-            let outcome = answered.unwrap_or_else(|_| {
-                Err(Error::unavailable(if was_cut_short {
-                    format!("{address} had only {} ms to answer", budget.as_millis())
-                } else {
-                    format!("{address} did not answer")
-                }))
-            });
-            let error = match outcome {
-                Ok(value) => {
-                    let mut shared = self.shared.lock();
-                    shared.leader = Some(address);
-                    shared.busy = 0;
+            let failure = match select(pin!(asked), attempts.until_given_up(&attempt)).await {
+                Either::Left((Ok(value), _)) => {
+                    attempts.note_success(&attempt);
                     return Ok(value);
                 }
-                Err(error) => error,
+                Either::Left((Err(error), _)) => Failure::Error(error),
+                Either::Right((failure, _)) => failure,
             };
-            tracing::debug!(target: LOG_TARGET, %address, %error, "a call to a master failed");
-            // An attempt that our own deadline cut short says nothing about the master: report the previous
-            // attempt's error.
-            let error = if was_cut_short { last.take().unwrap_or(error) } else { error };
-            last = Some(error.clone());
-            if let Error::SnapshotRuns { copied, .. } = error
-                && snapshot_progress.replace(copied) != Some(copied)
-            {
-                backoff.restart_deadline();
-            }
-            match error.retry() {
-                Retry::Later if matches!(error, Error::MastersFull { .. }) => {
-                    let now = self.environment.clock.moment();
-                    if now.since(*full_since.get_or_insert(now)) >= FULL_TIMEOUT.min(timeout / 2) {
-                        return Err(error);
-                    }
-                }
-                Retry::OtherMaster | Retry::Later => {}
-                // That master belongs to another cluster: ask the others.
-                Retry::Never if matches!(error, Error::WrongCluster { .. }) => {}
-                Retry::Never if matches!(error, Error::NotLoggedIn { .. }) => {
-                    let now = self.environment.clock.moment();
-                    refused_login.insert(address.clone());
-                    if 2 * refused_login.len() > self.shared.lock().masters.len()
-                        || now.since(*refused_since.get_or_insert(now)) >= LOGIN_TIMEOUT.min(timeout / 2)
-                    {
-                        if !self.environment.net.log_in_again().await {
-                            return Err(error);
-                        }
-                        refused_login.clear();
-                        refused_since = None;
-                    }
-                }
-                Retry::Never | Retry::Refresh | Retry::OtherReplica | Retry::PushAgain | Retry::NextChunk => {
-                    return Err(error);
-                }
-            }
-            let hinted = !was_cut_short && self.note_failure_and_take_hint(&address, &error);
-            if hinted && tries_without_pause < self.shared.lock().masters.len() {
-                tries_without_pause += 1;
-            } else {
-                Box::pin(self.pause_unless_leader_changes(&mut backoff, &error)).await?;
-                tries_without_pause = 0;
-            }
+            attempts.prepare_next(attempt, failure).await?;
         }
     }
 
