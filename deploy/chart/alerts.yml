@@ -82,7 +82,7 @@ groups:
       - alert: GfsFinding
         # The health checks that have no alert of their own.
         expr: >-
-          max by (light) (gfs_finding{light=~"volume_unlisted|wrong_clock|task_failing|old_backup|chunkserver_unreachable|drain_stuck|certificate|audit_lines_lost|quota|mount_lost_writes|unmeasured"}) > 0
+          max by (light) (gfs_finding{light=~"volume_unlisted|wrong_clock|task_failing|old_backup|chunkserver_unreachable|drain_stuck|certificate|audit_lines_lost|quota|mount_lost_writes|webhook|unmeasured"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "the health check {{ $labels.light }} fails: run gfs cluster status"}
