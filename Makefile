@@ -180,7 +180,7 @@ verify:
 	@.ci/setup lints
 	$(CARGO) fmt --all --check
 	@$(call lint,actionlint,.github/workflows/*.yml)
-	@$(call lint,shellcheck,--external-sources $(SCRIPTS))
+	@$(call lint,shellcheck,--external-sources --source-path=SCRIPTDIR $(SCRIPTS))
 	@$(call lint,cargo-deny,--log-level error check licenses bans sources)
 	RUSTC_WRAPPER=$(CURDIR)/.ci/rustc $(UNIT_TESTS) --quiet --package gfs-style
 	@python/run lint

@@ -10,8 +10,9 @@ use rustix::process::{Pid, Signal, kill_process};
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the pipes of a killed command may stay open: its children can hold them.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a condition is checked.
+/// How often a condition is checked at first. Many checks start a process, so a long wait checks less often.
 const POLL: Duration = Duration::from_millis(50);
+const POLL_MAX: Duration = Duration::from_millis(500);
 
 /// Calls `condition` until it returns a value, for at most `timeout`.
 ///
@@ -35,7 +36,7 @@ pub async fn eventually<T>(
         if started.elapsed() >= timeout {
             bail!("timed out after {timeout:?} waiting until {what}; last error: {last:#}");
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep((started.elapsed() / 10).clamp(POLL, POLL_MAX)).await;
     }
 }
 
