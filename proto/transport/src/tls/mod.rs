@@ -378,9 +378,11 @@ mod tests {
 
     #[tokio::test]
     async fn handshake_uses_x25519_without_a_second_try() {
-        let certified = rcgen::generate_simple_self_signed([DOMAIN.to_owned()]).unwrap();
-        let chain = [Bytes::copy_from_slice(certified.cert.der())];
-        let server = ServerTls::new(&certified.signing_key.serialize_der(), &chain).unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let certificate =
+            rcgen::CertificateParams::new([DOMAIN.to_owned()]).unwrap().self_signed(&key).unwrap();
+        let chain = [Bytes::copy_from_slice(certificate.der())];
+        let server = ServerTls::new(&key.serialize_der(), &chain).unwrap();
         let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
         let shaking = server.connector.shake_hands(Connection::new(Box::new(ours), None));
         let (handshake, _accepted) = tokio::try_join!(shaking, server.acceptor.accept(theirs)).unwrap();
