@@ -257,6 +257,7 @@ faulty-programs: setup-tests
 	$(BUILD) --features faults --bin gfs --bin gfs-jepsen
 	@mkdir -p $(TARGET)/faults && cp $(TARGET)/release/gfs $(TARGET)/release/gfs-jepsen $(TARGET)/faults/
 faults: faulty-programs
+	$(UNIT_TESTS) --package gfs-transport --features faults fault::
 	@GFS_BIN=$(TARGET)/faults/gfs tests/run ignored \
 		events_that_had_no_room removed_when_empty_or_given_up without_an_answer_stays_with_its_volume
 	$(FAULTY) faults

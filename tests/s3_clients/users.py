@@ -316,8 +316,7 @@ def certificate_follows_the_ca_at_once():
     gfs("access", "renew-ca")
     start_gateway(21446, "--tls-names", "localhost")
     assert page(21446, "/", "localhost", trusted="ca.pem")[0] == 403, "clients with the old CA go on"
-    finish = [os.environ["GFS_BIN"], "access", "renew-ca", "--finish", "--anyway"]
-    wait_for("the renewal is finished", lambda: subprocess.run(finish, capture_output=True).returncode == 0)
+    gfs("access", "renew-ca", "--finish", "--anyway")
     Path("ca.pem").write_text(gfs("access", "ca"))
     assert page(21446, "/", "localhost", trusted="ca.pem")[0] == 403
 

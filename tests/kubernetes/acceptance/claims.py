@@ -231,7 +231,11 @@ def test_tokens_are_renewed_and_replaced(shared: Release, namespace: Namespace) 
     wait_for_traces(shared, {idle.volume: WHOLE, lost.volume: WHOLE})
     shared.gfs("access", "renew-ca")
     until("no token lacks the new CA", lambda: not shared.json("access", "status")["outdated_users"])
-    until("the renewal ends", lambda: shared.gfs("access", "renew-ca", "--finish"))
+    until(
+        "all servers have the new CA",
+        lambda: not any(server["problem"] for server in shared.json("access", "status")["servers"]),
+    )
+    shared.gfs("access", "renew-ca", "--finish")
     pod.sh("echo written >/mnt/file")
     idle.start_pod("node2").sh("echo written >/mnt/file")
 

@@ -103,7 +103,11 @@ def test_pods_start_after_a_new_ca(shared: Release) -> None:
 
     shared.gfs("access", "renew-ca")
     until("no user lacks the new CA", lambda: not shared.json("access", "status")["outdated_users"])
-    until("the renewal can be finished", lambda: shared.gfs("access", "renew-ca", "--finish"))
+    until(
+        "all servers have the new CA",
+        lambda: not any(server["problem"] for server in shared.json("access", "status")["servers"]),
+    )
+    shared.gfs("access", "renew-ca", "--finish")
     restart_with_secrets(shared)
     assert works(shared, "idle")
     until(

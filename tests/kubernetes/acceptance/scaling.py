@@ -111,7 +111,11 @@ def test_masters_go_from_3_to_5_to_1_to_3(shared: Release) -> None:
         last = next(
             master for master in status(shared)["masters"] if master["address"].startswith("gfs-master-4.")
         )
-        until("the last master leads", lambda: shared.gfs("master", "transfer-leader", f"m{last['id']}"))
+        until(
+            "the last master has caught up",
+            lambda: any(one["id"] == last["id"] and one["lag"] == 0 for one in status(shared)["masters"]),
+        )
+        shared.gfs("master", "transfer-leader", f"m{last['id']}")
         scale(shared, "master", 1)
         assert len(status(shared)["masters"]) == 1
         scale(shared, "master", 3)

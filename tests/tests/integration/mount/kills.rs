@@ -33,21 +33,27 @@ fn start_waiting(directory: &Path, line: &str) -> Child {
     child
 }
 
-fn kill(mut child: Child, signal: Signal, line: &str) {
+fn kill(mut child: Child, signal: Signal, line: &str, within: Duration) {
+    let began = Instant::now();
     kill_process(Pid::from_child(&child), signal).unwrap();
     wait_until(&format!("`{line}` can't be killed"), || child.try_wait().unwrap().is_some());
     assert_eq!(child.wait().unwrap().signal(), Some(signal.as_raw()), "{line}");
+    assert!(began.elapsed() < within, "`{line}` ended after {:?}", began.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killing_a_long_truncate_stops_it() {
     require!(Need::Fuse);
+    kill_a_long_truncate(TIMEOUT).await;
+}
+
+async fn kill_a_long_truncate(within: Duration) {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let mounted = Mounted::new(&cluster, "mount", &[]).unwrap();
     let file = mounted.point().join("file");
     fs::write(&file, "text").unwrap();
     let line = "exec truncate -s 900G $D/file";
-    kill(start_waiting(mounted.point(), line), Signal::KILL, line);
+    kill(start_waiting(mounted.point(), line), Signal::KILL, line, within);
     assert!(fs::metadata(&file).unwrap().len() < 900 << 30);
     fs::File::options().write(true).open(&file).unwrap().set_len(2).unwrap();
     assert_eq!(fs::read_to_string(&file).unwrap(), "te");
@@ -57,6 +63,18 @@ async fn killing_a_long_truncate_stops_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_can_be_killed_during_an_outage() {
     require!(Need::Fuse);
+    kill_during_an_outage(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_killed_programs_end_soon() {
+    require!(Need::Fuse);
+    kill_a_long_truncate(Duration::from_secs(10)).await;
+    kill_during_an_outage(Duration::from_secs(10)).await;
+}
+
+async fn kill_during_an_outage(within: Duration) {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     // Far longer than the test: only the signal can end a call.
     let mounted = Mounted::new(&cluster, "mount", &["--timeout", "10m"]).unwrap();
@@ -74,9 +92,9 @@ async fn programs_can_be_killed_during_an_outage() {
     drop(closing.stdin.take());
     let name = format!("/proc/{}/comm", closing.id());
     wait_until("the line is not written", || fs::read_to_string(&name).unwrap() == "sleep\n");
-    kill(closing, Signal::TERM, line);
+    kill(closing, Signal::TERM, line, within);
     for line in ["exec cat $D/old", "exec ls $D", "exec stat $D/missing", "exec mkdir $D/new"] {
-        kill(start_waiting(point, line), Signal::TERM, line);
+        kill(start_waiting(point, line), Signal::TERM, line, within);
     }
 
     servers.iter().for_each(|name| cluster.resume(name).unwrap());
