@@ -462,6 +462,8 @@ async fn only_lookups_of_old_state_work_without_a_quorum() {
     let hour = 3_600_000;
     assert_eq!(look(hour, 0).await, Ok(()));
     second.end().await;
+    // The quorum's last confirmation rightly counts a little longer: 40 ms for lookups, 150 ms for heartbeats.
+    tokio::time::sleep(Duration::from_millis(200)).await;
     let request = pb::HeartbeatRequest { server, epoch: 1, reported: 1, ..Default::default() };
     let mut registry = RegistryClient::new(stage.channel());
     let (newest, bounded, old, floor, beat) = tokio::join!(

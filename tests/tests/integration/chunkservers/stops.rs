@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use gfs_client::fs::File;
-use gfs_tests::{Cluster, Role, Shape};
+use gfs_tests::{Cluster, Role, Shape, TIMEOUT, eventually};
 
 use crate::availability::failover::{END_REPORTED, until_logged};
 use crate::chunkserver_at;
+use crate::monitoring::metrics::http_get;
 
 const RECORD: &str = "a record";
 
@@ -51,7 +52,15 @@ async fn stop_two_chunkservers(warm_up: Duration) -> Duration {
     let stop = Arc::new(AtomicBool::new(false));
     let appending = tokio::spawn(append(file.clone(), stop.clone()));
     for name in cluster.names(Role::Chunkserver).into_iter().take(2) {
-        let id = chunkserver_at(&cluster, &cluster.address_of(&name).unwrap()).await;
+        let address = cluster.address_of(&name).unwrap();
+        let id = chunkserver_at(&cluster, &address).await;
+        // A server that no leader has answered yet serves no reads, and has nobody to tell.
+        let is_ready = async || {
+            let (status, reason) = http_get(&address, "/readyz").await?;
+            anyhow::ensure!(status.contains("200"), "{status}: {reason}");
+            Ok(())
+        };
+        eventually("the server is ready", TIMEOUT, is_ready).await.unwrap();
         cluster.stop_cleanly(&name).await.unwrap();
         // The server tells the leader, which therefore need not wait for missing heartbeats.
         until_logged(&cluster, &format!("{END_REPORTED} server={id}")).await;
