@@ -4,7 +4,7 @@
 //! keys are part of the masters' replicated state, and all gateways find them. The secret itself is stored,
 //! not a hash, because it is needed to check signatures.
 //!
-//! Older gateways ignore policies. So the first `Deny` moves all keys to [`HIDDEN_DIRECTORY`], and puts a file in the
+//! Older gateways ignore policies. So the first `Deny` moves all keys to `HIDDEN_DIRECTORY`, and puts a file in the
 //! place of [`DIRECTORY`]. Older programs then find no key, and can't make one.
 
 use std::fmt;

@@ -323,6 +323,7 @@ fn purges_of_the_log_are_synced() {
 }
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+#[expect(clippy::print_stdout, reason = "the parent process reads it")]
 async fn bootstrap_on_a_failing_disk(dir: String) {
     let (start_mode, environment) = (bootstrap(), Environment::real());
     let starting = Node::start(NodeConfig::new(dir, "127.0.0.1:1"), &start_mode, &environment);
