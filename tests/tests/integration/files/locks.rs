@@ -289,10 +289,7 @@ async fn locks_are_refused_until_the_masters_are_upgraded() {
             ensure!(complaint(&output).contains("upgrade"), "{output:?}");
             Ok(())
         };
-        // A new leader knows the reason only when the old master has told it its version.
-        eventually("the listing names the upgrade", TIMEOUT, async || check_refusal(&["locks"]))
-            .await
-            .unwrap();
+        check_refusal(&["locks"]).unwrap();
         check_refusal(&["lock", "/f", "--", "echo", "ran"]).unwrap();
     };
     assert_unsupported(&cluster).await;
@@ -304,6 +301,18 @@ async fn locks_are_refused_until_the_masters_are_upgraded() {
     }
     cluster.restart_cleanly(&masters[2]).await.unwrap();
     cluster.wait_until_up().await.unwrap();
+    // A new leader knows the reason only when that very master has told it its version.
+    let old_address = cluster.address_of(&masters[2]).unwrap();
+    let is_known = async || {
+        let listed = crate::json_lines(&cluster.run_gfs(&["--json", "master", "list"])?);
+        let is_old = |master: &serde_json::Value| {
+            master["address"] == *old_address
+                && master["release"].as_str().is_some_and(|name| !name.is_empty())
+        };
+        ensure!(listed.iter().any(is_old), "{listed:?}");
+        Ok(())
+    };
+    eventually("the leader knows the old master's release", TIMEOUT, is_known).await.unwrap();
     assert_unsupported(&cluster).await;
     for name in masters[2..].iter().chain(&cluster.names(Role::Chunkserver)) {
         cluster.upgrade(name).await.unwrap();
