@@ -304,7 +304,7 @@ async fn locks_are_refused_until_the_masters_are_upgraded() {
     // A new leader knows the reason only when that very master has told it its version.
     let old_address = cluster.address_of(&masters[2]).unwrap();
     let is_known = async || {
-        let listed = crate::json_lines(&cluster.run_gfs(&["--json", "master", "list"])?);
+        let listed = json_lines(&cluster.run_gfs(&["--json", "master", "list"])?);
         let is_old = |master: &serde_json::Value| {
             master["address"] == *old_address
                 && master["release"].as_str().is_some_and(|name| !name.is_empty())
