@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use gfs_proto::access::InvitationSource;
 use gfs_proto::size::{PAYLOAD_BYTES_MAX, RACK_BYTES_MAX};
@@ -10,6 +11,8 @@ use gfs_proto::{Error, Result};
 /// Memory for pushed data whose write has not arrived yet (GFS §3.1 step 3).
 pub const BUFFER_BYTES_DEFAULT: u64 = 128 * 1024 * 1024;
 const _: () = assert!(BUFFER_BYTES_DEFAULT >= PAYLOAD_BYTES_MAX as u64);
+/// Every byte of a disk is verified within this time.
+pub const SCRUB_PERIOD_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChunkserverConfig {
@@ -24,6 +27,8 @@ pub struct ChunkserverConfig {
     pub buffer_bytes: u64,
     /// Whether an empty data directory is accepted as a new disk, although other directories have data.
     pub add_disks: bool,
+    /// Every byte of a disk is verified within this time. At least a second.
+    pub scrub_period: Duration,
     /// Size of the call log, which the program begins (`gfs_proto::call_log::start`); `None` for no log.
     pub call_log_bytes: Option<u64>,
     /// Release and git commit of the program, which operators see in the status of the cluster.
@@ -43,6 +48,7 @@ impl ChunkserverConfig {
             rack: String::new(),
             buffer_bytes: BUFFER_BYTES_DEFAULT,
             add_disks: false,
+            scrub_period: SCRUB_PERIOD_DEFAULT,
             call_log_bytes: None,
             release: env!("CARGO_PKG_VERSION").to_owned(),
             invitation: InvitationSource::None,
@@ -56,6 +62,9 @@ impl ChunkserverConfig {
         }
         if self.masters.is_empty() {
             return Err(Error::bad_argument("no master is given (--masters HOST:PORT,..)"));
+        }
+        if self.scrub_period < Duration::from_secs(1) {
+            return Err(Error::bad_argument("the scrub period is at least 1s (--scrub-period 30d)"));
         }
         if self.rack.len() > RACK_BYTES_MAX || self.rack.chars().any(char::is_control) {
             return Err(Error::bad_argument("a rack name is at most 255 bytes, without control characters"));

@@ -56,7 +56,7 @@ use crate::state::server::Chunkserver;
 use crate::store::files::RealFiles;
 use crate::store::{Options, Store};
 
-pub use config::{BUFFER_BYTES_DEFAULT, ChunkserverConfig};
+pub use config::{BUFFER_BYTES_DEFAULT, ChunkserverConfig, SCRUB_PERIOD_DEFAULT};
 pub use detach::detach_directory;
 pub use masters::crash_reporter::report_end_of_chunkserver;
 

@@ -74,6 +74,10 @@ impl Service for ControlService {
         Ok(Response::new(pb::ProbeReply { epoch }))
     }
 
+    async fn control_disk(&self, _: Request<pb::ControlDiskRequest>) -> Reply<pb::ControlDiskReply> {
+        Err(Status::unimplemented("ControlDisk"))
+    }
+
     async fn calls(&self, request: Request<pb::CallsRequest>) -> Reply<pb::CallsReply> {
         let name = self.0.root.identity()?.1.to_string();
         let mut notes = self.0.root.notebook.find(request.get_ref(), &name);

@@ -366,6 +366,7 @@ fn disk_report(disk: DiskSpaceReport) -> pb::DiskReport {
         used_bytes: disk.total_bytes.saturating_sub(unused_bytes),
         chunks: disk.chunks,
         failure: disk.failure.unwrap_or_default(),
+        health: None,
     }
 }
 

@@ -55,13 +55,25 @@ pub(crate) fn describe_chunkserver(config: &ChunkserverConfig, listen: &str) -> 
         rack,
         buffer_bytes,
         add_disks,
+        scrub_period,
         call_log_bytes,
         release: _,
         invitation,
         watcher: _,
     } = config;
     let invited = describe_source(invitation);
-    lines![data, listen, advertise, masters, rack, buffer_bytes, add_disks, call_log_bytes, invited]
+    lines![
+        data,
+        listen,
+        advertise,
+        masters,
+        rack,
+        buffer_bytes,
+        add_disks,
+        scrub_period,
+        call_log_bytes,
+        invited
+    ]
 }
 
 /// Even the name of the file is left out: somebody may have written the invitation itself there.

@@ -33,7 +33,7 @@ pub(crate) use drain::{Drain, DrainProgress};
 pub(crate) use duplicate_servers::Admission;
 pub(crate) use fence::{FENCE, Reign, fence_end};
 pub(crate) use replica_health::{KnownReplica, chunk_health};
-pub(crate) use server::{Disk, DiskSpace, Registration, Report, ReportPart, ReportedReplica, Server};
+pub(crate) use server::{DiskSpace, Registration, Report, ReportPart, ReportedReplica, Server};
 pub(crate) use slow_servers::Pace;
 pub(crate) use weak_chunks::is_only_in_trash;
 

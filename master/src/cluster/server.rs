@@ -83,23 +83,7 @@ pub(crate) struct DiskSpace {
     pub(crate) free_bytes: u64,
     pub(crate) used_bytes: u64,
     /// The data directories of the server; empty if the server's software is too old to report them.
-    pub(crate) disks: Vec<Disk>,
-}
-
-/// One data directory of a server.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Disk {
-    pub(crate) directory: String,
-    /// Size of the filesystem; 0 if the disk has failed.
-    pub(crate) total_bytes: u64,
-    /// Bytes that are free for chunks.
-    pub(crate) free_bytes: u64,
-    /// Free bytes that chunks may not use.
-    pub(crate) reserved_bytes: u64,
-    pub(crate) used_bytes: u64,
-    pub(crate) chunks: u64,
-    /// Why the disk has failed; empty if it works.
-    pub(crate) failure: String,
+    pub(crate) disks: Vec<pb::DiskReport>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

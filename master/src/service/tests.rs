@@ -83,6 +83,12 @@ impl Chunkserver for Yes {
     async fn probe(&self, _: Request<pb::ProbeRequest>) -> Result<Response<pb::ProbeReply>, Status> {
         Ok(Response::new(pb::ProbeReply { epoch: 1 }))
     }
+    async fn control_disk(
+        &self,
+        _: Request<pb::ControlDiskRequest>,
+    ) -> Result<Response<pb::ControlDiskReply>, Status> {
+        Err(Status::unimplemented("no disks here"))
+    }
     async fn collect(&self, _: Request<pb::CollectRequest>) -> Result<Response<pb::CollectReply>, Status> {
         Err(Status::unimplemented("no data here"))
     }

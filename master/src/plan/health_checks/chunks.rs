@@ -8,10 +8,12 @@ use super::{Facts, Found, verb};
 /// Chunks that lack replicas. Each is counted once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ChunkFaults {
-    /// No replica is left.
+    /// No replica is left, or a block is corrupt in all replicas.
     pub(crate) lost: u64,
     /// An operator has to choose a replica.
     pub(crate) undecided: u64,
+    /// A live server has a replica, but its disk hangs or fails to read it now. The data may come back.
+    pub(crate) on_bad_disks: u64,
     /// No replica can be read now, for another reason or one that was not looked for.
     pub(crate) away: u64,
     /// No replica can be read, but only deleted files have the chunk.
@@ -28,7 +30,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
         let finding = Finding::new(Light::Unmeasured, Color::Grey, "The leader is counting the replicas.");
         return found.add(finding.advise("Look again in a moment:", "gfs cluster status"));
     };
-    let unreadable = faults.lost + faults.undecided + faults.away;
+    let unreadable = faults.lost + faults.undecided + faults.on_bad_disks + faults.away;
     overview.chunks_unreadable = Some(unreadable);
     overview.chunks_below_goal = Some(unreadable + faults.unreadable_in_trash + faults.below_goal);
     let alive = overview.chunkservers.iter().filter(|server| server.alive).count();

@@ -8,7 +8,6 @@ use gfs_proto::{Error, Result, pb};
 use super::fsck::read_chunk_page;
 use crate::leader::busy_error;
 use crate::raft::{Member, ReadView};
-use crate::service::messages::convert;
 use crate::service::{Service, to_millis};
 use crate::state::lookup::read;
 use crate::state::schema::command::LEVEL;
@@ -86,8 +85,7 @@ impl Service {
                 let id = ServerId::from_raw(status.id);
                 let plans = self.plan_status(cluster, view, id, status_counted, now);
                 let known = cluster.server(id);
-                let disks =
-                    known.map(|known| known.space.disks.iter().map(convert::disk_to_message).collect());
+                let disks = known.map(|known| known.space.disks.clone());
                 let release = known.map(|known| known.release.clone()).unwrap_or_default();
                 let pace = cluster.pace_if_slow(id).map(|pace| pace.average_times());
                 let (own, others) = pace.unwrap_or_default();

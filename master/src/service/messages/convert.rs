@@ -8,7 +8,7 @@ use gfs_proto::size::{GROUP_MAX, TIMED_SERVERS_MAX};
 use gfs_proto::trail::TrailId;
 use gfs_proto::{Error, Result, pb};
 
-use crate::cluster::{Disk, DiskSpace, Pace, Report, ReportPart, ReportedReplica};
+use crate::cluster::{DiskSpace, Pace, Report, ReportPart, ReportedReplica};
 use crate::leader::{ChunkPosition, FailureHint};
 use crate::service::CommittedCommand;
 use crate::state::lookup::read::RestorablePage;
@@ -174,14 +174,15 @@ pub(crate) fn parse_failure_hint(request: &pb::FindLeaseRequest, handle: ChunkHa
 
 /// Reads the space on a chunkserver's disks from a heartbeat. Limits the number of disks and the length of texts.
 pub(crate) fn parse_disk_space(request: &pb::HeartbeatRequest) -> DiskSpace {
-    let disk = |disk: &pb::DiskReport| Disk {
+    let health = |health: &pb::DiskHealth| pb::DiskHealth {
+        last_error: truncate_text(&health.last_error),
+        ..health.clone()
+    };
+    let disk = |disk: &pb::DiskReport| pb::DiskReport {
         directory: truncate_text(&disk.directory),
-        total_bytes: disk.total_bytes,
-        free_bytes: disk.free_bytes,
-        reserved_bytes: disk.reserved_bytes,
-        used_bytes: disk.used_bytes,
-        chunks: disk.chunks,
         failure: truncate_text(&disk.failure),
+        health: disk.health.as_ref().map(health),
+        ..*disk
     };
     DiskSpace {
         total_bytes: request.total_bytes,
@@ -203,18 +204,6 @@ pub(crate) fn parse_paces(request: &pb::HeartbeatRequest) -> Vec<(ServerId, Pace
 
 pub(crate) fn truncate_text(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
-}
-
-pub(crate) fn disk_to_message(disk: &Disk) -> pb::DiskReport {
-    pb::DiskReport {
-        directory: disk.directory.clone(),
-        total_bytes: disk.total_bytes,
-        free_bytes: disk.free_bytes,
-        reserved_bytes: disk.reserved_bytes,
-        used_bytes: disk.used_bytes,
-        chunks: disk.chunks,
-        failure: disk.failure.clone(),
-    }
 }
 
 #[cfg(test)]

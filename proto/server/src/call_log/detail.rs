@@ -22,6 +22,7 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | ChunkserverDeleteReplica
         | ChunkserverCopyReplica
         | ChunkserverInspectReplica
+        | ChunkserverControlDisk
         | ChunkserverProbe
         | ChunkserverCollect
         | ChunkserverAdopt

@@ -170,6 +170,7 @@ impl Method {
             | Self::ChunkserverDeleteReplica
             | Self::ChunkserverCopyReplica
             | Self::ChunkserverInspectReplica
+            | Self::ChunkserverControlDisk
             | Self::ChunkserverCalls
             | Self::ChunkserverProbe => Allowed::Masters,
             Self::RegistryRegister
