@@ -34,6 +34,25 @@ impl MemoryFile {
             gate.wait_until_open();
         }
     }
+    /// Waits if a test blocks the operation, and fails if a fault hits it.
+    fn begin(&self, operation: FileOperation) -> io::Result<()> {
+        self.wait_if_blocked(operation);
+        let mut machine = self.machine.lock();
+        let mut faults = std::mem::take(&mut machine.faults);
+        let result = faults.check(operation, |part| machine.path_contains(self.node, part));
+        machine.faults = faults;
+        result
+    }
+    fn store(&self, data: &[u8], offset: u64) -> io::Result<()> {
+        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+        self.apply_change(offset + data.len(), |node, end| {
+            let data = &data[..end.saturating_sub(offset).min(data.len())];
+            if !data.is_empty() {
+                Inode::write(&mut node.now, offset, data);
+                node.changes.push(Change::Write(offset, data.to_vec()));
+            }
+        })
+    }
     /// Applies a change. It is cut short if the process dies or the disk is full.
     fn apply_change(&self, length: usize, act: impl FnOnce(&mut Inode, usize)) -> io::Result<()> {
         let mut machine = self.machine.lock();
@@ -65,6 +84,7 @@ impl Drop for MemoryFile {
 
 impl File for MemoryFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.begin(FileOperation::Read)?;
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         {
             let mut machine = self.machine.lock();
@@ -83,17 +103,11 @@ impl File for MemoryFile {
         })
     }
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
-        self.wait_if_blocked(FileOperation::Write);
-        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        self.apply_change(offset + data.len(), |node, end| {
-            let data = &data[..end.saturating_sub(offset).min(data.len())];
-            if !data.is_empty() {
-                Inode::write(&mut node.now, offset, data);
-                node.changes.push(Change::Write(offset, data.to_vec()));
-            }
-        })
+        self.begin(FileOperation::Write)?;
+        self.store(data, offset)
     }
     fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.begin(FileOperation::SetLength)?;
         let length = usize::try_from(bytes).unwrap_or(usize::MAX);
         self.apply_change(0, |node, _| {
             node.now.resize(length, 0);
@@ -101,10 +115,14 @@ impl File for MemoryFile {
         })
     }
     fn len(&self) -> io::Result<u64> {
+        self.begin(FileOperation::Stat)?;
         self.with_node(|node| node.now.len() as u64)
     }
     fn sync_data(&self) -> io::Result<()> {
-        self.wait_if_blocked(FileOperation::Sync);
+        if let Err(error) = self.begin(FileOperation::Sync) {
+            self.with_node(|node| node.changes.clear())?;
+            return Err(error);
+        }
         let mut machine = self.machine.lock();
         machine.syncs += 1;
         if machine.syncs_fail {
@@ -134,10 +152,12 @@ impl File for MemoryFile {
         self.machine.lock().written_back.push((offset, bytes));
     }
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
-        let inside = bytes.min(self.len()?.saturating_sub(offset));
-        self.write_at(&vec![0; usize::try_from(inside).unwrap_or_default()], offset)
+        self.begin(FileOperation::PunchHole)?;
+        let inside = bytes.min(self.with_node(|node| node.now.len() as u64)?.saturating_sub(offset));
+        self.store(&vec![0; usize::try_from(inside).unwrap_or_default()], offset)
     }
     fn inode_number(&self) -> io::Result<u64> {
+        self.begin(FileOperation::Stat)?;
         Ok(self.node)
     }
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {

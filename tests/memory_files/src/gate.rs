@@ -5,15 +5,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
+use super::FileOperation;
+
 /// How long a test waits for threads to reach a gate.
 const PATIENCE: Duration = Duration::from_secs(20);
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum FileOperation {
-    Open,
-    Write,
-    Sync,
-}
 
 /// Blocks an operation on some files until this value is dropped.
 #[must_use = "dropping it unblocks all threads"]

@@ -1,6 +1,7 @@
 //! Files in memory, for tests and the simulation. They can simulate a power cut: each unsynced change is then
 //! kept, lost or torn (written in part), at random.
 
+mod fault;
 mod file;
 mod gate;
 mod inode;
@@ -15,11 +16,13 @@ use gfs_proto::random::Random;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
+use fault::Faults;
 use file::MemoryFile;
 use gate::Gate;
 use inode::Inode;
 
-pub use gate::{BlockedOperations, FileOperation};
+pub use fault::{Fault, FileOperation};
+pub use gate::BlockedOperations;
 
 /// The files of one machine. Clones share them. Names become durable when their directory is synced, and
 /// bytes when their file is synced.
@@ -56,6 +59,7 @@ struct Machine {
     refused: Option<(String, Errno)>,
     /// The next read of a file whose path contains this text fails with this error.
     unreadable: Option<(String, Errno)>,
+    faults: Faults,
     gate: Option<Arc<Gate>>,
     /// The lowest free space so far.
     free_bytes_min: u64,
@@ -86,6 +90,7 @@ impl MemoryFiles {
             space_fails: false,
             refused: None,
             unreadable: None,
+            faults: Faults::default(),
             gate: None,
             free_bytes_min: capacity_bytes,
             syncs: 0,
@@ -106,6 +111,18 @@ impl MemoryFiles {
     }
     pub fn is_dead(&self) -> bool {
         self.machine.lock().changes_until_death == Some(0)
+    }
+    /// Adds a transient fault. It outlasts the process.
+    pub fn inject(&self, fault: Fault) {
+        self.machine.lock().faults.active.push(fault);
+    }
+    /// Ends all faults of [`MemoryFiles::inject`].
+    pub fn end_faults(&self) {
+        self.machine.lock().faults.active.clear();
+    }
+    /// How many calls of each kind the faults of [`MemoryFiles::inject`] have failed so far.
+    pub fn injected_failures(&self) -> BTreeMap<FileOperation, u64> {
+        self.machine.lock().faults.failures.clone()
     }
     /// Makes all syncs fail, or work again.
     pub fn fail_syncs(&self, fail: bool) {
@@ -240,6 +257,18 @@ impl MemoryFiles {
         self.machine.lock().inodes = Some(inodes);
     }
 
+    /// Waits if a test blocks the operation, and fails if a fault hits it.
+    fn begin(&self, operation: FileOperation, path: &Path) -> io::Result<()> {
+        let path_contains = |part: &str| path.to_string_lossy().contains(part);
+        let gate = self.machine.lock().gate.clone();
+        if let Some(gate) = gate
+            && gate.blocked_path_part(operation).is_some_and(path_contains)
+        {
+            gate.wait_until_open();
+        }
+        self.machine.lock().faults.check(operation, path_contains)
+    }
+
     fn open_node(&self, node: u64, process: u64) -> Arc<dyn File> {
         if let Some(node) = self.machine.lock().nodes.get_mut(&node) {
             node.opened += 1;
@@ -312,14 +341,7 @@ impl Machine {
 
 impl Files for MemoryFiles {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
-        let gate = self.machine.lock().gate.clone();
-        if let Some(gate) = gate
-            && gate
-                .blocked_path_part(FileOperation::Open)
-                .is_some_and(|part| path.to_string_lossy().contains(part))
-        {
-            gate.wait_until_open();
-        }
+        self.begin(FileOperation::Open, path)?;
         let mut machine = self.machine.lock();
         let process = machine.process;
         machine.check_alive(process)?;
@@ -343,6 +365,7 @@ impl Files for MemoryFiles {
         Ok(self.open_node(node, process))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.begin(FileOperation::Rename, to)?;
         let mut machine = self.machine.lock();
         let process = machine.process;
         machine.count_change(process)?;
@@ -352,6 +375,7 @@ impl Files for MemoryFiles {
         Ok(())
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
+        self.begin(FileOperation::Remove, path)?;
         let mut machine = self.machine.lock();
         let process = machine.process;
         machine.count_change(process)?;
@@ -362,16 +386,19 @@ impl Files for MemoryFiles {
         Ok(())
     }
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
+        self.begin(FileOperation::List, directory)?;
         let machine = self.machine.lock();
         machine.check_alive(machine.process)?;
         let names = machine.names.keys().filter(|path| path.parent() == Some(directory));
         Ok(names.filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned())).collect())
     }
     fn create_directory(&self, directory: &Path) -> io::Result<()> {
+        self.begin(FileOperation::CreateDirectory, directory)?;
         self.machine.lock().directories.insert(directory.to_owned());
         Ok(())
     }
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
+        self.begin(FileOperation::SyncDirectory, directory)?;
         let mut machine = self.machine.lock();
         let process = machine.process;
         if !machine.count_change(process)? {
@@ -391,6 +418,7 @@ impl Files for MemoryFiles {
         Ok(())
     }
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
+        self.begin(FileOperation::Lock, path)?;
         let mut machine = self.machine.lock();
         if !machine.locks.insert(path.to_owned()) {
             return Ok(None);
@@ -398,7 +426,8 @@ impl Files for MemoryFiles {
         let process = machine.process;
         Ok(Some(Box::new(MemoryLock { machine: self.machine.clone(), path: path.to_owned(), process })))
     }
-    fn space(&self, _directory: &Path) -> io::Result<Space> {
+    fn space(&self, directory: &Path) -> io::Result<Space> {
+        self.begin(FileOperation::Space, directory)?;
         let machine = self.machine.lock();
         if machine.space_fails {
             return Err(io::Error::other("injected"));
@@ -410,7 +439,8 @@ impl Files for MemoryFiles {
             free_inodes: machine.free_inodes(),
         })
     }
-    fn has_own_disk(&self, _directory: &Path) -> io::Result<bool> {
+    fn has_own_disk(&self, directory: &Path) -> io::Result<bool> {
+        self.begin(FileOperation::Space, directory)?;
         Ok(false)
     }
     fn boot_id(&self) -> io::Result<String> {
