@@ -168,6 +168,7 @@ fn audited(method: Method) -> Audited {
         | ChunkserverDeleteReplica
         | ChunkserverCopyReplica
         | ChunkserverInspectReplica
+        | ChunkserverControlDisk
         | ChunkserverProbe
         | ChunkserverCollect
         | ChunkserverAdopt => Audited::Never,
