@@ -49,7 +49,7 @@ mod fake;
 mod tests;
 
 pub use admin::chunkservers::{AffectedFile, Drain, ListedServer, StopCheck};
-pub use admin::cluster_status::{ClusterDetails, Disk, MisplacedChunk, Slowness, Uneven, VolumeDetails};
+pub use admin::cluster_status::{ClusterDetails, MisplacedChunk, Slowness, Uneven, VolumeDetails};
 pub use admin::compare_replicas::{Comparison, ReplicaBytes, ReplicaSums};
 pub use admin::masters_and_backup::Backup;
 pub use admin::orphans::Orphan;
@@ -58,6 +58,7 @@ pub use file::directory_usage::Usage;
 pub use file::read::Reader;
 pub use file::unpadded_append::Appending;
 pub use file::write::Writer;
+pub use gfs_types::disk::{Disk, DiskHealth, DiskState, ScrubStatus, ServerDisks};
 pub use legacy::{Claim, File, Held};
 pub use namespace::extended_attributes::Replace;
 pub use namespace::files_service::Names;

@@ -110,6 +110,26 @@ impl Core {
         self.change_setting(move |master| async move { master.servers().drain(request).await }).await
     }
 
+    /// Returns the directories of the disks that have taken the order. Repeating it does no harm.
+    #[gfs_transport::boxed]
+    pub(crate) async fn order_disks(
+        &self,
+        server: ServerId,
+        directory: &str,
+        action: pb::DiskAction,
+    ) -> Result<Vec<String>> {
+        let request = pb::OrderDisksRequest {
+            server: server.raw(),
+            directory: directory.to_owned(),
+            action: action.into(),
+        };
+        let ask = |master: Master| {
+            let request = request.clone();
+            async move { master.servers().order_disks(request).await }
+        };
+        Ok(self.ask_upgraded_leader(ask).await?.directories)
+    }
+
     pub(crate) async fn maintain_server(&self, server: ServerId, duration: Duration) -> Result<()> {
         let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let request = pb::MaintainRequest { server: server.raw(), duration_ms };

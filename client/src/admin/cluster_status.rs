@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gfs_transport::leader::Master;
+use gfs_types::disk::Disk;
 use gfs_types::id::{ChunkHandle, EntryId, MasterId, ServerId};
 use gfs_types::pb::{self, ClusterStatusReply, LeaderReply, ServerStatus};
 use gfs_types::volume::Volume;
@@ -127,27 +128,6 @@ pub struct Slowness {
     pub others: Duration,
 }
 
-/// One data directory of a chunkserver.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
-pub struct Disk {
-    /// The path of the directory on the server.
-    pub directory: String,
-    /// Size of the filesystem: the sum of the free, reserved and used bytes. 0 if the disk has failed.
-    pub total_bytes: u64,
-    /// Bytes that are free for chunks.
-    pub free_bytes: u64,
-    /// Free bytes that chunks never use: some are reserved by the filesystem for the administrator, others by
-    /// the chunkserver.
-    pub reserved_bytes: u64,
-    /// Bytes in use, by chunks or by anything else.
-    pub used_bytes: u64,
-    /// Number of chunks.
-    pub chunks: u64,
-    /// Why the disk has failed, if it has.
-    pub failure: Option<String>,
-}
-
 /// A chunk whose replicas are in fewer racks than they could be.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -222,7 +202,7 @@ impl ClusterDetails {
             Some((MasterId::from_raw(master.id), Duration::from_millis(master.silent_ms?)))
         };
         let disks = |server: pb::ServerDetails| {
-            (ServerId::from_raw(server.id), server.disks.into_iter().map(Disk::new).collect())
+            (ServerId::from_raw(server.id), server.disks.into_iter().map(Disk::from).collect())
         };
         let master_releases = reply.masters.iter().filter(|master| !master.release.is_empty());
         let master_releases =
@@ -274,20 +254,6 @@ impl From<ClusterStatusReply> for ClusterDetails {
     /// The state without the details, as an older master reports it.
     fn from(status: ClusterStatusReply) -> Self {
         Self { status, ..Self::default() }
-    }
-}
-
-impl Disk {
-    fn new(disk: pb::DiskReport) -> Self {
-        Self {
-            directory: disk.directory,
-            total_bytes: disk.total_bytes,
-            free_bytes: disk.free_bytes,
-            reserved_bytes: disk.reserved_bytes,
-            used_bytes: disk.used_bytes,
-            chunks: disk.chunks,
-            failure: Some(disk.failure).filter(|failure| !failure.is_empty()),
-        }
     }
 }
 

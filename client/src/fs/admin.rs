@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gfs_transport::outcome::mark_in_doubt;
 use gfs_types::Error as Cause;
+use gfs_types::disk::ServerDisks;
 use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, MasterId, ServerId};
 use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_types::pb::{
@@ -156,6 +157,8 @@ impl Admin {
         disk_free() -> Vec<ServerStatus>, fails "`Unavailable`.";
         /// All chunkservers, with their drains and maintenance. While a volume is silent, the progress of drains is unknown.
         list_servers() -> Vec<ListedServer>, fails "`Unsupported`.";
+        /// The disks of all chunkservers, with their errors, latency and scrubbers, as of the last heartbeats.
+        list_disks() -> Vec<ServerDisks>, fails "`Unavailable` if the root group is silent.";
         /// Which files would lose needed replicas if these chunkservers were stopped. With `Some(n)`, `n` remaining
         /// replicas of a chunk are enough. With `None`, each file needs its full replication.
         check_stop(servers: &[ServerId], enough: Option<u32>) -> StopCheck,
@@ -207,6 +210,18 @@ impl Admin {
         /// without the client; [`Admin::list_servers`] shows the progress. With `cancel` the drain ends.
         drain_server(server: ServerId, cancel: bool) -> (),
             fails "`NotFound`; `InvalidInput` if too few chunkservers are left; `Unsupported`.";
+        /// Moves the replicas of one disk to the server's other disks, or else to other servers. The disk gets no new
+        /// ones, also after a restart. [`Admin::list_disks`] shows the progress.
+        drain_disk(server: ServerId, directory: &str) -> (),
+            fails "`NotFound`; `InvalidInput` if the server is silent, the disk does not work, or nothing can take its \
+                   replicas; `Unsupported`, also if the chunkserver is too old.";
+        /// Lets a disk get new replicas again: ends its drain, and forgets that it was failing.
+        undrain_disk(server: ServerId, directory: &str) -> (),
+            fails "`NotFound`; `InvalidInput` if the server is silent or the disk does not work; `Unsupported`.";
+        /// Begins to verify every byte of one disk, or of all working disks of a server, at full speed. Returns their
+        /// directories. [`Admin::list_disks`] shows the progress.
+        scrub_disks(server: ServerId, directory: Option<&str>) -> Vec<String>,
+            fails "`NotFound`; `InvalidInput` if the server is silent or the disk does not work; `Unsupported`.";
         /// Allows a chunkserver to be silent for this long from now on, without its replicas being replaced. Zero ends
         /// the maintenance.
         maintain_server(server: ServerId, duration: Duration) -> (),

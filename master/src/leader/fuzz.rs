@@ -174,6 +174,13 @@ impl Orders for Anybody {
             self.answer(request.handle, usual).await
         })
     }
+    fn control_disk(
+        &self,
+        _: ServerAddress,
+        _: pb::ControlDiskRequest,
+    ) -> BoxFuture<'_, Result<pb::ControlDiskReply>> {
+        Box::pin(std::future::ready(Ok(pb::ControlDiskReply::default())))
+    }
     fn calls(&self, _: ServerAddress, _: pb::CallsRequest) -> BoxFuture<'_, Result<Option<pb::CallsReply>>> {
         Box::pin(std::future::ready(Ok(None)))
     }

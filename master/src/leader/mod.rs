@@ -34,7 +34,7 @@ pub(crate) use leases::client_leases::{ClientLease, FailureHint};
 pub(crate) use leases::copy_on_write::ChunkPosition;
 pub(crate) use leases::writers::LeaseBlock;
 pub(crate) use parts::LeaderParts;
-pub(crate) use shared::errors::{busy_error, explain_if_frozen};
+pub(crate) use shared::errors::{busy_error, explain_if_frozen, old_chunkserver_error};
 pub(crate) use shared::interfaces::{ClientRequest, SoftState};
 pub(crate) use task_health::FAILING_AFTER;
 

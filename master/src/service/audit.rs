@@ -64,6 +64,7 @@ fn audited(method: Method) -> Audited {
         | ServersMaintain
         | ServersSetLostAfter
         | ServersSetRepairRate
+        | ServersOrderDisks
         | AccessPrepare
         | AccessChange
         | AccessPutUser

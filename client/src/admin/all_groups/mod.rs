@@ -7,6 +7,7 @@
 
 mod changes;
 mod chunks;
+mod disks;
 mod event_queues;
 mod processes;
 mod reports;

@@ -45,6 +45,18 @@ impl Chunkservers {
         self.orders.calls(self.soft.address_of(server), request)
     }
 
+    pub(crate) fn control_disk(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        directory: String,
+        action: pb::DiskAction,
+    ) -> Reply<'_, pb::ControlDiskReply> {
+        let head = self.order_head(reign, server);
+        let request = pb::ControlDiskRequest { head, directory, action: action.into() };
+        self.orders.control_disk(self.soft.address_of(server), request)
+    }
+
     pub(crate) fn store_version(
         &self,
         reign: &Reign,

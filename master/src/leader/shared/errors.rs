@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use gfs_proto::Error;
+use gfs_proto::id::ServerId;
 
 use crate::state::lookup::read;
 use crate::state::{Rejected, View};
@@ -24,4 +25,11 @@ pub(crate) fn explain_if_frozen(view: &dyn View, rejected: Rejected) -> Error {
 /// Builds the error "`reason`, so `subject` is busy: try again later". `Display` adds the words after `subject`.
 pub(crate) fn busy_error(subject: impl Display, reason: &str) -> Error {
     Error::Busy { what: format!("{reason}, so {subject}") }
+}
+
+/// The refusal of an order about disks for a chunkserver whose release does not know it.
+pub(crate) fn old_chunkserver_error(server: ServerId) -> Error {
+    Error::NotUpgraded {
+        what: format!("{server} is too old to drain or scrub a disk on request: upgrade it"),
+    }
 }

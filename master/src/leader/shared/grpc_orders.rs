@@ -14,6 +14,7 @@ use gfs_proto::trail::{Callee, TrailedChannel};
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 
+use super::errors::old_chunkserver_error;
 use super::interfaces::{Orders, Reply, ServerAddress};
 
 /// Timeout of orders for which a chunkserver syncs at most one file.
@@ -23,6 +24,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the leader waits for spans: a client waits [`REQUEST_TIMEOUT`](gfs_proto::leader::REQUEST_TIMEOUT) for
 /// those of all.
 const NOTES_TIMEOUT: Duration = Duration::from_millis(1200);
+/// How long the leader waits for a server to take an operator's order about a disk. The client waits only a little longer.
+const DISK_ORDER_TIMEOUT: Duration = Duration::from_millis(1200);
 
 type Client = ChunkserverClient<TrailedChannel>;
 
@@ -113,6 +116,20 @@ impl Orders for GrpcOrders {
     ) -> Reply<'_, pb::InspectReplicaReply> {
         let send = async move |mut client: Client| client.inspect_replica(request).await;
         Box::pin(self.call_with_timeout(to, PROBE_TIMEOUT, send))
+    }
+    fn control_disk(
+        &self,
+        to: ServerAddress,
+        request: pb::ControlDiskRequest,
+    ) -> Reply<'_, pb::ControlDiskReply> {
+        let server = to.server;
+        let send = async move |mut client: Client| match client.control_disk(request).await {
+            Err(status) if status.code() == tonic::Code::Unimplemented => {
+                Err(old_chunkserver_error(server).into())
+            }
+            answer => answer,
+        };
+        Box::pin(self.call_with_timeout(to, DISK_ORDER_TIMEOUT, send))
     }
     fn calls(&self, to: ServerAddress, request: pb::CallsRequest) -> Reply<'_, Option<pb::CallsReply>> {
         let send = async move |mut client: Client| match client.calls(request).await {

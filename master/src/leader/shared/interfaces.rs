@@ -114,6 +114,12 @@ pub(crate) trait Orders: Send + Sync {
         request: pb::InspectReplicaRequest,
     ) -> Reply<'_, pb::InspectReplicaReply>;
     fn probe(&self, to: ServerAddress, request: pb::ProbeRequest) -> Reply<'_, ()>;
+    /// Passes on an operator's order. Fails with [`Error::NotUpgraded`] if the server's release does not know it.
+    fn control_disk(
+        &self,
+        to: ServerAddress,
+        request: pb::ControlDiskRequest,
+    ) -> Reply<'_, pb::ControlDiskReply>;
     /// The server's spans. `None` if its release keeps none.
     fn calls(&self, to: ServerAddress, request: pb::CallsRequest) -> Reply<'_, Option<pb::CallsReply>>;
 }

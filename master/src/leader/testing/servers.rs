@@ -299,6 +299,13 @@ impl Orders for Servers {
             })
         })
     }
+    fn control_disk(
+        &self,
+        _: ServerAddress,
+        _: pb::ControlDiskRequest,
+    ) -> BoxFuture<'_, Result<pb::ControlDiskReply>> {
+        Box::pin(std::future::ready(Ok(pb::ControlDiskReply::default())))
+    }
     fn calls(&self, _: ServerAddress, _: pb::CallsRequest) -> BoxFuture<'_, Result<Option<pb::CallsReply>>> {
         Box::pin(std::future::ready(Ok(None)))
     }

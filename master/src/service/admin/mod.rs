@@ -5,6 +5,7 @@
 pub(crate) mod access;
 pub(crate) mod checks;
 pub(crate) mod diagnosis;
+pub(crate) mod disks;
 pub(crate) mod explain;
 pub(crate) mod fsck;
 pub(crate) mod fsck_scan;

@@ -150,6 +150,11 @@ impl pb::servers_server::Servers for Service {
     async fn survey(&self, request: Request<pb::SurveyRequest>) -> Answer<pb::SurveyReply> {
         Ok(Response::new(self.survey_chunks(request.into_inner()).await?))
     }
+
+    async fn order_disks(&self, request: Request<pb::OrderDisksRequest>) -> Answer<pb::OrderDisksReply> {
+        let directories = self.pass_on_disk_order(request.into_inner()).await?;
+        Ok(Response::new(pb::OrderDisksReply { directories }))
+    }
 }
 
 /// What operators have planned for a chunkserver: a drain, with its progress, or maintenance.
@@ -264,7 +269,7 @@ impl Service {
     }
 
     /// Refuses to drain a server if the other servers have no room for its replicas.
-    async fn check_room_for_drain(&self, server: ServerId) -> Result<()> {
+    pub(super) async fn check_room_for_drain(&self, server: ServerId) -> Result<()> {
         let (others, size, mut free_space) = self.soft.with(|cluster, view, now| {
             let Some(known) = cluster.server(server).filter(|known| known.is_alive(now)) else {
                 return Err(Error::bad_argument(format!(

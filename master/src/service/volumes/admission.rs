@@ -32,6 +32,7 @@ fn concerns_all_groups(method: Method) -> bool {
             | ServersDrain
             | ServersCheckStop
             | ServersSurvey
+            | ServersOrderDisks
             | MastersBackup
             | ChecksStatus
             | ChecksCompareAll

@@ -105,6 +105,7 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | ServersSetLostAfter
         | ServersSetRepairRate
         | ServersCheckStop
+        | ServersOrderDisks
         | ServersSurvey => Detail::Messages,
         AccessIdentify
         | AccessPrepare

@@ -126,6 +126,7 @@ impl Method {
             | Self::ServersSetRepairRate
             | Self::ServersCheckStop
             | Self::ServersSurvey
+            | Self::ServersOrderDisks
             | Self::LocksEndHolder
             | Self::InsightFullQuotas
             | Self::PeerStateHash
