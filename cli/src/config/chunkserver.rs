@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Result;
 use gfs_chunkserver::ChunkserverConfig;
@@ -15,7 +16,7 @@ use crate::config::toml_file::{ProgramKind, SettingValue, SettingsFile};
 use crate::exit::usage_error;
 use crate::values::data_directories::Directories;
 use crate::values::local_path;
-use crate::values::units::{parse_bytes, parse_call_log_size, parse_switch};
+use crate::values::units::{parse_bytes, parse_call_log_size, parse_scrub_period, parse_switch};
 
 pub(super) struct ChunkserverFile {
     data: Vec<PathBuf>,
@@ -26,6 +27,7 @@ pub(super) struct ChunkserverFile {
     rack: Option<String>,
     buffer: Option<u64>,
     add_disks: bool,
+    scrub_period: Option<Duration>,
     call_log: Option<u64>,
 }
 
@@ -41,6 +43,7 @@ impl ChunkserverFile {
             buffer: file.take_one("buffer", parse_bytes)?,
             call_log: file.take_one("call-log", parse_call_log_size)?,
             add_disks: file.take_one("add-disks", parse_switch)?.unwrap_or_default(),
+            scrub_period: file.take_one("scrub-period", parse_scrub_period)?,
         };
         file.refuse_unused()?;
         Ok(parsed)
@@ -91,6 +94,7 @@ pub(crate) fn chunkserver_settings(
     config.advertise = advertise;
     config.call_log_bytes = flags.call_log.or(file.call_log).filter(|bytes| *bytes > 0);
     config.add_disks = flags.add_disks || file.add_disks;
+    config.scrub_period = flags.scrub_period.or(file.scrub_period).unwrap_or(config.scrub_period);
     if let Some(rack) = flags.rack.or(file.rack) {
         rack.trim().clone_into(&mut config.rack);
     }

@@ -76,7 +76,7 @@ fn flags_before_a_server_command_have_effect() {
 fn each_flag_of_a_program_can_be_set_in_its_file() {
     let value = |key: &str| match key {
         "masters" | "join" | "listen" | "advertise" => "'a:1'",
-        "timeout" | "trash" | "abandoned" => "'7d'",
+        "timeout" | "trash" | "scrub-period" | "abandoned" => "'7d'",
         "chunk-size" | "buffer" | "call-log" | "memory" => "'64MiB'",
         "json" | "closed" | "bootstrap" | "shadow" | "add-disks" | "audit-reads" | "disks-encrypted" => {
             "true"
@@ -133,6 +133,8 @@ fn error_in_a_file_names_the_line_and_what_to_write() {
         ("rack = ['a', 'b']", ["line 1: rack: ", "only one"]),
         ("[[rack]]\nname = 1", ["line 1: rack: ", "write a text"]),
         ("[gfs]", ["line 1: there is no section gfs", "client, master"]),
+        ("scrub-period = '0s'", ["line 1: scrub-period: ", "at least 1s"]),
+        ("scrub-period = '1m'", ["line 1: scrub-period: ", "minutes or months"]),
         ("add-disks = 'perhaps'", ["line 1: add-disks: ", "true or false"]),
         ("add-disks = true\nadd_disks = true", ["line 2", "set twice"]),
         ("\ntrash = '3d'", ["line 2: trash is a setting of `gfs master`", "[master]"]),

@@ -107,6 +107,12 @@ pub(crate) fn parse_unambiguous_duration(text: &str) -> Result<Duration, String>
     parse_duration(text)
 }
 
+pub(crate) fn parse_scrub_period(text: &str) -> Result<Duration, String> {
+    Some(parse_unambiguous_duration(text)?)
+        .filter(|period| *period >= Duration::from_secs(1))
+        .ok_or_else(|| "scrubbing can't be turned off: write at least 1s; the usual period is 30d".to_owned())
+}
+
 pub(crate) fn parse_number<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     let number: u64 =
         text.trim().parse().map_err(|_| format!("{text:?} is not a whole number: write one such as 3"))?;

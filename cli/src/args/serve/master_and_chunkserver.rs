@@ -1,13 +1,14 @@
 //! The arguments of `gfs master`, `gfs chunkserver` and `gfs detach-disk`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 
 use crate::args::cluster::masters::{NEW_CLUSTER_FLAGS, NewCluster};
 use crate::args::{LogFormat, MasterCommand, parse_log_format};
 use crate::values::data_directories::{Directories, directories_parser};
-use crate::values::units::{parse_bytes, parse_call_log_size};
+use crate::values::units::{parse_bytes, parse_call_log_size, parse_scrub_period};
 
 const MASTER_HELP: &str = "\
 A secured group of three and a shadow:
@@ -121,6 +122,9 @@ pub(crate) struct Chunkserver {
     /// Accept empty --data directories beside those with data: they are new disks of this server
     #[arg(long)]
     pub(crate) add_disks: bool,
+    /// Verify every byte of each disk within this time [default: 30d]
+    #[arg(long, value_name = "TIME", value_parser = parse_scrub_period)]
+    pub(crate) scrub_period: Option<Duration>,
     /// Log every call to files of this total size in calls/ of the first directory, such as 1GiB; they have all names [default: 0, no log]
     #[arg(long, value_name = "SIZE", value_parser = parse_call_log_size)]
     pub(crate) call_log: Option<u64>,

@@ -1,11 +1,12 @@
 //! The arguments of `gfs single` and `gfs health`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Arg, Args};
 
 use super::gateway::Gateway;
-use crate::values::units::parse_number;
+use crate::values::units::{parse_number, parse_scrub_period};
 
 const SINGLE_HELP: &str = "\
 The cluster is secured, keeps one replica of each file, and can grow later: see docs/run/single.md. The command also takes the \
@@ -36,6 +37,9 @@ pub(crate) struct Single {
     /// Port of the chunkserver
     #[arg(long, value_name = "PORT", default_value = "7100", value_parser = parse_number::<u16>)]
     pub(crate) chunkserver_port: u16,
+    /// Verify every stored byte within this time [default: 30d] [env: GFS_SCRUB_PERIOD]
+    #[arg(long, value_name = "TIME", value_parser = parse_scrub_period)]
+    pub(crate) scrub_period: Option<Duration>,
     #[command(flatten)]
     pub(crate) gateway: Gateway,
     #[command(flatten)]
@@ -63,7 +67,7 @@ pub(crate) struct MinioServer {
 /// Keeps the help short: it points to that of `gfs gateway` instead.
 fn hide_flag_of_gateway(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
-        "data" | "advertise" | "master_port" | "chunkserver_port" | "log" => flag,
+        "data" | "advertise" | "master_port" | "chunkserver_port" | "scrub_period" | "log" => flag,
         "s3" => flag
             .help("Address for S3: HOST:PORT, or :PORT for every address of this machine [default: :9000]"),
         "config" => {

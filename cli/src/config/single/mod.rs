@@ -8,6 +8,7 @@ mod variables;
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Result;
 
@@ -26,6 +27,8 @@ pub(crate) struct SingleSettings {
     pub(crate) data: PathBuf,
     pub(crate) master: ServerAddress,
     pub(crate) chunkserver: ServerAddress,
+    /// `None` leaves it to the settings file.
+    pub(crate) scrub_period: Option<Duration>,
     pub(crate) gateway: args::Gateway,
     pub(crate) key: WantedKey,
     pub(crate) buckets: Vec<WantedBucket>,
@@ -46,7 +49,8 @@ pub(crate) struct IgnoredSetting {
 }
 
 pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> Result<SingleSettings> {
-    let args::Single { data, advertise, master_port, chunkserver_port, mut gateway, minio } = flags;
+    let args::Single { data, advertise, master_port, chunkserver_port, scrub_period, mut gateway, minio } =
+        flags;
     if !gateway.masters.is_empty() || gateway.token_file.is_some() {
         return Err(usage_error(
             "`gfs single` runs its own cluster: leave out --masters and --token-file, or run `gfs gateway`",
@@ -67,13 +71,14 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
     }
     gateway.log = gateway.log.or(minio.json.then_some(LogFormat::Json));
     let (key, buckets) = (variables.take_key()?, variables.take_buckets()?);
+    let scrub_period = scrub_period.or(variables.take_scrub_period()?);
     let mut ignored = variables.into_ignored();
     if minio.console_address.is_some() {
         ignored.push(IgnoredSetting { name: "--console-address".to_owned(), advice: variables::NO_CONSOLE });
     }
     let host = advertise.as_deref().map_or("127.0.0.1", str::trim);
     let (master, chunkserver) = (server_address(host, master_port)?, server_address(host, chunkserver_port)?);
-    Ok(SingleSettings { data, master, chunkserver, gateway, key, buckets, ignored })
+    Ok(SingleSettings { data, master, chunkserver, scrub_period, gateway, key, buckets, ignored })
 }
 
 fn choose_data_directory(mut given: Vec<PathBuf>, variables: &mut Variables) -> Result<PathBuf> {

@@ -133,3 +133,16 @@ fn servers_stay_on_loopback_unless_a_host_is_advertised() {
         assert!(refusal(&format!("single {wrong}"), &[]).contains(flag), "{wrong}");
     }
 }
+
+#[test]
+fn scrub_period_comes_from_the_flag_or_the_variable() {
+    let days = |line, variables: &[(&str, &str)]| {
+        settings(line, variables).unwrap().scrub_period.map(|period| period.as_secs() / 86_400)
+    };
+    let variable = [("GFS_SCRUB_PERIOD", "7d")];
+    assert_eq!([days("single", &[]), days("single", &variable)], [None, Some(7)]);
+    assert_eq!(days("single --scrub-period 2w", &variable), Some(14));
+    assert!(
+        refusal("single", &[("GFS_SCRUB_PERIOD", "30")]).starts_with("GFS_SCRUB_PERIOD: \"30\" has no unit")
+    );
+}

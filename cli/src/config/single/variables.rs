@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use gfs_gateway::keys::is_valid_key_id;
@@ -12,11 +13,13 @@ use gfs_proto::access::decode_saved_text;
 
 use super::IgnoredSetting;
 use crate::exit::usage_error;
+use crate::values::units::parse_scrub_period;
 
 /// The first one that is set counts. Each also has a form with `_FILE`.
 const KEY_NAMES: [&str; 3] = ["GFS_S3_KEY", "MINIO_ROOT_USER", "MINIO_ACCESS_KEY"];
 const SECRET_NAMES: [&str; 3] = ["GFS_S3_SECRET", "MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY"];
 const BUCKETS_NAMES: [&str; 2] = ["GFS_S3_BUCKETS", "MINIO_DEFAULT_BUCKETS"];
+const SCRUB_PERIOD_NAME: &str = "GFS_SCRUB_PERIOD";
 /// The minimum is MinIO's. A longer text than the maximum comes from a wrong file.
 const SECRET_BYTES: std::ops::RangeInclusive<usize> = 8..=256;
 /// This much of a file is read: enough for the longest secret in UTF-16.
@@ -81,7 +84,7 @@ pub(crate) struct Variables {
 }
 
 pub(crate) fn is_variable_of_single(name: &str) -> bool {
-    name.starts_with("GFS_S3_") || name.starts_with("MINIO_")
+    name.starts_with("GFS_S3_") || name.starts_with("MINIO_") || name == SCRUB_PERIOD_NAME
 }
 
 impl Variables {
@@ -101,6 +104,11 @@ impl Variables {
 
     pub(super) fn take_s3_address(&mut self) -> Option<String> {
         self.take("MINIO_ADDRESS").or_else(|| Some(format!(":{}", self.take("MINIO_API_PORT_NUMBER")?)))
+    }
+
+    pub(super) fn take_scrub_period(&mut self) -> Result<Option<Duration>> {
+        let period = self.take(SCRUB_PERIOD_NAME).map(|text| parse_scrub_period(&text)).transpose();
+        period.map_err(|why| usage_error(format!("{SCRUB_PERIOD_NAME}: {why}")))
     }
 
     fn take_first(&mut self, names: impl IntoIterator<Item = String>) -> Option<Setting> {

@@ -16,6 +16,7 @@ use super::directory::DataDirectory;
 use crate::args::LogFormat;
 use crate::config::single::{ServerAddress, is_variable_of_single};
 use crate::process::exit_with_parent;
+use crate::values::units::show_duration;
 
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 /// A server that dies this often, each time soon after its start, has a fault that no restart mends.
@@ -41,6 +42,7 @@ pub(super) struct ServerPlan<'a> {
     pub(super) directory: &'a DataDirectory,
     pub(super) master: &'a ServerAddress,
     pub(super) chunkserver: &'a ServerAddress,
+    pub(super) scrub_period: Option<Duration>,
     pub(super) log: Option<LogFormat>,
     pub(super) settings_file: Option<PathBuf>,
 }
@@ -63,6 +65,9 @@ impl ServerPlan<'_> {
                 command.arg("--data").arg(self.directory.chunks());
                 command.arg("--invited").arg(self.directory.invitation());
                 command.args(["--masters", &self.master.advertise]);
+                if let Some(period) = self.scrub_period {
+                    command.args(["--scrub-period", &show_duration(period)]);
+                }
                 self.chunkserver
             }
         };

@@ -35,7 +35,7 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<()> {
     // First of all: process 1 gets no signal for which it has no handler.
     let mut signal = StopSignal::listen()?;
-    let SingleSettings { data, master, chunkserver, gateway, key, buckets, ignored } =
+    let SingleSettings { data, master, chunkserver, scrub_period, gateway, key, buckets, ignored } =
         single_settings(flags, Variables::new(std::env::vars_os()))?;
     let directory = DataDirectory::open(data)?;
     let (log, settings_file) = (gateway.log, settings_file(top, &gateway));
@@ -55,8 +55,14 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
     wait_for_free_port("--master-port", &master).await?;
     wait_for_free_port("--chunkserver-port", &chunkserver).await?;
 
-    let plan =
-        ServerPlan { directory: &directory, master: &master, chunkserver: &chunkserver, log, settings_file };
+    let plan = ServerPlan {
+        directory: &directory,
+        master: &master,
+        chunkserver: &chunkserver,
+        scrub_period,
+        log,
+        settings_file,
+    };
     let mut children = Children::new(plan)?;
     let setup = Setup { directory: &directory, master: &master, chunkserver: &chunkserver };
     let root = gateway.root().to_owned();
