@@ -35,7 +35,8 @@ pub(super) const GROUPS: [Group; 6] = [
     Group {
         heading: "Servers",
         commands: &[
-            "dev", "single", "master", "chunkserver", "gateway", "health", "server", "ok-to-stop", "detach-disk",
+            "dev", "single", "master", "chunkserver", "gateway", "health", "server", "ok-to-stop", "disk", "scrub",
+            "detach-disk",
         ],
     },
     Group { heading: "Other", commands: &["completions", HELP] },

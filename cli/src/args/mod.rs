@@ -40,6 +40,7 @@ pub(crate) use backup::{Backup, BackupKey, Restore};
 pub(crate) use cluster::chunkservers::{
     ClusterForget, Df, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke,
 };
+pub(crate) use cluster::disks::{Disk, DiskDrain, DiskList, DiskUndrain, NamedDisk, Scrub};
 pub(crate) use cluster::fsck::{Chunks, Fsck};
 pub(crate) use cluster::masters::{
     MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove, MasterTransferLeader,
@@ -246,6 +247,11 @@ pub(crate) enum Command {
     /// List, drain (decommission) and remove chunkservers
     #[command(subcommand)]
     Server(Server),
+    /// Show the health of every disk, and drain single disks
+    #[command(subcommand)]
+    Disk(Disk),
+    /// Verify the checksums of all data on disks now, or show how far that is
+    Scrub(Scrub),
     /// Ask whether chunkservers can be stopped without harm to any file
     OkToStop(OkToStop),
     /// Show the state of the cluster

@@ -26,7 +26,7 @@ use anyhow::Result;
 use self::access::{login, s3_keys, securing, user_and_invite};
 use self::attributes::{chmod, chown, set, touch, truncate};
 use self::backup::{backup_and_restore, key_files};
-use self::cluster::{chunks, chunkservers, compare, df, fsck, masters, settings, status};
+use self::cluster::{chunks, chunkservers, compare, df, disks, fsck, masters, settings, status};
 use self::diagnose::{bundle, calls, explain, log};
 use self::listing::{du, find, ls, stat};
 use self::locks::{command_guard, list_and_end, lock};
@@ -106,6 +106,8 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::BackupKey(args) => key_files::run(&top, &args).await,
         Command::Restore(args) => backup_and_restore::restore(&top, &args).await,
         Command::Server(args) => chunkservers::run(&top, args).await,
+        Command::Disk(args) => disks::run(&top, args).await,
+        Command::Scrub(args) => run_connected(&top, &args.settings, disks::scrub::run, &args).await,
         Command::OkToStop(args) => run_connected(&top, &args.settings, chunkservers::ok_to_stop, &args).await,
         Command::Cluster(args::Cluster::Status(args)) => {
             run_connected(&top, &args.settings, status::print_status, &args).await

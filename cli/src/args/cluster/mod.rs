@@ -3,6 +3,7 @@
 //! May use: `common_flags`.
 
 pub(crate) mod chunkservers;
+pub(crate) mod disks;
 pub(crate) mod fsck;
 pub(crate) mod masters;
 pub(crate) mod status_and_set;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use gfs_client::fs::{Error, Gfs};
-use gfs_client::{AffectedFile, Drain, ListedServer, StopCheck};
+use gfs_client::{AffectedFile, Disk, Drain, ListedServer, StopCheck};
 use gfs_proto::id::ServerId;
 use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
 use serde_json::{Value, json};
@@ -14,6 +14,7 @@ use crate::args::{
 };
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::df;
+use crate::cmd::cluster::disks::show;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
 use crate::output::print_line;
@@ -50,6 +51,7 @@ fn explain_unknown_server(error: Error) -> anyhow::Error {
 
 async fn list(session: &Session, _: &ServerList) -> Result<()> {
     let servers = session.fs.admin().list_servers().await?;
+    let all_disks = session.fs.admin().list_disks().await?;
     let widths = ColumnWidths::fitting(
         servers.iter().map(|server| (server.status.id, server.status.address.as_str())),
     );
@@ -61,12 +63,14 @@ async fn list(session: &Session, _: &ServerList) -> Result<()> {
         ))?;
     }
     for server in &servers {
-        session.print(&as_json(server), || as_text(server, widths))?;
+        let disks = all_disks.iter().find(|listed| listed.server.raw() == server.status.id);
+        let disks = disks.map_or(&[][..], |listed| &listed.disks);
+        session.print(&as_json(server, disks), || as_text(server, disks, widths))?;
     }
     Ok(())
 }
 
-fn as_json(server: &ListedServer) -> Value {
+fn as_json(server: &ListedServer, disks: &[Disk]) -> Value {
     let ListedServer { status, release, drain, maintenance, lost_after, .. } = server;
     json!({
         "server": status.id, "address": status.address, "rack": status.rack, "alive": status.alive,
@@ -78,10 +82,11 @@ fn as_json(server: &ListedServer) -> Value {
         "drain_waits_for": server.drain_waits_for,
         "lost_after_ms": u64::try_from(lost_after.as_millis()).ok(),
         "maintenance_ms": maintenance.and_then(|left| u64::try_from(left.as_millis()).ok()),
+        "disks": disks.iter().map(show::as_json).collect::<Vec<_>>(),
     })
 }
 
-fn as_text(server: &ListedServer, widths: ColumnWidths) -> String {
+fn as_text(server: &ListedServer, disks: &[Disk], widths: ColumnWidths) -> String {
     let status = &server.status;
     let state = match (df::ms_since_heartbeat(status), server.drain) {
         _ if status.alive && server.drain.is_none() => "alive".to_owned(),
@@ -93,9 +98,11 @@ fn as_text(server: &ListedServer, widths: ColumnWidths) -> String {
     };
     let maintenance =
         server.maintenance.map(|left| format!(", in maintenance for {}", show_rough_duration(left)));
+    let disks: String =
+        disks.iter().filter_map(show::describe_state).map(|disk| [", ", &disk].concat()).collect();
     let ColumnWidths { name, address } = widths;
     format!(
-        "{:<name$} {:<address$} {:<8} {:>8} {:>10} {:>10}  {state}{}",
+        "{:<name$} {:<address$} {:<8} {:>8} {:>10} {:>10}  {state}{}{disks}",
         format!("s{}", status.id),
         status.address,
         escape_controls(&status.rack),

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::args::Df;
 use crate::cmd::cluster::column_widths::ColumnWidths;
+use crate::cmd::cluster::disks::show;
 use crate::connection::session::Session;
 use crate::output::print_line;
 
@@ -62,17 +63,6 @@ fn reserved_bytes(disks: &[Disk]) -> Option<u64> {
 }
 
 pub(crate) fn as_json(server: &ServerStatus, disks: &[Disk]) -> Value {
-    let disk = |disk: &Disk| {
-        json!({
-            "directory": disk.directory,
-            "failure": disk.failure,
-            "chunks": disk.chunks,
-            "used_bytes": disk.used_bytes,
-            "free_bytes": disk.free_bytes,
-            "reserved_bytes": disk.reserved_bytes,
-            "total_bytes": disk.total_bytes,
-        })
-    };
     json!({
         "server": server.id,
         "address": server.address,
@@ -84,19 +74,13 @@ pub(crate) fn as_json(server: &ServerStatus, disks: &[Disk]) -> Value {
         "free_bytes": server.free_bytes,
         "reserved_bytes": reserved_bytes(disks),
         "total_bytes": server.total_bytes,
-        "disks": disks.iter().map(disk).collect::<Vec<_>>(),
+        "disks": disks.iter().map(show::as_json).collect::<Vec<_>>(),
     })
 }
 
+/// A line for each disk that has failed, hangs, is failing or is drained.
 pub(crate) fn describe_failed_disks(disks: &[Disk]) -> impl Iterator<Item = String> {
-    disks.iter().filter_map(|disk| {
-        let failure = disk.failure.as_ref()?;
-let directory = escape_controls(&disk.directory);
-let failure = escape_controls(failure);
-        Some(format!(
-            "         disk {directory} has failed ({failure}): replace it; other servers copy its chunks meanwhile"
-        ))
-    })
+    disks.iter().filter_map(show::explain_state).map(|line| format!("         {line}"))
 }
 
 fn as_text(server: &ServerStatus, disks: &[Disk], widths: ColumnWidths) -> String {

@@ -7,6 +7,7 @@ pub(crate) mod chunkservers;
 pub(crate) mod column_widths;
 pub(crate) mod compare;
 pub(crate) mod df;
+pub(crate) mod disks;
 pub(crate) mod fsck;
 pub(crate) mod health_checks;
 pub(crate) mod masters;

@@ -1,0 +1,147 @@
+//! Disks as text and as JSON.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use gfs_client::{Disk, DiskState, ScrubStatus, ServerDisks};
+use gfs_proto::id::ServerId;
+use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
+use serde_json::{Value, json};
+
+use crate::exit::print_to_stderr;
+
+/// Stands for a value that is unknown.
+pub(super) const UNKNOWN: &str = "-";
+
+/// As in `s4 /disk2/gfs`, which is how commands take a disk.
+pub(super) fn name_of(server: ServerId, directory: &str) -> String {
+    format!("{server} {}", escape_controls(directory))
+}
+
+pub(super) fn state_name(server: &ServerDisks, disk: &Disk) -> &'static str {
+    if server.alive { disk.state().name() } else { "silent" }
+}
+
+/// What is special about a disk, in a few words.
+pub(crate) fn describe_state(disk: &Disk) -> Option<String> {
+    let directory = escape_controls(&disk.directory);
+    match disk.state() {
+        DiskState::Ok => None,
+        DiskState::Failed => Some(format!("disk {directory} has failed")),
+        state => Some(format!("disk {directory} is {state}")),
+    }
+}
+
+/// The same with its consequence.
+#[expect(clippy::wildcard_enum_match_arm, reason = "nothing follows from the other states")]
+pub(crate) fn explain_state(disk: &Disk) -> Option<String> {
+    let (left, failure) = (count_of(disk.chunks, "chunk"), disk.failure.as_deref().unwrap_or_default());
+    let consequence = match disk.state() {
+        DiskState::Failed => {
+            format!(
+                " ({}): repair or replace it; other servers copy its chunks meanwhile",
+                escape_controls(failure)
+            )
+        }
+        DiskState::Hanging => ": its replicas are unavailable until it answers".to_owned(),
+        DiskState::Failing => format!(": it has had too many errors, and is emptied; {left} left"),
+        DiskState::Draining => format!(": {left} left"),
+        DiskState::Drained => ": safe to remove".to_owned(),
+        _ => String::new(),
+    };
+    Some(describe_state(disk)? + &consequence)
+}
+
+pub(super) fn show_age(time: SystemTime) -> String {
+    format!("{} ago", show_rough_duration(time.elapsed().unwrap_or_default()))
+}
+
+pub(super) fn show_last_scrub(scrub: &ScrubStatus) -> String {
+    let last = scrub.last_ended.map_or_else(|| "none yet".to_owned(), show_age);
+    if scrub.overdue { format!("{last}, overdue") } else { last }
+}
+
+/// Says on stderr which servers a list has nothing new about.
+pub(super) fn print_gaps(servers: &[ServerDisks]) {
+    let names = |is_meant: fn(&ServerDisks) -> bool| {
+        let names: Vec<String> =
+            servers.iter().filter(|it| is_meant(it)).map(|it| it.server.to_string()).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    };
+    if let Some(names) = names(|server| !server.alive) {
+        print_to_stderr(&format!(
+            "no heartbeats from {names}: what is shown of these disks may be outdated or missing"
+        ));
+    }
+    if let Some(names) = names(|server| server.alive && !server.reports_health()) {
+        print_to_stderr(&format!(
+            "no errors, latency and scrubs are reported for {names}: upgrade the masters and these servers"
+        ));
+    }
+}
+
+/// Aligns the cells of rows. The columns in `numbers` are aligned right.
+pub(super) fn align<const N: usize>(rows: &[[String; N]], numbers: std::ops::Range<usize>) -> Vec<String> {
+    let widths: [usize; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
+    let line = |row: &[String; N]| {
+        let cells = row.iter().zip(widths).enumerate().map(|(column, (cell, width))| {
+            let gap = " ".repeat(width - cell.chars().count());
+            if numbers.contains(&column) { gap + cell } else { format!("{cell}{gap}") }
+        });
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
+}
+
+fn unix_ms(time: Option<SystemTime>) -> Option<u64> {
+    u64::try_from(time?.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
+}
+
+fn micros(time: Option<Duration>) -> Option<u64> {
+    u64::try_from(time?.as_micros()).ok()
+}
+
+pub(crate) fn as_json(disk: &Disk) -> Value {
+    let health = disk.health.as_ref();
+    let scrub = health.map(|health| {
+        let scrub = health.scrub;
+        json!({
+            "period_ms": u64::try_from(scrub.period.as_millis()).ok(),
+            "last_began_ms": unix_ms(scrub.last_began), "last_ended_ms": unix_ms(scrub.last_ended),
+            "began_ms": unix_ms(scrub.began), "verified_bytes": scrub.verified_bytes, "total_bytes": scrub.total_bytes,
+            "requested": scrub.requested, "overdue": scrub.overdue,
+        })
+    });
+    json!({
+        "directory": disk.directory,
+        "state": disk.state().name(),
+        "failure": disk.failure,
+        "chunks": disk.chunks,
+        "used_bytes": disk.used_bytes,
+        "free_bytes": disk.free_bytes,
+        "reserved_bytes": disk.reserved_bytes,
+        "total_bytes": disk.total_bytes,
+        "draining": health.map(|health| health.draining),
+        "failing": health.map(|health| health.failing),
+        "read_latency_us": micros(health.and_then(|health| health.read_latency)),
+        "sync_latency_us": micros(health.and_then(|health| health.sync_latency)),
+        "io_errors": health.map(|health| health.io_errors),
+        "checksum_errors": health.map(|health| health.checksum_errors),
+        "damaged_replicas": health.map(|health| health.damaged_replicas),
+        "last_error": health.and_then(|health| health.last_error.as_ref()),
+        "last_error_ms": unix_ms(health.and_then(|health| health.last_error_at)),
+        "scrub": scrub,
+    })
+}
+
+/// A line of JSON for each disk, with its server.
+pub(super) fn json_lines(servers: &[ServerDisks]) -> impl Iterator<Item = Value> {
+    servers.iter().flat_map(|server| {
+        server.disks.iter().map(|disk| {
+            let mut line = as_json(disk);
+            line["server"] = json!(server.server.raw());
+            line["state"] = json!(state_name(server, disk));
+            line
+        })
+    })
+}
