@@ -10,12 +10,14 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use gfs_client::fs::{AccessMode, Identity, User, UserKind};
 use gfs_page::{Viewer, show_cluster};
+use gfs_proto::disk::ServerDisks;
 use gfs_proto::front_page::Viewed;
+use gfs_proto::id::ServerId;
 use gfs_proto::overview::{
     BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange, Light,
     MasterOverview, TrafficCurve, TrafficPoint,
 };
-use gfs_proto::pb::VolumeOverview;
+use gfs_proto::pb::{DiskHealth, DiskReport, ScrubStatus, VolumeOverview};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const MINUTE_MS: u64 = 60_000;
@@ -324,7 +326,47 @@ fn traffic_at(at_ms: u64, servers: u64) -> TrafficPoint {
     })
 }
 
+/// The first disk of a server that is not green is failing. The rack is in each path, so that hostile names get there, too.
+fn disks_of(server: &ChunkserverOverview) -> ServerDisks {
+    let count = u64::from(server.disks.max(1));
+    let disk = |number: u64| {
+        let (failing, seed) = (number == 1 && server.color() != Color::Green, server.id * 100 + number);
+        let last_ended_at = NOW_MS - (scatter(seed) + 1) * 300 * MINUTE_MS;
+        let scrub = ScrubStatus { period_ms: 30 * 1440 * MINUTE_MS, last_ended_at, ..Default::default() };
+        let health = DiskHealth {
+            failing,
+            io_errors: if failing { 212 } else { 0 },
+            last_error: if failing {
+                format!("reading in {}: Input/output error", server.rack)
+            } else {
+                String::new()
+            },
+            read_latency_us: 4000 + 60 * scatter(seed + 1),
+            sync_latency_us: 9000 + 90 * scatter(seed + 2),
+            scrub: Some(scrub),
+            ..Default::default()
+        };
+        DiskReport {
+            directory: format!("/{}/disk{number}", server.rack),
+            total_bytes: server.total_bytes / count,
+            free_bytes: server.free_bytes / count,
+            chunks: server.chunks / count,
+            health: Some(health),
+            ..Default::default()
+        }
+    };
+    ServerDisks::new(
+        ServerId::from_raw(server.id),
+        server.alive,
+        (1..=count).map(|number| disk(number).into()).collect(),
+    )
+}
+
 impl Viewed for Fixture {
+    fn disks(&self) -> BoxFuture<'_, gfs_proto::Result<Vec<ServerDisks>>> {
+        ready(Ok(self.0.chunkservers.iter().map(disks_of).collect())).boxed()
+    }
+
     fn overview(&self) -> BoxFuture<'_, gfs_proto::Result<ClusterOverview>> {
         ready(Ok(self.0.clone())).boxed()
     }
@@ -408,7 +450,7 @@ mod tests {
 
     #[tokio::test]
     async fn hostile_names_stay_text() {
-        for address in ["/", "/servers?server=1&find=%22%3E%3Cscript%3Ealert"] {
+        for address in ["/", "/servers?server=1&find=%22%3E%3Cscript%3Ealert", "/disks"] {
             let page = page(&Fixture::hostile(), &administrator(), address).await;
             assert!(page.contains(r"&lt;script&gt;alert(1)&lt;/script&gt;\u{202e}&quot;"));
             assert!(!page.contains("<script>") && !page.contains('\u{202e}'), "{address}");

@@ -1,4 +1,4 @@
-//! What masters show a browser: the overview and the servers of an unsecured cluster, without names of files or buttons.
+//! What masters show a browser: the overview, servers and disks of an unsecured cluster, without names of files or buttons.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -33,7 +33,8 @@ pub async fn show_cluster(cluster: &dyn Viewed, viewer: &Viewer, uri: &Uri) -> R
     if let Some(asset) = responses::asset(name) {
         return asset;
     }
-    let screen = if name == Screen::Servers.path() { Screen::Servers } else { Screen::Overview };
+    let screen = [Screen::Servers, Screen::Disks].into_iter().find(|screen| screen.path() == name);
+    let screen = screen.unwrap_or(Screen::Overview);
     responses::html(
         StatusCode::OK,
         crate::cluster::show(cluster, viewer, screen, &Fields::of_query(uri)).await,

@@ -16,6 +16,7 @@ pub enum Viewer {
 pub(crate) enum Screen {
     Overview,
     Servers,
+    Disks,
     Files,
     Buckets,
     Trash,
@@ -29,6 +30,7 @@ impl Screen {
         match self {
             Self::Overview => "./",
             Self::Servers => "servers",
+            Self::Disks => "disks",
             Self::Files => "files",
             Self::Buckets => "buckets",
             Self::Trash => "trash",
@@ -42,6 +44,7 @@ impl Screen {
         match self {
             Self::Overview => "Overview",
             Self::Servers => "Servers",
+            Self::Disks => "Disks",
             Self::Files => "Files",
             Self::Buckets => "Buckets",
             Self::Trash => "Trash",
@@ -85,7 +88,7 @@ impl Viewer {
 
     pub(crate) fn has(&self, screen: Screen) -> bool {
         match screen {
-            Screen::Overview | Screen::Servers => true,
+            Screen::Overview | Screen::Servers | Screen::Disks => true,
             Screen::Files | Screen::Buckets | Screen::Trash | Screen::Locks => {
                 !matches!(self.kind(), UserKind::Monitor | UserKind::Backup)
             }

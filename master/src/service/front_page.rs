@@ -7,7 +7,9 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use gfs_proto::Result;
 use gfs_proto::access::Mode;
+use gfs_proto::disk::ServerDisks;
 use gfs_proto::front_page::{FrontPage, Viewed};
+use gfs_proto::id::ServerId;
 use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_proto::pb::VolumeOverview;
 
@@ -47,5 +49,13 @@ impl Viewed for Service {
 
     fn finding_changes(&self, age: Duration) -> BoxFuture<'_, Result<Vec<FindingChange>>> {
         ready(Ok(Self::finding_changes(self, age))).boxed()
+    }
+
+    /// Chunkservers send their heartbeats to all masters, so a follower knows the disks, too.
+    fn disks(&self) -> BoxFuture<'_, Result<Vec<ServerDisks>>> {
+        let disks = self.server_statuses().map(|servers| {
+            servers.iter().map(|server| self.disks_of(ServerId::from_raw(server.id))).collect()
+        });
+        ready(disks).boxed()
     }
 }

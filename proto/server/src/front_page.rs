@@ -9,10 +9,11 @@ use axum::http::{Response, StatusCode};
 use axum::response::IntoResponse;
 use futures::future::BoxFuture;
 use gfs_types::Result;
+use gfs_types::disk::ServerDisks;
 use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
 
 /// The paths that a renderer answers.
-pub const PATHS: [&str; 5] = ["/", "/servers", "/page.css", "/page.js", "/icon.svg"];
+pub const PATHS: [&str; 6] = ["/", "/servers", "/disks", "/page.css", "/page.js", "/icon.svg"];
 
 const NO_WEB_UI: &str = "This is a server of gfs. To see its cluster in a browser, run `gfs ui`.\n";
 
@@ -22,6 +23,7 @@ pub trait Viewed: Send + Sync {
     /// The traffic of the last hour, or of the last day.
     fn traffic(&self, day: bool) -> BoxFuture<'_, Result<TrafficCurve>>;
     fn finding_changes(&self, age: Duration) -> BoxFuture<'_, Result<Vec<FindingChange>>>;
+    fn disks(&self) -> BoxFuture<'_, Result<Vec<ServerDisks>>>;
 }
 
 /// What a master offers to a browser.

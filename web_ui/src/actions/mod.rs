@@ -5,6 +5,7 @@
 
 mod access;
 mod dialog;
+mod disks;
 mod files;
 mod locks;
 mod plan;
@@ -51,6 +52,9 @@ async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
         "maintenance" => servers::maintenance(context, fields).await,
         "cancel-drain" => servers::cancel_drain(fields),
         "end-maintenance" => servers::end_maintenance(fields),
+        "drain-disk" => disks::drain(fields),
+        "undrain-disk" => disks::undrain(fields),
+        "scrub" => disks::scrub(fields),
         _ => Err(Failure::new("There is no such action.")),
     }
 }

@@ -1,8 +1,10 @@
-//! The screens about the cluster itself. They have no names of users, and no paths but those of volumes, so masters show them too.
+//! The screens about the cluster itself. They have no names of users, and no paths but those of volumes and disks,
+//! so masters show them too.
 //!
 //! May use: `address`, `look`, `viewer`.
 
 mod background;
+mod disks;
 mod health_checks;
 mod overview;
 mod racks;
@@ -22,12 +24,12 @@ use crate::look::layout::Frame;
 use crate::look::parts;
 use crate::viewer::{Screen, Viewer};
 
-/// How long the overview waits for its charts and history. It is shown without them if they take longer.
+/// How long the overview waits for its charts and history, and the list of disks for its rows.
 const EXTRAS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How far the list of changes looks back.
 const CHANGES_AGE: Duration = Duration::from_secs(86_400);
 
-/// The overview or the servers, as a whole document.
+/// The overview, the servers or the disks, as a whole document.
 pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, query: &Fields) -> Markup {
     let is_day = query.text("span") == "day";
     let extras = async {
@@ -40,9 +42,16 @@ pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, 
         );
         (curve.ok().and_then(Result::ok), changes.ok().and_then(Result::ok))
     };
-    let (overview, (curve, changes)) = tokio::join!(cluster.overview(), extras);
+    let disks = async {
+        match screen == Screen::Disks {
+            true => timeout(EXTRAS_TIMEOUT, cluster.disks()).await.ok(),
+            false => None,
+        }
+    };
+    let (overview, (curve, changes), disks) = tokio::join!(cluster.overview(), extras, disks);
     let content = match &overview {
         Ok(overview) if screen == Screen::Servers => servers::show(overview, viewer, query),
+        Ok(overview) if screen == Screen::Disks => disks::show(disks, overview, viewer, query),
         Ok(overview) => overview::show(overview, viewer, &overview::History { is_day, curve, changes }),
         Err(error) => html! {
             (overview::hero(Color::Grey, "The state of the cluster is unknown.", "The web UI asks again every five seconds."))

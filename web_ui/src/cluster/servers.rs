@@ -161,7 +161,7 @@ fn panel(server: &ChunkserverOverview, overview: &ClusterOverview, viewer: &View
                 (fact("Address", name(&server.address)))
                 @if !server.rack.is_empty() { (fact("Rack", name(&server.rack))) }
                 (fact("Release", name(&server.release)))
-                (fact("Disks", server.disks))
+                (fact("Disks", html! { a href=(Link::to("disks").with("find", &own_name)) { (count_of(server.disks.into(), "disk")) } }))
                 (fact("Free", format!("{} of {}", show_bytes(server.free_bytes), show_bytes(server.total_bytes))))
                 (fact("Chunks", show_count(server.chunks)))
                 @if let Some(now) = &server.traffic {

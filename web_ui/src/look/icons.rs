@@ -7,6 +7,7 @@ use maud::{Markup, Render, html};
 pub(crate) enum Icon {
     Overview,
     Server,
+    Disk,
     Folder,
     File,
     Link,
@@ -46,6 +47,7 @@ impl Icon {
         match self {
             Self::Overview => "M3 12h4l3-7 4 14 3-7h4",
             Self::Server => "M4 4h16v6.5H4zM4 13.5h16V20H4zM8 7.25h.01M8 16.75h.01",
+            Self::Disk => "M3 13l3-8h12l3 8v6H3zM3 13h18M17 16h.01",
             Self::Folder => "M3 7a2 2 0 0 1 2-2h4l2 3h8a2 2 0 0 1 2 2v7a2 2 0 0 1-2 2H5a2 2 0 0 1-2-2z",
             Self::File => "M6 3h8l5 5v13H6zM13 3v6h6",
             Self::Link => "M5 19v-4a5 5 0 0 1 5-5h9M15 6l4 4-4 4",

@@ -9,7 +9,10 @@ use crate::viewer::{Screen, Viewer};
 
 type Group = (&'static str, &'static [(Screen, Icon)]);
 const GROUPS: [Group; 3] = [
-    ("Cluster", &[(Screen::Overview, Icon::Overview), (Screen::Servers, Icon::Server)]),
+    (
+        "Cluster",
+        &[(Screen::Overview, Icon::Overview), (Screen::Servers, Icon::Server), (Screen::Disks, Icon::Disk)],
+    ),
     (
         "Data",
         &[

@@ -48,8 +48,10 @@ pub(crate) async fn show(
         Screen::Locks => locks::show(context, query).await,
         Screen::Keys => access::keys(context, query).await,
         Screen::Users => access::users(context, query).await,
-        Screen::Overview | Screen::Servers if path == "quotas" => affected::quotas(context).await,
-        Screen::Overview | Screen::Servers => affected::files(context, query).await,
+        Screen::Overview | Screen::Servers | Screen::Disks if path == "quotas" => {
+            affected::quotas(context).await
+        }
+        Screen::Overview | Screen::Servers | Screen::Disks => affected::files(context, query).await,
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use gfs_client::fs::{Admin, Span};
+use gfs_proto::disk::ServerDisks;
 use gfs_proto::front_page::Viewed;
 use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_proto::trail::Timing;
@@ -45,6 +46,9 @@ impl Viewed for ThroughSdk {
     }
     fn finding_changes(&self, age: Duration) -> BoxFuture<'_, gfs_proto::Result<Vec<FindingChange>>> {
         self.0.finding_changes(age).err_into().boxed()
+    }
+    fn disks(&self) -> BoxFuture<'_, gfs_proto::Result<Vec<ServerDisks>>> {
+        self.0.list_disks().err_into().boxed()
     }
 }
 
@@ -87,6 +91,7 @@ impl Page {
         let response = match (&request.method, path) {
             (&Method::GET, "") => self.show_cluster(Screen::Overview, &query).boxed().await,
             (&Method::GET, "servers") => self.show_cluster(Screen::Servers, &query).boxed().await,
+            (&Method::GET, "disks") => self.show_cluster(Screen::Disks, &query).boxed().await,
             (&Method::GET, _) if let Some(asset) = responses::asset(path) => asset,
             _ if self.config.is_wall => responses::text(StatusCode::FORBIDDEN, "This web UI is read-only."),
             (&Method::GET, "download") => return self.send_file(&query, Purpose::Download).boxed().await,

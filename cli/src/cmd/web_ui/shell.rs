@@ -18,7 +18,7 @@ use crate::args::{self, Cli, Command};
 use crate::cmd::access::{s3_keys, user_and_invite};
 use crate::cmd::attributes::bucket::Bucket;
 use crate::cmd::attributes::set;
-use crate::cmd::cluster::chunkservers;
+use crate::cmd::cluster::{chunkservers, disks};
 use crate::cmd::locks::list_and_end;
 use crate::cmd::namespace::{mkdir, rm, trash};
 use crate::cmd::transfer::put;
@@ -87,6 +87,13 @@ impl Commands {
             (Command::Server(args::Server::Maintenance(args)), None) => {
                 chunkservers::begin_or_end_maintenance(fs, args).await?;
             }
+            (Command::Disk(args::Disk::Drain(args)), None) => {
+                disks::drain::begin(fs, &args.disk).await?;
+            }
+            (Command::Disk(args::Disk::Undrain(args)), None) => {
+                disks::drain::end(fs, &args.disk).await?;
+            }
+            (Command::Scrub(args), None) if args.no_wait => disks::scrub::begin(fs, args).await?,
             _ => bail!("the web UI can't run `{line}`"),
         }
         Ok(Outcome::Done)
