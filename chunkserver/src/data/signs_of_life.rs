@@ -13,6 +13,7 @@ use std::time::Duration;
 use gfs_proto::frame::Head;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::link::{CALLS_MAX, SIGN_OF_LIFE_PERIOD};
+use gfs_proto::trail::{self, Place, Timing};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -51,6 +52,8 @@ struct PendingRequest {
     slot: OwnedSemaphorePermit,
     /// Room for the request's payload.
     room: Option<OwnedSemaphorePermit>,
+    /// A thread that hangs leaves no span, so the span is made from here.
+    timing: Option<Timing>,
 }
 
 impl RequestTracker {
@@ -78,7 +81,8 @@ impl RequestTracker {
         slot: OwnedSemaphorePermit,
         room: Option<OwnedSemaphorePermit>,
     ) {
-        self.waiting.lock().insert(head.request, PendingRequest { handle: head.handle, slot, room });
+        let timing = trail::with_timing(Timing::clone);
+        self.waiting.lock().insert(head.request, PendingRequest { handle: head.handle, slot, room, timing });
     }
 
     /// Ends a request that is about to be answered, frees its payload's memory, and returns its permit. `None` if
@@ -100,9 +104,11 @@ impl RequestTracker {
         let failed: Vec<(u64, Error)> = failed.collect();
         let held_by = self.blocking_request.load(Ordering::Relaxed);
         let is_held = failed.iter().any(|(request, _)| *request == held_by);
-        let ended = failed
-            .into_iter()
-            .filter_map(|(request, error)| Some((request, error, waiting.remove(&request)?.slot)));
+        let ended = failed.into_iter().filter_map(|(request, error)| {
+            let PendingRequest { slot, timing, .. } = waiting.remove(&request)?;
+            timing.inspect(|timing| timing.end_stuck_at(Place::Disk, (&error).into()));
+            Some((request, error, slot))
+        });
         (ended.collect(), is_held)
     }
 

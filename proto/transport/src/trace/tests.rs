@@ -43,6 +43,19 @@ async fn span_of(client: &Arc<SpanStore>, work: impl Future<Output = ()>) -> Opt
     client.take_untold("me").pop()
 }
 
+#[tokio::test(start_paused = true)]
+async fn call_that_is_stuck_leaves_one_span_with_its_place() {
+    let server = span_store();
+    let timing = Timing::of_call(&server, TraceId::from_raw(7), "Draft");
+    timing.clone().scope(wait(Place::Queue, 200 * MS)).await;
+    sleep(10_000 * MS).await;
+    timing.end_stuck_at(Place::Disk, Failure::fault("replica failed"));
+    drop(timing);
+    let spans = server.find(&CallsRequest { trails: vec![7], ..CallsRequest::default() }, "s1");
+    assert_eq!(spans.iter().map(places).collect::<Vec<_>>(), [["Disk > 10000", "Queue > 200"]]);
+    assert!(spans[0].is_fault);
+}
+
 #[test]
 fn ids_are_read_as_they_are_shown() {
     let id = TraceId::from_raw(0x0123_4567_89ab_cdef).unwrap();

@@ -174,6 +174,17 @@ impl Timing {
         self.0.end(&mut self.0.state.lock())
     }
 
+    /// Leaves the span of a call whose thread is stuck at this place, and may never return. The time that no ended wait
+    /// explains went there.
+    pub fn end_stuck_at(&self, place: Place, failure: Failure) {
+        self.fail(failure);
+        self.update(Instant::now(), |state, age| {
+            let stuck = age.saturating_sub(state.receiving + state.waits.total());
+            state.waits.add(age, stuck, [(WaitSite::local(place), stuck)]);
+        });
+        self.end();
+    }
+
     /// Changes the state of this operation, or of each that waits for this group. `change` also gets the operation's age.
     pub(super) fn update(&self, now: Instant, change: impl Fn(&mut State, Duration)) {
         for timing in self.0.members.as_deref().unwrap_or(std::slice::from_ref(self)) {
