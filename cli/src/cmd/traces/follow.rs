@@ -7,6 +7,7 @@ use anyhow::Result;
 use gfs_client::fs::TrailNotes;
 use gfs_proto::trail::TRAILS_ASKED_MAX;
 
+use super::hanging_disks::find_hanging_disks;
 use super::operation::Operation;
 use super::otlp::{Collector, span_id};
 use super::report;
@@ -116,7 +117,8 @@ impl Follower<'_> {
     async fn round(&mut self, age: Duration) -> Result<bool> {
         let admin = self.session.fs.admin();
         let found = admin.slow_calls(age).await?;
-        let mut all = Operation::all_of(found.notes.clone());
+        let hanging = if found.notes.is_empty() { Vec::new() } else { find_hanging_disks(&admin).await };
+        let mut all = Operation::all_of(found.notes.clone(), &hanging);
         all.sort_by_key(|operation| operation.main.began_us);
         self.print_each_trace_once(&all, &found)?;
         let Some(collector) = self.collector else { return Ok(true) };

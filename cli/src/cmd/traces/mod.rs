@@ -3,6 +3,7 @@
 //! May use: nothing beside it.
 
 mod follow;
+mod hanging_disks;
 mod operation;
 mod otlp;
 mod report;

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use gfs_client::fs::{Place, TrailId, TrailNote};
 use gfs_proto::trail::{SENDING, SLOW};
@@ -9,6 +10,12 @@ use gfs_proto::trail::{SENDING, SLOW};
 pub(super) const SLOW_US: u64 = SLOW.subsec_micros() as u64;
 /// A caller gives up no sooner than this.
 const UNANSWERED_US: u64 = 250_000;
+/// A shorter wait for a server is not put down to its hanging disk.
+const HANG_US: u64 = 1_000_000;
+/// The time of a call is followed through at most this many servers.
+const HOPS_MAX: usize = 4;
+/// Calls for which a master waits for chunkservers, without timing it if another call has begun the grant.
+const GRANTING_CALLS: [&str; 2] = ["Master/AddChunk", "Master/FindLease"];
 
 /// The error in the span of a call whose caller did not wait for the answer.
 pub(super) const CALLER_LEFT: &str = "the caller left";
@@ -23,6 +30,13 @@ pub(super) struct Share {
     pub(super) time_us: u64,
 }
 
+/// A disk that hangs now, as its chunkserver reports.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct HangingDisk {
+    pub(super) server: String,
+    pub(super) directory: String,
+}
+
 /// The place that is to blame, and what the other spans of the operation say about it.
 #[derive(Clone, Debug)]
 pub(super) struct Cause {
@@ -31,6 +45,8 @@ pub(super) struct Cause {
     pub(super) common_end: Option<String>,
     /// Of a commit, or of pauses after one: whether a master's wait for the others ended without a majority.
     pub(super) lacks_majority: bool,
+    /// Of a disk: the directory of this server that hangs now.
+    pub(super) hanging_directory: Option<String>,
 }
 
 pub(super) fn shares_of(span: &TrailNote) -> Vec<Share> {
@@ -43,6 +59,41 @@ pub(super) fn shares_of(span: &TrailNote) -> Vec<Share> {
     shares.collect()
 }
 
+/// Adds time to a share, which may be new.
+fn add_share(shares: &mut Vec<Share>, new: Share) {
+    match shares.iter_mut().find(|it| (it.place, &it.at, &it.peer) == (new.place, &new.at, &new.peer)) {
+        Some(known) => known.time_us = known.time_us.saturating_add(new.time_us),
+        None => shares.push(new),
+    }
+}
+
+/// Whether the caller of this span could not know where the time went, and has put it into `share`.
+fn is_guess_about(share: &Share, span: &TrailNote) -> bool {
+    let is_data_frame = !span.call.contains('/');
+    match share.place {
+        // A chunkserver reads a file while it sends it, so its client took that wait for the link's.
+        Place::Link => span.call == SENDING && share.peer == span.by,
+        // A server whose caller gave up could not say where the time went.
+        Place::Silence => span.call != SENDING && span.took_us >= UNANSWERED_US && share.peer == span.by,
+        // Neither can a frame with an error.
+        Place::Work => is_data_frame && !["", CALLER_LEFT].contains(&&*span.error) && share.at == span.by,
+        Place::Disk | Place::Queue | Place::Commit | Place::Retries | Place::ShortCalls => false,
+    }
+}
+
+/// Moves time from a caller's guess to where the span says that it went. False if `shares` has no such guess.
+fn correct_guess(shares: &mut Vec<Share>, span: &TrailNote) -> bool {
+    let guesses = shares.iter().enumerate().filter(|(_, share)| is_guess_about(share, span));
+    let Some((at, _)) = guesses.max_by_key(|(_, share)| share.time_us) else { return false };
+    let is_link = shares[at].place == Place::Link;
+    for found in shares_of(span).into_iter().filter(|it| !is_link || it.place == Place::Disk) {
+        let time_us = found.time_us.min(shares[at].time_us);
+        shares[at].time_us -= time_us;
+        add_share(shares, Share { time_us, ..found });
+    }
+    true
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
     pub(super) trace_id: TrailId,
@@ -50,17 +101,19 @@ pub(super) struct Operation {
     pub(super) main: TrailNote,
     /// All spans, in the order of their beginnings.
     pub(super) spans: Vec<TrailNote>,
+    hanging: Arc<[HangingDisk]>,
 }
 
 impl Operation {
     /// Sorts spans by their traces. The slowest operation comes first.
-    pub(super) fn all_of(spans: Vec<TrailNote>) -> Vec<Self> {
+    pub(super) fn all_of(spans: Vec<TrailNote>, hanging: &[HangingDisk]) -> Vec<Self> {
+        let hanging: Arc<[HangingDisk]> = hanging.into();
         let mut traces: BTreeMap<u64, Vec<TrailNote>> = BTreeMap::new();
         spans.into_iter().for_each(|span| traces.entry(span.trail).or_default().push(span));
         let operation = |(trace_id, spans): (u64, Vec<TrailNote>)| {
             let main =
                 spans.iter().max_by_key(|span| (span.is_operation, span.is_fault, span.took_us))?.clone();
-            Some(Self { trace_id: TrailId::from_raw(trace_id)?, main, spans })
+            Some(Self { trace_id: TrailId::from_raw(trace_id)?, main, spans, hanging: hanging.clone() })
         };
         let mut all: Vec<Self> = traces.into_iter().filter_map(operation).collect();
         all.sort_by_key(|operation| Reverse(operation.main.slowness_us()));
@@ -70,29 +123,11 @@ impl Operation {
     /// Where the time went, the longest first.
     pub(super) fn shares(&self) -> Vec<Share> {
         let mut shares = shares_of(&self.main);
-        for span in self.spans.iter().filter(|span| !span.is_operation && **span != self.main) {
-            // A chunkserver reads a file while it sends it, so its client took that wait for the link's. And a server
-            // whose caller gave up could not say where the time went.
-            let mistaken = match &*span.call {
-                SENDING => Place::Link,
-                _ if span.took_us >= UNANSWERED_US => Place::Silence,
-                _ => continue,
-            };
-            for found in
-                shares_of(span).into_iter().filter(|it| mistaken != Place::Link || it.place == Place::Disk)
-            {
-                let wrong = shares.iter_mut().find(|share| share.place == mistaken && share.peer == span.by);
-                let Some(wrong) = wrong else { break };
-                let time_us = found.time_us.min(wrong.time_us);
-                wrong.time_us -= time_us;
-                match shares
-                    .iter_mut()
-                    .find(|it| (it.place, &it.at, &it.peer) == (found.place, &found.at, &found.peer))
-                {
-                    Some(known) => known.time_us = known.time_us.saturating_add(time_us),
-                    None => shares.push(Share { time_us, ..found }),
-                }
-            }
+        let mut unused: Vec<_> =
+            self.spans.iter().filter(|span| !span.is_operation && **span != self.main).collect();
+        // A correction can bring a guess about the next server.
+        for _ in 0..HOPS_MAX {
+            unused.retain(|span| !correct_guess(&mut shares, span));
         }
         // A server takes data only as fast as it can forward it, which its client took for their own link.
         let onward: Vec<Share> = shares.iter().filter(|share| share.place == Place::Link).cloned().collect();
@@ -101,9 +136,33 @@ impl Operation {
             let next = onward.iter().filter(|next| next.at == first.peer).map(|next| next.time_us);
             first.time_us = first.time_us.saturating_sub(next.max().unwrap_or(0));
         }
+        for share in std::mem::take(&mut shares) {
+            let share = match self.hanging_disk_behind(&share) {
+                Some(disk) => {
+                    Share { place: Place::Disk, at: disk.server.clone(), peer: String::new(), ..share }
+                }
+                None => share,
+            };
+            add_share(&mut shares, share);
+        }
         shares.retain(|share| share.time_us > 0);
         shares.sort_by_key(|share| Reverse(share.time_us));
         shares
+    }
+
+    /// The disk that explains a long wait. Calls that still wait for it have left no span.
+    fn hanging_disk_behind(&self, share: &Share) -> Option<&HangingDisk> {
+        let is_grant = |span: &TrailNote| {
+            span.by == share.at && span.took_us >= HANG_US && GRANTING_CALLS.contains(&&*span.call)
+        };
+        let server = match share.place {
+            _ if share.time_us < HANG_US => return None,
+            Place::Work if self.spans.iter().any(is_grant) => return self.hanging.first(),
+            Place::Disk | Place::Work | Place::Queue => &share.at,
+            Place::Link | Place::Silence => &share.peer,
+            Place::Commit | Place::Retries | Place::ShortCalls => return None,
+        };
+        self.hanging.iter().find(|disk| disk.server == *server)
     }
 
     /// The place that is to blame. A slow disk holds up the calls behind it, which then wait in queues and sockets for about
@@ -121,7 +180,8 @@ impl Operation {
         let lacks_majority =
             matches!(share.place, Place::Commit | Place::Retries) && self.spans.iter().any(has_given_up);
         let common_end = (share.place == Place::Link).then(|| self.common_end(&share)).flatten();
-        Some(Cause { share, common_end, lacks_majority })
+        let hanging_directory = self.hanging_disk_behind(&share).map(|disk| disk.directory.clone());
+        Some(Cause { share, common_end, lacks_majority, hanging_directory })
     }
 
     /// The end of the slowest link that the other slow links have, too.
@@ -166,7 +226,7 @@ pub(super) mod tests {
     }
 
     fn cause(spans: Vec<TrailNote>) -> (Place, String) {
-        let cause = Operation::all_of(spans)[0].cause().unwrap().share;
+        let cause = Operation::all_of(spans, &[])[0].cause().unwrap().share;
         (cause.place, cause.at)
     }
 
@@ -187,13 +247,50 @@ pub(super) mod tests {
         assert_eq!(cause(vec![list, browse(20)]).0, Place::Silence);
     }
 
+    fn failed(mut span: TrailNote) -> TrailNote {
+        (span.error, span.is_fault) = ("replica failed".to_owned(), true);
+        span
+    }
+
+    #[test]
+    fn time_of_failed_calls_is_followed_from_server_to_server() {
+        let put = span("client a", "gfs put", &[(Place::Work, "s2", "", 12_000)]);
+        let first = failed(span("s2", "Draft", &[(Place::Work, "s1", "", 11_990)]));
+        let second = failed(span("s1", "Draft", &[(Place::Disk, "", "", 11_980)]));
+        assert_eq!(cause(vec![put.clone(), first.clone()]), (Place::Work, "s1".into()));
+        assert_eq!(cause(vec![put.clone(), second, first]), (Place::Disk, "s1".into()));
+        // A call that succeeds has told its caller already.
+        assert_eq!(cause(vec![put, span("s2", "Draft", &[(Place::Disk, "", "", 9000)])]).0, Place::Work);
+    }
+
+    #[test]
+    fn long_wait_for_a_server_is_put_down_to_its_hanging_disk() {
+        let hanging = [HangingDisk { server: "s1".into(), directory: "/d".into() }];
+        let named = |spent, call| {
+            let spans =
+                vec![span("client a", "gfs put", &[spent]), span("m1", call, &[(Place::Work, "", "", 2000)])];
+            let cause = Operation::all_of(spans, &hanging)[0].cause().unwrap();
+            cause.hanging_directory.map(|directory| (cause.share.place, cause.share.at, directory))
+        };
+        for spent in
+            [(Place::Work, "s1", "", 5000), (Place::Silence, "s3", "s1", 5000), (Place::Work, "m1", "", 2000)]
+        {
+            assert_eq!(named(spent, "Master/AddChunk"), Some((Place::Disk, "s1".into(), "/d".into())));
+        }
+        for spent in
+            [(Place::Work, "s1", "", 300), (Place::Disk, "s2", "", 5000), (Place::Work, "m1", "", 2000)]
+        {
+            assert_eq!(named(spent, "Files/Find"), None);
+        }
+    }
+
     #[test]
     fn commit_that_was_given_up_lacks_a_majority() {
         let lacks_majority = |place, error: &str| {
             let mut make = span("m1", "Files/Make", &[(Place::Commit, "", "", 2000)]);
             make.error = error.to_owned();
             let mkdir = span("client a", "gfs mkdir", &[(place, "m1", "", 5000)]);
-            Operation::all_of(vec![mkdir, make])[0].cause().unwrap().lacks_majority
+            Operation::all_of(vec![mkdir, make], &[])[0].cause().unwrap().lacks_majority
         };
         assert!(lacks_majority(Place::Commit, CALLER_LEFT) && lacks_majority(Place::Retries, CALLER_LEFT));
         assert!(!lacks_majority(Place::Commit, "") && !lacks_majority(Place::Commit, "exists"));
@@ -203,7 +300,7 @@ pub(super) mod tests {
     fn first_hop_is_not_blamed_for_the_second() {
         let put =
             span("client a", "gfs put", &[(Place::Link, "", "s1", 1100), (Place::Link, "s1", "s2", 1000)]);
-        let operation = Operation::all_of(vec![put]).remove(0);
+        let operation = Operation::all_of(vec![put], &[]).remove(0);
         let times: Vec<_> = operation.shares().into_iter().map(|it| (it.peer, it.time_us / 1000)).collect();
         assert_eq!(times, [("s2".to_owned(), 1000), ("s1".to_owned(), 100)]);
         assert_eq!(operation.cause().unwrap().common_end, None);
@@ -215,7 +312,7 @@ pub(super) mod tests {
             span("client a", "gfs put", &[(Place::Link, "", "s1", 900), (Place::Link, "s1", "s2", 1000)]);
         let common_end = |by, peer| {
             let other = span(by, "Write", &[(Place::Link, "", peer, 400)]);
-            Operation::all_of(vec![put.clone(), other])[0].cause().unwrap().common_end
+            Operation::all_of(vec![put.clone(), other], &[])[0].cause().unwrap().common_end
         };
         assert_eq!(common_end("m1", "s2").as_deref(), Some("s2"));
         assert_eq!(common_end("s1", "s3").as_deref(), Some("s1"));

@@ -8,6 +8,7 @@ use gfs_proto::text::show_rough_duration;
 use gfs_proto::trail::TRAILS_ASKED_MAX;
 
 use super::follow::follow;
+use super::hanging_disks::find_hanging_disks;
 use super::operation::{Operation, SLOW_US};
 use super::otlp::Collector;
 use super::report;
@@ -35,9 +36,11 @@ pub(crate) async fn run(top: &TopSettings, args: &args::Slow) -> Result<()> {
 }
 
 async fn explain(session: &Session, trace_id: TrailId, collector: Option<&Collector>) -> Result<()> {
-    let found = session.fs.admin().calls_of_trails(&[trace_id]).await?;
+    let (admin, trace_ids) = (session.fs.admin(), [trace_id]);
+    let (found, hanging) = tokio::join!(admin.calls_of_trails(&trace_ids), find_hanging_disks(&admin));
+    let found = found?;
     report::gaps(&found).iter().for_each(|line| print_to_stderr(line));
-    let Some(operation) = Operation::all_of(found.notes.clone()).pop() else {
+    let Some(operation) = Operation::all_of(found.notes.clone(), &hanging).pop() else {
         let step = "servers keep the spans of quick calls for a short time, and others for an hour or until they restart; \
                     `gfs slow` lists what they have";
         return Err(error_with_advice(exit::NOT_FOUND, format!("no server has a span of {trace_id}"), step));
@@ -51,9 +54,10 @@ async fn explain(session: &Session, trace_id: TrailId, collector: Option<&Collec
 
 async fn list(session: &Session, args: &args::Slow, collector: Option<&Collector>) -> Result<()> {
     let admin = session.fs.admin();
-    let found = admin.slow_calls(args.since).await?;
+    let (found, hanging) = tokio::join!(admin.slow_calls(args.since), find_hanging_disks(&admin));
+    let found = found?;
     report::gaps(&found).iter().for_each(|line| print_to_stderr(line));
-    let all = Operation::all_of(found.notes.clone());
+    let all = Operation::all_of(found.notes.clone(), &hanging);
     let of_kind = |has_failed| all.iter().filter(move |it| it.main.is_fault == has_failed).take(args.limit);
     let shown: Vec<_> = of_kind(false).chain(of_kind(true)).collect();
     if session.json {

@@ -49,6 +49,9 @@ impl Cause {
     /// As in `the links of chunkserver s2`.
     pub(super) fn describe(&self) -> String {
         match &self.common_end {
+            _ if let Some(directory) = &self.hanging_directory => {
+                format!("{} ({directory} hangs)", self.share.describe())
+            }
             Some(end) => format!("the links of {}", full_name(end)),
             None if self.lacks_majority => "the wait for a majority of the masters".to_owned(),
             None => self.share.describe(),
@@ -58,6 +61,7 @@ impl Cause {
     /// The verdict in a few words. `older` are the servers that don't say where their time goes.
     pub(super) fn verdict(&self, older: &[String]) -> String {
         match (&self.common_end, self.share.verdict(older)) {
+            _ if let Some(directory) = &self.hanging_directory => format!("the disk {directory} hangs"),
             (Some(end), verdict) => format!("{verdict}: {} is at an end of all slow links", full_name(end)),
             (None, _) if self.lacks_majority => "no majority of the masters answered in time".to_owned(),
             (None, verdict) => verdict.to_owned(),
@@ -66,6 +70,12 @@ impl Cause {
 
     pub(super) fn next_step(&self) -> String {
         match &self.common_end {
+            _ if self.hanging_directory.is_some() => {
+                let at = &self.share.at;
+                format!(
+                    "on the machine of {at}, `dmesg` may say why; `gfs disk list {at}` shows when the disk answers again"
+                )
+            }
             Some(end) => format!(
                 "look at the network of the machine of {end}: `ip -s link` there shows errors, and `ping` and `iperf3` from \
                  another machine show delay and speed"
@@ -124,7 +134,9 @@ impl Share {
             format!("on the machine of {at}, `top` shows whether it lacks processors or memory");
         let hand_over = "`gfs master transfer-leader` lets another master lead";
         match (self.place, kind_of(at)) {
-            (Place::Disk, Process::Chunkserver) => format!("{look_at_disk}; `gfs server drain {at}` moves its replicas to others"),
+            (Place::Disk, Process::Chunkserver) => {
+                format!("{look_at_disk}; `gfs disk list {at}` shows the latency and errors of each of its disks")
+            }
             (Place::Disk, _) => format!("{look_at_disk}; {hand_over}"),
             (Place::Link, _) => format!(
                 "measure the network between the two machines with `ping` and `iperf3`; `gfs cluster status` has the address of {}",
