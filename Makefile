@@ -303,6 +303,7 @@ model:
 	$(RUN) gfs-model -- volumes
 	$(RUN) gfs-model -- locks
 	$(RUN) gfs-model -- lookups
+	$(RUN) gfs-model -- blocks
 
 # Runs the targets under libFuzzer, then those of the commands, the gateway and the mount, without coverage. `make test` runs
 # each of them on a few inputs.

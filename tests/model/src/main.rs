@@ -13,6 +13,7 @@
 //! volumes                  the updates and the removal of a volume, likewise
 //! locks                    a lock that passes to another host, in a similar model
 //! lookups                  lookups that rely on a recent confirmation of the leader, likewise
+//! blocks                   damaged and unreadable blocks, and their repair, likewise
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
 //! ```
 //!
@@ -42,6 +43,7 @@
     reason = "the program prints its results, and its numbers have only a few bits"
 )]
 
+mod blocks;
 mod chunk_content;
 mod config;
 mod delegations;
@@ -163,6 +165,10 @@ fn lookups_without_a_round() -> bool {
     judge(&[&[RIGHT], lookups::BUGS].concat(), &["right"], lookups::explore)
 }
 
+fn damaged_blocks() -> bool {
+    judge(&[&[RIGHT], blocks::BUGS].concat(), &["right"], blocks::explore)
+}
+
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let word = |i: usize| arguments.get(i).map(String::as_str);
@@ -194,6 +200,7 @@ fn main() {
         Some("volumes") => life_of_a_volume(),
         Some("locks") => host_locks(),
         Some("lookups") => lookups_without_a_round(),
+        Some("blocks") => damaged_blocks(),
         Some("walk") => {
             let number = |i: usize| word(i).and_then(|w| w.parse().ok());
             walk(
@@ -204,7 +211,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | lookups | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | lookups | blocks | walk SECONDS [SEED]"
             );
             false
         }
@@ -261,6 +268,14 @@ mod tests {
     #[test]
     fn locks_are_safe_and_every_seeded_bug_is_caught() {
         assert!(host_locks());
+    }
+
+    /// The correct rules have 2 million states. `make model` checks them.
+    #[test]
+    fn every_seeded_bug_of_blocks_is_caught() {
+        for (name, text) in blocks::BUGS {
+            assert!(blocks::explore(name).1.is_some(), "{text}");
+        }
     }
 
     #[test]
