@@ -134,8 +134,7 @@ fn held(dice: &mut Dice<'_>) -> ReplicaSummary {
         length: dice.small_number() % (CHUNK_BYTES_MIN + 1),
         sealed: dice.coin(),
     };
-    let (partial, corrupt) = (dice.below(8) == 0, dice.below(8) == 0);
-    ReplicaSummary { version, adopted: version, end, partial, corrupt, restored: false }
+    ReplicaSummary { version, adopted: version, end, partial: dice.below(8) == 0, restored: false }
 }
 
 impl Bench {
@@ -274,7 +273,7 @@ impl Bench {
             max_age: Duration::from_secs(dice.small_number().into()),
         };
         if self.replica.decide_read(query, &self.fence, self.moment()).is_ok() {
-            assert!(!self.replica.summary().partial && !self.replica.summary().corrupt);
+            assert!(!self.replica.summary().partial);
         }
         let _committed = self.replica.committed_position(asked, &self.fence, self.moment());
     }

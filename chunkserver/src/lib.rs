@@ -13,6 +13,7 @@ mod config;
 mod data;
 mod detach;
 mod disk_calls;
+mod disk_tasks;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod masters;
@@ -80,15 +81,6 @@ const END_TIMEOUT: Duration = Duration::from_secs(20);
 const TIDY_PERIOD: Duration = Duration::from_millis(500);
 /// The number of deleted replicas is logged once in this many `TIDY_PERIOD`s.
 const LOG_ROUNDS: u32 = 20;
-/// How often the server compares its disks, and the rate at which it moves replicas from full disks to
-/// emptier ones. The rate is low, so that clients are hardly slowed down.
-const DISKS_PERIOD: Duration = Duration::from_secs(10);
-const DISKS_BYTES_PER_SECOND: u32 = 25 << 20;
-/// How often the space of deleted replicas in packs is freed.
-const COMPACTION_PERIOD: Duration = Duration::from_secs(1);
-/// How often the scrubber runs, and how many bytes it verifies each time (GFS §5.2).
-const SCRUB_PERIOD: Duration = Duration::from_secs(1);
-const SCRUB_BYTES: u64 = 4 << 20;
 
 /// Runs one chunkserver on `listener` until `stop`.
 #[gfs_proto::boxed]
@@ -135,6 +127,7 @@ async fn serve(
     let gate = Gate::open(&config.data, &environment)?;
     masters::credentials::close_until_enrolled(&gate, &config.invitation).await?;
     let server = Chunkserver::new(store, &environment, gate);
+    server.shared.scrub_period.get_or_init(|| config.scrub_period);
     let groups = Groups::new(server.clone());
     let settings =
         DataPlaneSettings { buffer_bytes: usize::try_from(config.buffer_bytes).unwrap_or(usize::MAX) };
@@ -185,9 +178,7 @@ async fn serve(
     if let Some(crash_reporter) = &crash_reporter {
         tasks.spawn(masters::crash_reporter::keep_running(crash_reporter.clone(), stop.clone()));
     }
-    tasks.spawn(run_compaction(groups.clone(), stop.clone()));
-    tasks.spawn(run_scrubber(groups.clone(), stop.clone()));
-    tasks.spawn(run_disk_balancer(groups.clone(), stop.clone()));
+    disk_tasks::spawn_all(&mut tasks, &groups, &stop);
     tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
     tasks.spawn(masters::stamp_renewal::run_stamp_renewal(server.clone(), stop.clone()));
     accept_connections(listener, &groups, &data, &stop).await;
@@ -302,6 +293,7 @@ async fn run_cleanup(groups: Arc<Groups>, data: Arc<DataPlane<ReplicaHandler>>, 
     while sleep_unless_stopped(TIDY_PERIOD, &stop).await {
         data.buffer().drop_expired();
         groups.all().for_each(|server| server.prune_lists_and_lost_chunks());
+        groups.report_changed_conditions();
         rounds += 1;
         if rounds % LOG_ROUNDS == 0 {
             groups.all().for_each(|server| server.log_deleted_count());
@@ -328,54 +320,6 @@ async fn run_format_upgrade(server: Arc<Chunkserver>, stop: CancellationToken) {
         if let Ok(Err(error)) = server.environment.workers.run(move || store.allow_packs()).await {
             tracing::debug!(%error, "could not change the format of a disk: trying again soon");
         }
-    }
-}
-
-async fn run_compaction(groups: Arc<Groups>, stop: CancellationToken) {
-    let server = &groups.root;
-    while sleep_unless_stopped(COMPACTION_PERIOD, &stop).await {
-        let store = server.store.clone();
-        let Ok(round) = server.environment.workers.run(move || store.compact_packs()).await else { continue };
-        metrics::counter!("gfs_compacted_packs_total").increment(round.packs);
-        metrics::counter!("gfs_compaction_moved_bytes_total").increment(round.moved_bytes);
-        round.corrupt.into_iter().for_each(|handle| groups.mark_corrupt_and_report(handle, 0));
-    }
-}
-
-/// Verifies chunks in the background, a little at a time, so that damage is found while other replicas are good.
-async fn run_scrubber(groups: Arc<Groups>, stop: CancellationToken) {
-    let server = &groups.root;
-    while sleep_unless_stopped(SCRUB_PERIOD, &stop).await {
-        let store = server.store.clone();
-        let found = server.environment.workers.run(move || store.scrub(SCRUB_BYTES)).await;
-        match found {
-            Ok(Ok(scrubbed)) => {
-                for (handle, block) in scrubbed.corrupt {
-                    groups.mark_corrupt_and_report(handle, block);
-                }
-            }
-            Ok(Err(error)) => tracing::debug!(%error, "scrub failed"),
-            Err(error) => tracing::debug!(%error, "scrub failed"),
-        }
-    }
-}
-
-/// Moves replicas to emptier disks of this server, one at a time.
-async fn run_disk_balancer(groups: Arc<Groups>, stop: CancellationToken) {
-    let mut pause = DISKS_PERIOD;
-    while sleep_unless_stopped(pause, &stop).await {
-        let moving = groups.clone();
-        let moved =
-            groups.root.environment.workers.run(move || moving.move_one_replica_between_disks()).await;
-        let moved = moved.unwrap_or_else(Err);
-        pause = match moved {
-            Ok(Some(bytes)) => Duration::from_secs(bytes.into()) / DISKS_BYTES_PER_SECOND,
-            Ok(None) => DISKS_PERIOD,
-            Err(error) => {
-                tracing::debug!(%error, "could not move a replica to another disk");
-                DISKS_PERIOD
-            }
-        };
     }
 }
 

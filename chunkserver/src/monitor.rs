@@ -2,11 +2,10 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use gfs_proto::Result;
 use gfs_proto::id::ClusterId;
 use gfs_proto::monitor::{Monitored, REQUEST_ERRORS, REQUEST_SECONDS, gauge_value};
-use gfs_proto::net::blocking;
 use gfs_proto::process::Described;
+use gfs_proto::{Result, pb};
 use metrics::gauge;
 
 use crate::state::groups::Groups;
@@ -33,12 +32,34 @@ impl Chunkserver {
             let text = "no leading master has answered within 3 s: is one running, and is --masters right?";
             return Some(text.to_owned());
         }
-        let failures = blocking(|| self.store.disks())
+        let failures = self
+            .disk_reports()
             .into_iter()
-            .map(|disk| disk.failure.map(|failure| format!("{}: {failure}", disk.directory.display())));
+            .map(|(disk, _)| disk.failure.map(|failure| format!("{}: {failure}", disk.directory.display())));
         let failures: Option<Vec<String>> = failures.collect();
         failures.map(|failures| format!("no disk works: {}", failures.join("; ")))
     }
+}
+
+fn publish_health(directory: &str, health: &pb::DiskHealth) {
+    let count = |name: &'static str, value| {
+        metrics::counter!(name, "directory" => directory.to_owned()).absolute(value)
+    };
+    let set = |name: &'static str, value: u64, unit: f64| {
+        gauge!(name, "directory" => directory.to_owned()).set(gauge_value(value) / unit);
+    };
+    let scrub = health.scrub.unwrap_or_default();
+    count("gfs_disk_io_errors_total", health.io_errors);
+    count("gfs_disk_checksum_errors_total", health.checksum_errors);
+    set("gfs_disk_damaged_replicas", health.damaged_replicas, 1.0);
+    set("gfs_disk_hangs", health.hangs.into(), 1.0);
+    set("gfs_disk_failing", health.failing.into(), 1.0);
+    set("gfs_disk_draining", health.draining.into(), 1.0);
+    set("gfs_disk_read_latency_seconds", health.read_latency_us, 1e6);
+    set("gfs_disk_sync_latency_seconds", health.sync_latency_us, 1e6);
+    set("gfs_disk_last_scrub_timestamp_seconds", scrub.last_ended_at, 1e3);
+    set("gfs_disk_scrub_progress_ratio", scrub.verified_bytes, gauge_value(scrub.total_bytes.max(1)));
+    set("gfs_disk_scrub_overdue", scrub.overdue.into(), 1.0);
 }
 
 impl Described for Groups {
@@ -51,7 +72,7 @@ impl Monitored for Groups {
     fn update_gauges(&self) -> BoxFuture<'_, ()> {
         let measure = || {
             let root = &self.root;
-            for disk in blocking(|| root.store.disks()) {
+            for (disk, health) in root.disk_reports() {
                 let directory = disk.directory.display().to_string();
                 let set = |name: &'static str, value: u64| {
                     gauge!(name, "directory" => directory.clone()).set(gauge_value(value));
@@ -63,6 +84,7 @@ impl Monitored for Groups {
                 if let Some(inodes) = disk.free_inodes {
                     set("gfs_disk_free_inodes", inodes);
                 }
+                health.iter().for_each(|health| publish_health(&directory, health));
             }
             for totals in root.store.pack_totals() {
                 let directory = totals.directory.display().to_string();

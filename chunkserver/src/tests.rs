@@ -1,6 +1,7 @@
 //! Chunkservers in one process with real sockets and files in memory, a fake master controlled by the test,
 //! and orders as a leader sends them.
 
+mod bad_blocks;
 mod exactly_once;
 mod fsck_accept;
 mod lock_marks;
@@ -325,6 +326,16 @@ impl Cluster {
 
     /// Makes a grant as a leader does. The first member is the primary.
     async fn grant(&self, version: u64, members: &[u64], base: &[u64]) -> Result<pb::ReconcileReply> {
+        self.grant_with(version, members, base, false).await
+    }
+
+    async fn grant_with(
+        &self,
+        version: u64,
+        members: &[u64],
+        base: &[u64],
+        allows_gaps: bool,
+    ) -> Result<pb::ReconcileReply> {
         let primary = members[0];
         for server in members {
             let request = pb::StoreVersionRequest {
@@ -350,6 +361,7 @@ impl Cluster {
             handle: CHUNK.raw(),
             version,
             verify,
+            allows_gaps,
             copy_bytes_per_second: 0,
         };
         let reply = self.control(primary).await.reconcile(request).await?.into_inner();

@@ -209,6 +209,12 @@ fn random_replica(dice: &mut Dice<'_>) -> pb::ReplicaReport {
         sealed: dice.coin(),
         corrupt: dice.coin(),
         restored: dice.coin(),
+        bad_blocks: (dice.below(4) == 0).then(|| pb::BadBlocks {
+            corrupt: dice.number().to_le_bytes().to_vec().into(),
+            unreadable: dice.number().to_le_bytes().to_vec().into(),
+        }),
+        hangs: dice.below(8) == 0,
+        leaving: dice.below(8) == 0,
     }
 }
 

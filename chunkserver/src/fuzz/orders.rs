@@ -157,6 +157,7 @@ impl Stage {
                     handle,
                     version,
                     verify: dice.coin(),
+                    allows_gaps: dice.coin(),
                     copy_bytes_per_second: 0,
                 })
                 .await
@@ -209,11 +210,11 @@ impl Stage {
     async fn member(&self, dice: &mut Dice<'_>, handle: u64, version: u64) {
         let cluster = CLUSTER.to_string();
         if dice.coin() {
-            let request = pb::CollectRequest { cluster, server: US, handle, version };
+            let request = pb::CollectRequest { cluster, server: US, handle, version, verify: dice.coin() };
             if let Ok(reply) = self.server.describe_content(&request) {
                 let content = self.server.store.content(ChunkHandle::from_raw(handle)).ok();
                 let held = parse_collect_reply(ChunkVersion::from_raw(version), reply);
-                assert_eq!(held.map(|(_, content)| content), content, "content changed in transit");
+                assert_eq!(held.map(|(_, content, _)| content), content, "content changed in transit");
             }
             return;
         }
@@ -235,6 +236,7 @@ impl Stage {
             primary: (dice.below(16) > 0).then(|| replica(dice)),
             origin: number(dice, 8),
             committed: dice.coin(),
+            gaps: Vec::new().into(),
         };
         let content = request.content.clone().map(Content::from);
         if self.server.adopt(request).await.is_ok() {

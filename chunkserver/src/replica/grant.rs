@@ -31,13 +31,13 @@ impl Grant {
         self.members.iter().find(|member| member.server == self.primary)
     }
 
-    /// Whether the members may copy their content from this server's replica. It must not be corrupt. It may be
+    /// Whether the members may copy their content from this server's replica. It may be
     /// partial only if its directory was restored from an older copy, or if an operator accepted it for this grant.
     pub(crate) fn accepts_as_source(&self, server: ServerId, held: &ReplicaSummary) -> bool {
         // Guard partial_forgotten, power_cut_ignored: a partial replica must not be the source until it has
         // adopted. An operator can override this, for this version and this server only (docs/develop/decisions/0020).
         let decided = self.accepted && self.base == [server] && self.primary == server;
-        (!held.partial || held.restored || decided) && !held.corrupt
+        !held.partial || held.restored || decided
     }
 }
 
@@ -52,8 +52,6 @@ pub(crate) struct ReplicaSummary {
     pub(crate) end: ChunkPosition,
     /// The replica has joined but not adopted yet, or may have lost data. It serves nothing and is not in the base.
     pub(crate) partial: bool,
-    /// A checksum did not match: the replica serves nothing until a grant has repaired it from another member.
-    pub(crate) corrupt: bool,
     /// The replica is partial only because its data directory was restored from an older copy. It may still be in
     /// the base: it may lack recent mutations, but then a member that has them is chosen as the source.
     pub(crate) restored: bool,

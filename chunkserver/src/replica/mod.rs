@@ -182,7 +182,7 @@ impl Replica {
     }
 
     fn not_validated_error(&self) -> Error {
-        Error::NotValidated { handle: self.handle, damaged: self.summary.corrupt }
+        Error::NotValidated { handle: self.handle, damaged: false }
     }
 
     // ---- grants ----
@@ -357,11 +357,6 @@ impl Replica {
         self.role = Role::None;
     }
 
-    /// Records a checksum mismatch: the replica serves nothing until a grant has repaired it from another member.
-    pub(crate) fn mark_corrupt(&mut self) {
-        self.summary.corrupt = true;
-    }
-
     // ---- mutations, at the primary ----
 
     /// Decides what to do with a client's request. Changes nothing.
@@ -423,7 +418,7 @@ impl Replica {
         if version != self.summary.version || self.summary.adopted != self.summary.version {
             return Err(self.version_mismatch_error(version));
         }
-        if self.summary.corrupt || self.summary.partial || self.primary().is_some() {
+        if self.summary.partial || self.primary().is_some() {
             return Err(self.not_validated_error());
         }
         let last = self.progress.applied_position().serial;
@@ -464,7 +459,8 @@ impl Replica {
     }
     /// Like [`Replica::check_validated`], but the leader's last validation may be up to `age` old.
     fn check_validated_within(&self, age: Duration, fence: &Fence, now: Moment) -> Result<(), Error> {
-        let whole = !self.summary.partial && !self.summary.corrupt;
+        // Guard whole_replica_refused: bad blocks are no reason, because each block is verified when it is read.
+        let whole = !self.summary.partial;
         if whole && fence.allows_read(now, age, self.handle, &self.validation, self.summary.version) {
             Ok(())
         } else {

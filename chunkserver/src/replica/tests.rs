@@ -108,10 +108,6 @@ impl Bench {
                     "reconciled" => replica.mark_reconciled(version(of(0))).map(|()| "ok".into()),
                     "activate" => replica.activate(version(of(0))).map(|()| "ok".into()),
                     "exclude" => replica.exclude(version(of(0)), at(self.now)).map(|()| "ok".into()),
-                    "corrupt" => {
-                        replica.mark_corrupt();
-                        Ok("ok".into())
-                    }
                     "collect" => replica.summary_if_version_matches(version(of(0))).map(|held| {
                         format!(
                             "adopted {}, {} mutations, {} bytes",

@@ -9,6 +9,7 @@ use gfs_proto::{Error, Result, pb};
 
 use crate::data::{ApplyRequest, DraftRequest, Handler, ReadPlan, ReadRequest, WriteRequest};
 use crate::state::groups::Groups;
+use crate::store::ReadFrom;
 
 /// Serves the requests of the data plane from this server's replicas. The greeting is the root group's.
 #[derive(Debug)]
@@ -91,7 +92,7 @@ impl Handler for ReplicaHandler {
     fn schedule_verification(&self, handle: ChunkHandle) {
         let Some(server) = self.0.owner_of(handle).cloned() else { return };
         self.0.root.environment.workers.start(move || {
-            if let Err(error) = server.verify_and_mark_if_corrupt(handle) {
+            if let Err(error) = server.verify_replica(handle, ReadFrom::Cache) {
                 tracing::debug!(%handle, %error, "could not verify a chunk");
             }
         });

@@ -50,7 +50,7 @@ impl Chunkserver {
             state.replica(handle)?.on_version_stored(grant, participation, stored, self.now());
             state.wake_waiters_and_drop_tickets();
             self.record_change(handle, Change::Changed);
-            Ok((stored.partial || stored.corrupt, stored.restored && !stored.corrupt))
+            Ok((stored.partial, stored.restored))
         })?;
         if let Some(chunk) = self.find_chunk(handle) {
             chunk.record_members(version, uuids);
@@ -59,7 +59,14 @@ impl Chunkserver {
         fault::at("replica::version_stored");
         tracing::debug!(%handle, %version, partial, "version stored");
         let epoch = self.fence.lock().epoch().raw();
-        Ok(pb::StoreVersionReply { version: version.raw(), partial, epoch, restored })
+        let only_damaged = !partial && !self.store.condition(handle).bad.corrupt.is_empty();
+        Ok(pb::StoreVersionReply {
+            version: version.raw(),
+            partial: partial || only_damaged,
+            epoch,
+            restored,
+            only_damaged,
+        })
     }
 
     /// Grant step 6, after the confirm is committed: makes this server the active primary. The leader also
@@ -187,6 +194,7 @@ impl Chunkserver {
         };
         let content = request.place.then(|| self.store.content(handle).ok()).flatten();
         let (file, index) = content.and_then(|content| content.requests.file_position()).unwrap_or_default();
+        let bad = self.store.condition(handle).bad;
         let inspected = chunk.with_state(|state| {
             let replica = state.replica.as_ref()?;
             let held = replica.summary();
@@ -199,7 +207,9 @@ impl Chunkserver {
                 serial: held.end.serial.raw(),
                 sealed: held.end.sealed,
                 partial: held.partial,
-                corrupt: held.corrupt,
+                corrupt: !bad.corrupt.is_empty(),
+                corrupt_blocks: bad.corrupt.count(),
+                unreadable_blocks: bad.unreadable.count(),
                 committed_length: committed.map(|committed| committed.length),
                 committed_serial: replica.primary().and(committed).map(|committed| committed.serial.raw()),
                 file: file.raw(),

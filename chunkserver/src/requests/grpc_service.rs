@@ -74,8 +74,9 @@ impl Service for ControlService {
         Ok(Response::new(pb::ProbeReply { epoch }))
     }
 
-    async fn control_disk(&self, _: Request<pb::ControlDiskRequest>) -> Reply<pb::ControlDiskReply> {
-        Err(Status::unimplemented("ControlDisk"))
+    async fn control_disk(&self, request: Request<pb::ControlDiskRequest>) -> Reply<pb::ControlDiskReply> {
+        let request = request.into_inner();
+        Ok(Response::new(self.0.for_order_of(request.head.as_ref()).control_disk(request).await?))
     }
 
     async fn calls(&self, request: Request<pb::CallsRequest>) -> Reply<pb::CallsReply> {

@@ -3,7 +3,9 @@
 //!
 //! May use: `data`, `replica`, `state`, `store`.
 
+pub(crate) mod block_sources;
 pub(crate) mod data_handler;
+pub(crate) mod disks;
 pub(crate) mod draft;
 pub(crate) mod garbage;
 pub(crate) mod grant;

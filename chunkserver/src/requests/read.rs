@@ -8,8 +8,7 @@ use gfs_proto::{Error, Result, fault, pb};
 
 use crate::data::ReadRequest;
 use crate::data::read::{ReadPart, ReadPlan, StoredChunk, plan_parts_and_read_edges};
-use crate::replica::{ChunkPosition, ReadDecision, ReadQuery, Replica};
-use crate::state::change_journal::Change;
+use crate::replica::{ChunkPosition, ReadDecision, ReadQuery};
 use crate::state::chunk::{Chunk, State};
 use crate::state::server::Chunkserver;
 
@@ -114,44 +113,37 @@ impl Chunkserver {
             ReadDecision::Yes(position) => position,
         };
         let length = position.length.saturating_sub(request.offset).min(request.length);
-        let parts = self.plan_parts_or_mark_corrupt(replica, &ReadRequest { length, ..*request })?;
+        let parts = self.plan_parts(&ReadRequest { length, ..*request })?;
         let plan = |parts| ReadPlan { committed_length: position.length, sealed: position.sealed, parts };
         Ok(ReadStep::Plan(parts.map(plan)))
     }
 
-    /// Plans how the bytes of an answer are sent. If a block is damaged, the replica stops serving reads and
-    /// the masters are told.
-    fn plan_parts_or_mark_corrupt(
-        &self,
-        replica: &mut Replica,
-        request: &ReadRequest,
-    ) -> Result<Option<Vec<ReadPart>>> {
+    /// Plans how the bytes of an answer are sent.
+    fn plan_parts(&self, request: &ReadRequest) -> Result<Option<Vec<ReadPart>>> {
         let ReadRequest { handle, offset, length, verify, .. } = *request;
-        let result =
-            plan_parts_and_read_edges(&StoredChunk { store: &self.store, handle }, offset, length, verify);
-        if let Err(Error::Corrupt { block, .. }) = &result {
-            tracing::warn!(%handle, block, "damaged block found, to be replaced from another replica: checksum mismatch");
-            replica.mark_corrupt();
-            self.record_change(handle, Change::Changed);
-            self.request_heartbeat();
-        }
-        result
+        plan_parts_and_read_edges(&StoredChunk { store: &self.store, handle }, offset, length, verify)
+            .inspect_err(|error| self.report_if_bad_block(handle, error))
     }
 
-    /// Returns bytes to a member that adopts this server's content. This server is the primary, or the base member
-    /// whose content the primary adopts first. The content can't change between storing the version and activating it.
+    pub(super) fn report_if_bad_block(&self, handle: ChunkHandle, error: &Error) {
+        if matches!(error, Error::Corrupt { .. } | Error::Unreadable { .. }) {
+            self.report_condition(handle);
+        }
+    }
+
+    /// Returns bytes to a member that adopts this server's content. This server is the primary, or a base member
+    /// that supplies blocks to the primary. The content can't change between storing the version and activating it.
     pub(crate) fn fetch_chunk(&self, request: &ReadRequest) -> Result<ReadPlan> {
         fault::at("replica::fetch");
         let chunk = self.chunk_for_request(request.handle)?;
         let take = |state: &mut State| {
             let replica = state.replica(chunk.handle)?;
             let held = replica.summary_if_version_matches(request.version)?;
-            if held.partial || held.corrupt || replica.primary().is_some() {
-                return Err(Error::NotValidated { handle: chunk.handle, damaged: held.corrupt });
+            if held.partial || replica.primary().is_some() {
+                return Err(Error::NotValidated { handle: chunk.handle, damaged: false });
             }
             let length = held.end.length.saturating_sub(request.offset).min(request.length);
-            let parts =
-                self.plan_parts_or_mark_corrupt(replica, &ReadRequest { length, verify: true, ..*request })?;
+            let parts = self.plan_parts(&ReadRequest { length, verify: true, ..*request })?;
             let parts = parts.ok_or_else(|| Error::internal("a verified read returned no plan"))?;
             Ok(ReadPlan { committed_length: held.end.length, sealed: held.end.sealed, parts })
         };

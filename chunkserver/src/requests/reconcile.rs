@@ -9,25 +9,27 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use futures::stream::{StreamExt, TryStreamExt};
 use gfs_proto::access::{Caller, Mode, closed_error, current_call};
+use gfs_proto::blocks::{BadBlocks, BlockSet};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, ServerId};
 use gfs_proto::link::{Peer, Range};
 use gfs_proto::net::blocking;
-use gfs_proto::size::PAYLOAD_BYTES_MAX;
+use gfs_proto::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
 use gfs_proto::{Error, Result, Retry, fault, pb};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::Instrument;
 
-use crate::replica::{
-    Candidate, ChunkPosition, ContentSource, Grant, ReplicaSummary, Step, most_advanced_member,
-};
+use crate::replica::{ChunkPosition, ContentSource, Grant, ReplicaSummary, Step};
+use crate::requests::block_sources::{BlockSources, MemberContent};
 use crate::state::change_journal::Change;
 use crate::state::chunk::{Chunk, State, summary_of};
 use crate::state::server::{Chunkserver, PEER_TIMEOUT};
-use crate::store::{Adoption, Content, Origin};
+use crate::store::{Adoption, Content, Origin, ReadFrom};
 
 /// Timeout for a member's answer about what it holds.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same if the member verifies its replica first.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for adoption by one member, which may copy a whole chunk over a slow link.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(100);
 const _: () = assert!(ADOPT_TIMEOUT.as_millis() < PEER_TIMEOUT.as_millis());
@@ -39,22 +41,29 @@ const FETCH_BYTES: u32 = 1 << 20;
 const _: () = assert!(FETCH_BYTES <= PAYLOAD_BYTES_MAX);
 const FETCHES: usize = 4;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the primary chooses the sources of its blocks. Once one has failed, all members verify their replicas.
+const CHOICES_MAX: usize = 3;
 
+/// What a member holds.
+type Description = (ReplicaSummary, Content, BadBlocks);
 type Client = pb::chunkserver_client::ChunkserverClient<tonic::transport::Channel>;
 
-/// A member's description of its replica.
-struct MemberContent {
-    member: Peer,
-    held: ReplicaSummary,
-    content: Content,
-}
-
-/// The server from which missing bytes are fetched.
+/// Where an adoption gets the bytes that it lacks.
 #[derive(Clone, Copy)]
-struct FetchSource<'a> {
-    peer: &'a Peer,
+struct FetchPlan<'a> {
+    /// As in [`BlockSources`].
+    donors: &'a [(&'a Peer, BlockSet)],
+    gaps: &'a BlockSet,
     /// 0 means no limit.
     bytes_per_second: u64,
+}
+
+/// The content that the primary has adopted.
+struct Agreed {
+    content: Content,
+    /// The version that its source had adopted; `NONE` if that is unknown.
+    origin: ChunkVersion,
+    gaps: BlockSet,
 }
 
 impl Chunkserver {
@@ -83,14 +92,16 @@ impl Chunkserver {
         request: &pb::ReconcileRequest,
     ) -> Result<ChunkPosition> {
         let version = ChunkVersion::from_raw(request.version);
-        // Verify this replica at each repetition of the order, even if the members have adopted already: the
-        // leader may confirm the grant long after the first verification.
-        if request.verify && !blocking(|| self.verify_and_mark_if_corrupt(chunk.handle))? {
-            return Err(Error::MemberFailed { handle: chunk.handle, server: self.identity()?.1 });
-        }
+        // Guard left_out_unverified. Verify this replica at each repetition of the order, even if the members have
+        // adopted already: the leader may confirm the grant long after the first verification.
+        let is_damaged =
+            request.verify && !blocking(|| self.verify_replica(chunk.handle, ReadFrom::Cache))?.is_empty();
         let running = chunk.with_state_inline(|state| {
             let replica = state.replica(chunk.handle)?;
             let grant = match replica.grant_to_reconcile(version)? {
+                Step::Done if is_damaged && !request.allows_gaps => {
+                    return Err(give_up_version(state, chunk.handle, version));
+                }
                 Step::Done => return Ok(Err(replica.summary().end)),
                 Step::Pending(grant) => grant,
             };
@@ -103,10 +114,10 @@ impl Chunkserver {
             state.reconciling = Some((version, running.clone()));
             let server = self.clone();
             let chunk = chunk.clone();
-            let rate = request.copy_bytes_per_second;
+            let request = request.clone();
             let span = tracing::debug_span!("reconcile", handle = %chunk.handle, %version);
             let work = async move {
-                let result = server.reconcile_members(&chunk, &grant, rate).await;
+                let result = server.reconcile_members(&chunk, &grant, &request).await;
                 if let Err(error) = &result {
                     tracing::debug!(%error, "reconciliation failed");
                 }
@@ -124,38 +135,32 @@ impl Chunkserver {
         result.unwrap_or_else(|| Err(Error::unavailable("the task that reconciles the members was aborted")))
     }
 
-    async fn reconcile_members(&self, chunk: &Arc<Chunk>, grant: &Grant, rate: u64) -> Result<ChunkPosition> {
+    async fn reconcile_members(
+        &self,
+        chunk: &Arc<Chunk>,
+        grant: &Grant,
+        order: &pb::ReconcileRequest,
+    ) -> Result<ChunkPosition> {
         let us = self.identity()?.1;
         let version = grant.version;
         let adopted =
             chunk.with_state_inline(|state| state.replica(chunk.handle)?.adoption_status(version))?;
-        let (content, adopted) = match adopted {
+        let Agreed { content, origin, gaps } = match adopted {
             // An earlier attempt has already chosen the content.
             Step::Done => {
                 let content = blocking(|| self.store.content(chunk.handle));
-                (content.map_err(|error| self.to_wire_error(&error))?, ChunkVersion::NONE)
+                let content = content.map_err(|error| self.to_wire_error(&error))?;
+                Agreed { content, origin: ChunkVersion::NONE, gaps: BlockSet::default() }
             }
-            Step::Pending(()) => {
-                let MemberContent { member: source, held, content } =
-                    self.choose_content(chunk, grant, us).await?;
-                fault::try_reach("reconcile::agreed").await?;
-                let agreed = ContentSource { adopted: held.adopted, serial: held.end.serial };
-                chunk.with_state_inline(|state| {
-                    state.replica(chunk.handle)?.set_content_source(version, agreed);
-                    Ok::<_, Error>(())
-                })?;
-                let is_own = source.server == us;
-                let origin = if is_own { Origin::Own } else { Origin::Adopted(held.adopted) };
-                let from = (!is_own).then_some(FetchSource { peer: &source, bytes_per_second: rate });
-                let taken = self.adopt_content(chunk, version, content.clone(), origin, from).await;
-                if let Err(Error::Corrupt { handle, .. }) = taken {
-                    // The source could not read its own content: a grant without this member may succeed.
-                    return Err(Error::MemberFailed { handle, server: source.server });
-                }
-                taken?;
-                (content, held.adopted)
-            }
+            Step::Pending(()) => self.choose_and_adopt(chunk, grant, order).await?,
         };
+        // The other members fetch only from this server, and it adopts only once. So only a new version can repair it now.
+        let check_own_blocks = |state: &mut State| {
+            let lacks_blocks =
+                self.store.condition(chunk.handle).bad.iter().any(|block| !gaps.contains(block));
+            if lacks_blocks { Err(give_up_version(state, chunk.handle, version)) } else { Ok(()) }
+        };
+        chunk.with_state_inline(check_own_blocks)?;
         let others = grant.members.iter().filter(|member| member.server != us);
         let committed = chunk.with_state_inline(|state| {
             state.replica.as_ref().is_some_and(|replica| replica.has_adopted_committed_content(version))
@@ -166,8 +171,9 @@ impl Chunkserver {
             version: version.raw(),
             content: Some((&content).into()),
             primary: grant.primary().map(Into::into),
-            origin: adopted.raw(),
-            copy_bytes_per_second: rate,
+            origin: origin.raw(),
+            copy_bytes_per_second: order.copy_bytes_per_second,
+            gaps: gaps.bitmap().to_vec().into(),
             committed,
             ..Default::default()
         };
@@ -177,10 +183,7 @@ impl Chunkserver {
         let adopted = try_join_all(adoptions).await;
         fault::reach("reconcile::adopted").await;
         chunk.with_state_inline(|state| {
-            if state.replica(chunk.handle)?.summary().corrupt {
-                // Members could not fetch a block because it is damaged on this server.
-                return Err(Error::MemberFailed { handle: chunk.handle, server: us });
-            }
+            check_own_blocks(state)?;
             adopted?;
             let replica = state.replica(chunk.handle)?;
             replica.mark_reconciled(version)?;
@@ -188,36 +191,94 @@ impl Chunkserver {
         })
     }
 
-    /// Asks every member what it holds, and chooses the content that all will adopt.
-    async fn choose_content(&self, chunk: &Chunk, grant: &Grant, us: ServerId) -> Result<MemberContent> {
+    /// Chooses the content that all members will adopt, and adopts it.
+    /// Fails with [`Error::Corrupt`] or [`Error::Unreadable`] if no member can supply a block that somebody may still have.
+    async fn choose_and_adopt(
+        &self,
+        chunk: &Chunk,
+        grant: &Grant,
+        order: &pb::ReconcileRequest,
+    ) -> Result<Agreed> {
+        let (handle, version, us) = (chunk.handle, grant.version, self.own_id());
+        let mut failure = Error::NoReplica { handle };
+        for _ in 0..CHOICES_MAX {
+            let mut collected = self.collect_contents(chunk, grant, false).await?;
+            if collected.iter().any(|one| !one.bad.is_empty()) {
+                collected = self.collect_contents(chunk, grant, true).await?;
+            }
+            let sources = BlockSources::choose(grant, &collected).ok_or(Error::NoReplica { handle })?;
+            let BlockSources { chosen, donors, gaps, is_gap_in_doubt } = &sources;
+            match gaps.iter().next() {
+                // Guard gap_left_out: a member that this grant leaves out may have the block.
+                Some(block) if !order.allows_gaps => return Err(Error::Corrupt { handle, block }),
+                // Guard gap_overwritten: a member with another content would replace its own bytes of the block.
+                Some(block) if *is_gap_in_doubt => {
+                    return Err(Error::Unreadable { handle, block, cause: "no other member has it".into() });
+                }
+                Some(_) | None => {}
+            }
+            fault::try_reach("reconcile::agreed").await?;
+            let agreed = ContentSource { adopted: chosen.held.adopted, serial: chosen.held.end.serial };
+            chunk.with_state_inline(|state| {
+                state.replica(handle)?.set_content_source(version, agreed);
+                Ok::<_, Error>(())
+            })?;
+            let origin =
+                if chosen.member.server == us { Origin::Own } else { Origin::Adopted(agreed.adopted) };
+            let plan = FetchPlan { donors, gaps, bytes_per_second: order.copy_bytes_per_second };
+            match self.adopt_content(chunk, version, chosen.content.clone(), origin, plan).await {
+                // A donor has found a bad block. If that goes on, a grant without the source may succeed.
+                Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => {
+                    failure = Error::MemberFailed { handle, server: chosen.member.server };
+                }
+                adopted => {
+                    let content = chosen.content.clone();
+                    return adopted.map(|()| Agreed { content, origin: agreed.adopted, gaps: gaps.clone() });
+                }
+            }
+        }
+        Err(failure)
+    }
+
+    /// Asks every member what it holds. With `verify`, those of the base first verify their replicas.
+    async fn collect_contents(
+        &self,
+        chunk: &Chunk,
+        grant: &Grant,
+        verify: bool,
+    ) -> Result<Vec<MemberContent>> {
+        let us = self.own_id();
         let collects = grant.members.iter().map(|member| async move {
+            let verify = verify && grant.base.contains(&member.server);
             let answer = if member.server == us {
-                let own = self.describe_own_content(chunk, grant.version);
-                own.map(|(held, content)| MemberContent { member: member.clone(), held, content })
+                // Let the requests to the others leave first.
+                tokio::task::yield_now().await;
+                self.describe_own_content(chunk, grant.version, verify)
             } else {
-                self.ask_member_for_content(chunk.handle, grant.version, member).await
+                self.ask_member_for_content(chunk.handle, grant.version, member, verify).await
             };
-            (member.server, answer)
+            let described =
+                |(held, content, bad)| MemberContent { member: member.clone(), held, content, bad };
+            (member.server, answer.map(described))
         });
         // All members must answer, joiners too: each has then stored the version, so that no mutation of an
         // older version can be applied any more.
-        let collected = all_answers_or_blame(chunk.handle, us, join_all(collects).await)?;
-        let candidates: Vec<_> =
-            collected.iter().map(|one| Candidate { server: one.member.server, held: one.held }).collect();
-        let chosen = most_advanced_member(grant, &candidates);
-        let chosen = collected.into_iter().find(|one| Some(one.member.server) == chosen);
-        chosen.ok_or(Error::NoReplica { handle: chunk.handle })
+        all_answers_or_blame(chunk.handle, us, join_all(collects).await)
     }
 
     fn describe_own_content(
         &self,
         chunk: &Chunk,
         version: ChunkVersion,
-    ) -> Result<(ReplicaSummary, Content)> {
+        verify: bool,
+    ) -> Result<Description> {
+        if verify {
+            blocking(|| self.verify_replica(chunk.handle, ReadFrom::Device))?;
+        }
         chunk.with_state(|state| {
             let held = state.replica(chunk.handle)?.summary_if_version_matches(version)?;
             let content = self.store.content(chunk.handle).map_err(|error| self.to_wire_error(&error))?;
-            Ok((held, content))
+            Ok((held, content, self.store.condition(chunk.handle).bad))
         })
     }
 
@@ -226,23 +287,24 @@ impl Chunkserver {
         handle: ChunkHandle,
         version: ChunkVersion,
         member: &Peer,
-    ) -> Result<MemberContent> {
+        verify: bool,
+    ) -> Result<Description> {
         let cluster = self.identity()?.0.to_string();
         let request = pb::CollectRequest {
             cluster,
             server: member.server.raw(),
             handle: handle.raw(),
             version: version.raw(),
+            verify,
         };
+        let time_limit = if verify { VERIFY_TIMEOUT } else { COLLECT_TIMEOUT };
         let reply = self
-            .call_member_with_retries(handle, member, COLLECT_TIMEOUT, move |mut peer| {
+            .call_member_with_retries(handle, member, time_limit, move |mut peer| {
                 let request = request.clone();
                 async move { peer.collect(request).await.map(tonic::Response::into_inner) }.boxed()
             })
             .await?;
-        let (held, content) = parse_collect_reply(version, reply)
-            .ok_or(Error::MemberFailed { handle, server: member.server })?;
-        Ok(MemberContent { member: member.clone(), held, content })
+        parse_collect_reply(version, reply).ok_or(Error::MemberFailed { handle, server: member.server })
     }
 
     async fn order_adoption(
@@ -314,11 +376,14 @@ impl Chunkserver {
         let chunk = self.chunk_for_request(ChunkHandle::from_raw(request.handle))?;
         let version = ChunkVersion::from_raw(request.version);
         self.check_caller_is_member(&chunk, version)?;
-        let (held, content) = self.describe_own_content(&chunk, version)?;
+        let (held, content, bad) = self.describe_own_content(&chunk, version, request.verify)?;
+        let only_damaged = !held.partial && !bad.corrupt.is_empty();
         Ok(pb::CollectReply {
             content: Some((&content).into()),
-            partial: held.partial || held.corrupt,
-            restored: held.restored && !held.corrupt,
+            partial: held.partial || only_damaged,
+            restored: held.restored,
+            bad_blocks: bad.to_message(),
+            only_damaged,
             adopted: held.adopted.raw(),
         })
     }
@@ -340,13 +405,16 @@ impl Chunkserver {
         let primary = Peer::from(&primary);
         let rate = request.copy_bytes_per_second;
         let committed = request.committed;
+        let gaps = BlockSet::from_bitmap(&request.gaps);
         // Runs as its own task, so that the copy continues if the caller gives up. When the caller repeats
         // the request, the work is already done.
         let server = self.clone();
         let handle = chunk.handle;
         let work = async move {
-            let source = FetchSource { peer: &primary, bytes_per_second: rate };
-            server.adopt_content(&chunk, version, content.into(), origin, Some(source)).await?;
+            let content = Content::from(content);
+            let donors = [(&primary, (0..).take(content.block_crcs.len()).collect())];
+            let plan = FetchPlan { donors: &donors, gaps: &gaps, bytes_per_second: rate };
+            server.adopt_content(&chunk, version, content, origin, plan).await?;
             // With this knowledge the replica serves readers during the next repair, when no primary is active.
             if committed {
                 server.mark_committed(handle, version, Serial::default());
@@ -361,15 +429,14 @@ impl Chunkserver {
         self.wait_unless_disk_hangs(handle, done).await
     }
 
-    /// Makes `content` this replica's content, durably. The bytes that may differ are fetched from `source`,
-    /// at a limited rate.
+    /// Makes `content` this replica's content, durably. The bytes that may differ are fetched at a limited rate.
     async fn adopt_content(
         &self,
         chunk: &Chunk,
         version: ChunkVersion,
         content: Content,
         origin: Origin,
-        source: Option<FetchSource<'_>>,
+        plan: FetchPlan<'_>,
     ) -> Result<()> {
         let begin = |state: &mut State| {
             if state.replica(chunk.handle)?.adoption_status(version)? == Step::Done {
@@ -379,14 +446,15 @@ impl Chunkserver {
             if state.adopting >= Some(version) {
                 return Err(Error::Busy { what: format!("{}, which is adopting content,", chunk.handle) });
             }
-            let adoption = self.store.begin_adoption(chunk.handle, version, content, origin);
+            let adoption =
+                self.store.begin_adoption_with_gaps(chunk.handle, version, content, origin, plan.gaps);
             let adoption = adoption.map_err(|error| self.to_wire_error(&error))?;
             state.adopting = Some(version);
             Ok(Some(adoption))
         };
         let begun = self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(begin))?;
         let Some(mut adoption) = begun else { return Ok(()) };
-        let fetched = self.fetch_and_write_missing(chunk.handle, version, &mut adoption, source).await;
+        let fetched = self.fetch_and_write_missing(chunk.handle, version, &mut adoption, plan).await;
         fault::reach("reconcile::fetched").await;
         let finish = |state: &mut State| {
             if state.adopting == Some(version) {
@@ -414,29 +482,50 @@ impl Chunkserver {
         handle: ChunkHandle,
         version: ChunkVersion,
         adoption: &mut Adoption,
-        source: Option<FetchSource<'_>>,
+        plan: FetchPlan<'_>,
     ) -> Result<()> {
         let missing = adoption.missing_ranges();
         let length = missing.last().map_or(0, |last| last.end);
-        let pieces = missing.into_iter().flat_map(|range| {
-            range.clone().step_by(FETCH_BYTES as usize).map(move |offset| Range {
-                handle,
-                version,
-                offset,
-                length: (range.end - offset).min(FETCH_BYTES),
-            })
-        });
-        let fetches = futures::stream::iter(pieces).map(|range| async move {
-            let FetchSource { peer, bytes_per_second } = source
-                .ok_or(Error::Corrupt { handle, block: range.offset / gfs_proto::size::BLOCK_BYTES })?;
-            let delay = self.shared.throttle.reserve_slot_and_get_delay(
-                range.length,
-                length,
-                bytes_per_second,
-                self.now(),
-            );
-            tokio::time::sleep(delay).await;
-            Ok::<_, Error>((range.offset, self.fetch_piece(peer, &range).await?))
+        // This replica's own blocks are missing only if it has another content, or has just failed to read them.
+        let (us, has_content) = (self.own_id(), adoption.already_has_content());
+        let donor_of = |offset: u32| {
+            let mut donors = plan.donors.iter().filter(|(peer, _)| peer.server != us || !has_content);
+            donors.find(|(_, blocks)| blocks.contains(offset / BLOCK_BYTES)).map(|(peer, _)| *peer)
+        };
+        let mut pieces: Vec<(&Peer, Range)> = Vec::new();
+        for range in missing {
+            for offset in range.clone().step_by(BLOCK_BYTES as usize) {
+                let peer = donor_of(offset).ok_or(Error::Corrupt { handle, block: offset / BLOCK_BYTES })?;
+                let length = (range.end - offset).min(BLOCK_BYTES);
+                match pieces.last_mut() {
+                    Some((from, last))
+                        if from.server == peer.server
+                            && last.offset + last.length == offset
+                            && last.length < FETCH_BYTES =>
+                    {
+                        last.length += length;
+                    }
+                    Some(_) | None => pieces.push((peer, Range { handle, version, offset, length })),
+                }
+            }
+        }
+        let fetches = futures::stream::iter(0..pieces.len()).map(|index| {
+            let (peer, range) = &pieces[index];
+            async move {
+                if peer.server == us {
+                    let own = blocking(|| self.store.read(handle, range.offset, range.length));
+                    return Ok((range.offset, own.map_err(|error| self.to_wire_error(&error))?.data));
+                }
+                let throttle = &self.shared.throttle;
+                let delay = throttle.reserve_slot_and_get_delay(
+                    range.length,
+                    length,
+                    plan.bytes_per_second,
+                    self.now(),
+                );
+                tokio::time::sleep(delay).await;
+                Ok::<_, Error>((range.offset, self.fetch_piece(peer, range).await?))
+            }
         });
         let mut fetches = fetches.buffered(FETCHES);
         while let Some((offset, bytes)) = fetches.try_next().await? {
@@ -464,7 +553,10 @@ impl Chunkserver {
         let silent = || Err(Error::unavailable(format!("{} does not answer", source.address)));
         let fetched = timeout(FETCH_TIMEOUT, attempts).await.unwrap_or_else(|_| silent());
         fetched.map_err(|error| {
-            if matches!(error, Error::Corrupt { .. } | Error::VersionMismatch { .. }) {
+            if matches!(
+                error,
+                Error::Corrupt { .. } | Error::Unreadable { .. } | Error::VersionMismatch { .. }
+            ) {
                 return error;
             }
             // The error must name the source, or the caller would blame this server.
@@ -476,20 +568,22 @@ impl Chunkserver {
 
 /// Converts a member's description of its replica. `None` if the `content` field is missing, which must not be
 /// taken for an empty chunk.
-pub(crate) fn parse_collect_reply(
-    version: ChunkVersion,
-    reply: pb::CollectReply,
-) -> Option<(ReplicaSummary, Content)> {
+pub(crate) fn parse_collect_reply(version: ChunkVersion, reply: pb::CollectReply) -> Option<Description> {
     let content: Content = reply.content?.into();
     let held = ReplicaSummary {
         version,
         adopted: ChunkVersion::from_raw(reply.adopted),
         end: ChunkPosition { serial: content.serial, length: content.length, sealed: content.sealed },
-        partial: reply.partial,
-        corrupt: false,
+        partial: reply.partial && !reply.only_damaged,
         restored: reply.restored,
     };
-    Some((held, content))
+    Some((held, content, reply.bad_blocks.as_ref().map(BadBlocks::from).unwrap_or_default()))
+}
+
+/// Ends this server's role at a version, as a restart would. The leader then prepares a new grant with the same members.
+fn give_up_version(state: &mut State, handle: ChunkHandle, version: ChunkVersion) -> Error {
+    super::write::resign(state, version);
+    Error::NotPrimary { handle, version }
 }
 
 /// Turns the answers of all members into one result.

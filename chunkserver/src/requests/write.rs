@@ -140,7 +140,9 @@ impl Chunkserver {
 
     fn apply_to_store(&self, handle: ChunkHandle, mutation: &Mutation) -> Result<Ticket> {
         let ticket = self.run_watching_for_disk_hang(handle, || self.store.apply(handle, mutation));
-        ticket.map_err(|error| self.to_wire_error(&error))
+        ticket
+            .map_err(|error| self.to_wire_error(&error))
+            .inspect_err(|error| self.report_if_bad_block(handle, error))
     }
 
     fn stored_request_status(&self, chunk: &Chunk, request: RequestId) -> Result<StoredRequest> {
@@ -161,13 +163,6 @@ impl Chunkserver {
     ) {
         if matches!(error.retry(), Retry::Never | Retry::NextChunk) || matches!(error, Error::Busy { .. }) {
             return;
-        }
-        if let Error::Corrupt { block, .. } = error {
-            tracing::warn!(handle = %chunk.handle, block, "checksum mismatch before an overwrite");
-            if let Some(replica) = &mut state.replica {
-                replica.mark_corrupt();
-            }
-            self.record_change(chunk.handle, crate::state::change_journal::Change::Changed);
         }
         let failed = FailedMember { server: self.own_id(), silent: false };
         self.record_member_failure(chunk, state, version, failed);
@@ -450,7 +445,7 @@ impl Chunkserver {
 }
 
 /// Gives up the role of the primary. Waiting clients then ask the leader for a new grant.
-fn resign(state: &mut State, version: ChunkVersion) {
+pub(super) fn resign(state: &mut State, version: ChunkVersion) {
     if let Some(replica) = state.replica.as_mut().filter(|replica| replica.summary().version == version) {
         replica.resign();
         state.wake_waiters_and_drop_tickets();

@@ -221,7 +221,6 @@ pub(crate) fn summary_of(state: &ReplicaState) -> ReplicaSummary {
         adopted: state.adopted,
         end: ChunkPosition { serial: state.serial, length: state.length, sealed: state.sealed },
         partial: state.partial || state.restored,
-        corrupt: state.corrupt,
         restored: state.restored && !state.partial,
     }
 }

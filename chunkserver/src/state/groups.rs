@@ -8,7 +8,9 @@ use gfs_proto::volume::{Group, VOLUMES_MAX, Volume};
 use gfs_proto::{Error, Result, pb};
 use tokio::sync::watch;
 
+use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
+use crate::store::Relocation;
 
 /// A volume that this server has stored.
 #[derive(Debug)]
@@ -139,7 +141,12 @@ impl Groups {
     pub(crate) fn move_one_replica_between_disks(&self) -> Result<Option<u32>> {
         let root = &self.root;
         let copied = root.store.copy_one_to_emptiest_disk().map_err(|error| root.to_wire_error(&error))?;
-        let Some(copied) = copied else { return Ok(None) };
+        copied.map(|copied| self.switch_to_copy(copied)).transpose()
+    }
+
+    /// Lets a replica's copy on another disk take its place, unless it has changed meanwhile. Returns its length.
+    pub(crate) fn switch_to_copy(&self, copied: Relocation) -> Result<u32> {
+        let root = &self.root;
         let handle = copied.handle();
         let length = copied.length();
         let owner = self.owner_of(handle).ok_or(Error::NoSuchChunk { handle })?;
@@ -147,10 +154,15 @@ impl Groups {
         let moved = owner.chunk_for_request(handle)?.with_state(|_| copied.finish());
         let moved = moved.map_err(|error| root.to_wire_error(&error))?;
         tracing::debug!(%handle, moved, "replica copied to another disk");
-        Ok(Some(length))
+        // The masters may know it as leaving.
+        owner.record_change(handle, Change::Changed);
+        Ok(length)
     }
 
-    pub(crate) fn mark_corrupt_and_report(&self, handle: ChunkHandle, block: u32) {
-        self.owner_of(handle).unwrap_or(&self.root).mark_corrupt_and_report(handle, block);
+    /// Reports the replicas that have new or fewer bad blocks, and those on a disk whose state has changed.
+    pub(crate) fn report_changed_conditions(&self) {
+        for handle in self.root.store.take_changed_conditions() {
+            self.owner_of(handle).into_iter().for_each(|owner| owner.report_condition(handle));
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Finds disks that hang. A slow disk still completes reads and writes, a disk that hangs does not.
 //!
-//! Requests for chunks on such a disk are refused, and those that wait for it are answered with an error. If the
-//! disk does not answer for [`LOST_AFTER`], it counts as failed, and the masters make new replicas.
+//! Requests for chunks on such a disk are refused, and those that wait for it are answered with an error. The masters
+//! count its replicas as unavailable. If the disk does not answer for [`LOST_AFTER`] and the server has another one, it
+//! counts as failed.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -125,6 +126,12 @@ impl Chunkserver {
         for (number, handle) in self.shared.disk_waits.long_waits(now) {
             if let Some(disk) = self.store.disk_of(handle) {
                 waits.entry(disk).or_insert((0, number)).0 += 1;
+            }
+        }
+        // Background work may be the only one to wait, and a new replica is on no disk yet.
+        for disk in 0..self.store.disk_count() {
+            if let Some(number) = self.store.stuck_call(disk, CHECK_PERIOD) {
+                waits.entry(disk).or_insert((1, number));
             }
         }
         let mut disks = self.shared.disk_waits.disks.lock();

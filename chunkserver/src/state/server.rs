@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use gfs_proto::access::{Gate, Role};
+use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, Epoch, Serial, ServerId};
 use gfs_proto::link::Links;
 use gfs_proto::net::{self, blocking};
@@ -30,10 +32,10 @@ use crate::state::lock_marks::LockMarks;
 use crate::state::member_timings::MemberTimings;
 use crate::state::repair_throttle::Throttle;
 use crate::state::session_expiry::ExpiredSessions;
-use crate::store::{self, Store};
+use crate::store::{self, ReadFrom, Store};
 
 /// Timeout of gRPC calls between chunkservers: an adoption copies a whole chunk.
-pub(crate) const PEER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
+pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Limit on open gRPC channels to peers.
 const CHANNELS_MAX: usize = 1024;
 
@@ -67,6 +69,14 @@ pub(crate) struct Shared {
     pub(crate) stamp_count: AtomicU64,
     /// Notified while the cluster version allows packs, and a disk lacks them.
     pub(crate) packs_allowed: tokio::sync::Notify,
+    /// Set at the start.
+    pub(crate) scrub_period: OnceLock<Duration>,
+}
+
+impl Shared {
+    pub(crate) fn scrub_period(&self) -> Duration {
+        self.scrub_period.get().copied().unwrap_or(crate::SCRUB_PERIOD_DEFAULT)
+    }
 }
 
 /// What the `Chunkserver` of each group gets from the process.
@@ -427,23 +437,22 @@ impl Chunkserver {
         self.journal.lock().record(handle, change);
     }
 
-    pub(crate) fn mark_corrupt_and_report(&self, handle: ChunkHandle, block: u32) {
-        tracing::warn!(%handle, block, "damaged block found, to be replaced from another replica: checksum mismatch");
-        let Some(chunk) = self.find_chunk(handle) else { return };
-        chunk.with_state_inline(|state| {
-            if let Some(replica) = &mut state.replica {
-                replica.mark_corrupt();
-                self.record_change(handle, Change::Changed);
-            }
-        });
-        self.request_heartbeat();
+    /// Verifies all blocks of a replica, and returns the bad ones. Waits for the disk.
+    pub(crate) fn verify_replica(&self, handle: ChunkHandle, from: ReadFrom) -> Result<BadBlocks> {
+        let found = self.run_watching_for_disk_hang(handle, || self.store.find_bad_blocks(handle, from));
+        let bad = found.map_err(|error| self.to_wire_error(&error))?;
+        if !bad.is_empty() {
+            self.report_condition(handle);
+        }
+        Ok(bad)
     }
 
-    /// Verifies all blocks of a replica; true if they match their checksums. Waits for the disk.
-    pub(crate) fn verify_and_mark_if_corrupt(&self, handle: ChunkHandle) -> Result<bool> {
-        let blocks = self.store.verify(handle).map_err(|error| self.to_wire_error(&error))?;
-        blocks.first().into_iter().for_each(|block| self.mark_corrupt_and_report(handle, *block));
-        Ok(blocks.is_empty())
+    /// Tells the masters at once of a replica's bad blocks, or of its disk's state.
+    pub(crate) fn report_condition(&self, handle: ChunkHandle) {
+        if self.find_chunk(handle).is_some() {
+            self.record_change(handle, Change::Changed);
+            self.request_heartbeat();
+        }
     }
 
     pub(crate) fn to_wire_error(&self, error: &store::Error) -> Error {

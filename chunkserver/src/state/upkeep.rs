@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, Serial, ServerId};
 use gfs_proto::link::Peer;
-use gfs_proto::net::blocking;
 use gfs_proto::size::HEARTBEAT_ENTRIES_MAX;
 use gfs_proto::{Result, pb};
 
@@ -166,8 +165,7 @@ impl Chunkserver {
         reported: u64,
     ) -> Result<pb::HeartbeatRequest> {
         let (cluster, server) = self.identity()?;
-        let disks = blocking(|| self.store.disks());
-        let disks: Vec<pb::DiskReport> = disks.into_iter().map(disk_report).collect();
+        let disks: Vec<pb::DiskReport> = self.disk_reports().into_iter().map(disk_report).collect();
         let now = self.now();
         let uses = self.lease_uses.lock();
         let in_use = uses.iter().filter(|(_, used)| now.since(used.at) < USE_PERIOD);
@@ -209,7 +207,7 @@ impl Chunkserver {
             sequence,
             reported,
             total_bytes: disks.iter().map(|disk| disk.total_bytes).fold(0, u64::saturating_add),
-            free_bytes: disks.iter().map(|disk| disk.free_bytes).fold(0, u64::saturating_add),
+            free_bytes: free_bytes_for_new_replicas(&disks),
             used_bytes: disks.iter().map(|disk| disk.used_bytes).fold(0, u64::saturating_add),
             chunks,
             extend,
@@ -222,6 +220,11 @@ impl Chunkserver {
             lock_marks_changed: self.lock_marks.lock().changed(),
             volumes,
         })
+    }
+
+    /// The disks with their health. Waits for none of them.
+    pub(crate) fn disk_reports(&self) -> Vec<(DiskSpaceReport, Option<pb::DiskHealth>)> {
+        self.store.disk_reports(self.environment.clock.wall(), self.shared.scrub_period())
     }
 
     /// The committed position of a chunk. `None` if this server is not the active primary of this version, or
@@ -252,6 +255,7 @@ impl Chunkserver {
                     chunk.last_summary()
                 })
             });
+            let condition = self.store.condition(*handle);
             match held {
                 Some(held) => replicas.push(pb::ReplicaReport {
                     handle: handle.raw(),
@@ -260,8 +264,11 @@ impl Chunkserver {
                     length: held.end.length,
                     partial: held.partial,
                     sealed: held.end.sealed,
-                    corrupt: held.corrupt,
+                    corrupt: !condition.bad.corrupt.is_empty(),
                     restored: held.restored,
+                    bad_blocks: condition.bad.to_message(),
+                    hangs: condition.hangs,
+                    leaving: condition.is_leaving,
                 }),
                 None => removed.push(handle.raw()),
             }
@@ -356,7 +363,16 @@ impl Chunkserver {
     }
 }
 
-fn disk_report(disk: DiskSpaceReport) -> pb::DiskReport {
+/// The free space of the disks that get new replicas. If all are drained or failing, it is theirs: the masters then decide
+/// by the disks' health, and don't take the server for full.
+fn free_bytes_for_new_replicas(disks: &[pb::DiskReport]) -> u64 {
+    let rank = |disk: &pb::DiskReport| disk.health.as_ref().map(|health| (health.draining, health.failing));
+    let working = || disks.iter().filter(|disk| disk.failure.is_empty());
+    let best = working().map(rank).min();
+    working().filter(|disk| Some(rank(disk)) == best).map(|disk| disk.free_bytes).fold(0, u64::saturating_add)
+}
+
+fn disk_report((disk, health): (DiskSpaceReport, Option<pb::DiskHealth>)) -> pb::DiskReport {
     let unused_bytes = disk.free_bytes.saturating_add(disk.reserved_bytes);
     pb::DiskReport {
         directory: disk.directory.display().to_string(),
@@ -366,7 +382,7 @@ fn disk_report(disk: DiskSpaceReport) -> pb::DiskReport {
         used_bytes: disk.total_bytes.saturating_sub(unused_bytes),
         chunks: disk.chunks,
         failure: disk.failure.unwrap_or_default(),
-        health: None,
+        health,
     }
 }
 

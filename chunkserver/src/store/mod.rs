@@ -17,6 +17,7 @@ mod parallel;
 mod paths;
 mod replicas;
 mod types;
+mod upkeep;
 
 #[cfg(test)]
 mod tests;
@@ -27,10 +28,13 @@ use std::ops::RangeBounds;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use bytes::Bytes;
+use gfs_proto::blocks::{BadBlocks, BlockSet};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, ClusterId, RequestId, Serial, ServerId, Uuid};
 use gfs_proto::random::Random;
+use gfs_proto::time::UnixMs;
 use parking_lot::Mutex;
 
 pub use background::pack_compaction::{CompactionReport, PackTotals};
@@ -42,6 +46,7 @@ pub(crate) use formats::identity::VOLUME_MASTERS_MAX;
 pub use replicas::adopt::{Adoption, Origin};
 pub use replicas::copy::{CopyOptions, VersionedChunk};
 pub use replicas::deletions::Deletions;
+pub(crate) use replicas::read::ReadFrom;
 pub use replicas::read::{FileRange, VerifiedRead};
 pub use types::content::{
     Content, DiskSpaceReport, Durability, Membership, Mutation, REQUESTS_MAX, ReplicaState,
@@ -52,9 +57,9 @@ pub(crate) use types::request_ids::FILE_POSITION_CLIENT;
 pub use types::request_ids::{Outcome, RequestStatus, Requests};
 pub use types::ticket::Ticket;
 
-use background::scrub::ScrubCursor;
 use background::threads::DiskThreads;
 use disk::chunk::Chunk;
+use disk::health::Intake;
 use disk::state::ChunksByHandle;
 use disk::state::Disk;
 use formats::identity::IdentityFile;
@@ -86,7 +91,6 @@ struct Inner {
     /// Held while identity files of a registered server are written, so that no write undoes another.
     identity_writer: Mutex<()>,
     threads: Mutex<Vec<(Arc<Disk>, DiskThreads)>>,
-    scrub: Mutex<ScrubCursor>,
     /// The replica that was last chosen to move to another disk.
     relocated: Mutex<ChunkHandle>,
 }
@@ -117,6 +121,9 @@ impl Store {
             }
             threads.finish_and_stop(&disk);
             disk.log.stop();
+            if let Err(error) = disk.save_health() {
+                tracing::debug!(disk = %disk.name(), %error, "could not write the file `health`");
+            }
             let closed =
                 background::checkpoint::checkpoint(&disk, background::checkpoint::CheckpointKind::Final);
             *disk.lock.lock() = None;
@@ -255,7 +262,9 @@ impl Store {
             let here = chunk.replica_state().version;
             return Err(Error::VersionMismatch { handle, asked, here });
         }
-        replicas::draft::create_with_content(self.emptiest_disk()?, handle, data)
+        let disk = self.emptiest_disk()?;
+        disk.health.note_use();
+        replicas::draft::create_with_content(disk, handle, data)
     }
     /// Stores a higher version, durably (guard *version_not_durable*). Repeating the call changes nothing.
     /// Fails with [`Error::VersionMismatch`] if the stored version is higher; [`Error::NoSuchChunk`] if a base
@@ -287,13 +296,24 @@ impl Store {
         content: Content,
         origin: Origin,
     ) -> Result<Adoption> {
+        self.begin_adoption_with_gaps(handle, version, content, origin, &BlockSet::default())
+    }
+    /// Like [`Self::begin_adoption`], for a content of which nobody can supply some blocks.
+    pub(crate) fn begin_adoption_with_gaps(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        content: Content,
+        origin: Origin,
+        gaps: &BlockSet,
+    ) -> Result<Adoption> {
         let (disk, chunk) = self.find_on_working_disk(handle)?;
-        replicas::adopt::begin_adoption(disk, &chunk, version, content, origin)
+        replicas::adopt::begin_adoption(disk, &chunk, version, content, origin, gaps)
     }
     /// Copies a replica to a new handle, durably. The replica must not be mutated meanwhile. Repeating the
     /// call changes nothing.
-    /// Fails with [`Error::VersionMismatch`], [`Error::NotAdopted`] and [`Error::Corrupt`] if the source is not whole
-    /// at that version; [`Error::OutOfRange`] if the copy would be longer than a chunk; [`Error::DiskFull`].
+    /// Fails with [`Error::VersionMismatch`], [`Error::NotAdopted`] if the source lacks that version; [`Error::Corrupt`] and
+    /// [`Error::Unreadable`] if a block to copy is bad; [`Error::OutOfRange`] if the copy would be longer than a chunk; [`Error::DiskFull`].
     pub fn copy(
         &self,
         source: VersionedChunk,
@@ -315,13 +335,15 @@ impl Store {
     /// not verify, [`Error::Busy`], [`Error::DiskFull`] and errors of the disk.
     pub fn apply(&self, handle: ChunkHandle, mutation: &Mutation) -> Result<Ticket> {
         let (disk, chunk) = self.find(handle)?;
+        disk.health.note_use();
         replicas::apply::apply(disk, &chunk, mutation)
     }
     /// Reads and verifies bytes below the chunk's length. The caller makes sure that they are committed.
-    /// Fails with [`Error::OutOfRange`], [`Error::Corrupt`] (the replica is then marked as corrupt),
-    /// [`Error::NoSuchChunk`], errors of the disk.
+    /// Fails with [`Error::OutOfRange`], [`Error::Corrupt`] and [`Error::Unreadable`] (the block is then
+    /// recorded as bad), [`Error::NoSuchChunk`], errors of the disk.
     pub fn read(&self, handle: ChunkHandle, offset: u32, length: u32) -> Result<VerifiedRead> {
         let (disk, chunk) = self.find(handle)?;
+        disk.health.note_use();
         replicas::read::read(disk, &chunk, offset, length)
     }
     /// Whether [`Store::read`] will probably not wait for the disk.
@@ -335,6 +357,7 @@ impl Store {
     /// Other errors as for [`Store::read`].
     pub fn file_range(&self, handle: ChunkHandle, offset: u32, length: u32) -> Result<FileRange> {
         let (disk, chunk) = self.find(handle)?;
+        disk.health.note_use();
         replicas::read::file_range(disk, &chunk, offset, length)
     }
 
@@ -355,10 +378,16 @@ impl Store {
         }
         Ok(())
     }
-    /// Marks a replica as corrupt, until a grant has repaired its content.
+    /// Flags a replica, so that its blocks count as unreadable until they are verified.
     pub fn mark_corrupt(&self, handle: ChunkHandle) -> Result<()> {
         let (disk, chunk) = self.find(handle)?;
-        replicas::read::mark_corrupt(disk, &chunk, &mut chunk.state.lock());
+        let mut state = chunk.state.lock();
+        if !state.removed {
+            state.meta.corrupt = true;
+            disk.unlogged_marks.lock().insert(handle, chunk.clone());
+            let unverified = disk::damage::all_unreadable(&state);
+            disk.set_bad_blocks(&chunk, &mut state, unverified);
+        }
         Ok(())
     }
     /// The `limit` lowest client ids above `after` that have requests in any of these chunks.
@@ -384,39 +413,32 @@ impl Store {
         }
         result.map(|()| changed)
     }
-    /// Verifies a whole replica and returns the blocks that do not match. Marks the replica as corrupt if
-    /// there are any.
+    /// Verifies a whole replica on the device, and returns its bad blocks.
     pub fn verify(&self, handle: ChunkHandle) -> Result<Vec<u32>> {
-        let (disk, chunk) = self.find(handle)?;
-        background::scrub::verify(disk, &chunk)
+        Ok(self.find_bad_blocks(handle, ReadFrom::Device)?.iter().collect())
     }
-    /// Verifies about `bytes` more bytes. Repeated calls go through all chunks, again and again (GFS §5.2).
+    pub(crate) fn find_bad_blocks(&self, handle: ChunkHandle, from: ReadFrom) -> Result<BadBlocks> {
+        let (disk, chunk) = self.find(handle)?;
+        replicas::verify::verify(disk, &chunk, from)
+    }
+    /// Verifies about `bytes` more bytes, at most up to the end of each disk's pass. A chunk counts as a block more than it has.
     pub fn scrub(&self, bytes: u64) -> Result<ScrubReport> {
-        let mut scrubbed = ScrubReport::default();
-        let mut cursor = self.inner.scrub.lock();
-        // Verify no chunk twice in one call. Each chunk counts as at least one block, so that a call with
-        // many small chunks doesn't take long.
-        let chunks = self.responsive_disks().map(|disk| disk.chunks.read().len() as u64).sum();
-        let spent = |done: &ScrubReport| done.bytes + done.chunks * u64::from(gfs_proto::size::BLOCK_BYTES);
-        while spent(&scrubbed) < bytes && scrubbed.chunks < chunks {
-            let more = match self.find(cursor.handle) {
-                Ok((disk, chunk)) if disk.check_not_failed().and(disk.check_responds()).is_ok() => {
-                    cursor.verify_next_piece(disk, &chunk, &mut scrubbed)?
-                }
-                _ => false,
-            };
-            if !more {
-                let Some(handle) = self.next_chunk(cursor.handle) else { break };
-                *cursor = ScrubCursor::at_start_of(handle);
-            }
+        let mut report = ScrubReport::default();
+        for disk in self.responsive_disks() {
+            background::scrub::scrub(disk, bytes, UnixMs::default(), &mut report)?;
         }
-        Ok(scrubbed)
+        Ok(report)
     }
 
     /// Copies a replica from the fullest disk to the emptiest one. `None` if the disks are equally full, or
     /// if no replica is found that can move now.
     pub fn copy_one_to_emptiest_disk(&self) -> Result<Option<Relocation>> {
-        let states: Vec<DiskSpaceReport> = self.inner.disks.iter().map(|disk| disk.space_report()).collect();
+        // A disk that is being emptied takes no part: it looks like one without any space.
+        let state = |disk: &Arc<Disk>| match disk.health.intake() {
+            Intake::Open => disk.space_report(),
+            Intake::LastResort | Intake::Closed => DiskSpaceReport::default(),
+        };
+        let states: Vec<DiskSpaceReport> = self.inner.disks.iter().map(state).collect();
         let Some((from, to)) = background::relocate::fullest_and_emptiest_if_uneven(&states) else {
             return Ok(None);
         };
@@ -458,24 +480,22 @@ impl Store {
         self.find(handle).and_then(|(disk, chunk)| disk.check_not_failed().map(|()| (disk, chunk)))
     }
 
+    /// The disk for a new replica. One that is stuck in a call comes after those that are not, and is not asked for its space.
     fn emptiest_disk(&self) -> Result<&Arc<Disk>> {
         let has_choice = self.inner.disks.len() > 1;
-        let emptiest = self
-            .responsive_disks()
-            .max_by_key(|disk| if has_choice { disk.space_report().free_bytes } else { 0 });
-        emptiest.ok_or_else(|| match self.healthy_disks().next() {
-            Some(disk) => Error::DiskHangs { disk: disk.name() },
-            None => Error::Closed,
-        })
-    }
-
-    /// The next chunk in the order of handles. Wraps around after the last chunk.
-    fn next_chunk(&self, handle: ChunkHandle) -> Option<ChunkHandle> {
-        let first_from = |start| {
-            let first = |disk: &Arc<Disk>| Some(*disk.chunks.read().range((start, Unbounded)).next()?.0);
-            self.responsive_disks().filter_map(first).min()
+        let rank = |disk: &&Arc<Disk>| {
+            let is_stuck = has_choice && disk.calls.stuck_call(STUCK).is_some();
+            let space = if has_choice && !is_stuck { disk.space_report() } else { disk.last_space_report() };
+            (space.free_bytes > 0, std::cmp::Reverse(disk.health.intake()), !is_stuck, space.free_bytes)
         };
-        first_from(Excluded(handle)).or_else(|| first_from(Unbounded))
+        let open = self.responsive_disks().filter(|disk| disk.health.intake() != Intake::Closed);
+        open.max_by_key(rank).ok_or_else(|| {
+            match self.healthy_disks().min_by_key(|disk| !disk.is_hanging()) {
+                Some(disk) if disk.is_hanging() => Error::DiskHangs { disk: disk.name() },
+                Some(disk) => Error::Io { disk: disk.name(), cause: "it is being drained".into() },
+                None => Error::Closed,
+            }
+        })
     }
 
     /// If a replica exists, calls `again` with it. Otherwise makes an empty one on the disk with the most free space.
@@ -506,6 +526,8 @@ impl Store {
 
 /// Maximum number of replicas that are checked to find one that can move to another disk.
 const RELOCATE_TRIES: usize = 100;
+/// New replicas avoid a disk while one of its calls has taken this long.
+const STUCK: Duration = Duration::from_millis(500);
 /// How many times creating a replica is tried, if other calls create and delete the same chunk meanwhile.
 const MAKE_TRIES: usize = 16;
 

@@ -30,6 +30,8 @@ mod life_cycle;
 mod packs;
 mod relocate;
 pub(crate) mod tally;
+mod transient_faults;
+mod upkeep;
 mod volumes;
 mod without_threads;
 
@@ -108,5 +110,5 @@ fn used(memory: &MemoryFiles) -> u64 {
 fn soon<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (done, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || done.send(call()).unwrap_or_default());
-    ended.recv_timeout(std::time::Duration::from_secs(20)).ok()
+    ended.recv_timeout(Duration::from_secs(20)).ok()
 }

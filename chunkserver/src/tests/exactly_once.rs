@@ -231,6 +231,7 @@ impl Run {
             server: self.members[0],
             handle: CHUNK.raw(),
             version: self.version,
+            verify: false,
         };
         let control = self.cluster.control(self.members[0]).await.collect(request).await;
         let content = control.unwrap().into_inner().content.unwrap();

@@ -44,6 +44,7 @@ impl Cluster {
             handle,
             version,
             verify: true,
+            allows_gaps: true,
             copy_bytes_per_second: 0,
         };
         let reply = self.control(server).await.reconcile(reconcile).await?.into_inner();

@@ -60,7 +60,13 @@ async fn failed_copies_leave_nothing_and_can_be_repeated() {
     };
     assert!(control.store_version(joiner).await.unwrap().into_inner().partial);
     assert_eq!(control.copy_replica(copied(51)).await.unwrap().into_inner().length, 200_000);
-    let collect = |handle| pb::CollectRequest { cluster: CLUSTER.to_string(), server: 1, handle, version: 1 };
+    let collect = |handle| pb::CollectRequest {
+        cluster: CLUSTER.to_string(),
+        server: 1,
+        handle,
+        version: 1,
+        verify: false,
+    };
     let held = control.collect(collect(51)).await.unwrap().into_inner();
     assert_eq!((held.partial, held.adopted, held.content.unwrap().length), (false, 1, 200_000));
 
@@ -203,7 +209,7 @@ async fn a_waiting_adoption_does_not_block_a_newer_one() {
     let mut joins = cluster.control(3).await;
     joins.store_version(store(3, 2, 1)).await.unwrap();
     let (cluster_id, handle) = (CLUSTER.to_string(), CHUNK.raw());
-    let collect = pb::CollectRequest { cluster: cluster_id, server: 2, handle, version: 1 };
+    let collect = pb::CollectRequest { cluster: cluster_id, server: 2, handle, version: 1, verify: false };
     let content = cluster.control(2).await.collect(collect).await.unwrap().into_inner().content;
     let adopt = |version, primary: u64| pb::AdoptRequest {
         cluster: CLUSTER.to_string(),

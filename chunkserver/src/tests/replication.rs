@@ -224,10 +224,10 @@ async fn a_flipped_bit_is_found_and_reported() {
     assert_eq!(cluster.read(2, 1).await, data);
     cluster.rot(2, 70_000);
     let error = cluster.read_once(2, 1).await.unwrap_err();
-    assert!(matches!(error, Error::Corrupt { .. } | Error::NotValidated { .. }), "{error}");
+    assert!(matches!(error, Error::Corrupt { .. }), "{error}");
     cluster.until_damage_is_reported().await;
-    // Every later read reports the damage, even if the scrubber found it first.
-    assert_eq!(cluster.read_once(2, 1).await, Err(Error::NotValidated { handle: CHUNK, damaged: true }));
+    // Every later read of the block reports the damage, even if the scrubber found it first.
+    assert_eq!(cluster.read_once(2, 1).await, Err(Error::Corrupt { handle: CHUNK, block: 1 }));
     // Joining a grant repairs the damaged replica.
     cluster.grant(2, &[1, 2], &[1]).await.unwrap();
     assert_eq!(cluster.read(2, 2).await, data);
@@ -245,12 +245,13 @@ async fn grant_to_a_single_damaged_member_fails() {
     // Server 1 is the only member of this grant. A later leader repeats the grant after the damage.
     cluster.grant(2, &[1], &[1]).await.unwrap();
     cluster.rot(1, 170_000);
-    let failed = Err(Error::MemberFailed { handle: CHUNK, server: ServerId::from_raw(1) });
-    assert_eq!(cluster.grant(2, &[1], &[1]).await, failed);
+    let given_up = Err(Error::NotPrimary { handle: CHUNK, version: ChunkVersion::from_raw(2) });
+    assert_eq!(cluster.grant(2, &[1], &[1]).await, given_up);
     cluster.until_damage_is_reported().await;
+    assert_eq!(cluster.grant(3, &[1], &[1]).await, Err(Error::Corrupt { handle: CHUNK, block: 2 }));
     // The leader falls back to the replica of server 2, which it would otherwise have dropped.
-    cluster.grant(3, &[2], &[2]).await.unwrap();
-    assert_eq!(cluster.read(2, 3).await, data);
+    cluster.grant(4, &[1, 2], &[1, 2]).await.unwrap();
+    assert_eq!(cluster.read(1, 4).await, data);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -364,8 +365,13 @@ async fn garbage_on_the_port_does_not_stop_the_server() {
 
 /// The request ids that one member has for the chunk, as the primary collects them.
 pub(super) async fn request_ids(cluster: &Cluster, server: u64, version: u64) -> Vec<(u64, u64)> {
-    let request =
-        pb::CollectRequest { cluster: super::CLUSTER.to_string(), server, handle: CHUNK.raw(), version };
+    let request = pb::CollectRequest {
+        cluster: super::CLUSTER.to_string(),
+        server,
+        handle: CHUNK.raw(),
+        version,
+        verify: false,
+    };
     let content = cluster.control(server).await.collect(request).await.unwrap().into_inner().content.unwrap();
     content.requests.iter().filter_map(|one| one.request).map(|id| (id.client, id.sequence)).collect()
 }

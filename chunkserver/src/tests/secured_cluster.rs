@@ -46,7 +46,8 @@ async fn only_present_members_collect_and_order_adoptions() {
     let (cluster, handle) = (CLUSTER.to_string(), CHUNK.raw());
     for (version, member, outsider) in [(1, 2, 3), (2, 3, 2)] {
         server.store_version(grant(version, member)).unwrap();
-        let collect = pb::CollectRequest { cluster: cluster.clone(), server: 1, handle, version };
+        let collect =
+            pb::CollectRequest { cluster: cluster.clone(), server: 1, handle, version, verify: false };
         let adopt = pb::AdoptRequest {
             cluster: cluster.clone(),
             server: 1,

@@ -87,8 +87,11 @@ Links to files are followed. Links to directories, FIFOs and the like are skippe
 here.
 If a command with -r was interrupted or failed, run it again: it continues, and skips files that are complete. With -p, \
 files that are there with the same length and time are always skipped.
+With --salvage, a damaged file is fetched as far as its replicas allow. The copy has zeros in the missing ranges, and the year \
+1970 as its time. The ranges are listed, and the exit code is 6.
 
 Examples:
+  gfs get --salvage /archive.tar .           what is left of a file that can't be read
   gfs get /docs/report.pdf .
   gfs get -r /photos ./copy                  written to ./copy, or to ./copy/photos if ./copy exists
   gfs get -r /photos/. ./copy                the content of /photos is written to ./copy
@@ -106,6 +109,9 @@ pub(crate) struct Get {
     /// Replace files that exist
     #[arg(short, long)]
     pub(crate) force: bool,
+    /// Fetch what is left of damaged files, and list the ranges that are missing
+    #[arg(long)]
+    pub(crate) salvage: bool,
     #[command(flatten)]
     pub(crate) transfer: Transfer,
     #[command(flatten)]

@@ -1,15 +1,18 @@
 //! Reads one piece of a chunk: tries the nearest replica first, verifies every byte, and tries the next replica after
-//! any error (GFS §2.4).
+//! any error (GFS §2.4). If no replica has the whole piece intact, its blocks are put together from several.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use gfs_transport::leader::Master;
 use gfs_transport::link::{Range, ReadOptions};
+use gfs_transport::retry::Backoff;
 use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion};
+use gfs_types::size::block_pieces;
 use gfs_types::{Error, Result, Retry, pb};
 
+use crate::chunk::leases::CUTS_MAX;
 use crate::state::core::Core;
 use crate::state::file_state::{FileEnd, FileState};
 use crate::state::location_cache::Location;
@@ -30,6 +33,15 @@ pub(crate) struct Piece {
     pub(crate) index: ChunkIndex,
     pub(crate) within: u32,
     pub(crate) length: u32,
+}
+
+/// How long a read goes on if no replica answers it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Patience {
+    /// Until the client's timeout, because a replica may be repaired, or a disk may recover.
+    Usual,
+    /// For this long, and not at all once every replica has named a bad block.
+    Salvage(Duration),
 }
 
 /// Number of bytes at the start of a chunk that are known to be acknowledged.
@@ -72,6 +84,11 @@ struct ReplicaRound {
     /// Whether all replicas refused with a permanent error.
     all_refused: bool,
     all_damaged: bool,
+    /// How many replicas were asked, and how many of them have named a bad block.
+    asked: usize,
+    with_bad_block: usize,
+    /// The last error about a block that may come back.
+    passing: Option<Error>,
     /// Whether a replica timed out. A longer timeout helps with a slow server, but not with a dead one.
     any_slow: bool,
 }
@@ -84,13 +101,27 @@ impl ReplicaRound {
             all_refused: has_replicas,
             // A member that is down may have an undamaged replica.
             all_damaged: has_replicas && !location.lacks_some,
+            asked: 0,
+            with_bad_block: 0,
+            passing: None,
             any_slow: false,
         }
+    }
+
+    /// The error for a salvage, if all replicas have named a bad block.
+    fn verdict(&self) -> Option<Error> {
+        let error = self.passing.as_ref().unwrap_or(&self.last_error);
+        (self.asked > 0 && self.with_bad_block == self.asked).then(|| error.clone())
     }
     fn add_failure(&mut self, error: Error, was_slow: bool) {
         // If the address now belongs to a server of another cluster, its refusal says nothing about the chunk.
         self.all_refused &= error.retry() == Retry::Never && !matches!(error, Error::WrongCluster { .. });
         self.all_damaged &= error.is_damage();
+        self.asked += 1;
+        self.with_bad_block += usize::from(matches!(error, Error::Corrupt { .. } | Error::Unreadable { .. }));
+        if let Error::Unreadable { .. } = error {
+            self.passing = Some(error.clone());
+        }
         self.any_slow |= was_slow;
         self.last_error = error;
     }
@@ -142,14 +173,75 @@ impl ReadRetries {
 
 /// Tries one replica after another until one answers, and locates the chunk again after each round. A replica
 /// that has fewer bytes than are known to be acknowledged is outdated and not used.
-#[gfs_transport::boxed]
 pub(crate) async fn read_piece(
     core: &Core,
     file: &FileState,
     piece: Piece,
     known: AcknowledgedBytes,
 ) -> Result<PieceReply> {
-    let mut backoff = core.backoff();
+    read_piece_with(core, file, piece, known, Patience::Usual).await
+}
+
+#[gfs_transport::boxed]
+pub(crate) async fn read_piece_with(
+    core: &Core,
+    file: &FileState,
+    piece: Piece,
+    known: AcknowledgedBytes,
+    patience: Patience,
+) -> Result<PieceReply> {
+    for _ in 0..CUTS_MAX {
+        if let Some(reply) = read_from_one_replica(core, file, piece, known, patience).await? {
+            return Ok(reply);
+        }
+        if let Some(reply) = read_block_by_block(core, file, piece, known, patience).await? {
+            return Ok(reply);
+        }
+    }
+    Err(Error::Busy {
+        what: format!("chunk {} of file {}, which other clients replace,", piece.index, file.id),
+    })
+}
+
+/// Takes each block from any replica that has it. `None` if the file has got another chunk there meanwhile.
+#[gfs_transport::boxed]
+async fn read_block_by_block(
+    core: &Core,
+    file: &FileState,
+    piece: Piece,
+    known: AcknowledgedBytes,
+    patience: Patience,
+) -> Result<Option<PieceReply>> {
+    let mut bytes = BytesMut::with_capacity(piece.length as usize);
+    let mut last: Option<PieceReply> = None;
+    let mut within = piece.within;
+    for length in block_pieces(piece.within, piece.length) {
+        let reply =
+            read_from_one_replica(core, file, Piece { within, length, ..piece }, known, patience).await?;
+        let is_same_chunk = |reply: &PieceReply| last.as_ref().is_none_or(|last| last.handle == reply.handle);
+        let Some(reply) = reply.filter(is_same_chunk) else { return Ok(None) };
+        bytes.extend_from_slice(&reply.bytes);
+        within += length;
+        if last.insert(reply).bytes.len() < length as usize {
+            break;
+        }
+    }
+    Ok(last.map(|last| PieceReply { bytes: bytes.freeze(), ..last }))
+}
+
+/// `None` if the piece has several blocks, and several replicas may each lack only some of them.
+#[gfs_transport::boxed]
+async fn read_from_one_replica(
+    core: &Core,
+    file: &FileState,
+    piece: Piece,
+    known: AcknowledgedBytes,
+    patience: Patience,
+) -> Result<Option<PieceReply>> {
+    let mut backoff = match patience {
+        Patience::Usual => core.backoff(),
+        Patience::Salvage(timeout) => Backoff::new(&core.environment, timeout),
+    };
     let began = core.now();
     let mut retries = ReadRetries::new();
     loop {
@@ -160,7 +252,7 @@ pub(crate) async fn read_piece(
         if is_new && known == 0 {
             // The chunk never had a confirmed grant, so no data in it was ever acknowledged.
             let handle = location.handle;
-            return Ok(PieceReply { bytes: Bytes::new(), committed_length: 0, sealed: false, handle });
+            return Ok(Some(PieceReply { bytes: Bytes::new(), committed_length: 0, sealed: false, handle }));
         }
         // The chunk has acknowledged bytes, so a location without a confirmed grant is outdated: skip it.
         let replicas = if is_new { &[][..] } else { &location.replicas };
@@ -169,7 +261,7 @@ pub(crate) async fn read_piece(
             let time_limit = retries.timeout.min(backoff.remaining());
             let asked_at = core.now();
             let error = match read_from_replica(core, &replica, &location, piece, known, time_limit).await {
-                Ok(answer) => return Ok(answer),
+                Ok(answer) => return Ok(Some(answer)),
                 Err(error) => error,
             };
             tracing::debug!(handle = %location.handle, server = %replica.id, %error, "can't read from replica");
@@ -181,7 +273,25 @@ pub(crate) async fn read_piece(
             backoff.extend_deadline(took.saturating_sub(time_limit));
             round.add_failure(error, took >= time_limit);
         }
+        // Guard one_source, the reader's part.
+        if round.with_bad_block > 1 && block_pieces(piece.within, piece.length).nth(1).is_some() {
+            return Ok(None);
+        }
         core.cache.drop_location(file.id, piece.index, &location);
+        if let Some(error) =
+            round.verdict().filter(|_| patience != Patience::Usual && !retries.is_first_round)
+        {
+            // A member that is down may have the block.
+            return Err(if let (Error::Corrupt { handle, block }, true) = (&error, location.lacks_some) {
+                Error::Unreadable {
+                    handle: *handle,
+                    block: *block,
+                    cause: "a server with a replica is down".into(),
+                }
+            } else {
+                error
+            });
+        }
         match retries.decide_after(round, backoff.remaining()) {
             AfterRound::RepeatAtOnce => {}
             AfterRound::RepeatAfterPause(last) => {

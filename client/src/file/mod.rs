@@ -8,6 +8,7 @@ pub(crate) mod length;
 pub(crate) mod open_file;
 pub(crate) mod read;
 pub(crate) mod record_append;
+pub(crate) mod salvage;
 pub(crate) mod truncate;
 pub(crate) mod unpadded_append;
 pub(crate) mod write;

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::chunk::leases::CUTS_MAX;
-use crate::chunk::read_failover::{AcknowledgedBytes, Piece, read_piece};
+use crate::chunk::read_failover::{AcknowledgedBytes, Patience, Piece, read_piece_with};
 use crate::file::open_file::OpenFile;
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
@@ -118,7 +118,7 @@ fn stream_pieces(
             // A separate task keeps reading while the consumer is busy. Dropping the stream aborts it.
             AbortOnDropHandle::new(tokio::spawn(gfs_transport::trace::inherit(async move {
                 let watch = Watch::default();
-                let read = watch.observe(read_full_piece(&core, &file, piece)).await;
+                let read = watch.observe(read_full_piece(&core, &file, piece, Patience::Usual)).await;
                 read.map_err(|error| (error, watch.last_error()))
             })))
         })
@@ -134,7 +134,12 @@ fn stream_pieces(
 }
 
 /// Reads a piece within the file's known length. Fails with [`Error::NotFound`] if it was truncated away.
-async fn read_full_piece(core: &Core, file: &FileState, piece: Piece) -> Result<Bytes> {
+pub(crate) async fn read_full_piece(
+    core: &Core,
+    file: &FileState,
+    piece: Piece,
+    patience: Patience,
+) -> Result<Bytes> {
     assert!(piece.within + piece.length <= core.chunk_bytes.raw(), "a piece lies within one chunk");
     let start = core.chunk_bytes.start_of(piece.index).raw();
     // If the file ends in this chunk, the replica must have all bytes of the piece. An earlier chunk may be
@@ -142,7 +147,8 @@ async fn read_full_piece(core: &Core, file: &FileState, piece: Piece) -> Result<
     let end = file.known_end();
     let ends_here = end.length <= start.saturating_add(core.chunk_bytes.raw().into());
     let bytes = if ends_here { piece.within + piece.length } else { 0 };
-    let bytes = read_piece(core, file, piece, AcknowledgedBytes { bytes, handle: end.handle }).await?.bytes;
+    let known = AcknowledgedBytes { bytes, handle: end.handle };
+    let bytes = read_piece_with(core, file, piece, known, patience).await?.bytes;
     if bytes.len() == piece.length as usize {
         return Ok(bytes);
     }

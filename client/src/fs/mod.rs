@@ -64,6 +64,7 @@ pub use events::WebhookQueues;
 pub use events::{Event, EventBookmark, EventKind, Events, Watch};
 pub use file::open_file::File;
 pub use file::reader::{Reader, RecordReader};
+pub use file::salvage::{Salvage, SalvagedPart};
 pub use file::writer::Writer;
 #[doc(hidden)]
 pub use interface::{Door, DoorKind};

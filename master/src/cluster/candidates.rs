@@ -60,7 +60,7 @@ impl Cluster {
                 Obstacle::Silent(now.since(server.last_heard))
             });
         }
-        if self.is_draining(id) {
+        if self.is_draining(id) || server.has_only_drained_disks() {
             return Err(Obstacle::Draining);
         }
         if server.reach.unreachable_reason().is_some() {
@@ -69,7 +69,8 @@ impl Cluster {
         if !server.is_usable(now) {
             return Err(Obstacle::Suspect);
         }
-        let candidate = Candidate { slow: self.is_slow(id), ..server.to_candidate(id) };
+        let candidate =
+            Candidate { slow: self.is_slow(id) || server.has_only_bad_disks(), ..server.to_candidate(id) };
         if !candidate.has_room(chunk_bytes) {
             let needed_bytes = Candidate::required_free_bytes(chunk_bytes);
             return Err(Obstacle::Full { free_bytes: candidate.free_bytes, needed_bytes });

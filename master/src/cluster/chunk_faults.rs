@@ -5,8 +5,8 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 
-use super::{Cluster, chunk_health, is_only_in_trash};
-use crate::plan::health::Health;
+use super::{Cluster, KnownReplica, chunk_health, is_only_in_trash};
+use crate::plan::health::{Health, ReplicaState};
 use crate::plan::health_checks::ChunkFaults;
 use crate::state::View;
 use crate::state::lookup::read;
@@ -78,14 +78,25 @@ impl Cluster {
         let lasting = self.unreadable_chunks().handles().take(WEAK_MAX).filter(is_lasting);
         for (_, handle) in (0..UNREADABLE_MAX.min(unreadable)).zip(lasting) {
             let Ok(chunk) = read::chunk(view, handle) else { continue };
-            let count = match chunk_health(&chunk, &self.known_replicas(&chunk, view, now)) {
+            let replicas = self.known_replicas(&chunk, view, now);
+            let may_recover = |replica: &KnownReplica| {
+                let has_unreadable =
+                    replica.bad_blocks.as_ref().is_some_and(|bad| !bad.unreadable.is_empty());
+                replica.state == ReplicaState::Unreadable || has_unreadable
+            };
+            let count = match chunk_health(&chunk, &replicas) {
                 _ if is_only_in_trash(view, handle) => &mut faults.unreadable_in_trash,
                 Health::Lost => &mut faults.lost,
                 Health::Waiting => &mut faults.undecided,
+                Health::Away if replicas.iter().any(may_recover) => &mut faults.on_bad_disks,
                 Health::Healthy | Health::BelowGoal | Health::Away => continue,
             };
             *count += 1;
             faults.away -= 1;
+        }
+        // With no server silent, the chunks that were not looked at probably have the same cause.
+        if silent == 0 && faults.on_bad_disks > 0 {
+            faults.on_bad_disks += std::mem::take(&mut faults.away);
         }
         faults
     }

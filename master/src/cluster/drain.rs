@@ -166,10 +166,10 @@ impl Cluster {
         alive.filter(|(id, server)| !server.to_candidate(**id).has_room(chunk_bytes)).count() as u64
     }
 
-    /// Whether a server is slow or being drained. Such a server is read last, and gets new replicas only if
+    /// Whether a server is slow, or it or all its disks are being emptied. Such a server is read last, and gets new replicas only if
     /// no other server can take them.
     pub(crate) fn is_slow_or_draining(&self, server: ServerId) -> bool {
-        self.is_slow(server) || self.is_draining(server)
+        self.is_slow(server) || self.is_draining(server) || self.has_only_bad_disks(server)
     }
 
     /// The slow and drained servers, which clients read from last.

@@ -3,6 +3,7 @@
 //!
 //! May use: `plan`, `state`.
 
+mod bad_disks;
 mod candidates;
 mod chunk_faults;
 mod drain;
@@ -29,7 +30,7 @@ use crate::state::{Chunk, View};
 use reachability::Reachability;
 
 pub(crate) use candidates::Obstacle;
-pub(crate) use drain::{Drain, DrainProgress};
+pub(crate) use drain::DrainProgress;
 pub(crate) use duplicate_servers::Admission;
 pub(crate) use fence::{FENCE, Reign, fence_end};
 pub(crate) use replica_health::{KnownReplica, chunk_health};
@@ -68,6 +69,7 @@ pub(crate) struct Cluster {
     counted: weak_chunks::MiscountedChunks,
     /// Chunks that need a grant, because a data directory or the masters' state was restored from an older copy.
     restored: BTreeSet<ChunkHandle>,
+    on_bad_disks: bad_disks::ChunksOnBadDisks,
     /// Chunks with enough replicas, but in fewer racks than live servers allow.
     misplaced: BTreeMap<ChunkHandle, TooFewRacks>,
     /// The chunkservers that are being drained or are in maintenance.
@@ -250,6 +252,7 @@ impl Cluster {
     pub(crate) fn update_chunk(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>, now: Moment) {
         let newest = chunk.map(|chunk| self.version_newer_than_state(chunk)).unwrap_or_default();
         let mut live = 0;
+        let (mut is_damaged, mut is_leaving) = (false, false);
         let mut is_restored = newest != ChunkVersion::NONE;
         let mut racks: Vec<&str> = Vec::new();
         for (id, server) in &mut self.servers {
@@ -265,6 +268,8 @@ impl Cluster {
                 && server.is_alive(now);
             if current && server.is_alive(now) {
                 live += 1;
+                is_damaged |= replica.damaged;
+                is_leaving |= replica.leaving;
                 if !racks.contains(&server.rack.as_str()) {
                     racks.push(&server.rack);
                 }
@@ -276,6 +281,18 @@ impl Cluster {
             self.restored.remove(&handle);
         }
         let racks = racks.len();
+        let mut members = Vec::new();
+        if let Some(chunk) = chunk.filter(|_| is_damaged) {
+            members.extend(
+                chunk
+                    .members
+                    .iter()
+                    .filter(|server| self.live_current_replica(chunk, **server, now).is_some()),
+            );
+            // A chunk is as safe as its weakest block.
+            live = self.fewest_copies(&members, handle);
+        }
+        self.update_bad_disks(handle, &members, is_leaving, now);
         self.update_drain_membership(handle, chunk);
         self.update_replica_count(handle, chunk, live, now);
         self.update_misplaced(handle, chunk, live, racks, now);
@@ -302,7 +319,14 @@ impl Cluster {
         }
     }
 
-    /// Confirmed members that are alive, not in `avoid`, and whole as far as is known. A member that has not
+    fn live_current_replica(&self, chunk: &Chunk, id: ServerId, now: Moment) -> Option<ReportedReplica> {
+        let replica =
+            self.servers.get(&id).filter(|server| server.is_alive(now))?.replicas.get(chunk.handle)?;
+        (replica.version >= self.version_newer_than_state(chunk) && replica.is_current(chunk, id))
+            .then_some(replica)
+    }
+
+    /// Confirmed members that are alive, not in `avoid`, and current as far as is known. A member that has not
     /// reported the chunk is included: it reports its replica when it stores the new version.
     pub(crate) fn usable_current_members(
         &self,
@@ -460,7 +484,7 @@ impl Cluster {
             // Trap T22: a server counts only after its full report.
             let replica = server.replicas.get(chunk.handle).filter(|_| server.has_full_report());
             let replica = replica.filter(|replica| replica.version >= newest);
-            server.is_alive(now) && replica.is_some_and(|replica| replica.is_current(chunk, **other))
+            server.is_alive(now) && replica.is_some_and(|replica| replica.is_whole(chunk, **other))
         };
         let good = self.servers.iter().filter(is_good).count();
         Membership::Outsider {

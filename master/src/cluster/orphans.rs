@@ -15,7 +15,7 @@ impl Cluster {
     /// state. Older replicas may then lack acknowledged data.
     pub(super) fn version_newer_than_state(&self, chunk: &Chunk) -> ChunkVersion {
         let replica = self.servers.values().filter_map(|server| server.replicas.get(chunk.handle));
-        let whole = replica.filter(|replica| replica.version > chunk.version && replica.is_intact());
+        let whole = replica.filter(|replica| replica.version > chunk.version && replica.has_content());
         whole.map(|replica| replica.version).max().unwrap_or_default()
     }
 

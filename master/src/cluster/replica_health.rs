@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 
 use super::{Cluster, Server};
-use crate::plan::health::{Health, ReplicaState, judge_health};
+use crate::plan::health::{Health, ReplicaState, judge_damaged, judge_health};
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 
 /// What is known of one server's replica of a chunk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct KnownReplica {
     pub(crate) server: ServerId,
     /// Whether the server is a confirmed member of the chunk.
@@ -19,10 +20,12 @@ pub(crate) struct KnownReplica {
     pub(crate) state: ReplicaState,
     /// The version that the server reported; [`ChunkVersion::NONE`] if it has reported no replica.
     pub(crate) version: ChunkVersion,
+    /// Set if the replica is current and serves its other blocks.
+    pub(crate) bad_blocks: Option<BadBlocks>,
 }
 
 impl Cluster {
-    /// Live servers that have reported a whole replica of the chunk without being confirmed members, with their racks.
+    /// Live servers that have reported a replica with the content without being confirmed members, with their racks.
     /// If the masters were restored from a backup and don't know the newest version, only replicas of that one count.
     pub(crate) fn non_members_with_whole_replica(
         &self,
@@ -36,7 +39,7 @@ impl Cluster {
             server.is_usable(now)
                 && !avoid.contains(id)
                 && !chunk.members.contains(id)
-                && replica.is_some_and(|replica| replica.is_intact())
+                && replica.is_some_and(|replica| replica.has_content())
         };
         self.servers.iter().filter(is_whole).map(|(id, server)| (*id, server.rack.clone())).collect()
     }
@@ -57,7 +60,10 @@ impl Cluster {
                 state = ReplicaState::Missing;
             }
             let member = chunk.members.contains(&id);
-            KnownReplica { server: id, member, state, version: version.unwrap_or_default() }
+            let is_damaged = matches!(state, ReplicaState::Corrupt | ReplicaState::Unreadable)
+                && self.live_current_replica(chunk, id, now).is_some();
+            let bad_blocks = self.bad_blocks(id, chunk.handle).filter(|_| is_damaged).cloned();
+            KnownReplica { server: id, member, state, version: version.unwrap_or_default(), bad_blocks }
         };
         all.into_iter().map(known).collect()
     }
@@ -68,9 +74,15 @@ pub(crate) fn chunk_health(chunk: &Chunk, replicas: &[KnownReplica]) -> Health {
     if chunk.confirmed == ChunkVersion::NONE {
         return Health::Healthy;
     }
-    let members: Vec<ReplicaState> =
-        replicas.iter().filter(|replica| replica.member).map(|replica| replica.state).collect();
-    judge_health(chunk.goal, &members)
+    let members = || replicas.iter().filter(|replica| replica.member);
+    let damaged: Vec<&BadBlocks> = members().filter_map(|replica| replica.bad_blocks.as_ref()).collect();
+    let others: Vec<ReplicaState> =
+        members().filter(|replica| replica.bad_blocks.is_none()).map(|replica| replica.state).collect();
+    if damaged.is_empty() {
+        judge_health(chunk.goal, &others)
+    } else {
+        judge_damaged(chunk.goal, &damaged, &others)
+    }
 }
 
 /// State of a server's replica of a chunk; `server` is `None` if the server is not alive.
@@ -82,11 +94,16 @@ fn replica_state(chunk: &Chunk, id: ServerId, server: Option<&Server>) -> Replic
     }
     match server.replicas.get(chunk.handle) {
         None => ReplicaState::Missing,
-        Some(replica) if replica.is_current(chunk, id) => ReplicaState::Whole,
+        Some(replica) if replica.is_whole(chunk, id) => ReplicaState::Whole,
+        Some(replica) if replica.is_current(chunk, id) => match server.bad_blocks.get(&chunk.handle) {
+            Some(bad) if !bad.corrupt.is_empty() => ReplicaState::Corrupt,
+            Some(_) | None => ReplicaState::Unreadable,
+        },
         Some(replica) if replica.corrupt => ReplicaState::Corrupt,
         Some(replica) if !chunk.members.contains(&id) || replica.version < chunk.confirmed => {
             ReplicaState::Stale
         }
+        Some(replica) if replica.hangs => ReplicaState::Unreadable,
         Some(_) => ReplicaState::Partial,
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
 use gfs_proto::pb;
 use gfs_proto::time::Moment;
@@ -24,8 +25,14 @@ pub(crate) struct ReportedReplica {
     pub(crate) version: ChunkVersion,
     /// The replica joined a grant and has not adopted the content yet, or may have lost bytes.
     pub(crate) partial: bool,
-    /// A checksum did not match.
+    /// A checksum did not match, on a server of an older release, which then serves none of the blocks.
     pub(crate) corrupt: bool,
+    /// The replica lacks the blocks in [`Server::bad_blocks`], and serves the others.
+    pub(crate) damaged: bool,
+    /// Its disk hangs.
+    pub(crate) hangs: bool,
+    /// Its disk is being emptied, and the server has no other one for it.
+    pub(crate) leaving: bool,
     /// The replica is partial only because its data directory was restored from an older copy. The next grant compares
     /// its content with that of the other replicas.
     pub(crate) restored: bool,
@@ -51,15 +58,22 @@ impl Packable for ReportedReplica {
 }
 
 impl ReportedReplica {
-    pub(super) fn is_intact(&self) -> bool {
-        !self.partial && !self.corrupt
+    /// Whether it has all mutations of its version, and can supply its good blocks.
+    pub(super) fn has_content(&self) -> bool {
+        !self.partial && !self.corrupt && !self.hangs
     }
 
-    /// Whether the replica is current: its server is a confirmed member, and it is whole.
+    /// Whether the replica is current, and has no bad block.
+    pub(crate) fn is_whole(&self, chunk: &Chunk, server: ServerId) -> bool {
+        self.is_current(chunk, server) && !self.damaged
+    }
+
+    /// Whether the replica is current: its server is a confirmed member, and it has the content.
+    // Guard damaged_joins: bad blocks don't matter here, so a damaged member stays in the base of grants.
     pub(crate) fn is_current(&self, chunk: &Chunk, server: ServerId) -> bool {
         // Guard current_by_version: a server that joined an unconfirmed grant has a high version, but is not
         // a confirmed member.
-        chunk.members.contains(&server) && self.version >= chunk.confirmed && self.is_intact()
+        chunk.members.contains(&server) && self.version >= chunk.confirmed && self.has_content()
     }
 
     /// Whether the replica would be current if its data directory were not an older copy.
@@ -71,8 +85,18 @@ impl ReportedReplica {
 impl From<&pb::ReplicaReport> for ReportedReplica {
     fn from(report: &pb::ReplicaReport) -> Self {
         let version = ChunkVersion::from_raw(report.version);
-        let &pb::ReplicaReport { partial, corrupt, restored, length, .. } = report;
-        Self { version, partial, corrupt, restored, length }
+        let &pb::ReplicaReport { partial, restored, hangs, leaving, length, .. } = report;
+        let damaged = report.bad_blocks.is_some();
+        Self {
+            version,
+            partial,
+            corrupt: report.corrupt && !damaged,
+            damaged,
+            hangs,
+            leaving,
+            restored,
+            length,
+        }
     }
 }
 
@@ -103,6 +127,8 @@ pub(crate) struct Report {
     /// Whether the batch is part of a full report, and whether it is the first or last part.
     pub(crate) full: Option<ReportPart>,
     pub(crate) replicas: Vec<(ChunkHandle, ReportedReplica)>,
+    /// Of the damaged ones among them.
+    pub(crate) bad_blocks: Vec<(ChunkHandle, BadBlocks)>,
     /// Replicas that the server no longer has.
     pub(crate) removed: Vec<ChunkHandle>,
 }
@@ -150,6 +176,8 @@ pub(crate) struct Server {
     /// The replicas that the server holds, as far as this master knows.
     pub(crate) replicas: PackedMap<ReportedReplica>,
     replica_bytes: u64,
+    /// Of its damaged replicas.
+    pub(super) bad_blocks: BTreeMap<ChunkHandle, BadBlocks>,
     /// Chunks whose replicas the server reported as lost, and when. A grant that began earlier must not
     /// record these replicas as present when it is confirmed.
     pub(super) lost: BTreeMap<ChunkHandle, Moment>,
@@ -230,6 +258,9 @@ impl Server {
     }
 
     pub(super) fn record_replica(&mut self, handle: ChunkHandle, replica: ReportedReplica) {
+        if !replica.damaged {
+            self.bad_blocks.remove(&handle);
+        }
         let (kind, number) = replica.split();
         let replica = ReportedReplica::join(kind, number);
         let before = self.replicas.insert(handle, replica).map_or(0, |before| before.length);
@@ -240,6 +271,7 @@ impl Server {
         let before = self.replicas.remove(handle).map_or(0, |before| before.length);
         self.replica_bytes = self.replica_bytes.saturating_sub(before.into());
         self.denied.remove(&handle);
+        self.bad_blocks.remove(&handle);
     }
 
     /// Adds a batch. Returns the replicas that are gone, or `None` if a batch is missing (trap T26).
@@ -269,6 +301,7 @@ impl Server {
         for (handle, replica) in &report.replicas {
             self.record_replica(*handle, *replica);
         }
+        self.bad_blocks.extend(report.bad_blocks.iter().cloned());
         if let FullReport::Running(seen) = &mut self.reports.full {
             for (handle, _) in &report.replicas {
                 seen.insert(*handle, ());

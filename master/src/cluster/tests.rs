@@ -62,6 +62,7 @@ fn report(
         sequence,
         full: full.map(|(first, last)| ReportPart { first, last }),
         replicas: replicas.iter().map(|(raw, held)| (handle(*raw), *held)).collect(),
+        bad_blocks: Vec::new(),
         removed: removed.iter().copied().map(handle).collect(),
     }
 }

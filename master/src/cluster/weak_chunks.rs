@@ -18,7 +18,7 @@ const SINCE_STEP: Duration = Duration::from_secs(1);
 /// A chunk's lack of replicas: how many it has, and how many are wanted (`goal`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Weakness {
-    /// Number of current replicas on live servers.
+    /// Number of current replicas on live servers. If some are damaged, the fewest copies that any block has.
     pub(crate) live: u32,
     pub(crate) goal: u32,
     /// Number of current replicas on silent servers in maintenance.
@@ -122,12 +122,12 @@ impl Cluster {
         &self.counted.weak
     }
 
-    /// Whether no server has restarted or fallen silent within the last `lost_after`. Then no missing replica is about
-    /// to come back (a disk was lost, or a file's replication was raised), and repair can start at once.
+    /// Whether no server has restarted or fallen silent within the last `lost_after`, and no disk hangs. Then no missing
+    /// replica is about to come back (a disk was lost, or a file's replication was raised), and repair can start at once.
     fn expects_no_server_back(&self, lost_after: Duration, now: Moment) -> bool {
         self.servers.values().all(|server| {
             let since = if server.is_alive(now) { server.registered } else { server.last_heard };
-            now.since(since) >= lost_after
+            now.since(since) >= lost_after && !server.has_hanging_disk()
         })
     }
 
@@ -184,11 +184,8 @@ impl Cluster {
 
     /// Whether a replica is certainly whole: its server is alive, and has listed the replica in a full report.
     pub(crate) fn has_whole_replica(&self, chunk: &Chunk, id: ServerId, now: Moment) -> bool {
-        let server = self.servers.get(&id).filter(|server| server.is_alive(now) && server.has_full_report());
-        let replica = server.and_then(|server| server.replicas.get(chunk.handle));
-        replica.is_some_and(|replica| {
-            replica.version >= self.version_newer_than_state(chunk) && replica.is_current(chunk, id)
-        })
+        self.servers.get(&id).is_some_and(Server::has_full_report)
+            && self.live_current_replica(chunk, id, now).is_some_and(|replica| !replica.damaged)
     }
 
     /// Whether a chunk has all its replicas, and none of them is damaged.
@@ -210,7 +207,7 @@ impl Cluster {
         let holds = |id: &ServerId| {
             self.servers.get(id).is_some_and(|server: &Server| {
                 let replica = server.replicas.get(handle);
-                replica.is_some_and(|replica| replica.is_intact()) && !server.denied.contains(&handle)
+                replica.is_some_and(|it| it.hangs || (it.has_content() && !server.denied.contains(&handle)))
             })
         };
         // With more servers than replicas, at least one server has none. Then the replicas need not be checked.

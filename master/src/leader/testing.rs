@@ -193,8 +193,14 @@ impl Stage {
     pub(super) fn register(&self, raw: u64) {
         let server = self.register_without_report(raw);
         let (epoch, part) = (Epoch::from_raw(1), ReportPart { first: true, last: true });
-        let report =
-            Report { epoch, sequence: 1, full: Some(part), replicas: Vec::new(), removed: Vec::new() };
+        let report = Report {
+            epoch,
+            sequence: 1,
+            full: Some(part),
+            replicas: Vec::new(),
+            bad_blocks: Vec::new(),
+            removed: Vec::new(),
+        };
         self.soft.with(|cluster, view, now| assert!(cluster.add_report(server, &report, view, now)));
         self.heartbeat(raw);
     }
@@ -318,7 +324,14 @@ impl Stage {
         removed: Vec<ChunkHandle>,
         sequence: u64,
     ) {
-        let report = Report { epoch: Epoch::from_raw(1), sequence, full: None, replicas, removed };
+        let report = Report {
+            epoch: Epoch::from_raw(1),
+            sequence,
+            full: None,
+            replicas,
+            bad_blocks: Vec::new(),
+            removed,
+        };
         let server = ServerId::from_raw(raw);
         assert!(self.soft.with(|cluster, view, now| cluster.add_report(server, &report, view, now)));
     }

@@ -35,7 +35,7 @@ pub(crate) struct GrantInputs<'a> {
     pub(crate) fresh: bool,
     /// Whether this grant would replace a pending one.
     pub(crate) pending: bool,
-    /// Confirmed members that are alive and whole as far as is known, with their racks.
+    /// Confirmed members that are alive and current as far as is known, with their racks.
     pub(crate) current: &'a [(ServerId, String)],
     /// Current members that are to leave. Each one stays until another server can take its place.
     pub(crate) leaving: &'a [ServerId],
@@ -61,6 +61,13 @@ pub(crate) struct ChosenMembers {
 }
 
 impl ChosenMembers {
+    /// Adds a current member to the base.
+    pub(crate) fn keep(&mut self, server: ServerId) {
+        for servers in [&mut self.members, &mut self.base] {
+            *servers = sort_ids(servers.iter().copied().chain([server]).collect());
+        }
+    }
+
     /// The members that copy the content during the grant. For a chunk without content yet, all members start empty.
     pub(crate) fn joiners(&self) -> Vec<ServerId> {
         self.members.iter().filter(|server| !self.base.contains(server)).copied().collect()

@@ -28,7 +28,7 @@ pub(crate) struct Candidate {
     pub(crate) recent: u64,
     /// Whether the server is receiving as many copies as it may, and gets no further one now.
     pub(crate) busy: bool,
-    /// Whether the server is far slower than its peers: it gets replicas only if no other server can take them.
+    /// Whether the server is far slower than its peers, or its disks are failing: it gets replicas only if no other server can take them.
     pub(crate) slow: bool,
 }
 

@@ -241,6 +241,15 @@ pub enum Error {
         /// Index of the 64 KiB block.
         block: u32,
     },
+    /// The disk could not read a block just now, which says nothing about its bytes. Another replica may be readable.
+    #[error("{handle}: the disk can't read block {block} now: {cause}")]
+    Unreadable {
+        handle: ChunkHandle,
+        /// Index of the 64 KiB block.
+        block: u32,
+        /// The error of the operating system.
+        cause: String,
+    },
     /// The chunk takes no more appends: append to the file's next chunk.
     #[error("{handle}: sealed, go to the next chunk")]
     Sealed { handle: ChunkHandle },
@@ -376,7 +385,7 @@ impl Error {
             | Self::PassRefused { .. }
             | Self::MemberFailed { .. }
             | Self::CutOff { .. } => Retry::Refresh,
-            Self::NotValidated { .. } | Self::Corrupt { .. } => Retry::OtherReplica,
+            Self::NotValidated { .. } | Self::Corrupt { .. } | Self::Unreadable { .. } => Retry::OtherReplica,
             Self::Sealed { .. } => Retry::NextChunk,
             Self::DataUnknown { .. } => Retry::PushAgain,
             Self::NotEnoughServers { .. }
@@ -403,7 +412,13 @@ impl Error {
             Retry::Later => !matches!(self, Self::GrantPending { .. } | Self::SnapshotRuns { .. }),
             Retry::Never | Retry::Refresh | Retry::OtherReplica => {
                 self.is_damage()
-                    || matches!(self, Self::Internal { .. } | Self::MemberFailed { .. } | Self::CutOff { .. })
+                    || matches!(
+                        self,
+                        Self::Internal { .. }
+                            | Self::Unreadable { .. }
+                            | Self::MemberFailed { .. }
+                            | Self::CutOff { .. }
+                    )
             }
             Retry::OtherMaster | Retry::PushAgain | Retry::NextChunk => false,
         }

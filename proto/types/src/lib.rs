@@ -15,7 +15,7 @@ pub mod volume;
 mod wire;
 
 pub use error::{Error, Result, Retry};
-pub use units::{limits, size, text, time};
+pub use units::{blocks, limits, size, text, time};
 pub use wire::{frame, method, schema};
 
 /// The generated messages and services of `proto/proto/*.proto`.

@@ -2,17 +2,11 @@
 
 use super::*;
 
-/// A replica that was whole at v4 and has lost power; `corrupt` if it is damaged too.
-fn after_power_cut(corrupt: bool) -> Replica {
+/// A replica that was whole at v4 and has lost power.
+fn after_power_cut() -> Replica {
     let end = ChunkPosition { serial: serial(3), length: 30, sealed: false };
-    let held = ReplicaSummary {
-        version: version(4),
-        adopted: version(4),
-        end,
-        partial: true,
-        corrupt,
-        restored: false,
-    };
+    let held =
+        ReplicaSummary { version: version(4), adopted: version(4), end, partial: true, restored: false };
     Replica::from_disk(server(1), CHUNK, held, CommitState::Unknown, ChunkValidation::default())
 }
 
@@ -51,33 +45,25 @@ fn leads(mut replica: Replica, grant: Grant) -> Option<Option<ServerId>> {
 #[test]
 fn partial_replica_leads_a_grant_only_if_accepted() {
     // Guard partial_forgotten, power_cut_ignored: without a decision, a partial replica can't be in the base.
-    assert_eq!(leads(after_power_cut(false), grant(&[1], &[1], false)), None);
-    assert_eq!(leads(after_power_cut(false), grant(&[1, 2], &[1, 2], false)), None);
-    assert_eq!(leads(after_power_cut(false), grant(&[1], &[1], true)), Some(Some(server(1))));
+    assert_eq!(leads(after_power_cut(), grant(&[1], &[1], false)), None);
+    assert_eq!(leads(after_power_cut(), grant(&[1, 2], &[1, 2], false)), None);
+    assert_eq!(leads(after_power_cut(), grant(&[1], &[1], true)), Some(Some(server(1))));
     // A decision is about one server: with several base members it is unclear whose content was accepted.
-    assert_eq!(leads(after_power_cut(false), grant(&[1, 2], &[1, 2], true)), None);
-    // Damaged content can't be accepted.
-    assert_eq!(leads(after_power_cut(true), grant(&[1], &[1], true)), None);
+    assert_eq!(leads(after_power_cut(), grant(&[1, 2], &[1, 2], true)), None);
 }
 
 #[test]
 fn operator_decision_does_not_cover_other_members() {
     let end = ChunkPosition { serial: serial(9), length: 90, sealed: false };
-    let held = ReplicaSummary {
-        version: version(5),
-        adopted: version(4),
-        end,
-        partial: true,
-        corrupt: false,
-        restored: false,
-    };
+    let held =
+        ReplicaSummary { version: version(5), adopted: version(4), end, partial: true, restored: false };
     let other = Candidate { server: server(2), held };
     assert_eq!(most_advanced_member(&grant(&[1, 2], &[1], true), &[other]), None);
 }
 
 #[test]
 fn operator_decision_ends_with_its_version_or_a_restart() {
-    let mut replica = after_power_cut(false);
+    let mut replica = after_power_cut();
     let held = ReplicaSummary { version: version(5), ..replica.summary() };
     replica.on_version_stored(grant(&[1], &[1], true), Participation::Base, held, at(1));
     // Before the replica has adopted, it serves no reads and reports that it is partial.

@@ -422,14 +422,8 @@ fn grant_adopts_the_base_replica_with_most_mutations() {
     };
     let candidate = |raw, adopted, mutations, partial| {
         let end = ChunkPosition { serial: serial(mutations), length: 10, sealed: false };
-        let held = ReplicaSummary {
-            version: version(5),
-            adopted: version(adopted),
-            end,
-            partial,
-            corrupt: false,
-            restored: false,
-        };
+        let held =
+            ReplicaSummary { version: version(5), adopted: version(adopted), end, partial, restored: false };
         Candidate { server: server(raw), held }
     };
     let chosen = |candidates: &[Candidate]| most_advanced_member(&grant, candidates).map(ServerId::raw);

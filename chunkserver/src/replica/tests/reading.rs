@@ -334,14 +334,11 @@ fn exclusion_voids_answers_to_earlier_heartbeats() {
 }
 
 #[test]
-fn damaged_replica_serves_nothing_until_repaired() {
+fn joiner_serves_nothing_until_it_has_adopted() {
     let mut bench = member();
     check(
         &mut bench,
         "read v1 0 0
-         corrupt
-         read v1 0 0
-         apply v1 n1 0 10
          store v2 s2,s1 base s1
          wait 10
          answer @1011
@@ -352,9 +349,6 @@ fn damaged_replica_serves_nothing_until_repaired() {
          read v2 0 0",
         &expect![[r#"
             read v1 0 0 -> up to 0
-            corrupt -> ok
-            read v1 0 0 -> REFUSED c7: this replica is damaged
-            apply v1 n1 0 10 -> REFUSED c7: this replica is damaged
             store v2 s2,s1 base s1 -> Joiner
             wait 10 -> @1011
             answer @1011 -> taken

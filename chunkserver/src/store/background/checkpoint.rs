@@ -44,7 +44,7 @@ pub(crate) fn checkpoint(disk: &Arc<Disk>, kind: CheckpointKind) -> Result<()> {
         // Remove the incomplete table, if there is one: it may use the last free space.
         disk.files.remove(&disk.directory.join(TEMPORARY)).unwrap_or_default();
         put_back(&disk.dirty, dirty);
-        if matches!(error, Error::DiskFull { .. } | Error::Busy { what: OPEN_FILES }) {
+        if matches!(error, Error::DiskFull { .. } | Error::Busy { what: OPEN_FILES } | Error::Io { .. }) {
             disk.log.fail_waiting_reservations(error.clone(), 0);
         }
     })?;
@@ -73,7 +73,7 @@ fn write_table(
     dirty: &ChunksByHandle,
     checkpoint: Checkpoint,
 ) -> Result<u64> {
-    let failed = |error: io::Error| disk.stop_disk_unless_full("writing a table", &error);
+    let failed = |error: io::Error| disk.handle_write_error("writing a table", &error);
     let mut writer = TableWriter::create(&*disk.files, &disk.directory).map_err(failed)?;
     let chunks = if checkpoint.full { disk.all_chunks() } else { dirty.values().cloned().collect() };
     presync_files_if_many(disk, &chunks);

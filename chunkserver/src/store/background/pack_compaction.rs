@@ -73,12 +73,21 @@ impl Store {
     /// Does one round on each disk. A pack in which a place was freed since the last round is left alone.
     pub fn compact_packs(&self) -> CompactionReport {
         let mut report = CompactionReport::default();
-        for disk in self.responsive_disks() {
-            if let Err(error) = make_missing_holes(disk).and_then(|()| compact_disk(disk, &mut report)) {
-                tracing::debug!(disk = %disk.name(), %error, "could not compact packs: trying again later");
-            }
-        }
+        self.responsive_disks().for_each(|disk| do_round(disk, &mut report));
         report
+    }
+
+    /// Like [`Self::compact_packs`], for one disk.
+    pub(crate) fn compact_packs_of(&self, disk: usize) -> CompactionReport {
+        let mut report = CompactionReport::default();
+        self.disk_with_time(disk).into_iter().for_each(|disk| do_round(disk, &mut report));
+        report
+    }
+}
+
+fn do_round(disk: &Arc<Disk>, report: &mut CompactionReport) {
+    if let Err(error) = make_missing_holes(disk).and_then(|()| compact_disk(disk, report)) {
+        tracing::debug!(disk = %disk.name(), %error, "could not compact packs: trying again later");
     }
 }
 
@@ -126,6 +135,7 @@ fn move_replicas(
     let copied = places.iter().try_for_each(|(from, occupant)| {
         match copy_to_new_place(disk, *from, *occupant) {
             Err(Error::Corrupt { handle, .. }) => report.corrupt.push(handle),
+            Err(Error::Unreadable { .. }) => {}
             copy => moves.extend(copy?),
         }
         Ok(())

@@ -54,7 +54,7 @@ pub(crate) fn fullest_and_emptiest_if_uneven(disks: &[DiskSpaceReport]) -> Optio
 fn can_move(state: &State) -> bool {
     let Meta { version, adopted, partial, corrupt, .. } = state.meta;
     let is_whole = adopted == version && !partial && !corrupt && !state.restored;
-    let is_stored = state.created || state.meta.packed.is_some();
+    let is_stored = state.created || state.meta.packed.is_some() || state.length() == 0;
     !state.removed && is_whole && is_stored && state.overlays.is_empty() && state.sync_waiters.is_empty()
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn copy_to_disk(
 ) -> Result<Option<Relocation>> {
     let meta = {
         let state = chunk.state.lock();
-        if !can_move(&state) {
+        if !can_move(&state) || !from.damaged.of(chunk.handle).is_empty() {
             return Ok(None);
         }
         state.meta.clone()

@@ -202,6 +202,15 @@ fn checkpoint_and_log_marks(disk: &Arc<Disk>, room_wanted: bool) {
         tracing::warn!(disk = %disk.directory.display(), %error, "could not sync the open chunk files");
     }
     log_pending_marks(disk);
+    if disk.wants_probe.swap(false, Ordering::Relaxed)
+        && let Ok(Some(mut permit)) = disk.log.try_reserve(SMALL_RECORD_BYTES)
+    {
+        disk.log.append(
+            &mut permit,
+            Record::Forget { clients: Vec::new() }.encode(),
+            AppendOptions::with_sync(),
+        );
+    }
 }
 
 /// Adds a segment if the limit allows it. Otherwise frees segments by a checkpoint.
@@ -230,7 +239,7 @@ fn make_room_in_log(disk: &Arc<Disk>) -> Result<()> {
     let error = if spare_bytes > 0 {
         Error::busy_if_too_many_files(&cause).unwrap_or_else(full)
     } else {
-        disk.stop_disk_unless_full("creating a log segment", &cause)
+        disk.handle_write_error("creating a log segment", &cause)
     };
     disk.log.fail_waiting_reservations(error.clone(), spare_bytes);
     if spare_bytes > 0 { Ok(()) } else { Err(error) }

@@ -15,14 +15,17 @@ use super::recover::{RecoveredDisk, Recovery};
 use super::volumes::MergedVolumes;
 use crate::disk_calls::AdaptiveDiskCalls;
 use crate::store::Inner;
-use crate::store::background::scrub::ScrubCursor;
 use crate::store::background::threads;
 use crate::store::disk::chunk::Chunk;
+use crate::store::disk::damage::DamagedReplicas;
+use crate::store::disk::health::Health;
 use crate::store::disk::open_files::{OpenFileLimits, OpenFiles};
 use crate::store::disk::pack::{Occupant, Packs, Usage};
 use crate::store::disk::state::Disk;
+use crate::store::disk::watched_files::{DiskCalls, WatchedFiles};
 use crate::store::disk::work_queue::WorkQueue;
 use crate::store::files::{Files, Lock};
+use crate::store::formats::health::HealthRecord;
 use crate::store::formats::identity::IdentityFile;
 use crate::store::formats::stamp_history::History;
 use crate::store::formats::table;
@@ -51,6 +54,9 @@ const OTHER_SERVER: &str = "it belongs to another server than the other --data d
 struct LockedDirectory {
     path: PathBuf,
     lock: Box<dyn Lock>,
+    /// The files of this disk, and what watches them.
+    files: Arc<dyn Files>,
+    calls: Arc<DiskCalls>,
     identity: Option<IdentityFile>,
     history: History,
 }
@@ -77,7 +83,7 @@ pub(crate) fn open(
     let mut failed = Vec::new();
     let mut locked = Vec::new();
     for path in directories {
-        match lock_directory(&**files, path) {
+        match lock_directory(files, path) {
             Ok(directory) => locked.push(directory),
             Err(error) => failed.push((path.clone(), error)),
         }
@@ -101,7 +107,7 @@ pub(crate) fn open(
     });
     let mut all = Vec::new();
     for DirectoryRecovery { directory, identity, life, recovered } in
-        recover_disks(found.collect(), &options, &**files, &boot_id)
+        recover_disks(found.collect(), &options, &boot_id)
     {
         match recovered {
             Ok(recovered) => all.push((directory, identity, recovered, life)),
@@ -138,7 +144,6 @@ pub(crate) fn open(
         identities: Mutex::new(kept),
         identity_writer: Mutex::default(),
         threads: Mutex::new(threads),
-        scrub: Mutex::new(ScrubCursor::default()),
         relocated: Mutex::default(),
     };
     if inner.disks.is_empty() {
@@ -153,14 +158,13 @@ pub(crate) fn open(
 fn recover_disks(
     mut found: Vec<DirectoryRecovery>,
     options: &Options,
-    files: &dyn Files,
     boot_id: &str,
 ) -> Vec<DirectoryRecovery> {
     let alone = matches!(options.workers, Workers::Inline(_));
     let threads = if alone { 1 } else { found.len().min(RECOVERIES) };
     let Ok(()) = for_each_in_parallel(found.iter_mut(), threads, |found| {
         let opening = Recovery {
-            files,
+            files: &*found.directory.files,
             directory: &found.directory.path,
             segment_bytes: options.segment_bytes,
             boot_id: boot_id.to_owned(),
@@ -184,7 +188,8 @@ fn tolerate_only_disk_failure(path: &Path, error: Error) -> Result<DiskSpaceRepo
     Ok(DiskSpaceReport { directory: path.to_owned(), failure, ..DiskSpaceReport::default() })
 }
 
-fn lock_directory(files: &dyn Files, path: &Path) -> Result<LockedDirectory> {
+fn lock_directory(unwatched: &Arc<dyn Files>, path: &Path) -> Result<LockedDirectory> {
+    let files = &**unwatched;
     let disk = || path.display().to_string();
     let failed = |error| Error::failed(path, "opening", &error);
     files.create_directory(path).map_err(failed)?;
@@ -202,7 +207,9 @@ fn lock_directory(files: &dyn Files, path: &Path) -> Result<LockedDirectory> {
     }
     files.sync_directory(path).map_err(failed)?;
     let history = History::load(files, path)?;
-    Ok(LockedDirectory { path: path.to_owned(), lock, identity, history })
+    let calls = Arc::new(DiskCalls::default());
+    let files = Arc::new(WatchedFiles { files: unwatched.clone(), calls: calls.clone() });
+    Ok(LockedDirectory { path: path.to_owned(), lock, files, calls, identity, history })
 }
 
 impl LockedDirectory {
@@ -349,10 +356,15 @@ fn start_disk(
     });
     let packs = Packs::new(allows_packs, Usage::recovered(places));
     let disk = Arc::new(Disk {
+        health: Health::new(HealthRecord::load(&**files, &path), files.clone()),
+        damaged: DamagedReplicas::after_start(&recovered.chunks),
+        last_space: Mutex::new(files.space(&path).map_err(|error| error.to_string())),
         directory: directory.path,
         options,
-        files: files.clone(),
+        files: directory.files.clone(),
+        calls: directory.calls,
         failure,
+        wants_probe: AtomicBool::new(false),
         hangs: AtomicBool::new(false),
         quick: AdaptiveDiskCalls::default(),
         log,
@@ -365,7 +377,7 @@ fn start_disk(
         renewing: Mutex::default(),
         generation: AtomicU64::new(recovered.generation),
         // One set of open files per disk: if opening a file on one disk hangs, the other disks go on.
-        open_files: OpenFiles::new(files.clone(), open_files),
+        open_files: OpenFiles::new(directory.files, open_files),
         packs,
         name_changes: AtomicU64::new(0),
         names_synced: Mutex::new(0),

@@ -5,6 +5,9 @@
 //! as far as their checksums match; if only the process died, all match, since the page cache has survived. Later
 //! bytes are cut off. Then everything is synced and a full table is written, which replaces the old log. After a
 //! crash during the recovery, the next start repeats it.
+//!
+//! An error is no reason to give up a byte. If a file that needs the log can't be opened or read, the recovery fails,
+//! and the log stays for the next start. Any other such file is only flagged, to be verified later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -26,10 +29,12 @@ use crate::store::log::segment::{Replay, Segment, segment_path};
 use crate::store::parallel::{SYNCS, for_each_in_parallel};
 use crate::store::paths::{chunk_directory, chunk_file_name, pack_directory, pack_path};
 use crate::store::types::content::Content;
-use crate::store::types::error::{Error, Result, is_disk_full};
+use crate::store::types::error::{Error, Result, is_device_error, is_disk_full};
 
 /// Maximum number of segments of a log, whichever release wrote it.
 const SEGMENTS_MAX: usize = 100;
+/// How often a file is opened or read before the recovery fails.
+const ATTEMPTS: usize = 3;
 
 /// A recovered disk, before its threads start.
 pub(crate) struct RecoveredDisk {
@@ -72,8 +77,7 @@ struct ReplayedChunk {
     /// The file was changed or has unsynced bytes.
     touched: bool,
     created: bool,
-    /// The file could not be opened or read. Changes not known to be synced count as lost, all other bytes as
-    /// damaged.
+    /// The file is missing, too short, or could not be opened.
     unreadable: bool,
 }
 
@@ -135,11 +139,8 @@ impl Recovery<'_> {
     fn open_segments(&self) -> io::Result<Vec<(Arc<Segment>, u64)>> {
         let mut segments = Vec::new();
         for index in 0..SEGMENTS_MAX {
-            match Segment::open(self.files, segment_path(self.directory, index)) {
-                Ok((segment, bytes)) => segments.push((Arc::new(segment), bytes)),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => break,
-                Err(error) => return Err(error),
-            }
+            let Some((segment, bytes)) = Segment::open(self.files, self.directory, index)? else { break };
+            segments.push((Arc::new(segment), bytes));
         }
         Ok(segments)
     }
@@ -233,13 +234,12 @@ impl Recovery<'_> {
         let touched: BTreeSet<u64> = touched.filter_map(|chunk| Some(chunk.meta.packed?.pack)).collect();
         let mut lengths = BTreeMap::new();
         for pack in packs {
-            let Some(file) = self.open_chunk_file(&pack_path(self.directory, *pack), Open::Existing)? else {
-                continue;
-            };
+            let path = pack_path(self.directory, *pack);
             if touched.contains(pack) {
-                file.sync_all()?;
+                self.open_needed_file(&path, Open::Existing)?.sync_all()?;
             }
-            lengths.insert(*pack, file.len()?);
+            let length = self.open_chunk_file(&path)?.and_then(|file| file.len().ok());
+            lengths.extend(length.map(|length| (*pack, length)));
         }
         for chunk in chunks.values_mut() {
             if let Some(place) = chunk.meta.packed {
@@ -258,9 +258,15 @@ impl Recovery<'_> {
     ) -> io::Result<()> {
         let name = chunk_file_name(handle, chunk.meta.generation);
         let path = chunk_directory(self.directory).join(name);
-        let file = if chunk.created { self.open_chunk_file(&path, Open::Existing)? } else { None };
+        let file = match (chunk.created, chunk.touched || !chunk.pending.is_empty()) {
+            (false, _) => None,
+            (true, true) => Some(self.open_needed_file(&path, Open::Existing)?),
+            (true, false) => self.open_chunk_file(&path)?,
+        };
         chunk.unreadable |= chunk.created && file.is_none();
-        chunk.keep_valid_changes_and_sync(handle, file.as_deref(), survived)
+        chunk
+            .keep_valid_changes_and_sync(handle, file.as_deref(), survived)
+            .map_err(|error| needed_file_error(&path, error))
     }
 
     /// Writes data from the log into the chunk files, in log order.
@@ -290,20 +296,20 @@ impl Recovery<'_> {
             let Some(chunk) = chunks.get_mut(&handle).filter(|_| data.len() == length as usize) else {
                 continue;
             };
-            match self.open_chunk_file(&path, Open::Create)? {
-                Some(file) => {
-                    file.write_at(data, offset.into())?;
-                    chunk.touched = true;
-                }
-                None => chunk.unreadable = true,
-            }
+            self.open_needed_file(&path, Open::Create)?.write_at(data, offset.into())?;
+            chunk.touched = true;
         }
         Ok(())
     }
 
-    /// Opens a chunk's file. `None` if it can't be opened: then only this replica counts as damaged, not the disk.
-    fn open_chunk_file(&self, path: &Path, how: Open) -> io::Result<Option<Arc<dyn File>>> {
-        match self.files.open(path, how) {
+    /// Opens a file that the log has changes for.
+    fn open_needed_file(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
+        with_retries(|| self.files.open(path, how)).map_err(|error| needed_file_error(path, error))
+    }
+
+    /// Opens a chunk's file. `None` if it can't be opened: then only this replica is affected, not the disk.
+    fn open_chunk_file(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {
+        match self.files.open(path, Open::Existing) {
             // Too many open files, a full disk, or a wrong owner say nothing about the bytes of this file.
             Err(error)
                 if Error::busy_if_too_many_files(&error).is_some()
@@ -313,7 +319,7 @@ impl Recovery<'_> {
                 Err(error)
             }
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "opening chunk file failed: the replica counts as damaged");
+                tracing::warn!(path = %path.display(), %error, "opening chunk file failed: trying again later");
                 Ok(None)
             }
             Ok(file) => Ok(Some(file)),
@@ -332,6 +338,22 @@ impl Recovery<'_> {
         }
         writer.finish(header)
     }
+}
+
+/// Repeats a call that fails, because a failing disk often answers the next attempt.
+fn with_retries<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    (1..ATTEMPTS).fold(call(), |result, _| match result {
+        Err(error) if is_device_error(&error) => call(),
+        other => other,
+    })
+}
+
+fn needed_file_error(path: &Path, error: io::Error) -> io::Error {
+    if !is_device_error(&error) {
+        return error;
+    }
+    let advice = "start the server again when the disk works; if only this file stays unreadable, move it out of the directory";
+    io::Error::new(error.kind(), format!("{}: {error}: {advice}", path.display()))
 }
 
 /// Applies one record. `None` if it is invalid although its checksum matches.
@@ -377,7 +399,7 @@ fn replay_record(
                 && chunk.meta.adopted == adopted
             {
                 chunk.meta.commit_mark = chunk.meta.commit_mark.max(commit_mark);
-                chunk.meta.corrupt |= corrupt;
+                chunk.meta.corrupt = corrupt;
             }
         }
         Record::Delete { handle } => {
@@ -443,7 +465,7 @@ impl ReplayedChunk {
         let mut lost = 0;
         let mut kept = self.meta.clone();
         pending.iter().for_each(|change| kept.apply(change));
-        if self.verify_and_rewrite_blocks(handle, &kept, &pending, file)? {
+        if Self::verify_and_rewrite_blocks(&kept, &pending, file)? {
             self.meta = kept;
         } else {
             // Check the changes one by one, each on a copy of the chunk's metadata. The copy leaves out the request
@@ -456,7 +478,7 @@ impl ReplayedChunk {
             for (index, change) in pending.iter().enumerate() {
                 let mut next = Meta { content: bare(&self.meta.content), ..Meta::default() };
                 next.apply(change);
-                if !self.verify_and_rewrite_blocks(handle, &next, std::slice::from_ref(change), file)? {
+                if !Self::verify_and_rewrite_blocks(&next, std::slice::from_ref(change), file)? {
                     lost = pending.len() - index;
                     break;
                 }
@@ -476,7 +498,7 @@ impl ReplayedChunk {
         let length = u64::from(content.length);
         match file {
             Some(file) => {
-                let found = file.len()?;
+                let found = with_retries(|| file.len())?;
                 if found > length {
                     file.set_len(length)?;
                     self.touched = true;
@@ -496,8 +518,6 @@ impl ReplayedChunk {
     /// written again: after a failed sync the page cache still has them, but the next sync does not write
     /// them to the disk (trap T32). Rewriting equal bytes can't damage what is on the disk.
     fn verify_and_rewrite_blocks(
-        &mut self,
-        handle: ChunkHandle,
         meta: &Meta,
         changes: &[Change],
         file: Option<&dyn File>,
@@ -509,16 +529,9 @@ impl ReplayedChunk {
         let mut buffer = vec![0; BLOCK_BYTES as usize];
         for index in touched {
             let crc = meta.content.block_crcs.get(index as usize);
-            let (Some(file), Some(crc), false) = (file, crc, self.unreadable) else { return Ok(false) };
+            let (Some(file), Some(crc)) = (file, crc) else { return Ok(false) };
             let bytes = &mut buffer[..checksums::block_length(index, meta.content.length) as usize];
-            let read = match file.read_at(bytes, checksums::start_of(index).into()) {
-                Ok(read) => read,
-                Err(error) => {
-                    tracing::warn!(%handle, %error, "can't read a chunk's file: the replica counts as damaged");
-                    self.unreadable = true;
-                    return Ok(false);
-                }
-            };
+            let read = with_retries(|| file.read_at(bytes, checksums::start_of(index).into()))?;
             if read < bytes.len() || crc32fast::hash(bytes) != *crc {
                 return Ok(false);
             }

@@ -95,6 +95,6 @@ impl Disk {
         history.set_restored_replicas(restored.map(|replica| (replica.handle, replica.adopted)).collect());
         change(&mut history);
         let saved = history.save(&*self.files, &self.directory);
-        saved.map_err(|error| self.stop_disk_unless_full("writing the history", &error))
+        saved.map_err(|error| self.handle_write_error("writing the history", &error))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::net::blocking;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::store::files::File;
+use crate::store::files::{File, Files};
 use crate::store::formats::checksums;
 use crate::store::formats::records::{Change, Meta};
 use crate::store::types::content::{Content, ReplicaState};
@@ -63,6 +64,8 @@ pub(crate) struct State {
     /// The data directory is an older copy, so the replica may lack mutations. The next adoption ends this state.
     pub(crate) restored: bool,
     pub(crate) created: bool,
+    /// The file may have bytes past the chunk's end, because it could not be opened to cut them off.
+    pub(crate) needs_truncation: bool,
     /// Value of `Disk::name_changes` after this chunk's file was created. The file's name is durable once the
     /// directory is synced up to this number.
     pub(crate) name_change: u64,
@@ -178,21 +181,32 @@ impl Meta {
         // Guard committed_before_confirm: adopted content is not known to be committed yet.
         self.commit_mark = None;
         self.partial = false;
-        self.corrupt = false;
         self.has_unsynced_acks = false;
     }
 }
 
-/// The open file that has a replica's bytes: its own, or a pack.
-pub(crate) struct StoredBytes {
-    pub(crate) file: Arc<dyn File>,
-    /// The position of the replica's first byte in the file.
-    pub(crate) start: u32,
+/// The file that has a replica's bytes: its own, or a pack. `start` is the position of the replica's first byte in it.
+#[derive(Clone)]
+pub(crate) enum StoredBytes {
+    Open {
+        file: Arc<dyn File>,
+        start: u32,
+    },
+    /// To be read from the device.
+    Device {
+        files: Arc<dyn Files>,
+        path: PathBuf,
+        start: u32,
+    },
 }
 
 impl StoredBytes {
     pub(crate) fn read_at(&self, buffer: &mut [u8], offset: u32) -> std::io::Result<usize> {
-        self.file.read_at(buffer, u64::from(self.start) + u64::from(offset))
+        let at = |start: &u32| u64::from(*start) + u64::from(offset);
+        match self {
+            Self::Open { file, start } => file.read_at(buffer, at(start)),
+            Self::Device { files, path, start } => files.read_from_device(path, buffer, at(start)),
+        }
     }
 }
 

@@ -23,12 +23,19 @@ pub(crate) enum Reservation {
 }
 
 impl Disk {
+    /// Measures the space, unless the disk has failed or hangs.
     pub(crate) fn space_report(&self) -> DiskSpaceReport {
-        // Don't ask a disk that hangs for its free space.
-        let answers = self.check_not_failed().and(self.check_responds());
-        let space = answers
-            .map_err(|error| error.to_string())
-            .and_then(|()| self.files.space(&self.directory).map_err(|error| error.to_string()));
+        if self.check_not_failed().and(self.check_responds()).is_ok() {
+            let space = self.files.space(&self.directory).map_err(|error| error.to_string());
+            *self.last_space.lock() = space;
+        }
+        self.last_space_report()
+    }
+
+    /// The space at the last measurement. Doesn't wait for the disk.
+    pub(crate) fn last_space_report(&self) -> DiskSpaceReport {
+        let answers = self.check_not_failed().and(self.check_responds()).map_err(|error| error.to_string());
+        let space = answers.and_then(|()| self.last_space.lock().clone());
         let failure = space.as_ref().err().cloned();
         // A failed disk has no space for anything.
         let space = space.unwrap_or_default();
@@ -103,8 +110,8 @@ impl Disk {
         free.is_some_and(|free| free <= INODES_RESERVED / 2)
     }
 
-    fn space(&self) -> Result<Space> {
-        self.files.space(&self.directory).map_err(|error| self.fail("reading the free space", &error))
+    pub(crate) fn space(&self) -> Result<Space> {
+        self.files.space(&self.directory).map_err(|error| self.handle_error("reading the free space", &error))
     }
 
     fn refuse_if(&self, is_full: bool) -> Result<()> {

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use gfs_proto::id::ChunkHandle;
 
@@ -27,14 +28,24 @@ impl Store {
     pub(crate) fn set_hanging(&self, disk: usize, hangs: bool) -> Option<String> {
         let disk = self.inner.disks.get(disk)?;
         let changed = disk.hangs.swap(hangs, Ordering::Relaxed) != hangs;
+        disk.health.has_changed_all.fetch_or(changed, Ordering::SeqCst);
         let any = self.inner.disks.iter().any(|disk| disk.is_hanging());
         self.inner.any_hangs.store(any, Ordering::Relaxed);
         changed.then(|| disk.name())
     }
 
-    /// Stops a disk that has hung for too long, as if it had failed.
+    /// The number of a disk's oldest call, if that has waited this long.
+    pub(crate) fn stuck_call(&self, disk: usize, after: Duration) -> Option<u64> {
+        self.inner.disks.get(disk)?.calls.stuck_call(after)
+    }
+
+    /// Stops a disk that has hung for too long, as if it had failed, so that the server's other disks can get replicas
+    /// of its chunks. Without another disk that has no use, and the disk may still come back.
     pub(crate) fn fail_hanging_disk(&self, disk: usize) {
-        if let Some(disk) = self.inner.disks.get(disk).filter(|disk| disk.check_not_failed().is_ok()) {
+        let is_useful = self.responsive_disks().next().is_some();
+        if let Some(disk) =
+            self.inner.disks.get(disk).filter(|disk| is_useful && disk.check_not_failed().is_ok())
+        {
             drop(disk.fail("waiting for the disk", &io::ErrorKind::TimedOut.into()));
         }
     }

@@ -1,11 +1,14 @@
-//! One open disk: its chunks in memory, its open files, its packs and its free space.
+//! One open disk: its chunks in memory, its open files, its packs, its free space and its health.
 //!
 //! May use: `files`, `formats`, `log`, `paths`, `types`.
 
 pub(crate) mod chunk;
+pub(crate) mod damage;
 pub(crate) mod free_space;
 pub(crate) mod hanging;
+pub(crate) mod health;
 pub(crate) mod open_files;
 pub(crate) mod pack;
 pub(crate) mod state;
+pub(crate) mod watched_files;
 pub(crate) mod work_queue;

@@ -139,6 +139,16 @@ impl OpenFiles {
         file.unsynced.load(Ordering::SeqCst).then_some(file as Arc<dyn File>)
     }
 
+    /// Closes a file, unless it is in use or has unsynced bytes.
+    pub(crate) fn close_if_synced(&self, path: &Path) {
+        let mut open = self.open.lock();
+        let is_idle =
+            |file: &Arc<TrackedFile>| Arc::strong_count(file) == 1 && !file.unsynced.load(Ordering::SeqCst);
+        if open.by_path.get(path.as_os_str()).is_some_and(|(file, _)| is_idle(file)) {
+            open.forget(path.as_os_str());
+        }
+    }
+
     pub(crate) fn remove(&self, path: &Path) -> io::Result<()> {
         self.open.lock().forget(path.as_os_str());
         self.files.remove(path)

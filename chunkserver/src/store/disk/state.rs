@@ -12,19 +12,22 @@ use gfs_proto::id::ChunkHandle;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::chunk::{Chunk, State, StoredBytes};
+use super::damage::DamagedReplicas;
 use super::free_space::Reservation;
+use super::health::Health;
 use super::open_files::OpenFiles;
 use super::pack::Packs;
+use super::watched_files::DiskCalls;
 use super::work_queue::WorkQueue;
 use crate::disk_calls::AdaptiveDiskCalls;
-use crate::store::files::{File, Files, Lock, Open};
+use crate::store::files::{File, Files, Lock, Open, Space};
 use crate::store::formats::checksums;
 use crate::store::formats::records::{PackPlace, Record};
 use crate::store::formats::stamp_history::History;
 use crate::store::formats::table::Tables;
 use crate::store::log::{AppendOptions, FirstFailure, Log, LogPermit};
-use crate::store::paths::{chunk_directory, chunk_file_name};
-use crate::store::types::error::{Error, Result, is_disk_full};
+use crate::store::paths::{chunk_directory, chunk_file_name, pack_path};
+use crate::store::types::error::{Error, Result, is_device_error, is_disk_full};
 use crate::store::types::options::Options;
 
 /// Maximum size of a log record without its data and its lists (checksums, requests, clients).
@@ -49,7 +52,15 @@ pub(crate) struct Disk {
     pub(crate) directory: PathBuf,
     pub(crate) options: Options,
     pub(crate) files: Arc<dyn Files>,
+    /// Watches `files`.
+    pub(crate) calls: Arc<DiskCalls>,
     pub(crate) failure: FirstFailure,
+    pub(crate) health: Health,
+    pub(crate) damaged: DamagedReplicas,
+    /// Set by an error of the device on the way to a write. The keeper then writes to the log, which stops a dead disk.
+    pub(crate) wants_probe: AtomicBool,
+    /// The space at the last measurement, or why that has failed.
+    pub(crate) last_space: Mutex<Result<Space, String>>,
     /// Whether the disk hangs: it completes no reads or writes although calls are waiting for it. Set in
     /// `hanging.rs`.
     pub(crate) hangs: AtomicBool,
@@ -73,8 +84,9 @@ pub(crate) struct Disk {
     pub(crate) names_synced: Mutex<u64>,
     /// Size of the checkpoint files on this disk. Twice as much space is kept free for the next checkpoints.
     pub(crate) table_bytes: AtomicU64,
-    /// Held while `replace_file_by_copy` copies a chunk's file, so that free space for one copy is enough.
-    pub(crate) renewing: Mutex<()>,
+    /// Held while `replace_file_by_copy` copies a chunk's file, so that free space for one copy is enough. Has the
+    /// chunks whose last copy has failed, and since when they do.
+    pub(crate) renewing: Mutex<BTreeMap<ChunkHandle, tokio::time::Instant>>,
     /// Bytes that mutations may still write before the free space is checked again.
     pub(crate) space_granted: AtomicU64,
     /// Whether only the reserved inodes were free when the space was last reported.
@@ -104,24 +116,36 @@ impl Disk {
     pub(crate) fn fail(&self, doing: &str, cause: &io::Error) -> Error {
         let error = Error::failed(&self.directory, doing, cause);
         if self.failure.set(error.clone()).is_ok() {
+            self.health.count_io_error(doing, cause);
             tracing::error!(disk = %self.directory.display(), %cause, doing, "disk stopped");
         }
         self.log.wake_all_waiters();
         self.failure.get().cloned().unwrap_or(error)
     }
 
-    /// Handles an error of opening a file. Too many open files don't stop the disk.
-    pub(crate) fn stop_disk_unless_out_of_fds(&self, doing: &str, cause: &io::Error) -> Error {
-        Error::busy_if_too_many_files(cause).unwrap_or_else(|| self.fail(doing, cause))
+    /// Handles an error of any call. It stops the disk only if a write or a sync has failed: after any other error the
+    /// disk still has all that it had.
+    pub(crate) fn handle_error(&self, doing: &str, cause: &io::Error) -> Error {
+        if let Some(busy) = Error::busy_if_too_many_files(cause) {
+            return busy;
+        }
+        if self.calls.may_have_lost_bytes() {
+            return self.fail(doing, cause);
+        }
+        if self.health.count_io_error(doing, cause) {
+            tracing::warn!(disk = %self.name(), %cause, doing, "call to the disk failed: trying again later");
+        }
+        self.wants_probe.fetch_or(is_device_error(cause), Ordering::Relaxed);
+        Error::Io { disk: self.name(), cause: format!("{doing}: {cause}") }
     }
 
-    /// Handles an error of a write or of creating a file. A full disk or quota does not stop the disk. Don't
-    /// use this for a sync: if a sync fails for lack of space, data is lost.
-    pub(crate) fn stop_disk_unless_full(&self, doing: &str, cause: &io::Error) -> Error {
+    /// Like [`Self::handle_error`], for calls that need space. Don't use this for a sync of bytes that count as written:
+    /// if that fails for lack of space, data is lost.
+    pub(crate) fn handle_write_error(&self, doing: &str, cause: &io::Error) -> Error {
         if is_disk_full(cause) {
             return Error::DiskFull { disk: self.name() };
         }
-        self.stop_disk_unless_out_of_fds(doing, cause)
+        self.handle_error(doing, cause)
     }
 
     pub(crate) fn chunk(&self, handle: ChunkHandle) -> Option<Arc<Chunk>> {
@@ -186,23 +210,42 @@ impl Disk {
         Ok(file)
     }
 
-    /// Like [`Self::open_or_create_file`], but an error stops the disk, unless too many files are open.
-    pub(crate) fn open_file_or_stop(&self, chunk: &Chunk, state: &mut State) -> Result<Arc<dyn File>> {
+    /// Like [`Self::open_or_create_file`], with the errors of the store.
+    pub(crate) fn open_chunk_file(&self, chunk: &Chunk, state: &mut State) -> Result<Arc<dyn File>> {
         let file = self.open_or_create_file(chunk, state);
-        file.map_err(|error| self.stop_disk_unless_out_of_fds("opening a chunk", &error))
+        file.map_err(|error| self.handle_error("opening a chunk", &error))
     }
 
     /// The bytes of a locked chunk, if it has a file or a place in a pack.
     pub(crate) fn stored_bytes(&self, chunk: &Chunk, state: &State) -> io::Result<Option<StoredBytes>> {
-        Ok(match self.storage_of(chunk, state) {
-            None => None,
-            Some(Storage::File(path)) => {
-                Some(StoredBytes { file: self.open_file(&path, Open::Existing)?, start: 0 })
-            }
-            Some(Storage::Packed { place, .. }) => {
-                Some(StoredBytes { file: self.open_pack(place.pack)?, start: place.offset })
-            }
+        let Some((path, start)) = self.path_and_start(chunk, state) else { return Ok(None) };
+        Ok(Some(StoredBytes::Open { file: self.open_file(&path, Open::Existing)?, start }))
+    }
+
+    /// The file with the bytes of a locked chunk, and the position of the first one.
+    pub(crate) fn path_and_start(&self, chunk: &Chunk, state: &State) -> Option<(PathBuf, u32)> {
+        self.storage_of(chunk, state).map(|storage| match storage {
+            Storage::File(path) => (path, 0),
+            Storage::Packed { place, .. } => (pack_path(&self.directory, place.pack), place.offset),
         })
+    }
+
+    /// Lets later reads see what the device has: the open file or its cached pages may still be the damaged ones.
+    pub(crate) fn forget_cached_bytes(&self, chunk: &Chunk, state: &State) {
+        let Some((path, start)) = self.path_and_start(chunk, state) else { return };
+        self.open_files.close_if_synced(&path);
+        if let Ok(file) = self.files.open(&path, Open::Existing) {
+            file.start_writeback(start.into(), state.length().into());
+        }
+    }
+
+    /// Uses the file of a replica again that was missing at the start, if it is back.
+    pub(crate) fn look_for_missing_file(&self, chunk: &Chunk) {
+        let mut state = chunk.state.lock();
+        if !state.removed && self.storage_of(chunk, &state).is_none() {
+            let path = self.path_of(chunk.handle, state.meta.generation);
+            state.created = self.open_file(&path, Open::Existing).is_ok();
+        }
     }
 
     pub(crate) fn storage_of(&self, chunk: &Chunk, state: &State) -> Option<Storage> {
@@ -222,11 +265,13 @@ impl Disk {
         }
     }
 
+    /// Removes a file that nothing uses any more. If that fails and the disk goes on, the next start removes it.
     pub(crate) fn remove_file(&self, path: &std::path::Path) -> Result<()> {
         fault::at("store::file::before_remove");
         match self.open_files.remove(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(self.fail("removing a chunk", &error))
+                drop(self.handle_error("removing a chunk", &error));
+                self.check_not_failed()
             }
             _ => Ok(()),
         }
@@ -245,7 +290,7 @@ impl Disk {
         let writes = state.writes;
         let generation = state.meta.generation;
         let name_change = state.name_change;
-        let file = self.open_file_or_stop(chunk, &mut state)?;
+        let file = self.open_chunk_file(chunk, &mut state)?;
         drop(state);
         let turn = chunk.syncing.lock();
         // Guard failed_sync_repeated: never sync again after a failed sync. It would succeed, although bytes are
@@ -286,7 +331,7 @@ impl Disk {
         let now = self.name_changes.load(Ordering::SeqCst);
         fault::try_at("store::names::before_sync")
             .and_then(|()| self.files.sync_directory(&chunk_directory(&self.directory)))
-            .map_err(|error| self.stop_disk_unless_out_of_fds("syncing a directory", &error))?;
+            .map_err(|error| self.handle_error("syncing a directory", &error))?;
         *synced = now;
         Ok(())
     }
@@ -305,11 +350,15 @@ impl Disk {
         if !state.created {
             self.check_inodes(Reservation::Replica)?;
         }
-        let failed = |error: io::Error| self.stop_disk_unless_full("writing a chunk", &error);
+        let failed = |error: io::Error| self.handle_write_error("writing a chunk", &error);
         let file =
             fault::try_at("store::file::before_write").and_then(|()| self.open_or_create_file(chunk, state));
         let file = file.map_err(failed)?;
         state.writes += 1;
+        if state.needs_truncation {
+            self.truncate_file(chunk, &*file, state.length())?;
+            state.needs_truncation = false;
+        }
         let written = file.write_at(data, offset.into()).map_err(failed);
         if matches!(written, Err(Error::DiskFull { .. })) {
             // Cut off the partly written bytes. Use the file that is already open, because opening it again may
@@ -320,21 +369,27 @@ impl Disk {
     }
 
     /// Cuts off the bytes past the chunk's end, durably. A later write may leave a hole there, which has to
-    /// read as zeros.
+    /// read as zeros. If the file can't be opened now, that write does it: the replica stays a member meanwhile.
     pub(crate) fn truncate_to_length(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
         if !state.created {
             return Ok(());
         }
+        state.needs_truncation = true;
+        let file = match self.open_chunk_file(chunk, state) {
+            Err(Error::Io { .. }) => return Ok(()),
+            file => file?,
+        };
         state.writes += 1;
-        let file = self.open_file_or_stop(chunk, state)?;
-        self.truncate_file(chunk, &*file, state.length())
+        self.truncate_file(chunk, &*file, state.length())?;
+        state.needs_truncation = false;
+        Ok(())
     }
 
     fn truncate_file(&self, chunk: &Chunk, file: &dyn File, length: u32) -> Result<()> {
         let length = u64::from(length);
         let _turn = chunk.syncing.lock();
         let cut = || {
-            if file.len()? > length {
+            if !file.len().is_ok_and(|found| found <= length) {
                 file.set_len(length)?;
                 file.sync_all()?;
             }
@@ -362,14 +417,14 @@ impl Disk {
     }
 
     /// Writes the bytes of a logged overwrite to the chunk's file; `replicas/apply.rs` has reserved the space. If the
-    /// disk is full nevertheless, or too many files are open, the log keeps the bytes and every checkpoint tries
+    /// disk is full nevertheless, or the file can't be opened, the log keeps the bytes and every checkpoint tries
     /// again.
     fn write_overlay(&self, chunk: &Chunk, state: &mut State, offset: u32, data: &Bytes) -> Result<()> {
         state.writes += 1;
         fault::try_at("store::settle::before_write")
             .and_then(|()| self.open_or_create_file(chunk, state))
             .and_then(|file| file.write_at(data, offset.into()))
-            .map_err(|error| self.stop_disk_unless_full("writing a logged change to its chunk", &error))
+            .map_err(|error| self.handle_write_error("writing a logged change to its chunk", &error))
     }
 
     /// Waits until the log records of a locked chunk's pending overwrites are durable, then writes these to its

@@ -19,7 +19,7 @@ use gfs_proto::volume::Volume;
 use serde::{Deserialize, Serialize};
 
 use super::records::{FORMAT, FORMAT_WITHOUT_PACKS, FORMAT_WITHOUT_VOLUMES};
-use crate::store::files::{File, Files, Open};
+use crate::store::files::{File, Files, open_if_listed};
 use crate::store::types::error::{Error, Result};
 
 pub(crate) const NAME: &str = "identity";
@@ -101,10 +101,7 @@ impl IdentityFile {
 
     pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<Self>> {
         let failed = |error: io::Error| Error::failed(directory, "reading the identity", &error);
-        let file = match files.open(&directory.join(NAME), Open::Existing) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            other => other.map_err(failed)?,
-        };
+        let Some(file) = open_if_listed(files, directory, NAME).map_err(failed)? else { return Ok(None) };
         let mut bytes = vec![0; usize::try_from(file.len().map_err(failed)?.min(BYTES_MAX)).unwrap_or(0)];
         let read = file.read_at(&mut bytes, 0).map_err(failed)?;
         Self::parse(directory, &bytes[..read]).map(Some)

@@ -3,6 +3,7 @@
 //! May use: `files`, `types`.
 
 pub(crate) mod checksums;
+pub(crate) mod health;
 pub(crate) mod identity;
 pub(crate) mod records;
 pub(crate) mod stamp_history;

@@ -63,6 +63,7 @@ pub(crate) struct Meta {
     pub(crate) generation: u64,
     pub(crate) commit_mark: Option<Serial>,
     pub(crate) partial: bool,
+    /// Blocks did not match their checksums, or may not. A start verifies the replica.
     pub(crate) corrupt: bool,
     /// Mutations were acknowledged without a sync, so a power cut may lose them.
     pub(crate) has_unsynced_acks: bool,

@@ -16,7 +16,7 @@ use gfs_proto::files::replace_file_in;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Uuid};
 use serde::{Deserialize, Serialize};
 
-use crate::store::files::{Files, Open, read_all};
+use crate::store::files::{Files, open_if_listed, read_all};
 use crate::store::types::error::{Error, Result};
 
 const NAME: &str = "history";
@@ -41,9 +41,8 @@ pub(crate) struct History {
 impl History {
     pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Self> {
         let failed = |error: io::Error| Error::failed(directory, "reading the history", &error);
-        let file = match files.open(&directory.join(NAME), Open::Existing) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            other => other.map_err(failed)?,
+        let Some(file) = open_if_listed(files, directory, NAME).map_err(failed)? else {
+            return Ok(Self::default());
         };
         let history = Self::parse(&read_all(&*file).map_err(failed)?);
         if history.is_none() {

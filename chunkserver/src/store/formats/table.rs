@@ -82,8 +82,11 @@ impl<'a> TableWriter<'a> {
         self.files.rename(&self.directory.join(TEMPORARY), &path)?;
         fault::try_at("store::table::renamed")?;
         self.files.sync_directory(self.directory)?;
-        if header.full {
-            remove_tables_before(self.files, self.directory, header.number)?;
+        // The table is valid now, whatever follows. The next full table removes those that stay.
+        if header.full
+            && let Err(error) = remove_tables_before(self.files, self.directory, header.number)
+        {
+            tracing::debug!(disk = %self.directory.display(), %error, "could not remove old tables");
         }
         Ok(self.at)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use gfs_proto::fault;
 
-use crate::store::files::{File, Files, Open, read_all};
+use crate::store::files::{File, Files, Open, open_if_listed, read_all};
 use crate::store::formats::records::{
     ALIGN, HEAD_BYTES, PartHead, parse_part, parse_part_with_life, part_bytes,
 };
@@ -55,12 +55,13 @@ impl Segment {
         file.sync_all()?;
         path.parent().map_or(Ok(()), |directory| files.sync_directory(directory))
     }
-    /// Opens a segment and returns its length. If the segment is too short, its creation was interrupted.
-    pub(crate) fn open(files: &dyn Files, path: PathBuf) -> io::Result<(Self, u64)> {
-        let file = files.open(&path, Open::Existing)?;
+    /// Opens a segment, if there is one, and returns its length. If it is too short, its creation was interrupted.
+    pub(crate) fn open(files: &dyn Files, directory: &Path, index: usize) -> io::Result<Option<(Self, u64)>> {
+        let Some(file) = open_if_listed(files, directory, &segment_name(index))? else { return Ok(None) };
         let bytes = file.len()?;
-        Ok((Self { path, file }, bytes))
+        Ok(Some((Self { path: segment_path(directory, index), file }, bytes)))
     }
+
     pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> Result<()> {
         fault::try_at("store::log::before_write")
             .and_then(|()| self.file.write_at(bytes, offset))

@@ -5,11 +5,16 @@
 //! Otherwise all content is fetched again, into a new file or a pack. Comparing checksums would not be enough: blocks of
 //! records that end with their own CRC-32 can differ and still have the same CRC-32 (docs/develop/decisions/0022). The
 //! switch is one log record. Guard *adopt_in_place*: the replica stays as it was until this record is written.
+//!
+//! A damaged replica that has the content fetches only its bad blocks, and is written anew, too. If some blocks can't be
+//! fetched (*gaps*), or the disk is full, it keeps its file instead, and only the fetched blocks are overwritten there.
+//! So a block that is merely unreadable for now is never given up.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use gfs_proto::blocks::{BadBlocks, BlockSet};
 use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use gfs_proto::size::BLOCK_BYTES;
@@ -46,6 +51,10 @@ pub struct Adoption {
     /// Whether the replica has the content already.
     already_has_content: bool,
     missing: BTreeSet<u32>,
+    /// The blocks that nobody can supply.
+    gaps: BlockSet,
+    /// The blocks that were written to the replica's own file.
+    patched: BlockSet,
     replacement: Option<Replacement>,
     committed: bool,
 }
@@ -56,6 +65,7 @@ pub(crate) fn begin_adoption(
     version: ChunkVersion,
     content: Content,
     origin: Origin,
+    gaps: &BlockSet,
 ) -> Result<Adoption> {
     check_content(chunk.handle, &content, disk.options.chunk_bytes_max.raw())?;
     fault::at("store::adopt::begin");
@@ -75,7 +85,6 @@ pub(crate) fn begin_adoption(
     disk.check_space(u64::from(content.length.saturating_sub(state.length())))?;
     disk.await_log_and_write_overlays(chunk, &mut state)?;
     state.adoption += 1;
-    disk.truncate_to_length(chunk, &mut state)?;
     let own = &state.meta;
     let same = match origin {
         Origin::Own => true,
@@ -86,7 +95,6 @@ pub(crate) fn begin_adoption(
         }
         Origin::Unknown => false,
     };
-    let whole = same && !own.corrupt && own.content.block_crcs == content.block_crcs;
     let mut adoption = Adoption {
         disk: disk.clone(),
         chunk: chunk.clone(),
@@ -94,18 +102,13 @@ pub(crate) fn begin_adoption(
         number: state.adoption,
         already_has_content: same,
         missing: BTreeSet::new(),
+        gaps: gaps.iter().take_while(|block| (*block as usize) < content.block_crcs.len()).collect(),
+        patched: BlockSet::default(),
         replacement: None,
         committed: false,
         content,
     };
-    let begun = if whole {
-        Ok(())
-    } else {
-        adoption.missing = (0..adoption.content.length.div_ceil(BLOCK_BYTES)).collect();
-        // An empty replica has no content to protect, so the new bytes can go straight into its own file.
-        let is_in_place = state.length() == 0 && !disk.packs.accepts(adoption.content.length);
-        if is_in_place { Ok(()) } else { adoption.create_and_prefill_replacement(&mut state) }
-    };
+    let begun = adoption.choose_storage(&mut state);
     // Unlock the chunk first: if `begun` is an error, the adoption is dropped, which locks the chunk again.
     drop(state);
     begun.map(|()| adoption)
@@ -185,6 +188,7 @@ impl Adoption {
         }
         let disk = self.disk.clone();
         let chunk = self.chunk.clone();
+        self.fill_gaps()?;
         let content = std::mem::take(&mut self.content);
         let options =
             self.replacement.as_ref().map_or_else(AppendOptions::with_sync, Replacement::append_options);
@@ -207,7 +211,9 @@ impl Adoption {
             self.check_not_overtaken(&state)?;
         }
         fault::at("store::adopt::before_record");
+        let bad = self.bad_blocks_after_commit(&state);
         state.meta.adopt(self.version, content);
+        disk.set_bad_blocks(&chunk, &mut state, bad);
         state.unsynced = false;
         state.restored = false;
         // Guard partial_forgotten: the replica stays partial until this record is written.
@@ -238,13 +244,55 @@ impl Adoption {
         if let Some(replacement) = &mut self.replacement {
             return replacement.write(&self.disk, start, piece);
         }
-        self.disk.reserve_space(piece.len() as u64)?;
+        if start >= state.length() {
+            self.disk.reserve_space(piece.len() as u64)?;
+        }
+        self.patched.insert(index);
         self.disk.write_file(&chunk, &mut state, start, piece)
+    }
+
+    /// Decides where the content is written, and which blocks have to be fetched.
+    fn choose_storage(&mut self, state: &mut State) -> Result<()> {
+        let bad = self.disk.damaged.of(self.chunk.handle);
+        let has_content =
+            self.already_has_content && state.meta.content.block_crcs == self.content.block_crcs;
+        let is_packed = state.meta.packed.is_some();
+        let is_full = || matches!(self.disk.check_space(state.length().into()), Err(Error::DiskFull { .. }));
+        // Guard gap_overwritten: the replica's own bytes of a gap may be the only ones.
+        if has_content && (bad.is_empty() || !self.gaps.is_empty() || (!is_packed && is_full())) {
+            self.missing = bad.iter().filter(|block| !self.gaps.contains(*block)).collect();
+            self.gaps = BlockSet::default();
+            return self.disk.truncate_to_length(&self.chunk, state);
+        }
+        let blocks = 0..self.content.length.div_ceil(BLOCK_BYTES);
+        self.missing = blocks.filter(|block| !self.gaps.contains(*block)).collect();
+        // An empty replica has no content to protect, so the new bytes can go straight into its own file.
+        if state.length() == 0 && !self.disk.packs.accepts(self.content.length) {
+            return self.disk.truncate_to_length(&self.chunk, state);
+        }
+        self.create_and_prefill_replacement(state)
+    }
+
+    /// Gives new storage zeros for the gaps. They don't match their checksums, so no reader gets them.
+    fn fill_gaps(&mut self) -> Result<()> {
+        for block in self.gaps.clone().iter() {
+            self.write_block(block, &vec![0; checksums::block_length(block, self.content.length) as usize])?;
+        }
+        Ok(())
+    }
+
+    fn bad_blocks_after_commit(&self, state: &State) -> BadBlocks {
+        if self.replacement.is_some() || state.length() == 0 {
+            return BadBlocks { corrupt: self.gaps.clone(), ..BadBlocks::default() };
+        }
+        let mut bad = self.disk.damaged.of(self.chunk.handle);
+        self.patched.iter().for_each(|block| bad.remove(block));
+        bad
     }
 
     /// Creates the adoption's new storage. If the replica has the content already, copies its undamaged blocks
     /// there, so that only damaged ones have to be fetched.
-    fn create_and_prefill_replacement(&mut self, state: &mut State) -> Result<()> {
+    fn create_and_prefill_replacement(&mut self, state: &State) -> Result<()> {
         let Self { disk, chunk, content, .. } = self;
         let replacement = self.replacement.insert(Replacement::create(disk, chunk.handle, content.length)?);
         if !self.already_has_content {
@@ -258,16 +306,12 @@ impl Adoption {
             Err(error) => return Error::busy_if_too_many_files(&error).map_or(Ok(()), Err),
         };
         let mut buffer = vec![0; BLOCK_BYTES as usize];
-        for (index, crc) in (0..).zip(&content.block_crcs) {
+        for (index, crc) in (0..).zip(&content.block_crcs).filter(|(index, _)| !self.gaps.contains(*index)) {
             let bytes = &mut buffer[..checksums::block_length(index, content.length) as usize];
             let read = old.read_at(bytes, checksums::start_of(index));
             if read.is_ok_and(|read| read == bytes.len()) && crc32fast::hash(bytes) == *crc {
                 replacement.write(disk, checksums::start_of(index), bytes)?;
                 self.missing.remove(&index);
-            } else if state.meta.content.block_crcs.get(index as usize) == Some(crc) {
-                // The replica's block does not match its own checksum. Mark the replica as corrupt, so that
-                // the next adoption does not take it for whole.
-                state.meta.corrupt = true;
             }
         }
         Ok(())

@@ -22,7 +22,7 @@ use gfs_proto::net::blocking;
 use gfs_proto::pb::MutationKind;
 use gfs_proto::size::BLOCK_BYTES;
 
-use super::read;
+use super::read::{self, ReadFrom};
 use crate::store::disk::chunk::{Chunk, Overlay, State};
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
 use crate::store::formats::checksums;
@@ -273,6 +273,10 @@ fn apply_overwrite(
     let mut change = build_change_record(chunk, state, mutation);
     let added = change.chunk_length - state.length();
     disk.check_space(added.into())?;
+    // Checkpoints fail while the file lacks a logged change, so take none that could not be written there.
+    if state.created {
+        disk.quick.run(|| disk.open_chunk_file(chunk, state))?;
+    }
     change.first_block = checksums::block_of(change.offset);
     change.crcs = crcs_after_overwrite(disk, chunk, state, &change, &mutation.data)?;
     // Write the bytes past the old end to the file now, while the mutation can still be refused. After the
@@ -301,6 +305,8 @@ fn apply_overwrite(
         AppendOptions { data: mutation.data.clone(), sync_level: SyncLevel::Durable, done: Some(done) };
     let sequence = apply_to_meta_and_log(disk, chunk, state, permit, change, options);
     state.overlays.push_back(Overlay { sequence, offset, data: mutation.data.clone() });
+    // The overwrite may have replaced a bad block.
+    disk.damaged.recheck_soon(chunk.handle);
     fault::at("store::apply::overwritten");
     Ok(ticket)
 }
@@ -325,15 +331,7 @@ fn crcs_after_overwrite(
         let mut bytes = if covered || before == 0 {
             Vec::new()
         } else {
-            // `read_verified_blocks` may wait for the disk.
-            match blocking(|| read::read_verified_blocks(disk, chunk, state, index..index + 1)) {
-                Err(Error::Corrupt { handle, block }) => {
-                    state.meta.corrupt = true;
-                    disk.unlogged_marks.lock().insert(handle, chunk.clone());
-                    return Err(Error::Corrupt { handle, block });
-                }
-                other => other?,
-            }
+            blocking(|| read::read_locked_blocks(disk, chunk, state, index..index + 1, ReadFrom::Cache))?
         };
         bytes.resize(after as usize, 0);
         checksums::copy_overlap(&mut bytes, start, data, change.offset);

@@ -107,8 +107,5 @@ fn check_copy_source(store: &Store, handle: ChunkHandle, version: ChunkVersion) 
     if state.partial || state.restored || state.adopted != version {
         return Err(Error::NotAdopted { handle, version });
     }
-    if state.corrupt {
-        return Err(Error::Corrupt { handle, block: 0 });
-    }
     Ok(state)
 }

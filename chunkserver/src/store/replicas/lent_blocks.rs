@@ -3,13 +3,18 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use gfs_proto::size::BLOCK_BYTES;
+use tokio::time::Instant;
 
 use crate::store::disk::chunk::{Chunk, LentBlocks, State};
 use crate::store::disk::state::Disk;
 use crate::store::files::{File, Open};
 use crate::store::types::error::{Error, Result};
+
+/// If a file can't be copied for this long, it is changed in place. No reader waits as long for a block.
+const LENT_MAX: Duration = Duration::from_secs(120);
 
 impl Disk {
     /// Replaces the file of a locked chunk by a copy. The chunk stays locked: a mutation written to the old
@@ -18,22 +23,24 @@ impl Disk {
         let path = self.path_of(chunk.handle, state.meta.generation);
         let beside = self.path_of(chunk.handle, self.next_generation());
         // Copy one file at a time, so that the space for one copy is enough.
-        let turn = self.renewing.lock();
-        let file = self.open_file_or_stop(chunk, state)?;
+        let mut turn = self.renewing.lock();
+        let file = self.open_chunk_file(chunk, state)?;
         // Sync the old file first: the kernel reports failed writes only to processes that have it open (trap T32).
         file.sync_data().map_err(|error| self.fail("syncing a chunk", &error))?;
         // The copy may use the space that is kept free for the log. Check first that it fits: a failing attempt
         // would fill the disk, and take the space that other acknowledged changes need.
-        let space =
-            self.files.space(&self.directory).map_err(|error| self.fail("reading the free space", &error))?;
-        if space.free_bytes < u64::from(state.length()) {
+        if self.space()?.free_bytes < u64::from(state.length()) {
             return Err(Error::DiskFull { disk: self.name() });
         }
         let renewed = self.copy_file(&*file, &beside).and_then(|()| self.open_files.rename(&beside, &path));
         if let Err(error) = renewed {
             self.remove_file(&beside)?;
-            return Err(self.stop_disk_unless_full("copying a chunk", &error));
+            turn.retain(|handle, _| self.chunk(*handle).is_some());
+            if turn.entry(chunk.handle).or_insert_with(Instant::now).elapsed() < LENT_MAX {
+                return Err(self.handle_write_error("copying a chunk", &error));
+            }
         }
+        turn.remove(&chunk.handle);
         drop(turn);
         // Make the new name durable before anything is written to the file: a power cut could bring back the
         // old file, which lacks those writes.
@@ -44,7 +51,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Copies a file, durably. Unreadable blocks are skipped, because readers notice them by their checksums.
+    /// Copies a file, durably. Fails at an unreadable block: that may be intact, and the copy replaces the file.
     fn copy_file(&self, from: &dyn File, to: &Path) -> io::Result<()> {
         let to = self.files.open(to, Open::Create)?;
         if let (Some(from), Some(to)) = (from.descriptor(), to.descriptor())
@@ -56,15 +63,10 @@ impl Disk {
         to.set_len(length)?;
         let mut block = vec![0; BLOCK_BYTES as usize];
         for offset in (0..length).step_by(block.len()) {
-            match from.read_at(&mut block, offset) {
-                // Don't write zeros, so that holes stay holes.
-                Ok(read) if block[..read].iter().any(|byte| *byte != 0) => {
-                    to.write_at(&block[..read], offset)?;
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    tracing::warn!(disk = %self.name(), %error, offset, "skipping an unreadable block while copying a chunk file")
-                }
+            let read = from.read_at(&mut block, offset)?;
+            // Don't write zeros, so that holes stay holes.
+            if block[..read].iter().any(|byte| *byte != 0) {
+                to.write_at(&block[..read], offset)?;
             }
         }
         to.sync_all()

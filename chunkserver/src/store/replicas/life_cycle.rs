@@ -93,6 +93,7 @@ fn clear_replica_content(
     let old = disk.storage_of(chunk, &state);
     let waiters = std::mem::take(&mut state.sync_waiters);
     state.meta = meta.clone();
+    disk.damaged.forget(chunk.handle);
     state.created = false;
     state.restored = false;
     state.overlays.clear();
@@ -239,6 +240,7 @@ pub(crate) fn log_deletion(
     let waiters = std::mem::take(&mut state.sync_waiters);
     fault::at("store::delete::before_record");
     state.removed = true;
+    disk.damaged.forget(handle);
     state.overlays.clear();
     let record = Record::Delete { handle };
     let sequence = disk.log_record(chunk, &mut state, &mut permit, &record, options);

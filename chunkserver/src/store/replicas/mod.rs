@@ -13,3 +13,4 @@ pub(crate) mod life_cycle;
 pub(crate) mod read;
 pub(crate) mod replacement;
 mod unpack;
+pub(crate) mod verify;

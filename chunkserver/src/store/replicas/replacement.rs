@@ -116,13 +116,13 @@ impl ReplacementFile {
         let generation = disk.next_generation();
         let path = disk.path_of(handle, generation);
         let file = disk.open_file(&path, Open::Create);
-        let file = file.map_err(|error| disk.stop_disk_unless_full("creating a chunk", &error))?;
+        let file = file.map_err(|error| disk.handle_write_error("creating a chunk", &error))?;
         Ok(Self { generation, path, name_change: disk.count_name_change(), file })
     }
 
     pub(crate) fn write(&self, disk: &Disk, offset: u32, data: &[u8]) -> Result<()> {
         let written = self.file.write_at(data, offset.into());
-        written.map_err(|error| disk.stop_disk_unless_full("writing a chunk", &error))
+        written.map_err(|error| disk.handle_write_error("writing a chunk", &error))
     }
 
     /// Makes the file and its name durable.

@@ -6,9 +6,9 @@ use crate::store::disk::chunk::Chunk;
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
 use crate::store::formats::records::Record;
 use crate::store::log::AppendOptions;
-use crate::store::replicas::read;
+use crate::store::replicas::read::{self, ReadFrom};
 use crate::store::replicas::replacement::ReplacementFile;
-use crate::store::types::error::{Error, Result};
+use crate::store::types::error::Result;
 
 impl Disk {
     /// Moves a replica from its pack to a file of its own, durably. Waits for the disk.
@@ -17,11 +17,7 @@ impl Disk {
         let mut permit = self.log.reserve(bytes)?;
         let mut state = chunk.state.lock();
         let Some(place) = state.meta.packed.filter(|_| !state.removed) else { return Ok(()) };
-        let data = read::read_verified_blocks(self, chunk, &state, 0..1).inspect_err(|error| {
-            if matches!(error, Error::Corrupt { .. }) {
-                read::mark_corrupt(self, chunk, &mut state);
-            }
-        })?;
+        let data = read::read_locked_blocks(self, chunk, &mut state, 0..1, ReadFrom::Cache)?;
         let length = state.length();
         let file = ReplacementFile::create(self, chunk.handle, length)?;
         if let Err(error) = file.write(self, 0, &data).and_then(|()| file.sync(self)) {

@@ -51,7 +51,7 @@ fn small_writes_to_a_hanging_disk_leave_threads_for_other_tasks() {
     assert!(held.wait_for_blocked_threads(8), "some tasks did not run");
     let (done, ended) = std::sync::mpsc::channel();
     runtime.spawn(async move { done.send(()).unwrap_or_default() });
-    ended.recv_timeout(std::time::Duration::from_secs(20)).unwrap();
+    ended.recv_timeout(Duration::from_secs(20)).unwrap();
     drop(held);
 }
 

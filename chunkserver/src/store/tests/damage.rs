@@ -1,5 +1,6 @@
 //! Damaged, full and failing disks, and directories that must not be used.
 
+use gfs_memory_files::{Fault, FileOperation};
 use rustix::io::Errno;
 
 use super::files::Open;
@@ -113,7 +114,7 @@ fn client_data_is_never_taken_for_log_records() {
 }
 
 #[test]
-fn an_unreadable_chunk_file_does_not_stop_the_disk() {
+fn a_chunk_file_that_fails_once_does_not_stop_the_disk() {
     let other = pattern(9_000, 9);
     // The last change is in the file, and if `synced` also in the log. After the crash, reading the file
     // (`read`) or opening it fails.
@@ -140,12 +141,33 @@ fn an_unreadable_chunk_file_does_not_stop_the_disk() {
             memory.refuse_open(file, Errno::IO)
         }
         let store = open_in(&files, 3).unwrap();
-        assert!(store.state(handle(1)).unwrap().corrupt, "{synced} {read}");
-        assert_eq!(store.state(handle(1)).unwrap().partial, !synced);
+        let state = store.state(handle(1)).unwrap();
+        assert!(!state.corrupt && !state.partial, "{synced} {read}");
+        assert_eq!(whole(&store, handle(1)).unwrap(), pattern(1000, 1));
         assert_eq!(whole(&store, handle(2)).unwrap(), other);
         assert_eq!(store.disks()[0].failure, None);
         assert!(memory.paths().iter().any(|path| path.to_string_lossy().contains(file)));
     }
+}
+
+#[test]
+fn a_file_that_stays_unreadable_stops_a_start_only_if_it_needs_the_log() {
+    let bytes = pattern(1000, 1);
+    let (memory, files) = killed(std::slice::from_ref(&bytes));
+    let fail = || memory.inject(Fault::new(&[FileOperation::Open], Errno::IO).in_paths("/chunks/"));
+    fail();
+    let refused = open_in(&files, 2).map(drop).unwrap_err().to_string();
+    assert!(refused.contains("/disk/chunks/0000000000000001-") && refused.contains("move it"), "{refused}");
+    memory.end_faults();
+    open_in(&files, 3).unwrap().close().unwrap();
+    fail();
+    let store = open_in(&files, 4).unwrap();
+    assert!(
+        matches!(whole(&store, handle(1)), Err(Error::Unreadable { .. }))
+            && store.disks()[0].failure.is_none()
+    );
+    memory.end_faults();
+    assert_eq!(whole(&store, handle(1)).unwrap(), bytes);
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub struct ReplicaState {
     pub sealed: bool,
     /// The replica may lack content. Until it adopts, it serves nothing and can't be a base member of a grant.
     pub partial: bool,
-    /// A checksum did not match.
+    /// Some blocks did not match their checksums, or are still to be verified after a start. The others can be read.
     pub corrupt: bool,
     /// The replica comes from an older copy of its directory: it serves nothing until a grant has compared it
     /// with other members.

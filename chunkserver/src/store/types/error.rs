@@ -68,6 +68,9 @@ pub enum Error {
         /// Index of the 64 KiB block.
         block: u32,
     },
+    /// A block could not be read, which says nothing about its bytes.
+    #[error("{handle}: can't read block {block} now: {cause}")]
+    Unreadable { handle: ChunkHandle, block: u32, cause: String },
     /// The content to adopt is inconsistent, or blocks of it are missing at the commit.
     #[error("can't store {handle}: {what}")]
     BadContent { handle: ChunkHandle, what: &'static str },
@@ -89,6 +92,9 @@ pub enum Error {
         /// The first failure.
         cause: String,
     },
+    /// A call to the disk failed, but no write or sync did. The disk goes on, and the call may succeed later.
+    #[error("disk {disk}: {cause}")]
+    Io { disk: String, cause: String },
     /// The disk does not answer. It may answer again later.
     #[error("disk {disk} does not answer")]
     DiskHangs { disk: String },
@@ -151,6 +157,9 @@ impl Error {
             Self::NotAdopted { handle, .. } => Wire::NotValidated { handle: *handle, damaged: false },
             Self::Sealed { handle } => Wire::Sealed { handle: *handle },
             Self::Corrupt { handle, block } => Wire::Corrupt { handle: *handle, block: *block },
+            Self::Unreadable { handle, block, cause } => {
+                Wire::Unreadable { handle: *handle, block: *block, cause: cause.clone() }
+            }
             Self::OutOfRange { .. } | Self::BadContent { .. } => Wire::bad_argument(self),
             Self::Busy { what } => Wire::Busy { what: (*what).to_owned() },
             Self::DiskFull { .. } => Wire::DiskFull { server },
@@ -160,6 +169,7 @@ impl Error {
             | Self::DuplicateRequest { .. }
             | Self::NotFromFile { .. }
             | Self::DiskFailed { .. }
+            | Self::Io { .. }
             | Self::DiskHangs { .. }
             | Self::Closed
             | Self::Locked { .. }
@@ -176,6 +186,12 @@ impl From<Error> for gfs_proto::Error {
     fn from(error: Error) -> Self {
         error.to_wire(ServerId::default())
     }
+}
+
+/// Whether the device or its filesystem is at fault, and not modes, names, space or the limits of this process.
+pub(crate) fn is_device_error(error: &io::Error) -> bool {
+    let is_other = matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::NotFound);
+    !is_other && !is_disk_full(error) && Error::busy_if_too_many_files(error).is_none()
 }
 
 /// Whether the disk is full, or the quota used up.

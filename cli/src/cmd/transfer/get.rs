@@ -2,6 +2,7 @@
 
 mod directory;
 mod fetch;
+pub(super) mod salvage;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -34,8 +35,10 @@ use crate::exit::{self, IfFound, print_to_stderr, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::{base_name, join_path, utf8_remote_path};
+use crate::output::print_line;
 use directory::create_directory_if_missing;
 use fetch::fetch_until_stopped;
+use salvage::{MissingRanges, Sink};
 
 /// Prefix of the marker file that shows that a local directory is not completely fetched yet (see `resume.rs`).
 const MARKER_PREFIX: &str = ".gfs-resume-";
@@ -59,6 +62,8 @@ struct FetchContext {
     preserve: bool,
     /// Copy links, FIFOs, sockets and devices themselves, not the files that links lead to.
     archive: bool,
+    /// Set with `--salvage`.
+    missing: Option<MissingRanges>,
 }
 
 /// Work that remains for the local directories once their content is written.
@@ -85,6 +90,9 @@ pub(crate) async fn run(session: &Session, args: &Get) -> Result<()> {
     }
     let fs = &session.fs;
     let remotes = expand_patterns(fs, &remotes, PathUse::Look).await?;
+    if local == "-" && args.salvage {
+        return salvage_to_stdout(fs, remotes).await;
+    }
     if local == "-" {
         return for_each_path(remotes, servers_probe(fs), async |remote| {
             fs.download(remote, tokio::io::stdout()).await?;
@@ -123,6 +131,7 @@ pub(crate) async fn run(session: &Session, args: &Get) -> Result<()> {
         force: args.force,
         preserve: args.transfer.preserves(),
         archive: args.transfer.archive,
+        missing: args.salvage.then(MissingRanges::default),
     });
     let search = FileSearch::start(&context.stop, |results| {
         find_remote_files(context.clone(), roots, failed, results)
@@ -132,7 +141,27 @@ pub(crate) async fn run(session: &Session, args: &Get) -> Result<()> {
     let mut report =
         transfer_all(search, is_reachable, &args.transfer, &context.progress, is_single_file, fetch).await;
     finish_directories(&context.fixups.lock(), &mut report);
-    print_report(session, &args.transfer, "fetched", report)
+    let Some(missing) = &context.missing else {
+        return print_report(session, &args.transfer, "fetched", report);
+    };
+    if session.json {
+        report.set_missing(missing.listed());
+    } else {
+        missing.listed().iter().try_for_each(|range| print_line(&range.as_text()))?;
+    }
+    print_report(session, &args.transfer, "fetched", report).and(missing.check_none())
+}
+
+/// The missing ranges are listed on the standard error.
+async fn salvage_to_stdout(fs: &Gfs, remotes: Vec<Result<String>>) -> Result<()> {
+    let missing = MissingRanges::default();
+    let fetched = for_each_path(remotes, servers_probe(fs), async |remote| {
+        let (file, _) = fs.open_to_read(remote).await?;
+        missing.salvage(&file, remote, Sink::Stream(&mut tokio::io::stdout()), |_| {}).await.map(drop)
+    });
+    let fetched = fetched.await;
+    missing.listed().iter().for_each(|range| print_to_stderr(&range.as_text()));
+    fetched.and(missing.check_none())
 }
 
 /// Starts with the deepest directories, because the mode of a directory can forbid changes below it.

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::args::Transfer;
+use crate::cmd::transfer::get::salvage::MissingRange;
 use crate::connection::session::Session;
 use crate::exit::{self, Interrupted, PartialFailure};
 use crate::output::print_json;
@@ -42,6 +43,9 @@ pub(crate) struct TransferTotals {
     seconds: f64,
     /// Longest time without any progress.
     longest_stall_ms: u64,
+    /// Of `get --salvage`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing: Option<Vec<MissingRange>>,
 }
 
 /// The result of a transfer, and its error if something failed.
@@ -54,6 +58,10 @@ pub(crate) struct TransferReport {
 }
 
 impl TransferReport {
+    pub(crate) fn set_missing(&mut self, missing: Vec<MissingRange>) {
+        self.tally.missing = Some(missing);
+    }
+
     fn into_interrupted(self) -> Self {
         Self { error: Some(Interrupted.into()), rerun_can_transfer_more: true, ..self }
     }

@@ -5,4 +5,5 @@
 pub(super) mod open;
 pub(super) mod open_file;
 pub(super) mod reader;
+pub(super) mod salvage;
 pub(super) mod writer;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::leader::shared::chunkserver_calls::is_intact;
+use crate::leader::shared::chunkserver_calls::has_content;
 use futures::{StreamExt, TryStreamExt};
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::{Error, Result, fault, pb};
@@ -135,7 +135,7 @@ impl Lengths {
         };
         let server = server.ok_or(Error::NoReplica { handle })?;
         let replica = self.context.servers.inspect_replica(reign, server, handle).await?;
-        let is_current = is_intact(&replica) && replica.adopted >= chunk.confirmed.raw();
+        let is_current = has_content(&replica) && replica.adopted >= chunk.confirmed.raw();
         if is_current { Ok(replica) } else { Err(Error::NoReplica { handle }) }
     }
 

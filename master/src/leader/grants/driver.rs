@@ -19,6 +19,7 @@ use crate::cluster::Reign;
 use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
 use crate::plan::grant_members::ChosenMembers;
+use crate::plan::health::ReplicaState;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
 use crate::state::lookup::read;
 use crate::state::{Applied, Chunk, Command, PendingGrant, Point, Rejected};
@@ -46,6 +47,8 @@ enum Setback {
     /// The primary restarted after it had stored the version. It is still a good member, but only a new
     /// version can make it the primary again.
     Restarted(Error),
+    /// The base of this version lacks a block that a live member outside it may have: prepare anew with all members.
+    LacksBlocks(ChunkVersion),
     /// This driver gives up.
     End(Error),
 }
@@ -56,6 +59,13 @@ struct EarlierAttempts {
     avoid: BTreeSet<ServerId>,
     /// A pending grant that must not be resumed.
     unusable_version: Option<ChunkVersion>,
+}
+
+/// The confirmed members that a grant leaves out, and that may have current replicas.
+#[derive(Default)]
+struct LeftOut {
+    may_have_blocks: bool,
+    is_any_alive: bool,
 }
 
 impl From<Error> for Setback {
@@ -113,6 +123,9 @@ impl GrantDriver {
                 Setback::Restarted(error) => {
                     past.unusable_version = pending;
                     last_error = error;
+                }
+                Setback::LacksBlocks(version) => {
+                    past = EarlierAttempts { avoid: BTreeSet::new(), unusable_version: Some(version) };
                 }
                 Setback::Overtaken(error) => last_error = error,
                 Setback::End(error) => return Err(error),
@@ -333,7 +346,8 @@ impl GrantDriver {
         .await;
         // A replica from an older copy of a data directory reports itself as partial. It may still be in the base if
         // another member is whole, or if the chunk has no other kind of replica left.
-        let has_whole = replies.iter().any(|reply| reply.as_ref().is_ok_and(|reply| !reply.partial));
+        let is_partial = |reply: &pb::StoreVersionReply| reply.partial && !reply.only_damaged;
+        let has_whole = replies.iter().any(|reply| reply.as_ref().is_ok_and(|reply| !is_partial(reply)));
         let may_compare = has_whole
             || self.context.soft.with(|cluster, _, now| cluster.has_only_restored_replicas(chunk, now));
         let mut failed = Vec::new();
@@ -344,7 +358,7 @@ impl GrantDriver {
                 }
                 // Guard partial_forgotten: a member that says it may have lost bytes can't be in the base.
                 Ok(reply)
-                    if reply.partial
+                    if is_partial(&reply)
                         && !(reply.restored && may_compare)
                         && accepted != Some(*server)
                         && !pending.fresh
@@ -372,11 +386,14 @@ impl GrantDriver {
         // Guard alone_unverified: if the base has only one member, that member must verify its checksums first, because
         // after the confirm the other replicas no longer count (docs/develop/decisions/0021).
         let alone = pending.base.len() == 1 && chunk.members.len() > 1;
+        let LeftOut { may_have_blocks, is_any_alive } = self.left_out_members(chunk, pending)?;
         let request = pb::ReconcileRequest {
             head: None,
             handle: chunk.handle.raw(),
             version: pending.version.raw(),
-            verify: alone,
+            // Guard left_out_unverified: so must the primary, if a live member could still supply its bad blocks.
+            verify: alone || is_any_alive,
+            allows_gaps: !may_have_blocks,
             copy_bytes_per_second: self.copy_rate(pending)?,
         };
         let answer = tokio::select! {
@@ -387,8 +404,33 @@ impl GrantDriver {
             Ok(reply) => Ok(self.older.record_sources(chunk.handle, pending.version, &reply)),
             // Guard late_activation: the primary restarted, and this version can't make it the primary again.
             Err(error @ Error::NotPrimary { .. }) => Err(Setback::Restarted(error)),
+            Err(Error::Corrupt { .. }) if is_any_alive => Err(Setback::LacksBlocks(pending.version)),
+            // The grant has to wait for a server or a disk.
+            Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => {
+                Err(Error::NoReplica { handle: chunk.handle }.into())
+            }
             Err(error) => Err(self.blame_server(reign, chunk, pending, error).await),
         }
+    }
+
+    fn left_out_members(&self, chunk: &Chunk, pending: &PendingGrant) -> Result<LeftOut> {
+        let is_left_out = |server: &ServerId| !pending.members.contains(server);
+        if !chunk.members.iter().any(is_left_out) {
+            return Ok(LeftOut::default());
+        }
+        let accepted = read::accepted_replica(&*self.context.log.view(), chunk.handle)?;
+        // An operator has given up the other members.
+        if accepted.is_some_and(|it| it.version == pending.version) {
+            return Ok(LeftOut::default());
+        }
+        let replicas = self.context.soft.with(|cluster, view, now| cluster.known_replicas(chunk, view, now));
+        let states = || replicas.iter().filter(|it| it.member && is_left_out(&it.server)).map(|it| it.state);
+        let has_nothing =
+            |state| matches!(state, ReplicaState::Missing | ReplicaState::Stale | ReplicaState::Partial);
+        Ok(LeftOut {
+            may_have_blocks: states().any(|state| !has_nothing(state)),
+            is_any_alive: states().any(|state| !has_nothing(state) && state != ReplicaState::Away),
+        })
     }
 
     /// How many bytes per second the members of a grant may copy; 0 means no limit. Only grants that

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::options::GrantOptions;
 use crate::cluster::{Cluster, Reign};
-use crate::leader::shared::chunkserver_calls::is_intact;
+use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
 use crate::plan::grant_members::WantedMembers;
@@ -98,7 +98,7 @@ impl OlderReplicas {
         candidates.retain(|(server, _)| {
             replies.next().and_then(Result::ok).is_some_and(|replica| {
                 // Only members have adopted the confirmed version, and each mutation since has needed all of them.
-                let was_a_members = is_intact(&replica) && replica.adopted == chunk.confirmed.raw();
+                let was_a_members = has_content(&replica) && replica.adopted == chunk.confirmed.raw();
                 was_a_members && heirs.contains(server) || has_all_acknowledged_data(chunk, &points, &replica)
             })
         });
@@ -140,5 +140,5 @@ pub(crate) fn has_all_acknowledged_data(
     // A replica that adopted a version after the last confirmed one has everything: its content came from a current
     // replica, and no client could write since.
     let is_newer = replica.adopted > chunk.confirmed.raw();
-    is_intact(replica) && (is_newer || points.iter().any(is_at))
+    has_content(replica) && (is_newer || points.iter().any(is_at))
 }

@@ -75,6 +75,27 @@ pub(crate) fn plan_grant(
     min_replicas: u32,
     now: Moment,
 ) -> Result<ChosenMembers> {
+    let mut choice = choose_wanted_members(cluster, chunk, options, servers, min_replicas, now)?;
+    // Guard gap_left_out: a member stays while the others need its blocks, even if it has failed or is to leave.
+    if cluster.count_gaps(&choice.base, chunk.handle) > 0 {
+        for (server, _) in cluster.usable_current_members(chunk, &BTreeSet::new(), now) {
+            let with_it: Vec<ServerId> = choice.base.iter().copied().chain([server]).collect();
+            if cluster.count_gaps(&with_it, chunk.handle) < cluster.count_gaps(&choice.base, chunk.handle) {
+                choice.keep(server);
+            }
+        }
+    }
+    Ok(choice)
+}
+
+fn choose_wanted_members(
+    cluster: &Cluster,
+    chunk: &Chunk,
+    options: &GrantOptions,
+    servers: &AvailableServers<'_>,
+    min_replicas: u32,
+    now: Moment,
+) -> Result<ChosenMembers> {
     let AvailableServers { avoid, older, candidates } = *servers;
     let mut current = cluster.base_members(chunk, avoid, now);
     if options.wanted_members != WantedMembers::Survivors {
@@ -84,23 +105,36 @@ pub(crate) fn plan_grant(
     }
     // Without a current member the chunk is unreadable until this grant ends, so don't spend time on clones.
     let wanted_members = if current.is_empty() { WantedMembers::Survivors } else { options.wanted_members };
-    // Take only as many older replicas (of former members) as the chunk lacks.
-    let leaves = |server: ServerId| cluster.is_draining(server) || options.leaves.contains(&server);
+    let handle = chunk.handle;
+    let has_gaps =
+        cluster.count_gaps(&current.iter().map(|(server, _)| *server).collect::<Vec<_>>(), handle) > 0;
+    // No replica moves from one bad disk to another.
+    let is_off_a_disk =
+        wanted_members == WantedMembers::Spread && cluster.leaving_chunks().contains_key(&handle);
+    let may_join = |candidate: &&Candidate| {
+        !cluster.keeps_its_replica(candidate.server, handle, has_gaps)
+            && !(is_off_a_disk && cluster.has_only_bad_disks(candidate.server))
+    };
+    let candidates: Vec<Candidate> = candidates.iter().filter(may_join).cloned().collect();
+    let leaves = |server: ServerId| {
+        cluster.is_draining(server) || cluster.is_leaving(server, handle) || options.leaves.contains(&server)
+    };
+    // Take only as many older replicas (of former members) as the chunk lacks. Any of them may fill a gap.
     let staying = current.iter().filter(|(server, _)| !leaves(*server)).count();
     let missing = (chunk.goal as usize).saturating_sub(staying);
-    let older = older.get(..missing).unwrap_or(older);
+    let older = older.get(..missing).filter(|_| !has_gaps).unwrap_or(older);
     current.extend_from_slice(older);
     let leaving: Vec<ServerId> =
         current.iter().map(|(server, _)| *server).filter(|server| leaves(*server)).collect();
     choose_members(&GrantInputs {
-        handle: chunk.handle,
+        handle,
         goal: chunk.goal,
         min_replicas,
         fresh: chunk.confirmed == ChunkVersion::NONE,
         pending: chunk.pending.is_some() || !older.is_empty(),
         current: &current,
         leaving: &leaving,
-        candidates,
+        candidates: &candidates,
         primary: chunk.lease.as_ref().map(|lease| lease.primary),
         avoid_as_primary: options.avoid_as_primary,
         // Former members may have missed the revocation of a lease. A grant that takes them back allows no writes,

@@ -143,9 +143,8 @@ impl Inquiry<'_> {
         }
         let drain = cluster.drains().values().find(|drain| drain.chunks.contains(&chunk.handle));
         let misplaced = cluster.misplaced_chunks().get(&chunk.handle);
-        drain
-            .map(|drain| Problem::Draining(drain.since))
-            .or(misplaced.map(|known| Problem::Misplaced(known.since)))
+        let leaving = drain.map(|drain| drain.since).or(cluster.leaving_chunks().get(&chunk.handle).copied());
+        leaving.map(Problem::Draining).or(misplaced.map(|known| Problem::Misplaced(known.since)))
     }
 
     fn step_of(&mut self, chunk: &Chunk, problem: Problem) -> RepairStep {
@@ -165,6 +164,9 @@ impl Inquiry<'_> {
             return RepairStep::DeletionsStopped;
         }
         match problem {
+            Problem::Unhealthy(_) if cluster.has_repairable_blocks(handle) => {
+                self.last_failure(handle).unwrap_or(RepairStep::Next)
+            }
             Problem::Unhealthy(Health::BelowGoal) => self.step_of_weak_chunk(handle),
             Problem::Unhealthy(_) if !is_restorable(cluster, view, handle, now) => RepairStep::NoSource,
             Problem::Unhealthy(_) | Problem::Surplus => self.last_failure(handle).unwrap_or(RepairStep::Next),

@@ -12,6 +12,7 @@ use crate::leader::files::lengths::Lengths;
 use crate::leader::grants::older_replicas::has_all_acknowledged_data;
 use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::{GRANTS_MAX, Grants, wait_for_grant};
+use crate::leader::shared::chunkserver_calls::is_refused_as_corrupt;
 use crate::leader::shared::context::Context;
 use crate::state::Chunk;
 use crate::state::lookup::read;
@@ -64,7 +65,7 @@ impl OperatorDecisions {
             match reply {
                 Ok(replica)
                     if (is_member && is_whole(chunk, &replica))
-                        || has_all_acknowledged_data(chunk, &points, &replica) =>
+                        || (has_all_acknowledged_data(chunk, &points, &replica) && !replica.corrupt) =>
                 {
                     return refuse(format!(
                         "{other} has a whole replica of {handle}: repair needs no decision"
@@ -134,7 +135,7 @@ fn reason_to_refuse(replica: &pb::InspectReplicaReply) -> Option<&'static str> {
     if !replica.present {
         return Some("it does not exist");
     }
-    if replica.corrupt {
+    if is_refused_as_corrupt(replica) {
         return Some("it is damaged");
     }
     (replica.adopted == ChunkVersion::NONE.raw())

@@ -11,7 +11,7 @@ use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, ServerId};
 
 use crate::cluster::{Reign, chunk_health};
-use crate::leader::shared::chunkserver_calls::is_intact;
+use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::context::Context;
 use crate::plan::health::Health;
 use crate::state::admin::checks::are_deletions_stopped;
@@ -70,7 +70,8 @@ async fn inspect_orphan(
     let replies = context.servers.inspect_replicas(reign, handle, &servers).await;
     let answered =
         servers.into_iter().zip(replies).filter_map(|(server, replica)| Some((server, replica.ok()?)));
-    let mut whole: Vec<_> = answered.filter(|(_, replica)| is_intact(replica) && replica.file != 0).collect();
+    let mut whole: Vec<_> =
+        answered.filter(|(_, replica)| has_content(replica) && replica.file != 0).collect();
     let newest = whole.iter().map(|(_, replica)| replica.adopted).max()?;
     whole.retain(|(_, replica)| replica.adopted == newest);
     let (_, replica) = whole.first()?;

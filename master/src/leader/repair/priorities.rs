@@ -1,15 +1,16 @@
-//! Decides what repair does next: first chunks that can't be read, then those with the fewest replicas, then
-//! surplus replicas, then moves.
+//! Decides what repair does next: first chunks that can't be read, then bad blocks, then the chunks with the fewest
+//! replicas, then surplus replicas, then moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::{Moment, UnixMs};
 
 use super::repairer::{RepairJob, RepairPurpose, Repairer, Repairs};
-use crate::cluster::{Cluster, Drain, is_only_in_trash};
+use crate::cluster::{Cluster, is_only_in_trash};
 use crate::leader::grants::older_replicas::heirs_of_members;
 use crate::leader::grants::options::{AvailableServers, GrantOptions, plan_grant};
 use crate::plan::copy_limits::{CopyTraffic, Direction, PlannedCopy};
@@ -28,6 +29,8 @@ const SEARCHED_MAX: usize = 2 * BACKOFFS_MAX;
 /// A step ends when it has found this many chunks that belong only to deleted files. They are repaired last.
 const DELETED_MAX: usize = 1024;
 
+/// Maximum number of chunks whose blocks are repaired at a time, so that a bad disk leaves room for other repairs.
+const BLOCK_REPAIRS_MAX: usize = 16;
 /// The repair rate is divided by this number for rebalancing, which is not urgent.
 const BALANCE_PART: u64 = 10;
 
@@ -222,18 +225,45 @@ fn next_chunks_to_drain(
     wall: UnixMs,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let may_move = |handle: ChunkHandle, drain: &Drain| {
-        let lease = read::chunk(view, handle).ok().and_then(|chunk| chunk.lease);
-        let is_leased = lease.is_some_and(|lease| lease.expires_at > wall);
-        !is_leased || repair::is_move_due(now.since(drain.since), true)
-    };
-    let chunks = cluster.drains().values().flat_map(|drain| drain.chunks.iter().map(move |at| (*at, drain)));
-    let is_movable = |handle: &ChunkHandle| {
+    let chunks = cluster.drains().values().flat_map(|drain| drain.chunks.iter().map(|at| (*at, drain.since)));
+    next_movable_chunks(
+        cluster,
+        view,
+        now,
+        wall,
+        chunks.take(SEARCHED_MAX).filter(|(handle, _)| is_eligible(*handle)),
+    )
+}
+
+/// Those of these chunks that may move now. Each comes with the time since which it has to.
+fn next_movable_chunks(
+    cluster: &Cluster,
+    view: &dyn View,
+    now: Moment,
+    wall: UnixMs,
+    chunks: impl Iterator<Item = (ChunkHandle, Moment)>,
+) -> Vec<ChunkHandle> {
+    let is_movable = |(handle, _): &(ChunkHandle, Moment)| {
         cluster.weak_chunks().get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
     };
-    let open = chunks.take(SEARCHED_MAX).filter(|(handle, _)| is_movable(handle) && is_eligible(*handle));
-    let movable = open.filter(|(handle, drain)| may_move(*handle, drain));
-    movable.map(|(handle, _)| handle).take(repair::LOOKED_AT_MAX).collect()
+    let is_due = |(handle, since): &(ChunkHandle, Moment)| {
+        let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
+        let is_leased = lease.is_some_and(|lease| lease.expires_at > wall);
+        !is_leased || repair::is_move_due(now.since(*since), true)
+    };
+    chunks.filter(is_movable).filter(is_due).map(|(handle, _)| handle).take(repair::LOOKED_AT_MAX).collect()
+}
+
+/// The next chunks to move off disks that are being emptied.
+fn next_leaving_chunks(
+    cluster: &Cluster,
+    view: &dyn View,
+    now: Moment,
+    wall: UnixMs,
+    is_eligible: impl Fn(ChunkHandle) -> bool,
+) -> Vec<ChunkHandle> {
+    let leaving = cluster.leaving_chunks().iter().take(SEARCHED_MAX).map(|(handle, since)| (*handle, *since));
+    next_movable_chunks(cluster, view, now, wall, leaving.filter(|(handle, _)| is_eligible(*handle)))
 }
 
 fn next_misplaced_chunks(
@@ -282,10 +312,41 @@ fn surplus_members(
     current.retain(|(server, _)| cluster.has_whole_replica(chunk, *server, now));
     let lease = chunk.lease.as_ref().filter(|lease| lease.expires_at > wall);
     let primary = lease.map(|lease| lease.primary);
-    placement::choose_surplus_members(&current, candidates, chunk.goal, primary, chunk.handle.raw())
+    let stays = |candidate: &&Candidate| !cluster.is_leaving(candidate.server, chunk.handle);
+    let candidates: Vec<Candidate> = candidates.iter().filter(stays).cloned().collect();
+    placement::choose_surplus_members(&current, &candidates, chunk.goal, primary, chunk.handle.raw())
 }
 
 impl RepairPlanner<'_> {
+    /// Plans up to `count` grants in which the members of a chunk repair each other.
+    fn plan_block_repairs(&mut self, count: usize, is_eligible: impl Fn(ChunkHandle) -> bool) {
+        let (cluster, limit) = (self.cluster, self.jobs.len() + count);
+        let chunks = cluster.chunks_with_repairable_blocks().iter().take(SEARCHED_MAX);
+        for (handle, since) in chunks.filter(|(handle, _)| is_eligible(**handle)).take(repair::LOOKED_AT_MAX)
+        {
+            if self.jobs.len() >= limit || self.traffic.free_slots() == 0 {
+                break;
+            }
+            let is_planned = self.jobs.iter().any(|(planned, _)| planned == handle);
+            let Some(chunk) = self.chunk_unless_deleted(*handle).filter(|_| !is_planned) else { continue };
+            let to = cluster.members_due_for_block_repair(&chunk, *since, self.now);
+            let from = chunk.members.iter().find(|server| !to.contains(server)).or(to.first()).copied();
+            let can_receive =
+                |server: &ServerId| self.traffic.can_start_copy(*server, Direction::In, self.now);
+            let Some(from) = from.filter(|_| !to.is_empty() && to.iter().all(can_receive)) else { continue };
+            let blocks = to
+                .iter()
+                .filter_map(|server| Some(cluster.bad_blocks(*server, *handle)?.iter().count()))
+                .max();
+            let copy = PlannedCopy { from, to, bytes: blocks.unwrap_or(0) as u64 * u64::from(BLOCK_BYTES) };
+            let purpose = RepairPurpose::Blocks;
+            self.add_job(
+                *handle,
+                RepairJob { purpose, copy, leaves: BTreeSet::new(), avoid_as_primary: None, began: self.now },
+            );
+        }
+    }
+
     /// Plans new replicas of weak chunks. `running` is the urgency of the most urgent repair that is under way.
     fn plan_missing_replicas(
         &mut self,
@@ -329,6 +390,8 @@ impl Repairer {
         let jobs = self.context.soft.with(|cluster, view, now| {
             repairs.backoffs.retain(|handle| {
                 cluster.weak_chunks().contains(handle)
+                    || cluster.has_repairable_blocks(handle)
+                    || cluster.leaving_chunks().contains_key(&handle)
                     || cluster.misplaced_chunks().contains_key(&handle)
                     || cluster.over_replicated_chunks().contains(&handle)
                     || cluster.drains().values().any(|drain| drain.chunks.contains(&handle))
@@ -358,7 +421,8 @@ impl Repairer {
         let lost_after = Duration::from_millis(read::lost_after_ms(view)?);
         let repair_failures = |cluster: &Cluster, rank: RepairRank, handle| {
             let can_be_joined = cluster.any_can_take_replica(handle, rank.stage.live, &servers);
-            failures(backoffs, handle).filter(|_| can_be_joined)
+            // Bad blocks are repaired first: a new replica would need them.
+            failures(backoffs, handle).filter(|_| can_be_joined && !cluster.has_repairable_blocks(handle))
         };
         let weak = next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, repair_failures);
         let cluster = &*cluster;
@@ -378,6 +442,10 @@ impl Repairer {
                 planner.add_job(handle, job);
             }
         }
+        let running = under_way.values().filter(|job| job.purpose == RepairPurpose::Blocks).count();
+        planner.plan_block_repairs(BLOCK_REPAIRS_MAX.saturating_sub(running), |handle| {
+            failures(backoffs, handle).is_some()
+        });
         planner.plan_missing_replicas(weak, most_urgent_running(under_way, now), backoffs);
         // All further jobs take a replica away from a server.
         if are_deletions_stopped(view) {
@@ -388,6 +456,7 @@ impl Repairer {
         let surplus: Vec<_> =
             surplus.filter(|handle| is_eligible(*handle)).take(repair::LOOKED_AT_MAX).collect();
         let mut moved = next_chunks_to_drain(cluster, view, now, wall, is_eligible);
+        moved.extend(next_leaving_chunks(cluster, view, now, wall, is_eligible));
         moved.extend(next_misplaced_chunks(cluster, now, wall, is_eligible));
         let moves = under_way.values().filter(|job| job.purpose == RepairPurpose::Balance).count();
         let is_idle = planner.jobs.is_empty() && moves == under_way.len();

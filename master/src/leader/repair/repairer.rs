@@ -44,6 +44,8 @@ pub(crate) struct Repairs {
 const REFILL_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of times that one tick starts repairs.
 const REFILLS_MAX: usize = 5;
+/// How many such pauses a repair of blocks waits for the reports of its result.
+const REPORT_WAITS: usize = 50;
 /// How often the number of finished repairs is logged.
 const LOG_PERIOD: Duration = Duration::from_secs(10);
 
@@ -59,7 +61,7 @@ struct FinishedCounts {
 impl FinishedCounts {
     fn count_repair(&mut self, purpose: RepairPurpose) {
         match purpose {
-            RepairPurpose::Restore | RepairPurpose::Add(_) => self.repaired += 1,
+            RepairPurpose::Restore | RepairPurpose::Blocks | RepairPurpose::Add(_) => self.repaired += 1,
             RepairPurpose::Move | RepairPurpose::Balance => self.moved += 1,
             RepairPurpose::Trim => self.trimmed += 1,
         }
@@ -78,11 +80,13 @@ impl FinishedCounts {
 pub(crate) enum RepairPurpose {
     /// A chunk without a current replica gets former members back whose replicas still have all data.
     Restore,
+    /// The members of a chunk replace their bad blocks by those of the others.
+    Blocks,
     /// A chunk with too few replicas gets one more.
     Add(RepairStage),
     /// A chunk with too many replicas loses some.
     Trim,
-    /// A replica moves off a drained server, or to a rack that has no replica.
+    /// A replica moves off a drained server or a bad disk, or to a rack that has no replica.
     Move,
     /// A replica moves to an emptier server.
     Balance,
@@ -104,6 +108,7 @@ impl RepairPurpose {
     pub(crate) fn wanted_members(self) -> WantedMembers {
         match self {
             Self::Restore | Self::Trim | Self::Balance => WantedMembers::Goal,
+            Self::Blocks => WantedMembers::Survivors,
             Self::Add(_) => WantedMembers::Next,
             Self::Move => WantedMembers::Spread,
         }
@@ -112,7 +117,7 @@ impl RepairPurpose {
     pub(crate) fn stage(self) -> Option<RepairStage> {
         match self {
             Self::Add(stage) => Some(stage),
-            Self::Restore | Self::Trim | Self::Move | Self::Balance => None,
+            Self::Restore | Self::Blocks | Self::Trim | Self::Move | Self::Balance => None,
         }
     }
 }
@@ -122,7 +127,7 @@ impl RepairJob {
         let count = u32::try_from(after.members.len()).unwrap_or(u32::MAX);
         let has_left = |server: &ServerId| !after.members.contains(server);
         match self.purpose {
-            RepairPurpose::Restore => true,
+            RepairPurpose::Restore | RepairPurpose::Blocks => true,
             RepairPurpose::Add(stage) => count > stage.live,
             RepairPurpose::Trim | RepairPurpose::Balance => self.leaves.iter().all(has_left),
             RepairPurpose::Move => {
@@ -211,7 +216,8 @@ impl Repairer {
         // If the chunk's lease has not expired, a client may still be writing, so the new grant allows writes, too.
         let writer = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
         // Only the planned servers may join, because bandwidth is reserved only for them.
-        let joiners = (job.purpose != RepairPurpose::Restore).then(|| job.copy.to.iter().copied().collect());
+        let is_planned = !matches!(job.purpose, RepairPurpose::Restore | RepairPurpose::Blocks);
+        let joiners = is_planned.then(|| job.copy.to.iter().copied().collect());
         GrantOptions {
             writer: writer && is_file_writable(&*self.context.log, chunk),
             wanted_members: job.purpose.wanted_members(),
@@ -220,6 +226,17 @@ impl Repairer {
             avoid_as_primary: job.avoid_as_primary,
             ..GrantOptions::writable()
         }
+    }
+
+    /// Waits for the members' reports. Until they have come, the chunk would be repaired again.
+    async fn wait_for_repaired_blocks(&self, handle: ChunkHandle) -> Result<()> {
+        for _ in 0..REPORT_WAITS {
+            if !self.context.soft.with(|cluster, _, _| cluster.has_repairable_blocks(handle)) {
+                return Ok(());
+            }
+            tokio::time::sleep(REFILL_PAUSE).await;
+        }
+        Err(Error::unavailable("a replica still has bad blocks"))
     }
 
     /// Guard clone_without_grant: a new replica becomes a member only by joining a grant.
@@ -236,11 +253,16 @@ impl Repairer {
         if !job.is_done(&before, &after) {
             return Err(Error::unavailable("no new replica was made, or an old one was not removed"));
         }
+        if job.purpose == RepairPurpose::Blocks {
+            self.wait_for_repaired_blocks(handle).await?;
+        }
         // A lost server causes many repairs, so each gets only a debug line. `FinishedCounts` logs their number.
         match job.purpose {
             RepairPurpose::Move | RepairPurpose::Balance => tracing::debug!(%handle, "replica moved"),
             RepairPurpose::Trim => tracing::debug!(%handle, "surplus replicas removed from a chunk"),
-            RepairPurpose::Restore | RepairPurpose::Add(_) => tracing::debug!(%handle, "chunk repaired"),
+            RepairPurpose::Restore | RepairPurpose::Blocks | RepairPurpose::Add(_) => {
+                tracing::debug!(%handle, "chunk repaired")
+            }
         }
         Ok(())
     }

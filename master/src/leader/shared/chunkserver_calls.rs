@@ -185,7 +185,7 @@ impl Chunkservers {
         let others: Vec<ServerId> = members.iter().copied().filter(|server| *server != primary).collect();
         let replies = self.inspect_replicas(reign, handle, &others).await;
         let is_good = |server: &ServerId, replica: &Result<pb::InspectReplicaReply>| {
-            replica.as_ref().is_ok_and(|replica| !base.contains(server) || is_intact(replica))
+            replica.as_ref().is_ok_and(|replica| !base.contains(server) || has_content(replica))
         };
         let bad = others.iter().zip(&replies).filter(|(server, replica)| !is_good(server, replica));
         let bad: BTreeSet<ServerId> = bad.map(|(server, _)| *server).collect();
@@ -201,7 +201,12 @@ impl Chunkservers {
     }
 }
 
-/// Whether a replica exists, and is neither partial nor damaged.
-pub(crate) fn is_intact(replica: &pb::InspectReplicaReply) -> bool {
-    replica.present && !replica.partial && !replica.corrupt
+/// Whether a replica exists, has all mutations of its version, and supplies its good blocks. A server of an older release
+/// doesn't if it has found a bad one.
+pub(crate) fn has_content(replica: &pb::InspectReplicaReply) -> bool {
+    replica.present && !replica.partial && !is_refused_as_corrupt(replica)
+}
+
+pub(crate) fn is_refused_as_corrupt(replica: &pb::InspectReplicaReply) -> bool {
+    replica.corrupt && replica.corrupt_blocks == 0
 }

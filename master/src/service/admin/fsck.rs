@@ -228,7 +228,7 @@ pub(crate) fn state_to_message(state: ReplicaState) -> pb::ReplicaState {
         ReplicaState::Stale => pb::ReplicaState::Stale,
         ReplicaState::Corrupt => pb::ReplicaState::Corrupt,
         ReplicaState::Missing => pb::ReplicaState::Missing,
-        ReplicaState::Away => pb::ReplicaState::Away,
+        ReplicaState::Away | ReplicaState::Unreadable => pb::ReplicaState::Away,
         ReplicaState::Unreported => pb::ReplicaState::Unreported,
     }
 }

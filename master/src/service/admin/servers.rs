@@ -191,9 +191,9 @@ impl AffectedChunks {
         if !chunk.members.iter().any(|server| stopped.contains(server)) {
             return;
         }
-        let before = cluster.usable_current_members(chunk, &BTreeSet::new(), now).len();
-        let after = cluster.usable_current_members(chunk, stopped, now).len();
-        if after == before || after >= chunk.goal.min(enough) as usize {
+        let before = cluster.usable_copies(chunk, &BTreeSet::new(), now);
+        let after = cluster.usable_copies(chunk, stopped, now);
+        if after == before || after >= chunk.goal.min(enough) {
             return;
         }
         let unreadable = u32::from(after == 0);

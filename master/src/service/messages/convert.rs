@@ -104,11 +104,15 @@ pub(crate) fn parse_report(request: &pb::ReportRequest) -> Result<Report> {
     }
     let parse_replica =
         |replica: &pb::ReplicaReport| (ChunkHandle::from_raw(replica.handle), ReportedReplica::from(replica));
+    let parse_bad_blocks = |replica: &pb::ReplicaReport| {
+        Some((ChunkHandle::from_raw(replica.handle), replica.bad_blocks.as_ref()?.into()))
+    };
     Ok(Report {
         epoch: Epoch::from_raw(request.epoch),
         sequence: request.sequence,
         full: request.full.then_some(ReportPart { first: request.first, last: request.last }),
         replicas: request.replicas.iter().map(parse_replica).collect(),
+        bad_blocks: request.replicas.iter().filter_map(parse_bad_blocks).collect(),
         removed: request.removed.iter().copied().map(ChunkHandle::from_raw).collect(),
     })
 }

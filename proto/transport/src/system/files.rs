@@ -43,6 +43,11 @@ pub trait Lock: Send + Sync {}
 /// Directories and files. Changes of names are durable only after [`Files::sync_directory`].
 pub trait Files: Send + Sync {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>>;
+    /// Like [`File::read_at`], but from the device and not from the page cache, which it leaves as it is. The offset is a
+    /// multiple of 4 KiB.
+    fn read_from_device(&self, path: &Path, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.open(path, Open::Existing)?.read_at(buffer, offset)
+    }
     /// Renames a file, replacing any other file at the new path.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file. Processes that have the file open can still read it.
@@ -158,6 +163,17 @@ impl Files for RealFiles {
         let file = fs::OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
         Ok(Arc::new(RealFile(file)))
     }
+    fn read_from_device(&self, path: &Path, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        match read_directly(path, buffer, offset) {
+            // The filesystem has no direct I/O, or none of this size: drop the cached pages instead.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                let file = RealFile(fs::File::open(path)?);
+                file.start_writeback(offset, buffer.len() as u64);
+                file.read_at(buffer, offset)
+            }
+            read => read,
+        }
+    }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
     }
@@ -208,6 +224,30 @@ impl Files for RealFiles {
         // The first number counts completed reads, the fifth completed writes.
         Some(numbers.first()?.wrapping_add(*numbers.get(4)?))
     }
+}
+
+/// Reads with `O_DIRECT`, which wants the address, the offset and the length aligned.
+fn read_directly(path: &Path, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    const ALIGN: usize = 4096;
+    let direct = rustix::fs::OFlags::DIRECT.bits().cast_signed();
+    let file = fs::OpenOptions::new().read(true).custom_flags(direct).open(path)?;
+    let length = buffer.len().next_multiple_of(ALIGN);
+    let mut memory = vec![0; length + ALIGN];
+    let start = memory.as_ptr().addr().wrapping_neg() % ALIGN;
+    let aligned = &mut memory[start..start + length];
+    let mut done = 0;
+    // Only the end of the file makes a read end within a sector.
+    while done < length && done.is_multiple_of(ALIGN) {
+        match file.read_at(&mut aligned[done..], offset + done as u64) {
+            Ok(0) => break,
+            Ok(read) => done += read,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let done = done.min(buffer.len());
+    buffer[..done].copy_from_slice(&aligned[..done]);
+    Ok(done)
 }
 
 /// The lock lasts as long as the file is open.

@@ -107,6 +107,7 @@ impl Error {
             | Self::HasVolumes {}
             | Self::IsVolume { .. }
             | Self::VolumeUnavailable { .. }
+            | Self::Unreadable { .. }
             | Self::SnapshotRuns { .. } => false,
             Self::BadPath { .. }
             | Self::BadArgument { .. }

@@ -2,6 +2,7 @@
 //!
 //! May use: `id`.
 
+pub mod blocks;
 pub mod limits;
 pub mod size;
 pub mod text;

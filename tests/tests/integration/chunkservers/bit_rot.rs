@@ -98,7 +98,7 @@ fn holder(cluster: &Cluster, chunk: &Chunk, which: usize) -> String {
     cluster.name_at(&chunk.replicas[which].address).unwrap()
 }
 
-fn chunk_file(cluster: &Cluster, server: &str, chunk: &Chunk) -> Result<PathBuf> {
+pub(super) fn chunk_file(cluster: &Cluster, server: &str, chunk: &Chunk) -> Result<PathBuf> {
     let directory = cluster.data_of(server).join("chunks");
     let prefix = format!("{:016x}-", chunk.handle.raw());
     let mut names = std::fs::read_dir(&directory)?.filter_map(|entry| Some(entry.ok()?.file_name()));
@@ -115,7 +115,7 @@ fn newest_table(directory: &Path) -> Result<PathBuf> {
     paths.filter(table).max().context("the disk has no table file")
 }
 
-fn flip(path: &Path, at: u64) -> Result<()> {
+pub(super) fn flip(path: &Path, at: u64) -> Result<()> {
     let file = std::fs::OpenOptions::new().read(true).write(true).open(path)?;
     let mut byte = [0];
     file.read_exact_at(&mut byte, at)?;

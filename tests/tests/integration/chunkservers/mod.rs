@@ -1,5 +1,6 @@
 //! Replicas and disks: repair, rebalancing, drains and bit rot.
 
+pub(crate) mod bad_blocks;
 pub(crate) mod balance;
 pub(crate) mod bit_rot;
 pub(crate) mod copied_directories;

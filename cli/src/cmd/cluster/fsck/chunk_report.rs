@@ -3,7 +3,7 @@
 use gfs_client::{CheckedChunk, CheckedReplica, ChunkHealth, ReplicaState};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::pb::InspectReplicaReply;
-use gfs_proto::text::escape_controls;
+use gfs_proto::text::{count_of, escape_controls};
 use serde_json::{Value, json};
 
 use super::repair_capacity::{ServersByRoom, Shortage};
@@ -16,6 +16,14 @@ pub(super) struct ChunkPosition<'a> {
 /// Whether any confirmed member has a damaged replica.
 pub(super) fn is_damaged(chunk: &CheckedChunk) -> bool {
     chunk.replicas.iter().any(|replica| replica.member && replica_state_name(replica) == "corrupt")
+}
+
+/// Whether a member's disk can't read some blocks now.
+fn is_unreadable(chunk: &CheckedChunk) -> bool {
+    chunk
+        .replicas
+        .iter()
+        .any(|replica| replica.member && replica.inspected.is_some_and(|it| it.unreadable_blocks > 0))
 }
 
 fn missing_members(chunk: &CheckedChunk) -> impl Iterator<Item = &CheckedReplica> {
@@ -40,6 +48,7 @@ fn replica_state_name(replica: &CheckedReplica) -> &'static str {
         (Some(inspected), _) if inspected.corrupt => "corrupt",
         (_, ReplicaState::Stale) => "stale",
         (Some(inspected), _) if inspected.partial => "partial",
+        (Some(inspected), _) if inspected.unreadable_blocks > 0 => "unreadable",
         (Some(_), _) | (None, ReplicaState::Whole) => "whole",
         (None, ReplicaState::Partial) => "partial",
         (None, ReplicaState::Corrupt) => "corrupt",
@@ -69,7 +78,9 @@ fn whole_members(chunk: &CheckedChunk) -> impl Iterator<Item = &CheckedReplica> 
 pub(super) fn repair_shortage(chunk: &CheckedChunk, space: &ServersByRoom) -> Option<Shortage> {
     let holders =
         whole_members(chunk).filter_map(|replica| replica.replica.as_ref()).map(|at| at.server).collect();
-    space.shortage_for(&holders, chunk.goal).filter(|_| chunk.health() == ChunkHealth::BelowGoal)
+    // A bad block is repaired on its own server.
+    let lacks_replicas = chunk.health() == ChunkHealth::BelowGoal && !is_unreadable(chunk);
+    space.shortage_for(&holders, chunk.goal).filter(|_| lacks_replicas)
 }
 
 /// The data that would be lost if this server's replica became the content of the chunk; `None` if that is unknown.
@@ -88,12 +99,20 @@ pub(super) fn describe_loss_if_accepted(chunk: &CheckedChunk, server: u64) -> Op
     })
 }
 
-/// The server whose replica an operator should accept as the chunk's content: of the undamaged replicas that are
+/// A server of an older release supplies no block of a replica with a corrupt one.
+fn supplies_blocks(replica: &InspectReplicaReply) -> bool {
+    !replica.corrupt || replica.corrupt_blocks > 0
+}
+
+/// The server whose replica an operator should accept as the chunk's content: of the usable replicas that are
 /// partial or outdated, the one with the newest content. `None` if there is none.
 pub(super) fn server_with_best_replica(chunk: &CheckedChunk) -> Option<u64> {
     let fits = |(replica, inspected): &(&CheckedReplica, &InspectReplicaReply)| {
         let is_older = inspected.adopted < chunk.confirmed || !replica.member;
-        inspected.present && !inspected.corrupt && inspected.adopted > 0 && (inspected.partial || is_older)
+        inspected.present
+            && supplies_blocks(inspected)
+            && inspected.adopted > 0
+            && (inspected.partial || is_older)
     };
     let answered = chunk.replicas.iter().filter_map(|replica| Some((replica, replica.inspected.as_ref()?)));
     let (best, _) = answered.filter(fits).max_by_key(|(_, it)| (it.adopted, it.serial, it.length))?;
@@ -130,6 +149,8 @@ pub(super) fn as_json(
             "adopted": inspected.map(|inspected| inspected.adopted),
             "length": inspected.map(|inspected| inspected.length),
             "mutations": inspected.map(|inspected| inspected.serial),
+            "corrupt_blocks": inspected.map(|inspected| inspected.corrupt_blocks),
+            "unreadable_blocks": inspected.map(|inspected| inspected.unreadable_blocks),
             "sealed": inspected.map(|inspected| inspected.sealed),
             "committed_length": inspected.and_then(|inspected| inspected.committed_length),
         })
@@ -211,6 +232,13 @@ pub(super) fn as_text(
 ) -> String {
     let what = match chunk.health() {
         ChunkHealth::Waiting => "waits for a decision: every current replica may have lost data".to_owned(),
+        ChunkHealth::Lost if is_damaged(chunk) => {
+            "lost in part: some blocks are corrupt in every replica".to_owned()
+        }
+        ChunkHealth::Away if is_unreadable(chunk) => "away: the disks can't read some blocks now".to_owned(),
+        ChunkHealth::BelowGoal if is_damaged(chunk) || is_unreadable(chunk) => {
+            "damaged: each block can be read from some replica, and the bad ones are repaired".to_owned()
+        }
         ChunkHealth::Lost => "lost: no usable replica is left".to_owned(),
         ChunkHealth::Away => "away: no server with a whole replica answers".to_owned(),
         ChunkHealth::BelowGoal => {
@@ -243,8 +271,12 @@ fn replica_as_text(replica: &CheckedReplica) -> String {
                 Some(length) => format!("the first {length} are committed"),
                 None => "it is unknown how many are committed".to_owned(),
             };
+            let bad = [(inspected.corrupt_blocks, "corrupt"), (inspected.unreadable_blocks, "unreadable")];
+            let bad = bad.into_iter().filter(|(count, _)| *count > 0);
+            let bad: String =
+                bad.map(|(count, how)| format!("; {} {how}", count_of(count.into(), "block"))).collect();
             format!(
-                "v{} (content of v{}), {} bytes after {} mutations, {committed}",
+                "v{} (content of v{}), {} bytes after {} mutations, {committed}{bad}",
                 inspected.version, inspected.adopted, inspected.length, inspected.serial
             )
         }

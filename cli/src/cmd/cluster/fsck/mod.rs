@@ -184,8 +184,9 @@ impl ProblemCounts {
                 exit::CORRUPTION,
             ),
             (_, 1.., ..) => advice(
-                "bring back the servers or disks that held the lost chunks (`gfs detach-disk` lets another server use a disk); if \
-                 they are gone for good, restore the files from a backup or `gfs rm` them",
+                "`gfs get --salvage PATH LOCAL` fetches what is left of these files; bring back the servers or disks that held \
+                 the lost chunks (`gfs disk list` shows failed disks, and `gfs detach-disk` lets another server use one), or \
+                 restore the files from a backup",
                 exit::CORRUPTION,
             ),
             (_, _, 1.., ..) => advice(
@@ -193,8 +194,8 @@ impl ProblemCounts {
                 exit::CORRUPTION,
             ),
             (.., 1.., _) => advice(
-                "start the servers that are away, or give their disks to others (`gfs detach-disk`); if they are lost for good, \
-                 the commands above choose an older replica",
+                "keep these files: start the servers that are away, see to the disks that `gfs disk list` shows with errors, or give \
+                 disks to other servers (`gfs detach-disk`); if they are lost for good, the commands above choose an older replica",
                 exit::UNAVAILABLE,
             ),
             (.., 1..) if without_space > 0 => advice(

@@ -4,7 +4,9 @@ use std::fs::{Metadata, Permissions};
 use std::io::{self, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown};
 use std::sync::Arc;
+use std::time::SystemTime;
 
+use super::salvage::{Salvaged, Sink};
 use super::{FetchContext, FetchJob};
 use crate::cmd::transfer::jobs_and_progress::{FileOutcome, Progress};
 use crate::cmd::transfer::preserve::{
@@ -23,6 +25,8 @@ use tokio::io::{AsyncSeekExt, AsyncWriteExt};
 
 /// Blocks of zeros of this size become holes of the local file.
 const HOLE_BYTES: usize = 64 << 10;
+/// The modification time of a copy with missing ranges, so that neither `gfs get` nor `rsync` takes it for complete.
+const TIME_OF_INCOMPLETE: SystemTime = SystemTime::UNIX_EPOCH;
 
 pub(super) async fn fetch_until_stopped(context: Arc<FetchContext>, job: FetchJob) -> Result<FileOutcome> {
     let fetched = tokio::select! {
@@ -55,13 +59,13 @@ async fn fetch_old_or_new(context: &FetchContext, job: &FetchJob) -> Result<File
 /// the local path is a pipe or a device, the bytes are written into it. If the local path is a link, the file
 /// that it leads to is replaced.
 async fn fetch_file(context: &FetchContext, job: &FetchJob, file: File) -> Result<FileOutcome> {
-    let FetchContext { ref fs, ref progress, force, preserve, .. } = *context;
+    let FetchContext { ref fs, force, preserve, .. } = *context;
     let local = tokio::fs::canonicalize(&job.local).await.unwrap_or_else(|_| job.local.clone());
     let existing = tokio::fs::metadata(&local).await.ok();
     match &existing {
         Some(existing) if !existing.is_file() && !existing.is_dir() => {
             let mut sink = tokio::fs::File::options().write(true).open(&local).await?;
-            let bytes = copy_content(&file, job, &mut sink, progress, Zeros::Written).await?;
+            let bytes = copy_or_salvage(context, &file, job, &mut sink, Zeros::Written).await?.length;
             // Pipes and terminals can't be synced.
             if existing.file_type().is_block_device() {
                 sink.sync_data().await?;
@@ -83,7 +87,8 @@ async fn fetch_file(context: &FetchContext, job: &FetchJob, file: File) -> Resul
     // The new content stays private until it gets its owner and mode from its source, or from the file that it replaces.
     let mode = if existing.is_some() || preserve { PRIVATE_MODE } else { job.entry.mode & COPIED_BITS };
     let (temporary, mut sink) = TemporaryFile::create(&local, mode)?;
-    let bytes = copy_content(&file, job, &mut sink, progress, Zeros::AsHoles).await?;
+    let Salvaged { length: bytes, has_gaps } =
+        copy_or_salvage(context, &file, job, &mut sink, Zeros::AsHoles).await?;
     if context.archive {
         xattrs::mirror_xattrs_to_local(fs, &job.entry, &temporary.0).await?;
     }
@@ -92,6 +97,9 @@ async fn fetch_file(context: &FetchContext, job: &FetchJob, file: File) -> Resul
         apply_attributes(&temporary.0, &job.entry)?;
     } else if let Some(existing) = existing.filter(Metadata::is_file) {
         sink = keep_owner_and_mode(sink, existing).await?;
+    }
+    if has_gaps {
+        sink.try_clone().await?.into_std().await.set_modified(TIME_OF_INCOMPLETE)?;
     }
     temporary.sync_and_rename(&sink, &local, force).await?;
     Ok(FileOutcome::Transferred(bytes))
@@ -124,7 +132,8 @@ async fn fetch_special(context: &FetchContext, job: &FetchJob) -> Result<FileOut
 async fn is_up_to_date(fs: &Gfs, job: &FetchJob, existing: &Metadata, preserve: bool) -> Result<bool> {
     let has_time = preserve && job.entry.modified == modification_time(existing);
     let continues = job.begun.is_some_and(|begun| change_time(existing) >= begun)
-        && job.entry.modified < change_time(existing);
+        && job.entry.modified < change_time(existing)
+        && modification_time(existing) != TIME_OF_INCOMPLETE;
     if !existing.is_file() || !(has_time || (continues && !preserve)) {
         return Ok(false);
     }
@@ -151,6 +160,24 @@ async fn keep_owner_and_mode(sink: tokio::fs::File, old: Metadata) -> Result<tok
 enum Zeros {
     AsHoles,
     Written,
+}
+
+async fn copy_or_salvage(
+    context: &FetchContext,
+    file: &File,
+    job: &FetchJob,
+    sink: &mut tokio::fs::File,
+    zeros: Zeros,
+) -> Result<Salvaged> {
+    let Some(missing) = &context.missing else {
+        return Ok(Salvaged {
+            length: copy_content(file, job, sink, &context.progress, zeros).await?,
+            has_gaps: false,
+        });
+    };
+    context.progress.add_to_total(job.entry.length.unwrap_or(0));
+    let sink = if zeros == Zeros::AsHoles { Sink::File(sink) } else { Sink::Stream(sink) };
+    missing.salvage(file, &job.remote, sink, context.progress.file_callback(&job.remote)).await
 }
 
 async fn copy_content(
@@ -186,7 +213,7 @@ async fn copy_content(
 }
 
 /// Writes bytes, but skips whole blocks of zeros.
-async fn write_with_holes(sink: &mut tokio::fs::File, bytes: &[u8]) -> io::Result<()> {
+pub(super) async fn write_with_holes(sink: &mut tokio::fs::File, bytes: &[u8]) -> io::Result<()> {
     let is_hole = |block: &[u8]| block.len() == HOLE_BYTES && block.iter().all(|byte| *byte == 0);
     let mut rest = bytes;
     while !rest.is_empty() {

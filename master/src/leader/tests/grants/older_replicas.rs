@@ -15,6 +15,9 @@ const WHOLE: ReportedReplica = ReportedReplica {
     version: ChunkVersion::from_raw(1),
     partial: false,
     corrupt: false,
+    damaged: false,
+    hangs: false,
+    leaving: false,
     restored: false,
     length: 0,
 };

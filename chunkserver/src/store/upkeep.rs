@@ -1,0 +1,191 @@
+//! The store's calls about single disks: their health, their scrubbers and their drains. Each call waits only for the
+//! disks that it names, so a task for each disk keeps one that hangs from delaying the others.
+
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use gfs_proto::blocks::BadBlocks;
+use gfs_proto::id::ChunkHandle;
+use gfs_proto::pb;
+use gfs_proto::time::UnixMs;
+
+use super::background::{relocate, scrub};
+use super::disk::free_space::INODES_RESERVED;
+use super::disk::health::Intake;
+use super::disk::state::Disk;
+use super::formats::health::RecentErrors;
+use super::replicas::verify;
+use super::{DiskSpaceReport, Error, RELOCATE_TRIES, Relocation, Result, Store};
+
+/// Background work leaves a disk alone while one of its calls has taken this long.
+const STALLED: Duration = Duration::from_secs(1);
+/// A disk takes the replicas of another one while it has this much room.
+const ROOM_BYTES_MIN: u64 = 128 << 20;
+
+/// What the masters have to know of a replica beside its state.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Condition {
+    pub(crate) bad: BadBlocks,
+    pub(crate) hangs: bool,
+    /// Its disk is being emptied, and no other disk of this server can take it.
+    pub(crate) is_leaving: bool,
+}
+
+impl Store {
+    /// The number of disks that were opened. The calls here take an index below it.
+    pub(crate) fn disk_count(&self) -> usize {
+        self.inner.disks.len()
+    }
+
+    /// Waits for no lock of a chunk, and for no disk.
+    pub(crate) fn condition(&self, handle: ChunkHandle) -> Condition {
+        self.find(handle).map_or_else(
+            |_| Condition::default(),
+            |(disk, _)| Condition {
+                bad: disk.damaged.of(handle),
+                hangs: disk.is_hanging(),
+                is_leaving: disk.health.hands_over.load(Ordering::SeqCst),
+            },
+        )
+    }
+
+    /// The replicas whose condition has changed since the last call.
+    pub(crate) fn take_changed_conditions(&self) -> Vec<ChunkHandle> {
+        let mut changed = Vec::new();
+        for disk in &self.inner.disks {
+            changed.extend(disk.damaged.take_changed());
+            if disk.health.has_changed_all.swap(false, Ordering::SeqCst) {
+                changed.extend(disk.chunks.read().keys());
+            }
+        }
+        changed
+    }
+
+    /// All disks, with their space as it was last measured. Those that could not be opened have no health. Waits for no disk.
+    pub(crate) fn disk_reports(
+        &self,
+        now: UnixMs,
+        scrub_period: Duration,
+    ) -> Vec<(DiskSpaceReport, Option<pb::DiskHealth>)> {
+        let report = |disk: &Arc<Disk>| (disk.last_space_report(), Some(health_of(disk, now, scrub_period)));
+        let lost = self.inner.lost.iter().map(|lost| (lost.clone(), None));
+        self.inner.disks.iter().map(report).chain(lost).collect()
+    }
+
+    /// Measures a disk's space, judges and stores its health, and reads its bad blocks again.
+    pub(crate) fn look_after_disk(&self, index: usize, now: UnixMs) -> Result<()> {
+        self.inner.disks[index].judge_health(now);
+        let Some(disk) = self.disk_with_time(index) else { return Ok(()) };
+        disk.space_report();
+        if let Err(error) = disk.save_health_if_due(now) {
+            tracing::debug!(disk = %disk.name(), %error, "could not write the file `health`");
+        }
+        verify::recheck_damaged_replicas(disk)
+    }
+
+    /// One step of a disk's scrubber. Returns the time from its start until the next one; `None` if the disk has other work.
+    pub(crate) fn scrub_disk(&self, index: usize, now: UnixMs, period: Duration) -> Result<Option<Duration>> {
+        self.disk_with_time(index).map(|disk| scrub::step(disk, now, period)).transpose()
+    }
+
+    /// Whether a disk is drained or failing.
+    pub(crate) fn is_being_emptied(&self, index: usize) -> bool {
+        let health = &self.inner.disks[index].health;
+        let is_open = health.intake() == Intake::Open;
+        if is_open {
+            health.set_hands_over(false);
+        }
+        !is_open
+    }
+
+    /// Copies one of a disk's replicas to another disk. If no disk has room, leaves the replicas to
+    /// the masters. `None` if no replica can move now.
+    pub(crate) fn copy_one_off_disk(
+        &self,
+        index: usize,
+        after: &mut ChunkHandle,
+    ) -> Result<Option<Relocation>> {
+        let from = &self.inner.disks[index];
+        let open = self.responsive_disks().filter(|disk| disk.health.intake() == Intake::Open);
+        let to = open.map(|disk| (disk, disk.last_space_report())).filter(|(_, space)| {
+            space.free_bytes >= ROOM_BYTES_MIN && space.free_inodes.is_none_or(|free| free >= INODES_RESERVED)
+        });
+        let to = to.max_by_key(|(_, space)| space.free_bytes).map(|(disk, _)| disk);
+        from.health.set_hands_over(to.is_none());
+        let (Some(to), Some(_)) = (to, self.disk_with_time(index)) else { return Ok(None) };
+        let next: Vec<_> = {
+            let chunks = from.chunks.read();
+            let all = chunks.range((Excluded(*after), Unbounded)).chain(chunks.range(..=*after));
+            all.map(|(_, chunk)| chunk.clone()).take(RELOCATE_TRIES).collect()
+        };
+        for chunk in next {
+            *after = chunk.handle;
+            match relocate::copy_to_disk(from, to, &chunk) {
+                // Repair comes first.
+                Ok(None) | Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => {}
+                copied => return copied,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Carries out an operator's order at once, for the disk with this directory or for all. Returns the indexes and names
+    /// of the disks. [`Store::save_health`] makes it durable.
+    pub(crate) fn control_disks(
+        &self,
+        directory: Option<&str>,
+        action: pb::DiskAction,
+        now: UnixMs,
+    ) -> Vec<(usize, String)> {
+        let mut done = Vec::new();
+        for (index, disk) in self.inner.disks.iter().enumerate() {
+            if directory.is_some_and(|name| name != disk.name()) || disk.check_not_failed().is_err() {
+                continue;
+            }
+            if action == pb::DiskAction::Scrub {
+                scrub::request_pass(disk, now);
+            } else {
+                let record = &mut disk.health.state.lock().record;
+                record.is_draining = action == pb::DiskAction::Drain;
+                if !record.is_draining {
+                    (record.is_failing, record.recent) = (false, RecentErrors::default());
+                }
+            }
+            tracing::info!(disk = %disk.name(), ?action, "operator's order for a disk");
+            done.push((index, disk.name()));
+        }
+        done
+    }
+
+    pub(crate) fn save_health(&self, index: usize) -> std::io::Result<()> {
+        self.inner.disks[index].save_health()
+    }
+
+    /// The disk, if it works and no call is stuck in it.
+    pub(super) fn disk_with_time(&self, index: usize) -> Option<&Arc<Disk>> {
+        let disk = self.inner.disks.get(index)?;
+        let works = disk.check_not_failed().is_ok() && !disk.is_hanging();
+        (works && disk.calls.stuck_call(STALLED).is_none()).then_some(disk)
+    }
+}
+
+fn health_of(disk: &Disk, now: UnixMs, scrub_period: Duration) -> pb::DiskHealth {
+    let has_failed = disk.check_not_failed().is_err();
+    let state = disk.health.state.lock();
+    pb::DiskHealth {
+        hangs: disk.is_hanging() && !has_failed,
+        failing: state.record.is_failing,
+        draining: state.record.is_draining,
+        // The log stops a disk without counting its error.
+        io_errors: state.record.io_errors.max(has_failed.into()),
+        checksum_errors: state.record.checksum_errors,
+        last_error: state.last_error.clone(),
+        last_error_at: state.last_error_at.raw(),
+        damaged_replicas: disk.damaged.count() as u64,
+        read_latency_us: disk.calls.device_read_us.load(Ordering::Relaxed),
+        sync_latency_us: disk.calls.sync_us.load(Ordering::Relaxed),
+        scrub: Some(scrub::status(&state, now, scrub_period)),
+    }
+}

@@ -1,0 +1,141 @@
+//! What bad disks mean for chunks: the blocks that their replicas lack, and the replicas that have to leave a disk
+//! (docs/develop/protocol.md, Damaged blocks).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use gfs_proto::blocks::BadBlocks;
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::pb;
+use gfs_proto::time::Moment;
+
+use super::{Cluster, Server};
+use crate::plan::health::{fewest_copies, lost_blocks};
+use crate::state::Chunk;
+
+/// Unreadable blocks are repaired after this time. Until then their disk may recover.
+const UNREADABLE_GRACE: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct ChunksOnBadDisks {
+    /// Chunks of which one live member lacks a block that another one has, and since when.
+    repairable: BTreeMap<ChunkHandle, Moment>,
+    /// Chunks with a member whose disk is being emptied, and since when.
+    leaving: BTreeMap<ChunkHandle, Moment>,
+}
+
+impl Server {
+    fn working_disks(&self) -> impl Iterator<Item = Option<&pb::DiskHealth>> {
+        self.space.disks.iter().filter(|disk| disk.failure.is_empty()).map(|disk| disk.health.as_ref())
+    }
+
+    fn are_all_disks(&self, is_so: impl Fn(&pb::DiskHealth) -> bool) -> bool {
+        self.working_disks().next().is_some() && self.working_disks().all(|health| health.is_some_and(&is_so))
+    }
+
+    pub(super) fn has_only_drained_disks(&self) -> bool {
+        self.are_all_disks(|health| health.draining)
+    }
+
+    /// Whether each of its disks is being emptied.
+    pub(super) fn has_only_bad_disks(&self) -> bool {
+        self.are_all_disks(|health| health.draining || health.failing)
+    }
+
+    pub(super) fn has_hanging_disk(&self) -> bool {
+        self.space.disks.iter().any(|disk| disk.health.as_ref().is_some_and(|health| health.hangs))
+    }
+}
+
+impl Cluster {
+    /// `None` for a replica without bad blocks.
+    pub(crate) fn bad_blocks(&self, server: ServerId, handle: ChunkHandle) -> Option<&BadBlocks> {
+        self.servers.get(&server)?.bad_blocks.get(&handle)
+    }
+
+    fn bad_blocks_of(&self, servers: &[ServerId], handle: ChunkHandle) -> Vec<Option<&BadBlocks>> {
+        servers.iter().map(|server| self.bad_blocks(*server, handle)).collect()
+    }
+
+    /// How many of these servers, which have current replicas, can supply the block that is worst off.
+    pub(crate) fn fewest_copies(&self, servers: &[ServerId], handle: ChunkHandle) -> u32 {
+        fewest_copies(&self.bad_blocks_of(servers, handle))
+    }
+
+    /// How many blocks none of these servers can supply.
+    pub(crate) fn count_gaps(&self, servers: &[ServerId], handle: ChunkHandle) -> usize {
+        lost_blocks(&self.bad_blocks_of(servers, handle)).count()
+    }
+
+    /// The fewest copies that any block has on the usable members other than those in `avoid`.
+    pub(crate) fn usable_copies(&self, chunk: &Chunk, avoid: &BTreeSet<ServerId>, now: Moment) -> u32 {
+        let members = self.usable_current_members(chunk, avoid, now);
+        self.fewest_copies(&members.into_iter().map(|(server, _)| server).collect::<Vec<_>>(), chunk.handle)
+    }
+
+    /// `live` has the chunk's live members with a current replica if one of them is damaged, and is empty otherwise.
+    pub(super) fn update_bad_disks(
+        &mut self,
+        handle: ChunkHandle,
+        live: &[ServerId],
+        is_leaving: bool,
+        now: Moment,
+    ) {
+        let gaps = self.count_gaps(live, handle);
+        let lacks_more = |bad: &BadBlocks| bad.iter().count() > gaps;
+        let is_repairable = self.bad_blocks_of(live, handle).into_iter().flatten().any(lacks_more);
+        let ChunksOnBadDisks { repairable, leaving } = &mut self.on_bad_disks;
+        for (chunks, belongs) in [(repairable, is_repairable), (leaving, is_leaving)] {
+            if belongs {
+                chunks.entry(handle).or_insert(now);
+            } else {
+                chunks.remove(&handle);
+            }
+        }
+    }
+
+    pub(crate) fn has_repairable_blocks(&self, handle: ChunkHandle) -> bool {
+        self.on_bad_disks.repairable.contains_key(&handle)
+    }
+
+    /// The chunks whose members can repair each other, and since when.
+    pub(crate) fn chunks_with_repairable_blocks(&self) -> &BTreeMap<ChunkHandle, Moment> {
+        &self.on_bad_disks.repairable
+    }
+
+    /// The members with bad blocks, once it is time to repair them.
+    pub(crate) fn members_due_for_block_repair(
+        &self,
+        chunk: &Chunk,
+        since: Moment,
+        now: Moment,
+    ) -> Vec<ServerId> {
+        let bad = |server: &ServerId| self.bad_blocks(*server, chunk.handle);
+        let is_due = now.since(since) >= UNREADABLE_GRACE
+            || chunk.members.iter().filter_map(bad).any(|bad| !bad.corrupt.is_empty());
+        chunk.members.iter().copied().filter(|server| is_due && bad(server).is_some()).collect()
+    }
+
+    /// The chunks that have to move off a disk, and since when.
+    pub(crate) fn leaving_chunks(&self) -> &BTreeMap<ChunkHandle, Moment> {
+        &self.on_bad_disks.leaving
+    }
+
+    pub(crate) fn is_leaving(&self, server: ServerId, handle: ChunkHandle) -> bool {
+        self.on_bad_disks.leaving.contains_key(&handle)
+            && self.servers.get(&server).and_then(|it| it.replicas.get(handle)).is_some_and(|it| it.leaving)
+    }
+
+    /// Whether a server should not join a grant of a chunk, because that would empty its replica. It can't if its disk
+    /// hangs. And while the chunk `has_gaps`, even a stale replica may be worth a lot.
+    pub(crate) fn keeps_its_replica(&self, server: ServerId, handle: ChunkHandle, has_gaps: bool) -> bool {
+        let server = self.servers.get(&server).filter(|server| has_gaps || server.has_hanging_disk());
+        server
+            .and_then(|it| it.replicas.get(handle))
+            .is_some_and(|it| it.hangs || (has_gaps && it.length > 0))
+    }
+
+    pub(crate) fn has_only_bad_disks(&self, server: ServerId) -> bool {
+        self.servers.get(&server).is_some_and(Server::has_only_bad_disks)
+    }
+}
