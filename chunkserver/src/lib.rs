@@ -18,6 +18,7 @@ mod disk_tasks;
 pub mod fuzz;
 mod masters;
 mod monitor;
+mod reopen;
 mod replica;
 mod requests;
 mod state;
@@ -37,7 +38,7 @@ use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Connection, Listener};
 use gfs_proto::pb::chunkserver_server::ChunkserverServer;
 use gfs_proto::process::ProcessService;
-use gfs_proto::size::{CHUNK_BYTES_MAX, ChunkBytes, MESSAGE_BYTES_MAX};
+use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::{Environment, Error, Result, frame};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -54,8 +55,7 @@ use crate::requests::data_handler::ReplicaHandler;
 use crate::requests::grpc_service::ControlService;
 use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
-use crate::store::files::RealFiles;
-use crate::store::{Options, Store};
+use crate::store::Store;
 
 pub use config::{BUFFER_BYTES_DEFAULT, ChunkserverConfig, SCRUB_PERIOD_DEFAULT};
 pub use detach::detach_directory;
@@ -91,16 +91,7 @@ pub async fn run(
     stop: CancellationToken,
 ) -> Result<()> {
     config.check()?;
-    let directories = config.data.clone();
-    let random = environment.random.clone();
-    // Let the store accept every valid chunk size, because the primary enforces the cluster's chunk size.
-    let chunk_bytes_max = ChunkBytes::parse(CHUNK_BYTES_MAX.into()).map_err(Error::internal)?;
-    let workers = environment.workers.clone();
-    let add_directories = config.add_disks;
-    let options = Options { chunk_bytes_max, workers, add_directories, ..Options::default() };
-    let open = move || Store::open(&directories, options, Arc::new(RealFiles), &*random);
-    let store = environment.workers.run(open).await??;
-    run_with_store(store, config, environment, listener, stop).await
+    reopen::run_until_stopped(config, environment, listener, stop).await
 }
 
 /// Like [`run`], with a store that is already open.

@@ -218,6 +218,7 @@ mod tests {
 
     use super::*;
     use crate::state::change_journal::Change;
+    use crate::store::Options;
     use crate::tests::upkeep::{append_to, delete, lead, server_in};
 
     #[test]
@@ -238,7 +239,7 @@ mod tests {
         clock: Arc<ManualClock>,
         server: Arc<Chunkserver>,
         held: BlockedOperations,
-        _files: MemoryFiles,
+        files: MemoryFiles,
         ended: mpsc::Receiver<()>,
     }
 
@@ -262,7 +263,7 @@ mod tests {
             done.send(()).unwrap_or_default();
         });
         assert!(held.wait_for_blocked_threads(1));
-        Stage { clock, server, held, _files: files, ended }
+        Stage { clock, server, held, files, ended }
     }
 
     impl Stage {
@@ -332,8 +333,14 @@ mod tests {
         assert!(server.find_chunk(handle).is_none());
         let (changes, _) = server.journal.lock().changes_since(before, 10).unwrap();
         assert_eq!(changes, [(handle, Change::Removed)]);
+        let files = Arc::new(stage.files.clone());
+        let is_back =
+            || server.store.can_open_more(&Options::default(), files.clone(), &*server.environment.random);
+        assert!(server.store.lacks_disks() && !is_back());
         drop(stage.held);
         stage.ended.recv().unwrap();
         assert!(server.find_chunk(handle).is_none());
+        server.mark_or_fail_hanging_disks();
+        assert!(is_back());
     }
 }

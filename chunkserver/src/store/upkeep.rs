@@ -15,12 +15,11 @@ use super::background::{relocate, scrub};
 use super::disk::free_space::INODES_RESERVED;
 use super::disk::health::Intake;
 use super::disk::state::Disk;
+use super::disk::watched_files::STALLED;
 use super::formats::health::RecentErrors;
 use super::replicas::verify;
 use super::{DiskSpaceReport, Error, RELOCATE_TRIES, Relocation, Result, Store};
 
-/// Background work leaves a disk alone while one of its calls has taken this long.
-const STALLED: Duration = Duration::from_secs(1);
 /// A disk takes the replicas of another one while it has this much room.
 const ROOM_BYTES_MIN: u64 = 128 << 20;
 

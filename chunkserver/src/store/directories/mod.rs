@@ -4,6 +4,7 @@
 
 pub(crate) mod chunk_file_names;
 pub(crate) mod detach;
+mod late;
 pub(crate) mod open;
 pub(crate) mod recover;
 pub(crate) mod stamps;

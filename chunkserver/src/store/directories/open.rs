@@ -11,6 +11,7 @@ use gfs_proto::random::Random;
 use gfs_proto::work::Workers;
 use parking_lot::{Mutex, RwLock};
 
+use super::late::lock_those_that_answer;
 use super::recover::{RecoveredDisk, Recovery};
 use super::volumes::MergedVolumes;
 use crate::disk_calls::AdaptiveDiskCalls;
@@ -51,13 +52,13 @@ const OTHER_SERVER: &str = "it belongs to another server than the other --data d
                             good, run `gfs detach-disk` on it first";
 
 /// A directory that this process has locked.
-struct LockedDirectory {
+pub(super) struct LockedDirectory {
     path: PathBuf,
     lock: Box<dyn Lock>,
     /// The files of this disk, and what watches them.
     files: Arc<dyn Files>,
     calls: Arc<DiskCalls>,
-    identity: Option<IdentityFile>,
+    pub(super) identity: Option<IdentityFile>,
     history: History,
 }
 
@@ -82,8 +83,13 @@ pub(crate) fn open(
     };
     let mut failed = Vec::new();
     let mut locked = Vec::new();
-    for path in directories {
-        match lock_directory(files, path) {
+    let results = if directories.len() > 1 && matches!(options.workers, Workers::Threads) {
+        lock_those_that_answer(files, directories)
+    } else {
+        directories.iter().map(|path| lock_directory(files, path)).collect()
+    };
+    for (path, result) in directories.iter().zip(results) {
+        match result {
             Ok(directory) => locked.push(directory),
             Err(error) => failed.push((path.clone(), error)),
         }
@@ -188,7 +194,7 @@ fn tolerate_only_disk_failure(path: &Path, error: Error) -> Result<DiskSpaceRepo
     Ok(DiskSpaceReport { directory: path.to_owned(), failure, ..DiskSpaceReport::default() })
 }
 
-fn lock_directory(unwatched: &Arc<dyn Files>, path: &Path) -> Result<LockedDirectory> {
+pub(super) fn lock_directory(unwatched: &Arc<dyn Files>, path: &Path) -> Result<LockedDirectory> {
     let files = &**unwatched;
     let disk = || path.display().to_string();
     let failed = |error| Error::failed(path, "opening", &error);
@@ -366,6 +372,7 @@ fn start_disk(
         failure,
         wants_probe: AtomicBool::new(false),
         hangs: AtomicBool::new(false),
+        is_given_up: AtomicBool::new(false),
         quick: AdaptiveDiskCalls::default(),
         log,
         work,

@@ -40,12 +40,13 @@ impl Store {
     }
 
     /// Stops a disk that has hung for too long, as if it had failed, so that the server's other disks can get replicas
-    /// of its chunks. Without another disk that has no use, and the disk may still come back.
+    /// of its chunks. Without another disk that has no use. `crate::reopen` takes the disk back when it answers.
     pub(crate) fn fail_hanging_disk(&self, disk: usize) {
         let is_useful = self.responsive_disks().next().is_some();
         if let Some(disk) =
             self.inner.disks.get(disk).filter(|disk| is_useful && disk.check_not_failed().is_ok())
         {
+            disk.is_given_up.store(true, Ordering::Relaxed);
             drop(disk.fail("waiting for the disk", &io::ErrorKind::TimedOut.into()));
         }
     }

@@ -64,6 +64,8 @@ pub(crate) struct Disk {
     /// Whether the disk hangs: it completes no reads or writes although calls are waiting for it. Set in
     /// `hanging.rs`.
     pub(crate) hangs: AtomicBool,
+    /// The disk was stopped because it hung for minutes.
+    pub(crate) is_given_up: AtomicBool,
     /// Runs short disk calls of async tasks, and moves other tasks off the thread if the disk was slow lately.
     pub(crate) quick: AdaptiveDiskCalls,
     pub(crate) log: Log,

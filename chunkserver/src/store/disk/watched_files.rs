@@ -15,6 +15,8 @@ use tokio::time::Instant;
 use crate::store::files::{File, Files, Lock, Open, Space};
 use crate::store::types::error::{is_device_error, is_disk_full};
 
+/// Background work leaves a disk alone while one of its calls has taken this long.
+pub(crate) const STALLED: Duration = Duration::from_secs(1);
 /// A new measurement moves an average by this part of the difference.
 const AVERAGE_PART: u64 = 16;
 

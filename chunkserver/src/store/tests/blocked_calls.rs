@@ -141,3 +141,23 @@ fn recovery_does_not_copy_requests_for_each_mutation() {
     assert_eq!(store.state(handle(1)).unwrap().serial, Serial::from_raw(199));
     assert!(copies < 20, "{copies}");
 }
+
+#[test]
+fn a_disk_that_hangs_at_the_start_is_left_out_until_it_answers() {
+    let (memory, files) = memory();
+    let directories = ["/a", "/b"].map(PathBuf::from);
+    let open = || Store::open(&directories, options(), files.clone(), &SeededRandom::new(1)).unwrap();
+    open().close().unwrap();
+    let held = memory.block_operation(FileOperation::Open, "/b");
+    let store = open();
+    assert_eq!((store.disk_count(), store.lacks_disks()), (1, true));
+    drop(held);
+    // The thread that hung has the directory's lock for a moment.
+    let is_back = |_| {
+        std::thread::sleep(Duration::from_millis(20));
+        store.can_open_more(&options(), files.clone(), &SeededRandom::new(2))
+    };
+    assert!((0..1000).any(is_back));
+    store.close().unwrap();
+    assert_eq!(open().disk_count(), 2);
+}

@@ -156,3 +156,30 @@ async fn disks_of_a_dead_server_go_into_two_others() {
     }
     assert_eq!(cluster.logged("has taken over a data directory").len(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_failed_at_the_start_is_used_when_it_works_again() {
+    let mut cluster =
+        Cluster::start(Shape { chunkservers: 1, closed: true, ..Shape::default() }).await.unwrap();
+    cluster.expect_error("opening disk failed");
+    let client = cluster.connect().await.unwrap();
+    put(&client, 0, 100_000, 1).await;
+    let name = cluster.names(Role::Chunkserver).remove(0);
+    let first = cluster.data_of(&name);
+    let both = format!("{},{}", first.display(), cluster.directory().join("second").display());
+    cluster.set_flag(&name, "--add-disks", None).unwrap();
+    cluster.set_flag(&name, "--data", Some(&both)).unwrap();
+    cluster.restart_cleanly(&name).await.unwrap();
+    cluster.stop_cleanly(&name).await.unwrap();
+    let lock = first.join("lock");
+    std::fs::remove_file(&lock).and_then(|()| std::fs::create_dir(&lock)).unwrap();
+    cluster.restart(&name).unwrap();
+    put(&client, 1, 100_000, 1).await;
+    assert!(!cluster.run_gfs(&["--timeout", "2s", "cat", "/f0"]).unwrap().status.success());
+
+    std::fs::remove_dir(&lock).unwrap();
+    for number in [0, 1] {
+        until_readable(&cluster, number, &content(number, 100_000)).await;
+    }
+    assert_eq!(cluster.logged("starting again with it").len(), 1);
+}
