@@ -5,11 +5,11 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 
-use super::{Cluster, KnownReplica, chunk_health, is_only_in_trash};
+use super::{Cluster, KnownReplica, chunk_health};
 use crate::plan::health::{Health, ReplicaState};
 use crate::plan::health_checks::ChunkFaults;
 use crate::state::View;
-use crate::state::lookup::read;
+use crate::state::lookup::{deleted_chunks, read};
 
 /// While all chunkservers are alive, a lack of replicas counts after this long. A new chunk lacks them until they are
 /// reported.
@@ -76,8 +76,10 @@ impl Cluster {
         let is_lasting =
             |handle: &ChunkHandle| self.weak_chunks().get(*handle).is_some_and(|weak| !is_young(weak.since));
         let lasting = self.unreadable_chunks().handles().take(WEAK_MAX).filter(is_lasting);
-        for (_, handle) in (0..UNREADABLE_MAX.min(unreadable)).zip(lasting) {
-            let Ok(chunk) = read::chunk(view, handle) else { continue };
+        let examined = (0..UNREADABLE_MAX.min(unreadable)).zip(lasting);
+        let chunks: Vec<_> = examined.filter_map(|(_, handle)| read::chunk(view, handle).ok()).collect();
+        let in_trash = deleted_chunks::only_in_trash(view, &chunks);
+        for chunk in chunks {
             let replicas = self.known_replicas(&chunk, view, now);
             let may_recover = |replica: &KnownReplica| {
                 let has_unreadable =
@@ -85,7 +87,7 @@ impl Cluster {
                 replica.state == ReplicaState::Unreadable || has_unreadable
             };
             let count = match chunk_health(&chunk, &replicas) {
-                _ if is_only_in_trash(view, handle) => &mut faults.unreadable_in_trash,
+                _ if in_trash.contains(&chunk.handle) => &mut faults.unreadable_in_trash,
                 Health::Lost => &mut faults.lost,
                 Health::Waiting => &mut faults.undecided,
                 Health::Away if replicas.iter().any(may_recover) => &mut faults.on_bad_disks,

@@ -36,7 +36,6 @@ pub(crate) use fence::{FENCE, Reign, fence_end};
 pub(crate) use replica_health::{KnownReplica, chunk_health};
 pub(crate) use server::{DiskSpace, Registration, Report, ReportPart, ReportedReplica, Server};
 pub(crate) use slow_servers::Pace;
-pub(crate) use weak_chunks::is_only_in_trash;
 
 /// A server without a heartbeat for this long is silent.
 pub(crate) const SILENCE: Duration = HEARTBEAT_PERIOD.saturating_mul(6);

@@ -9,8 +9,8 @@ use gfs_proto::time::{Moment, UnixMs};
 use super::handle_map::{Packable, PackedMap, PackedSet};
 use super::{Cluster, SILENCE, Server};
 use crate::plan::repair::RepairRank;
-use crate::state::lookup::{file_versions, read};
-use crate::state::{Chunk, Entry, View};
+use crate::state::lookup::deleted_chunks::is_only_in_trash;
+use crate::state::{Chunk, View};
 
 /// Chunks that become weak within this time share one `since`. Each further value costs some hundred bytes.
 const SINCE_STEP: Duration = Duration::from_secs(1);
@@ -70,15 +70,6 @@ pub(super) struct MiscountedChunks {
     surplus: BTreeSet<ChunkHandle>,
     /// The `since` of the chunk that became weak last.
     newest_since: Option<Moment>,
-}
-
-/// Whether a chunk belongs only to a deleted file.
-pub(crate) fn is_only_in_trash(view: &dyn View, handle: ChunkHandle) -> bool {
-    let is_deleted = |file: Entry| {
-        read::path_of_entry(view, &file) == Ok(None) && file_versions::is_kept(view, &file) == Ok(false)
-    };
-    read::chunk(view, handle)
-        .is_ok_and(|chunk| chunk.references == 1 && read::entry(view, chunk.file).is_ok_and(is_deleted))
 }
 
 impl MiscountedChunks {

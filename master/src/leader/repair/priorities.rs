@@ -10,7 +10,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::{Moment, UnixMs};
 
 use super::repairer::{RepairJob, RepairPurpose, Repairer, Repairs};
-use crate::cluster::{Cluster, is_only_in_trash};
+use crate::cluster::Cluster;
 use crate::leader::grants::older_replicas::heirs_of_members;
 use crate::leader::grants::options::{AvailableServers, GrantOptions, plan_grant};
 use crate::plan::copy_limits::{CopyTraffic, Direction, PlannedCopy};
@@ -18,6 +18,7 @@ use crate::plan::grant_members::ChosenMembers;
 use crate::plan::placement::{self, Candidate};
 use crate::plan::repair::{self, BACKOFFS_MAX, RepairBackoffs, RepairRank, RepairStage};
 use crate::state::admin::checks::are_deletions_stopped;
+use crate::state::lookup::deleted_chunks::is_only_in_trash;
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod checksum;
 pub(crate) mod confinement;
+pub(crate) mod deleted_chunks;
 pub(crate) mod events;
 pub(crate) mod file_version_list;
 pub(crate) mod file_versions;

@@ -46,7 +46,7 @@ pub(crate) fn row<T: Encodable>(view: &dyn View, table: Table, key: &[u8]) -> Re
     view.get(table, key).map(|bytes| decode_value(&bytes)).transpose()
 }
 
-fn decode_value<T: Encodable>(bytes: &[u8]) -> Result<T, Rejected> {
+pub(super) fn decode_value<T: Encodable>(bytes: &[u8]) -> Result<T, Rejected> {
     decode(bytes).map_err(|_| Rejected::Damaged {})
 }
 

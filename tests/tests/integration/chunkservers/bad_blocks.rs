@@ -66,7 +66,7 @@ async fn a_file_is_put_together_from_replicas_that_are_all_damaged() {
     let fs = cluster.connect().await.unwrap();
     let bytes = random_bytes(1_000_000, 1);
     fs.upload("/f", &bytes[..]).await.unwrap();
-    fs.snapshot("/f", "/snapshot").await.unwrap();
+    fs.copy("/f", "/snapshot").await.unwrap();
     for (replica, file) in replica_files(&cluster, &fs, "/f", 0).await.iter().enumerate() {
         (0..16).filter(|block| block % 3 != replica).for_each(|block| flip_block(file, block));
     }
@@ -134,6 +134,29 @@ async fn the_rest_of_a_file_with_lost_blocks_is_salvaged() {
     [2, 3].into_iter().for_each(|block| flip_block(&replicas[0], block));
     until_printed(&cluster, "fsck", &["0 lost, 0 damaged"]).await;
     assert!(fs.read("/f").await.unwrap() == bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_chunk_is_no_longer_red_when_its_file_and_its_snapshot_are_deleted() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    run_once(&cluster, "mkdir /d", &[]);
+    fs.upload("/d/f", &random_bytes(200_000, 7)[..]).await.unwrap();
+    fs.copy("/d", "/snapshot").await.unwrap();
+    replica_files(&cluster, &fs, "/d/f", 0).await.iter().for_each(|file| flip_block(file, 1));
+    assert!(!cluster.run_gfs(&["--timeout", "1s", "cat", "/d/f"]).unwrap().status.success());
+    let until_status_says = async |part: &str| {
+        let says = async || {
+            let text = String::from_utf8(cluster.run_gfs(&["cluster", "status"])?.stdout)?;
+            ensure!(text.contains(part), "{text}");
+            Ok(())
+        };
+        eventually(&format!("the status says {part:?}"), TIMEOUT, says).await.unwrap();
+    };
+    run_once(&cluster, "rm /d/f", &[]);
+    until_status_says("No good replica is left of 1 chunk").await;
+    run_once(&cluster, "rm -r /snapshot", &[]);
+    until_status_says("1 chunk of deleted files can't be read").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
