@@ -12,7 +12,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use gfs_proto::files::replace_file;
+use gfs_proto::files::{none_if_absent, replace_file};
 use gfs_proto::id::{ClusterId, MasterId, Uuid};
 use gfs_proto::random::Random;
 use gfs_proto::{Error, Result};
@@ -88,12 +88,15 @@ pub(crate) fn save_address(dir: &Path, address: &str) {
     }
 }
 
-/// Like [`has_started`], but fails if the identity file can't be parsed: the directory's cluster may exist.
+/// Like [`has_started`], but fails if the identity file can't be read or parsed: the directory's cluster may exist.
 pub(crate) fn read_started_flag(dir: &Path) -> Result<bool> {
-    match fs::read(dir.join(IDENTITY)) {
-        Ok(bytes) => Ok(parse_identity(dir, &bytes)?.started),
-        Err(_) => Ok(false),
-    }
+    Ok(read_identity(dir)?.is_some_and(|identity| identity.started))
+}
+
+fn read_identity(dir: &Path) -> Result<Option<Identity>> {
+    let path = dir.join(IDENTITY);
+    let bytes = none_if_absent(&path, fs::read(&path)).map_err(|error| directory_error(dir, error))?;
+    bytes.map(|bytes| parse_identity(dir, &bytes)).transpose()
 }
 
 impl DataDir {
@@ -105,12 +108,12 @@ impl DataDir {
         let failed = |error: io::Error| directory_error(dir, error);
         gfs_proto::files::create_private_directory(dir).map_err(failed)?;
         let lock = lock_directory(dir)?;
-        let log = Self::log_dir_in(dir);
-        let state = Self::state_dir_in(dir);
-        let identity = match fs::read(dir.join(IDENTITY)) {
-            Ok(bytes) => parse_identity(dir, &bytes)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if log.exists() || state.exists() {
+        let look_at = |path: PathBuf| none_if_absent(&path, fs::metadata(&path)).map_err(failed);
+        let stores = [look_at(Self::log_dir_in(dir))?, look_at(Self::state_dir_in(dir))?];
+        let identity = match read_identity(dir)? {
+            Some(identity) => identity,
+            None => {
+                if stores.iter().any(Option::is_some) {
                     let why = "it has a log or a state, but no identity.json: put this file back";
                     return Err(directory_error(dir, why));
                 }
@@ -123,9 +126,8 @@ impl DataDir {
                 write(dir, &identity).map_err(failed)?;
                 identity
             }
-            Err(error) => return Err(failed(error)),
         };
-        if identity.started && !(log.is_dir() && state.is_dir()) {
+        if identity.started && !stores.iter().all(|store| store.as_ref().is_some_and(fs::Metadata::is_dir)) {
             return Err(directory_error(
                 dir,
                 "it was emptied: put its files back, or start with a new directory and --join (not --bootstrap) to join as a new \

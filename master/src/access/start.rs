@@ -111,7 +111,7 @@ pub(crate) async fn open_gate(
     start: &StartMode,
     environment: &Environment,
 ) -> Result<Arc<Gate>> {
-    let is_new = !identity::has_started(&config.dir);
+    let is_new = !identity::read_started_flag(&config.dir)?;
     let dirs = std::slice::from_ref(&config.dir);
     let Some(masters) = start.masters_to_enroll_at() else {
         if is_new {

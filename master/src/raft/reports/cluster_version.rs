@@ -10,7 +10,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use gfs_proto::files::replace_file;
+use gfs_proto::files::{none_if_absent, replace_file};
 use gfs_proto::id::MasterId;
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
@@ -59,11 +59,8 @@ impl OwnReleaseAndVersionLimit {
                 path.display()
             ))
         };
-        let held = match fs::read_to_string(&path) {
-            Ok(text) => Some(text.trim().parse().map_err(|error| unusable(&error))?),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(unusable(&error)),
-        };
+        let text = none_if_absent(&path, fs::read_to_string(&path)).map_err(|error| unusable(&error))?;
+        let held = text.map(|text| text.trim().parse().map_err(|error| unusable(&error))).transpose()?;
         Ok(Self { release: release.to_owned(), path, held: Mutex::new(held) })
     }
 

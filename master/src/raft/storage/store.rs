@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use gfs_proto::files::replace_file;
+use gfs_proto::files::{Open, none_if_absent, replace_file};
 use gfs_proto::work::Workers;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressionType, Options, WriteBatch};
@@ -179,7 +179,6 @@ pub(crate) fn preallocate_less_in_simulation(options: &mut Options, workers: &Wo
 fn db_options(workers: &Workers) -> Options {
     let mut options = Options::default();
     preallocate_less_in_simulation(&mut options, workers);
-    options.create_if_missing(true);
     options.create_missing_column_families(true);
     // The changes of one entry reach the disk in all tables or in none.
     options.set_atomic_flush(true);
@@ -222,11 +221,15 @@ fn family_options(name: &str, cache: &Cache, compaction: Compaction) -> Options 
     options
 }
 
-fn open_db(path: &Path, cache: &Cache, workers: &Workers) -> io::Result<DB> {
+/// `open` must be [`Open::Existing`] for a directory with a state. RocksDB takes a file that it can't reach for a missing
+/// one, and would put an empty database in the place of the state.
+fn open_db(path: &Path, open: Open, cache: &Cache, workers: &Workers) -> io::Result<DB> {
+    let mut options = db_options(workers);
+    options.create_if_missing(open == Open::Create);
     let compaction = Compaction::for_workers(workers);
     let family = |name| ColumnFamilyDescriptor::new(name, family_options(name, cache, compaction));
     let families = column_family_names().map(family);
-    let db = DB::open_cf_descriptors(&db_options(workers), path, families).map_err(io::Error::other)?;
+    let db = DB::open_cf_descriptors(&options, path, families).map_err(io::Error::other)?;
     if compaction == Compaction::Automatic {
         let most = READ_REMOVALS_MAX.to_string();
         for table in STEPPED_OVER {
@@ -256,20 +259,20 @@ fn load_applied(db: &DB) -> io::Result<(Option<LogId>, StoredMembership)> {
 /// The live directory that `CURRENT` names; `None` if there is no state yet. A damaged `CURRENT` is an error: if it
 /// counted as missing, the master would start with an empty state and delete the old one as unfinished.
 pub(crate) fn current_live_directory(dir: &Path) -> io::Result<Option<String>> {
-    let name = match fs::read_to_string(dir.join(CURRENT)) {
-        Ok(name) => name,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
+    let pointer = dir.join(CURRENT);
+    let Some(name) = none_if_absent(&pointer, fs::read_to_string(&pointer))? else { return Ok(None) };
     // Accept only names that this module creates. A damaged file could contain an empty name, which would
     // mean the parent directory.
     let serial = name.strip_prefix("live-").and_then(|serial| serial.parse::<u64>().ok());
     let is_ours = serial.is_some_and(|serial| name == format!("live-{serial}"));
-    if is_ours && dir.join(&name).join(CURRENT).is_file() {
+    let database = dir.join(&name).join(CURRENT);
+    if is_ours && none_if_absent(&database, fs::metadata(&database))?.is_some_and(|file| file.is_file()) {
         return Ok(Some(name));
     }
     let dir = dir.display();
-    Err(codec::invalid_data(&format!("{dir}/CURRENT names a state that does not exist: {name:?}")))
+    Err(codec::invalid_data(&format!(
+        "{dir}/CURRENT is damaged: it names a state that does not exist: {name:?}"
+    )))
 }
 
 /// Syncs a directory, which makes its names durable.
@@ -286,9 +289,10 @@ impl StateStore {
         let cache = Cache::new_hyper_clock_cache(block_cache_bytes, 0);
         let current = current_live_directory(dir)?;
         let (checkpoint, serial) = clean_up_and_open_checkpoint(dir, current.as_deref())?;
+        let open = if current.is_some() { Open::Existing } else { Open::Create };
         let name = current.unwrap_or_else(|| format!("live-{serial}"));
         let path = dir.join(&name);
-        let db = open_db(&path, &cache, workers)?;
+        let db = open_db(&path, open, &cache, workers)?;
         replace_file(&dir.join(CURRENT), name.as_bytes())?;
         let applied = load_applied(&db)?;
         Ok(Self {

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use gfs_transport::files::replace_private_file;
+use gfs_transport::files::{none_if_absent, replace_private_file};
 use gfs_types::{Error, Result, pb};
 use prost::Message;
 
@@ -42,22 +42,27 @@ pub(crate) fn fuzz_credentials(data: &[u8]) {
 /// read, because the server would otherwise start without access control.
 pub(super) fn load(dirs: &[PathBuf]) -> Result<pb::SavedCredentials> {
     let mut copies = Vec::new();
-    let mut failure = None;
+    let (mut failure, mut failed_disk, mut has_disk_without) = (None, None, false);
     for dir in dirs {
         let tls = dir.join(DIRECTORY);
-        let why = match fs::read(tls.join(FILE)).map(|bytes| decode(&bytes)) {
-            Ok(Some(copy)) => {
-                copies.push(copy);
-                continue;
+        let path = tls.join(FILE);
+        let error = |why: &str| Some(Error::bad_argument(format!("can't read {}: {why}", path.display())));
+        match none_if_absent(&path, fs::read(&path)).map(|bytes| bytes.map(|bytes| decode(&bytes))) {
+            Ok(Some(Some(copy))) => copies.push(copy),
+            Ok(Some(None)) => {
+                failure = error(
+                    "it is damaged: remove its directory, and start a chunkserver with a new invitation",
+                );
             }
-            Ok(None) => "it is damaged: remove its directory, and start a chunkserver with a new invitation"
-                .to_owned(),
-            // Skip a disk that has failed entirely: the server's store reports that.
-            Err(error) if error.kind() == io::ErrorKind::NotFound || !tls.exists() => continue,
-            Err(error) => error.to_string(),
-        };
-        failure = Some(Error::bad_argument(format!("can't read {}: {why}", tls.join(FILE).display())));
+            Ok(None) => has_disk_without = true,
+            // The server's store says better what is wrong with the path.
+            Err(why) if why.kind() == io::ErrorKind::NotADirectory => {}
+            Err(why) if tls.exists() => failure = error(&why.to_string()),
+            Err(why) => failed_disk = error(&why.to_string()),
+        }
     }
+    // Skip a disk that has failed entirely only if another one shows that the server has no credentials.
+    let failure = failure.or(failed_disk.filter(|_| !has_disk_without));
     match (copies.into_iter().max_by_key(|copy| copy.generation), failure) {
         (None, Some(failure)) => Err(failure),
         (newest, _) => Ok(newest.unwrap_or_default()),

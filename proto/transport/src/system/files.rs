@@ -106,6 +106,31 @@ pub fn replace_private_file(path: &Path, content: &[u8], model: Option<&fs::Meta
     RealFiles.sync_directory(directory.unwrap_or(Path::new(".")))
 }
 
+/// Tells a file that does not exist from one that can't be reached just now. `result` is that of an access to `path`.
+/// `ENOENT` gives `None` only if a listing agrees: a failing disk or mount returns it for files that are there.
+pub fn none_if_absent<T>(path: &Path, result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !is_listed(path)? => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn is_listed(path: &Path) -> io::Result<bool> {
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(false) };
+    let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
+    // A link whose target is missing, as to a disk that is not mounted.
+    if path.is_symlink() {
+        return Ok(false);
+    }
+    match fs::read_dir(parent) {
+        Ok(mut items) => items.try_fold(false, |found, item| Ok(found || item?.file_name() == name)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => is_listed(parent),
+        // A directory above the data may let this user enter it, but not list it.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 /// Makes a directory that only its owner can enter, and its missing parents with the usual mode. An existing
 /// directory keeps its mode.
 pub fn create_private_directory(directory: &Path) -> io::Result<()> {

@@ -19,6 +19,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use gfs_proto::files::none_if_absent;
+
 use super::damaged_log_error;
 
 const BLOCK_BYTES: usize = 32 << 10;
@@ -84,11 +86,8 @@ fn truncate_file(path: &Path, intact: u64, length: u64) -> io::Result<()> {
 
 /// The write-ahead logs that are not empty, the newest last.
 fn find_logs(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let items = match fs::read_dir(dir) {
-        // At the first start, RocksDB creates the directory.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        items => items?,
-    };
+    // At the first start, RocksDB creates the directory.
+    let Some(items) = none_if_absent(dir, fs::read_dir(dir))? else { return Ok(Vec::new()) };
     let mut logs = Vec::new();
     for item in items {
         let item = item?;

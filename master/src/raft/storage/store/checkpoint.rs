@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use gfs_proto::files::replace_file;
+use gfs_proto::files::{none_if_absent, replace_file};
 use parking_lot::Mutex;
 use rocksdb::{DB, Options};
 
@@ -202,7 +202,9 @@ pub(super) fn write_manifest(path: &Path, meta: &SnapshotMeta, files: &[Checkpoi
 /// Reads the manifest of a checkpoint and checks the lengths of the files. Their checksums are checked when
 /// the files are sent.
 pub(crate) fn open_checkpoint(path: &Path) -> io::Result<CheckpointHandle> {
-    let bytes = fs::read(path.join(MANIFEST))?;
+    let manifest = path.join(MANIFEST);
+    let bytes = none_if_absent(&manifest, fs::read(&manifest))?
+        .ok_or_else(|| codec::invalid_data("a checkpoint has no manifest"))?;
     let (body, crc) = bytes
         .split_last_chunk::<4>()
         .ok_or_else(|| codec::invalid_data("a checkpoint's manifest is too short"))?;
@@ -212,9 +214,10 @@ pub(crate) fn open_checkpoint(path: &Path) -> io::Result<CheckpointHandle> {
     let row: ManifestRow = codec::from_disk(body.to_vec())?;
     for file in &row.files {
         check_file_name(&file.name)?;
-        if fs::metadata(path.join(&file.name))?.len() != file.length {
+        let path = path.join(&file.name);
+        if none_if_absent(&path, fs::metadata(&path))?.is_none_or(|found| found.len() != file.length) {
             return Err(codec::invalid_data(
-                "a file of a checkpoint has another length than its manifest says",
+                "a file of a checkpoint is missing, or has another length than its manifest says",
             ));
         }
     }
@@ -278,6 +281,12 @@ pub(crate) fn clean_up_and_open_checkpoint(
                 Ok(checkpoint) => {
                     newest = Some(checkpoint);
                     continue;
+                }
+                // An error of the system may pass, and the log may need this checkpoint.
+                Err(error)
+                    if error.raw_os_error().is_some() && error.kind() != io::ErrorKind::NotADirectory =>
+                {
+                    return Err(error);
                 }
                 Err(error) => tracing::warn!(path = %path.display(), %error, "deleting a damaged checkpoint"),
             }

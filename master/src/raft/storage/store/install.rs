@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use gfs_proto::files::replace_file;
+use gfs_proto::files::{Open, replace_file};
 
 use super::{
     CURRENT, CheckpointHandle, DeletableDir, LiveDatabase, StateStore, checkpoint, load_applied, open_db,
@@ -48,7 +48,7 @@ impl StateStore {
         let dir = unfinished(self.dir.join(&name));
         fault::try_at("raft::install::before_copy")?;
         handle.copy_to(&dir.path)?;
-        let live = LiveDatabase::new(open_db(&dir.path, &self.cache, &self.workers)?, dir);
+        let live = LiveDatabase::new(open_db(&dir.path, Open::Existing, &self.cache, &self.workers)?, dir);
         let applied = load_applied(&live.db)?;
         let meta = handle.meta();
         if applied.0 != meta.last_log_id || applied.1 != meta.last_membership {
