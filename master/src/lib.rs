@@ -15,6 +15,7 @@ mod new_keys;
 mod overview;
 mod plan;
 pub mod raft;
+mod reopen;
 mod service;
 mod startup;
 pub mod state;
@@ -54,7 +55,7 @@ const CONNECTIONS_MAX: usize = 16 * 1024;
 /// File descriptors reserved for everything but connections.
 const DESCRIPTORS_KEPT: usize = 896;
 
-/// Runs one master or shadow on `listener` until `stop`.
+/// Runs one master or shadow on `listener` until `stop`. After a disk error that may pass, it opens its stores again.
 #[gfs_proto::boxed]
 pub async fn run(
     config: MasterConfig,
@@ -66,7 +67,18 @@ pub async fn run(
         prepared = check_and_make_node_config(config, &environment, &mut *listener) => prepared?,
         () = stop.cancelled() => return Ok(()),
     };
-    run_node(config, &start_mode, environment, listener, stop, |_| ()).await
+    let dir = config.dir.clone();
+    let run_once = |listener| {
+        let (config, start_mode, environment, stop) =
+            (config.clone(), &start_mode, environment.clone(), stop.clone());
+        Box::pin(async move {
+            let mut has_started = false;
+            let result =
+                run_node(config, start_mode, environment, listener, stop, |_| has_started = true).await;
+            reopen::Ended { result, has_started }
+        })
+    };
+    reopen::run_and_reopen(&dir, listener, &environment, &stop, run_once).await
 }
 
 /// Creates a cluster and the data directory of its first master, without serving. `listener` must listen on that
@@ -157,8 +169,8 @@ async fn check_and_make_node_config(
     Ok((node_config, start_mode_of(&config)))
 }
 
-/// Like [`run`], for tests and simulations: the caller can choose all settings, and `started` receives the
-/// running node.
+/// Like [`run`], for tests and simulations: the caller can choose all settings, `started` receives the
+/// running node, and any disk error ends the call.
 pub async fn run_node(
     config: NodeConfig,
     start_mode: &StartMode,

@@ -48,6 +48,7 @@ pub use new_volume::RestoredVolume;
 pub(crate) use new_volume::announce_address;
 pub use node::Node;
 pub use service::RaftService;
+pub(crate) use storage::failure::StoreFailure;
 pub use storage::store::ReadView;
 #[cfg(test)]
 use tests::fault;

@@ -21,6 +21,7 @@ use super::reports::cluster_version::{self, VersionReport, VersionReports};
 use super::reports::disk_space::FreeSpace;
 use super::service::RaftService;
 use super::start;
+use super::storage::failure::with_next_step;
 use super::storage::log;
 use super::storage::poison::Poison;
 use super::storage::state_machine::Notifiers;
@@ -95,7 +96,7 @@ impl NodeInner {
             what = fatal => what,
             () = self.members.removed_before_start.cancelled() => return self.data_dir.removed_member_error(),
         };
-        Error::unavailable(format!("this master has failed: {what}"))
+        Error::unavailable(format!("this master has failed: {}", with_next_step(&what, self.data_dir.dir())))
     }
 }
 

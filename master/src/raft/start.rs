@@ -28,7 +28,8 @@ use super::reports::cluster_version::{BEFORE_FILES, OwnReleaseAndVersionLimit, V
 use super::reports::disk_space;
 use super::reports::disk_space::{FreeSpace, OwnDisk};
 use super::reports::safe_ids::IdSkipState;
-use super::storage::log::{FirstEntryDelay, LogStore};
+use super::storage::failure::with_next_step;
+use super::storage::log::{FirstEntryDelay, LogStore, is_lost_log};
 use super::storage::state_machine::{Notifiers, StateMachine};
 use super::storage::store::{self, StateStore};
 use super::storage::types::{LogId, MasterNode, Raft};
@@ -114,7 +115,8 @@ fn open_stores(
     workers: &Workers,
 ) -> Result<Stores> {
     // Delete unfinished directories first: they may occupy the last free space, and RocksDB needs some to open.
-    store::delete_leftover_directories(&data_dir.state_dir()).map_err(Error::unavailable)?;
+    let failed = |error: io::Error| Error::unavailable(with_next_step(&error.to_string(), data_dir.dir()));
+    store::delete_leftover_directories(&data_dir.state_dir()).map_err(failed)?;
     let owner = log_owner(member, data_dir.uuid());
     // Guard emptied_log: a member without its log has forgotten its votes and the entries it acknowledged.
     let log = if data_dir.has_started() {
@@ -122,12 +124,12 @@ fn open_stores(
     } else {
         LogStore::open(&data_dir.log_dir(), &owner, workers)
     };
-    let log = log.map_err(|error| {
-        let lost = error.kind() == io::ErrorKind::NotFound;
-        if lost { data_dir.lost_log_error() } else { Error::unavailable(error) }
-    })?;
-    let state = StateStore::open(&data_dir.state_dir(), cache_bytes, workers).map_err(Error::unavailable)?;
-    check_cluster_version_is_known(read::cluster_level(&state.view())?).map_err(Error::bad_argument)?;
+    let log =
+        log.map_err(|error| if is_lost_log(&error) { data_dir.lost_log_error() } else { failed(error) })?;
+    let state = StateStore::open(&data_dir.state_dir(), cache_bytes, workers).map_err(failed)?;
+    let level = read::cluster_level(&state.view());
+    state.poison.check().map_err(failed)?;
+    check_cluster_version_is_known(level?).map_err(Error::bad_argument)?;
     let (applied, _) = state.last_applied();
     // After a power cut, the state may be ahead of the log: this node can apply committed entries before it
     // has synced them to its own log. openraft then purges the log up to the last applied entry, so a
@@ -135,7 +137,7 @@ fn open_stores(
     let covered = state.checkpoint().and_then(|checkpoint| checkpoint.meta().last_log_id);
     if applied > log.shared().last_log_id() && covered < applied {
         tracing::warn!(?applied, "the state is ahead of the log: building a checkpoint before Raft starts");
-        state.build_checkpoint().map_err(Error::unavailable)?;
+        state.build_checkpoint().map_err(failed)?;
     }
     if !is_first(member.id) {
         data_dir.mark_started()?;
@@ -273,7 +275,7 @@ async fn start_raft(
     let machine = StateMachine::new(state.clone(), notifiers.clone(), environment.workers.clone());
     let raft: Raft = openraft::Raft::new(id.raw(), settings, ClientFactory(network.clone()), log, machine)
         .await
-        .map_err(Error::unavailable)?;
+        .map_err(|error| Error::unavailable(with_next_step(&error.to_string(), data_dir.dir())))?;
     let stop = CancellationToken::new();
     let (sender, leadership) = watch::channel(Leadership::default());
     let clock = Arc::new(GroupClock::new(environment.clock.clone(), id, voter_source(raft.clone())));

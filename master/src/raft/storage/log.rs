@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use gfs_proto::files::none_if_absent;
 use gfs_proto::net::blocking;
 use gfs_proto::work::Workers;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -134,6 +135,16 @@ fn lost_log_error() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the log is lost")
 }
 
+/// Whether the error is that of a log that is lost, and not an `ENOENT` of the system, which may pass.
+pub(crate) fn is_lost_log(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound && error.raw_os_error().is_none()
+}
+
+fn check_log_exists(dir: &Path) -> io::Result<()> {
+    let path = dir.join(CURRENT);
+    none_if_absent(&path, std::fs::metadata(&path))?.map(drop).ok_or_else(lost_log_error)
+}
+
 fn db_options(if_missing: IfMissing) -> Options {
     let mut options = Options::default();
     options.create_if_missing(if_missing == IfMissing::Create);
@@ -177,7 +188,7 @@ fn open_db(dir: &Path, options: &Options) -> io::Result<DB> {
     torn_writes::check_and_repair(dir)?;
     let families = [ENTRIES, META].map(|name| ColumnFamilyDescriptor::new(name, table_options()));
     DB::open_cf_descriptors(options, dir, families).map_err(|error| {
-        let is_damaged = error.kind() == rocksdb::ErrorKind::Corruption;
+        let is_damaged = StoreFailure::of(error.as_ref()) == StoreFailure::Damage;
         if is_damaged { damaged_log_error(error) } else { io::Error::other(error) }
     })
 }
@@ -201,9 +212,7 @@ impl LogStore {
     pub(crate) fn reopen(dir: &Path, owner: &str, workers: &Workers) -> io::Result<Self> {
         // Check this before RocksDB opens the directory. If a volume is not mounted, RocksDB would leave
         // files in its mount point.
-        if !dir.join(CURRENT).try_exists()? {
-            return Err(lost_log_error());
-        }
+        check_log_exists(dir)?;
         Self::open_with(IfMissing::Refuse, dir, owner, workers)
     }
 
@@ -218,9 +227,7 @@ impl LogStore {
 
     /// The owner of the log in `dir`. Fails with [`io::ErrorKind::NotFound`] if there is no log.
     pub(crate) fn owner(dir: &Path) -> io::Result<String> {
-        if !dir.join(CURRENT).try_exists()? {
-            return Err(lost_log_error());
-        }
+        check_log_exists(dir)?;
         let db = open_db(dir, &db_options(IfMissing::Refuse))?;
         let owner = db.get_cf(column_family(&db, META)?, KEY_OWNER).map_err(io::Error::other)?;
         String::from_utf8(owner.ok_or_else(lost_log_error)?)

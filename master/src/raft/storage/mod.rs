@@ -2,8 +2,10 @@
 //!
 //! May use: nothing beside it.
 
+pub(crate) mod activity;
 pub(crate) mod codec;
 pub(crate) mod event_bells;
+pub(crate) mod failure;
 pub(crate) mod headroom;
 pub(crate) mod log;
 pub(crate) mod poison;

@@ -1,9 +1,12 @@
 //! A *poisoned* store: after its first disk error, it refuses all further work, and the node stops (trap T32).
+//! After an error that may pass, the process starts a new node (`reopen.rs`).
 
 use std::io;
 use std::sync::OnceLock;
 
 use tokio::sync::watch;
+
+use super::failure::StoreFailure;
 
 struct PanicGuard<'a>(&'a Poison);
 
@@ -30,7 +33,11 @@ impl Poison {
     /// Records a failure; only the first one is kept.
     pub(crate) fn record_failure(&self, error: impl std::fmt::Display) -> io::Error {
         if self.first.set(error.to_string()).is_ok() {
-            tracing::error!(%error, "can't use this master's log or state any more: stopping this master");
+            let next = match StoreFailure::of(&error.to_string()) {
+                StoreFailure::Access => "opening them again",
+                StoreFailure::Write | StoreFailure::Damage | StoreFailure::Other => "stopping this master",
+            };
+            tracing::error!(%error, "can't use this master's log or state any more: {next}");
             self.failed.send_replace(true);
         }
         io::Error::other(error.to_string())
