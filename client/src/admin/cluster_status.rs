@@ -26,6 +26,8 @@ pub struct ClusterDetails {
     pub status: ClusterStatusReply,
     /// How long each master has been silent. Masters that never answered the leader are left out.
     pub silences: Vec<(MasterId, Duration)>,
+    /// The masters whose disks don't answer. They can neither vote nor store changes.
+    pub hanging_masters: Vec<MasterId>,
     /// The disks of each chunkserver. Empty for a server that does not report its disks.
     pub disks: Vec<(ServerId, Vec<Disk>)>,
     /// Number of chunks that have enough replicas, but in fewer racks than possible. The leader moves them. Valid
@@ -231,6 +233,12 @@ impl ClusterDetails {
             repair_rate: Some(reply.repair_bytes_per_second).filter(|rate| *rate > 0),
             status: reply.status.ok_or_else(|| Error::internal("a master's answer lacks the status"))?,
             silences: reply.masters.iter().filter_map(silence).collect(),
+            hanging_masters: reply
+                .masters
+                .iter()
+                .filter(|master| master.disk_hangs)
+                .map(|master| MasterId::from_raw(master.id))
+                .collect(),
             disks: reply.servers.into_iter().map(disks).collect(),
             chunks_misplaced: reply.chunks_misplaced,
             trash_entries: reply.trash_entries,

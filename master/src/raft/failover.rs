@@ -145,8 +145,9 @@ impl Succession {
         GoneReply::new(is_gone, self.last_log_id())
     }
 
+    /// `None` while this voter's disk hangs, so that another voter becomes the successor.
     fn last_log_id(&self) -> Option<LogId> {
-        self.log.upgrade()?.last_log_id()
+        self.log.upgrade()?.last_log_id().filter(|_| !self.clients.0.disks.own().hangs())
     }
 
     /// Watches the leader, and has it replaced when it is gone. Never returns.

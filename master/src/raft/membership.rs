@@ -145,7 +145,7 @@ pub(super) fn times_since_answer(metrics: &Metrics) -> Vec<(MasterId, Duration)>
 }
 
 /// The members that have answered this leader within [`SILENCE_MAX`]. Empty unless this node leads.
-fn answering_members(metrics: &Metrics) -> BTreeSet<MasterId> {
+pub(super) fn answering_members(metrics: &Metrics) -> BTreeSet<MasterId> {
     let recent = times_since_answer(metrics).into_iter().filter(|(_, silence)| *silence < SILENCE_MAX);
     recent.map(|(id, _)| id).collect()
 }
@@ -275,8 +275,8 @@ impl Members {
         observations.joint_runs = 0;
         self.correct_own_address(&metrics).await?;
         let answering = answering_members(&metrics);
-        let lags: Vec<_> =
-            replication_lags(&metrics).into_iter().filter(|(id, _)| answering.contains(id)).collect();
+        let can_vote = |id: &MasterId| answering.contains(id) && !self.network.disk_of(*id).hangs();
+        let lags: Vec<_> = replication_lags(&metrics).into_iter().filter(|(id, _)| can_vote(id)).collect();
         let members = list_members(&metrics);
         // Make one change per run: the next change must start from the resulting membership.
         if let Some(id) = observations.observe_and_pick_learner(&members, &lags) {

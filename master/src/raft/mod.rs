@@ -11,6 +11,7 @@
 //! May use: `audit`, `identity`, `new_keys`, `startup`, `state`.
 
 mod admin;
+mod disk_watch;
 mod failover;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::join_all;
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
 use gfs_proto::leader::Master;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
@@ -34,7 +35,7 @@ use super::transport::shared_rounds::RequestCoalescer;
 use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode};
 use crate::identity::DataDir;
 use crate::state::lookup::read;
-use crate::state::{Applied, Command, Proposal, Rejected};
+use crate::state::{Applied, Command, Master as MasterRow, Proposal, Rejected};
 
 /// Maximum size of an encoded proposal: a larger log entry would delay all others (GFS §2.6.3).
 const PROPOSAL_BYTES_MAX: usize = 1 << 20;
@@ -387,6 +388,12 @@ impl Node {
         self.inner.room.known_free_bytes(master)
     }
 
+    /// For how long the disk of a master has hung, if it does. Only the leader knows that of the other masters.
+    pub(crate) fn disk_hangs_for(&self, master: MasterId) -> Option<Duration> {
+        let disk = self.inner.network.disk_of(master);
+        disk.hangs().then(|| Duration::from_secs(disk.wait_s.into()))
+    }
+
     pub fn view(&self) -> ReadView {
         self.inner.store.view()
     }
@@ -427,6 +434,28 @@ impl Node {
     /// Whether a master votes. During a membership change: whether it votes in both the old and the new membership.
     pub fn is_voter(&self, master: MasterId) -> bool {
         membership::is_voter(&self.metrics(), master)
+    }
+
+    /// Whether a master is the only voter of a group that has had at least three, as after `gfs master recover`.
+    pub(crate) fn is_last_voter(&self, master: MasterId) -> bool {
+        let voters = self.membership().into_iter().filter(|member| member.voter).map(|member| member.id);
+        let had_three = |known: Vec<MasterRow>| known.iter().filter(|known| !known.shadow).count() >= 3;
+        voters.eq([master]) && read::masters(&self.view()).is_ok_and(had_three)
+    }
+
+    /// Why this master reaches no leader: the voters that don't answer it, or else `error`.
+    pub(crate) async fn explain_lack_of_leader(&self, error: &Error) -> String {
+        let others = self.membership().into_iter().filter(|member| member.voter && member.id != self.id());
+        let name_if_silent = |member: Member| async move {
+            let ask = |mut master: Master| async move { master.leader(pb::LeaderRequest {}).await };
+            let answer = self.inner.network.ask_master(&member.address, ask).await;
+            answer.is_err().then(|| format!("{} at {}", member.id.name(), member.address))
+        };
+        let silent: Vec<String> = join_all(others.map(name_if_silent)).await.into_iter().flatten().collect();
+        match silent.is_empty() {
+            true => format!("{} says: {error}", self.id().name()),
+            false => format!("{} gets no answer from {}", self.id().name(), silent.join(", ")),
+        }
     }
 
     /// On the leader: how many entries each other member is behind.
@@ -498,12 +527,13 @@ impl Node {
     }
 
     /// Asks the voter that lags least to take over, so that the other masters don't have to wait for an
-    /// election timeout.
+    /// election timeout. A voter whose disk hangs can't.
     pub(crate) async fn hand_over_to_best_voter(&self) {
         let mut leadership = self.leadership();
         let voters: Vec<MasterId> =
             self.membership().into_iter().filter(|member| member.voter).map(|member| member.id).collect();
-        let lags = self.replication_lags().into_iter().filter(|(id, _)| voters.contains(id));
+        let can_lead = |id: &MasterId| voters.contains(id) && self.disk_hangs_for(*id).is_none();
+        let lags = self.replication_lags().into_iter().filter(|(id, _)| can_lead(id));
         let Some((nearest, _)) = lags.min_by_key(|(_, lag)| *lag) else { return };
         if let Err(error) = self.request_leadership_transfer(nearest).await {
             tracing::debug!(%error, "could not hand over leadership");

@@ -168,6 +168,7 @@ impl Node {
     /// its wall clock, the masters' common time according to the caller, and the free space on its disk.
     pub async fn answer_read_index(&self, request: &pb::ReadIndexRequest) -> Result<pb::ReadIndexReply> {
         network::record_peer_report(&self.inner.clock, &self.inner.room, request);
+        self.inner.network.record_disk_report(request);
         let report =
             VersionReport { release: request.release.clone(), level: request.level, holds: request.holds };
         self.inner.levels.record(MasterId::from_raw(request.master), report);

@@ -157,6 +157,7 @@ impl pb::raft_server::Raft for RaftService {
         let ids_safe_from = append.ids_safe_from();
         let append = append.into_request().map_err(malformed_status)?;
         self.members.record_leader_message();
+        self.members.network.disks.note_leader(append.vote);
         self.succession.record_message(append.vote, closed.unwrap_or_default());
         let response = self.append_entries(append).await?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {

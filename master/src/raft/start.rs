@@ -18,6 +18,7 @@ use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::disk_watch::DiskWatch;
 use super::failover::Succession;
 use super::id_skip;
 use super::membership::{Members, list_members};
@@ -271,6 +272,7 @@ async fn start_raft(
     let network = Arc::new(Network::new(environment.clone(), cluster, id.raw(), restart, own));
     let log_shared = Arc::downgrade(log.shared());
     let log_poison = log.shared().poison.clone();
+    let activities = [log.shared().activity.clone(), state.activity.clone()];
     let settings = Arc::new(raft_config(config, cluster)?);
     let machine = StateMachine::new(state.clone(), notifiers.clone(), environment.workers.clone());
     let raft: Raft = openraft::Raft::new(id.raw(), settings, ClientFactory(network.clone()), log, machine)
@@ -282,21 +284,11 @@ async fn start_raft(
     let room = Arc::new(FreeSpace::new(id, environment.clock.clone(), voter_source(raft.clone())));
     let disk = OwnDisk::new(room.clone(), &data_dir, config.headroom_bytes, &environment.workers);
 
-    let members = Arc::new(Members::new(
-        raft.clone(),
-        clock.clone(),
-        network.clone(),
-        data_dir.uuid(),
-        config.address.clone(),
-        start_mode.clone(),
-    ));
-    tokio::spawn(tasks::publish_leadership(
-        raft.clone(),
-        network.clone(),
-        Arc::downgrade(&state),
-        sender,
-        stop.clone(),
-    ));
+    let (uuid, address) = (data_dir.uuid(), config.address.clone());
+    let members =
+        Members::new(raft.clone(), clock.clone(), network.clone(), uuid, address, start_mode.clone());
+    let (members, weak_state) = (Arc::new(members), Arc::downgrade(&state));
+    tokio::spawn(tasks::publish_leadership(raft.clone(), network.clone(), weak_state, sender, stop.clone()));
     let levels = Arc::new(VersionReports::default());
     let knows = make_skip_ids_check(raft.clone(), network.clone(), levels.clone(), Arc::downgrade(&state));
     tokio::spawn(id_skip::skip_ids_when_leading(
@@ -317,6 +309,14 @@ async fn start_raft(
         stop.clone(),
     ));
     tokio::spawn(disk_space::watch_own_disk(Arc::new(disk), stop.clone()));
+    let watch = DiskWatch {
+        raft: raft.clone(),
+        members: members.clone(),
+        leadership: leadership.clone(),
+        stores: activities,
+        directories: [data_dir.log_dir(), data_dir.state_dir()],
+    };
+    tokio::spawn(stop.clone().run_until_cancelled_owned(watch.run()));
     let clients = ClientFactory(network.clone());
     let succession = Succession::new(raft.clone(), clients, log_shared.clone(), config.timers);
     tokio::spawn(stop.clone().run_until_cancelled_owned(succession.clone().watch_leader()));

@@ -16,7 +16,7 @@ use super::reports::disk_space::FreeSpace;
 use super::reports::safe_ids::IdSkipState;
 use super::storage::log;
 use super::storage::store::StateStore;
-use super::storage::types::{Metrics, Raft, TypeConfig, is_leader};
+use super::storage::types::{Metrics, Raft, TypeConfig, Vote, is_leader};
 use super::transport::network::Network;
 use crate::state::lookup::read;
 
@@ -39,6 +39,18 @@ fn leadership_from_metrics(metrics: &Metrics, restart: &IdSkipState) -> Leadersh
     Leadership { leader, term, leading: is_leader(metrics) }
 }
 
+/// The leader with this vote, if openraft has not taken note of it. A former leader whose disk hangs would otherwise go on
+/// telling clients that it leads.
+fn newer_leadership(vote: Option<Vote>, metrics: &Metrics, restart: &IdSkipState) -> Option<Leadership> {
+    let leader = vote.filter(|vote| *vote > metrics.vote)?.leader_id;
+    let node = metrics.membership_config.get_node(&leader.voted_for);
+    Some(Leadership {
+        leader: node.map(|node| (MasterId::from_raw(leader.voted_for), node.address.clone())),
+        term: restart.term_for_chunkservers(leader.term),
+        leading: false,
+    })
+}
+
 /// Whether openraft's full `metrics` already show the role, leader, vote and membership of `change`.
 fn includes_change(metrics: &Metrics, change: &RaftServerMetrics<TypeConfig>) -> bool {
     (metrics.state, metrics.current_leader, &metrics.vote)
@@ -57,6 +69,7 @@ pub(super) async fn publish_leadership(
     let mut metrics = raft.metrics();
     let mut changes = raft.server_metrics();
     let mut ids_are_safe = network.restart.subscribe();
+    let mut leader_during_hang = network.disks.leader_during_hang.subscribe();
     let mut applied_term = None;
     loop {
         // Clone at once: openraft blocks while the reference is held.
@@ -72,7 +85,9 @@ pub(super) async fn publish_leadership(
             let applied = seen.last_applied.filter(|applied| applied.leader_id.term == seen.current_term);
             applied_term = applied.map(|applied| applied.leader_id.term);
         }
-        let now = leadership_from_metrics(&seen, &network.restart);
+        let heard = *leader_during_hang.borrow_and_update();
+        let now = newer_leadership(heard, &seen, &network.restart)
+            .unwrap_or_else(|| leadership_from_metrics(&seen, &network.restart));
         sender.send_if_modified(|old| {
             let changed = *old != now;
             if changed {
@@ -89,6 +104,7 @@ pub(super) async fn publish_leadership(
             () = stop.cancelled() => false,
             changed = changes.changed() => changed.is_ok(),
             changed = metrics.changed(), if !is_complete => changed.is_ok(),
+            changed = leader_during_hang.changed() => changed.is_ok(),
             changed = ids_are_safe.changed() => {
                 applied_term = None;
                 changed.is_ok()

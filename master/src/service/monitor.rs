@@ -87,7 +87,9 @@ impl Service {
     }
 
     fn readiness(&self) -> Result<(), &'static str> {
-        if !self.reaches_leader() {
+        if self.node.disk_hangs_for(self.node.id()).is_some() {
+            Err("this master's disk hangs: check the disk")
+        } else if !self.reaches_leader() {
             Err("no leader has answered within 3 s: is a majority of the masters running?")
         } else if !self.may_serve() {
             Err(

@@ -126,9 +126,14 @@ pub(crate) fn role_name(details: &ClusterDetails, master: &MasterStatus) -> &'st
     }
 }
 
+fn has_hanging_disk(details: &ClusterDetails, master: &MasterStatus) -> bool {
+    details.hanging_masters.contains(&MasterId::from_raw(master.id))
+}
+
 /// How far a master is behind the leader, or for how long it has been silent; empty for the leader.
 pub(crate) fn describe_lag(details: &ClusterDetails, master: &MasterStatus) -> String {
     match (master.lag, details.silence_of(master.id)) {
+        _ if has_hanging_disk(details, master) => "its disk hangs".to_owned(),
         _ if master.address == details.status.leader => String::new(),
         (Some(lag), _) => format!("{lag} entries behind"),
         (None, Some(silence)) => format!("silent for {} s", silence.as_secs()),
@@ -160,6 +165,7 @@ fn describe_fault_tolerance(details: &ClusterDetails) -> String {
     let answering = voters
         .iter()
         .filter(|master| master.lag.is_some() || master.address == details.status.leader)
+        .filter(|master| !has_hanging_disk(details, master))
         .count();
     let spare = answering.saturating_sub(voters.len() / 2 + 1);
     let more = if answering < voters.len() { "more " } else { "" };

@@ -20,6 +20,9 @@ pub(crate) struct MasterFaults {
     pub(crate) clock_ahead_ms: Option<i64>,
     /// Lines that its audit log has lost lately.
     pub(crate) audit_lines_lost: u64,
+    pub(crate) disk_hangs_for: Option<Duration>,
+    /// Whether it is the only voter that is left of several.
+    pub(crate) is_last_voter: bool,
 }
 
 /// A background task that has failed for a while, or does not end.
@@ -33,18 +36,33 @@ pub(crate) struct FailingTask {
 }
 
 pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut Found) {
-    let voters = || overview.masters.iter().filter(|master| master.role != "shadow");
-    let heard = voters().filter(|master| master.lag.is_some()).count();
-    let spare = u32::try_from(heard.saturating_sub(voters().count() / 2 + 1)).unwrap_or(u32::MAX);
     let ids = facts.details.status.iter().flat_map(|status| &status.masters).map(|master| master.id);
-    for (master, id) in overview.masters.iter().zip(ids) {
+    let faults = ids.map(|id| facts.masters.get(&id).copied().unwrap_or_default());
+    let masters: Vec<(&MasterOverview, MasterFaults)> = overview.masters.iter().zip(faults).collect();
+    let voters = || masters.iter().filter(|(master, _)| master.role != "shadow");
+    let working = voters().filter(|(master, faults)| master.lag.is_some() && faults.disk_hangs_for.is_none());
+    // `None` if changes can't be committed.
+    let margin = working.count().checked_sub(voters().count() / 2 + 1);
+    let spare = u32::try_from(margin.unwrap_or(0)).unwrap_or(u32::MAX);
+    for (master, faults) in masters {
+        if let Some(time) = faults.disk_hangs_for {
+            found.add(hanging_disk(master, time, margin, facts));
+        }
         if master.lag.is_none() {
-            found.add(silent_master(master, spare, facts));
+            // A master that can't store its vote for a new leader does not answer that leader. A restart would not help.
+            if faults.disk_hangs_for.is_none() {
+                found.add(silent_master(master, spare, facts));
+            }
             continue;
         }
-        let faults = facts.masters.get(&id).copied().unwrap_or_default();
-        let findings = [full_disk(master, facts), behind(master, faults, facts), wrong_clock(master, faults)];
-        for finding in findings.into_iter().chain([lost_audit_lines(master, faults, facts)]).flatten() {
+        let findings = [
+            full_disk(master, facts),
+            behind(master, faults, facts),
+            wrong_clock(master, faults),
+            lost_audit_lines(master, faults, facts),
+            last_voter_without_backup(master, faults, facts),
+        ];
+        for finding in findings.into_iter().flatten() {
             found.add(finding.about(&master.name));
         }
     }
@@ -62,17 +80,61 @@ fn silent_master(master: &MasterOverview, spare: u32, facts: &Facts) -> Finding 
     }
     let time =
         master.silent_ms.map_or_else(|| "this leader".to_owned(), |ms| format!("for {}", show_millis(ms)));
-    let (kind, danger) = match spare {
-        _ if master.role == "shadow" => ("shadow", ""),
-        0 if facts.served_volume.is_some() => ("master", " If one more master fails, the volume stops."),
-        0 => ("master", " If one more master fails, the cluster stops."),
-        _ => ("master", ""),
-    };
+    let (kind, danger) = (kind_of(master), describe_danger(master, spare == 0, facts));
     let text = format!("The {kind} {name} at {address} has not answered {time}.{danger}");
     Finding::new(Light::MasterSilent, Color::Yellow, text).about(name).advise(
-        format!("Start it again. If it is lost for good, add a new {kind}, and then remove this one:"),
+        format!(
+            "Start it again, and read its log. If that says that its files are damaged, start it with an empty directory and \
+             --join. If it is lost for good, add a new {kind}, and then remove this one:"
+        ),
         facts.master_command(&format!("remove {name}")),
     )
+}
+
+fn kind_of(master: &MasterOverview) -> &'static str {
+    if master.role == "shadow" { "shadow" } else { "master" }
+}
+
+fn describe_danger(master: &MasterOverview, has_no_spare: bool, facts: &Facts) -> &'static str {
+    match facts.served_volume {
+        _ if master.role == "shadow" || !has_no_spare => "",
+        Some(_) => " If one more master fails, the volume stops.",
+        None => " If one more master fails, the cluster stops.",
+    }
+}
+
+/// `margin` is the number of working voters beyond a majority.
+fn hanging_disk(master: &MasterOverview, time: Duration, margin: Option<usize>, facts: &Facts) -> Finding {
+    let MasterOverview { name, address, .. } = master;
+    let (color, danger) = match margin {
+        None if master.role != "shadow" => {
+            (Color::Red, " Too few masters can store changes, so none is made.")
+        }
+        _ => (Color::Yellow, describe_danger(master, margin == Some(0), facts)),
+    };
+    let (kind, time) = (kind_of(master), show_rough_duration(time));
+    let text = format!("The disk of the {kind} {name} at {address} has not answered for {time}.{danger}");
+    Finding::new(Light::MasterDiskHangs, color, text).about(name).advise(
+        format!("The {kind} counts again when its disk answers. On that machine, this shows what the kernel knows:"),
+        "journalctl --dmesg --since -1h",
+    )
+}
+
+/// A backup is due regularly only once there is one. A group that has lost its other masters needs the first one now.
+fn last_voter_without_backup(
+    master: &MasterOverview,
+    faults: MasterFaults,
+    facts: &Facts,
+) -> Option<Finding> {
+    let MasterOverview { name, address, .. } = master;
+    (faults.is_last_voter && facts.checks.last_backup_ms.is_none()).then(|| {
+        let text = format!(
+            "{name} at {address} is the only master that is left, and no backup of it is recorded. Without its disk, no \
+             file can be found."
+        );
+        Finding::new(Light::OldBackup, Color::Yellow, text)
+            .advise("Start two more masters with empty directories and --join, and make a backup:", "gfs backup FILE")
+    })
 }
 
 fn full_disk(master: &MasterOverview, facts: &Facts) -> Option<Finding> {

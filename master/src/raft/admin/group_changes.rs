@@ -29,6 +29,8 @@ const _: () = assert!(ANSWER_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 struct GroupHealth {
     members: Vec<Member>,
     answering: BTreeSet<MasterId>,
+    /// Those whose disks hang. They may answer, but can neither vote nor store entries.
+    hanging: BTreeSet<MasterId>,
 }
 
 impl GroupHealth {
@@ -46,9 +48,11 @@ impl GroupHealth {
         if others.is_empty() {
             return Err(last_voter_error(id));
         }
-        let silent = others.iter().filter(|member| !self.answering.contains(&member.id));
-        let silent: Vec<String> =
-            silent.map(|member| format!("{} at {}", member.id.name(), member.address)).collect();
+        let describe_if_missing = |Member { id, address, .. }: &&Member| match self.hanging.contains(id) {
+            true => Some(format!("{} at {address}, whose disk hangs", id.name())),
+            false => (!self.answering.contains(id)).then(|| format!("{} at {address}", id.name())),
+        };
+        let silent: Vec<String> = others.iter().filter_map(describe_if_missing).collect();
         let all = others.len();
         let needed = others.len() / 2 + 1;
         let left = all - silent.len();
@@ -65,6 +69,9 @@ impl GroupHealth {
     /// Refuses to make a silent or lagging member a voter or leader: commits would wait for it.
     fn check_caught_up(&self, id: MasterId, lag: Option<u64>) -> Result<()> {
         let name = id.name();
+        if self.hanging.contains(&id) {
+            return Err(Error::bad_argument(format!("the disk of {name} hangs: check that disk first")));
+        }
         if !self.answering.contains(&id) {
             return Err(Error::bad_argument(format!("{name} does not answer: start it first")));
         }
@@ -100,7 +107,9 @@ impl Members {
             answering.extend(new.map(|(id, _)| id));
             let members = list_members(&metrics);
             if waited >= ANSWER_TIMEOUT || members.iter().all(|member| answering.contains(&member.id)) {
-                return (GroupHealth { members, answering }, metrics);
+                let ids = members.iter().map(|member| member.id);
+                let hanging = ids.filter(|id| self.network.disk_of(*id).hangs()).collect();
+                return (GroupHealth { members, answering, hanging }, metrics);
             }
             tokio::time::sleep(POLL_PERIOD).await;
             waited += POLL_PERIOD;
@@ -226,6 +235,7 @@ mod tests {
         GroupHealth {
             members: all.map(member).collect(),
             answering: answering.iter().copied().map(id).collect(),
+            hanging: BTreeSet::new(),
         }
     }
 
@@ -244,6 +254,14 @@ mod tests {
             let checked = group(voters, answering).check_removal(id(removed));
             assert_eq!(checked.is_ok(), is_safe, "{voters:?} without {removed}: {checked:?}");
         }
+    }
+
+    #[test]
+    fn master_whose_disk_hangs_is_not_relied_on() {
+        let group = GroupHealth { hanging: [id(3)].into(), ..group(&[1, 2, 3], &[1, 2, 3]) };
+        assert!(group.check_removal(id(2)).unwrap_err().to_string().contains("m3 at m:3, whose disk hangs"));
+        assert_eq!(group.check_removal(id(3)), Ok(()));
+        assert!(group.check_caught_up(id(3), Some(0)).unwrap_err().to_string().contains("hangs"));
     }
 
     #[test]

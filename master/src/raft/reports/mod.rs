@@ -5,4 +5,5 @@
 pub(crate) mod clock;
 pub(crate) mod cluster_version;
 pub(crate) mod disk_space;
+pub(crate) mod hanging_disks;
 pub(crate) mod safe_ids;

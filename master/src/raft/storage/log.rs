@@ -24,7 +24,9 @@ use rocksdb::{
 };
 use tokio::sync::{mpsc, oneshot};
 
+use super::activity::DiskActivity;
 use super::codec::{self, EntryRow, LogIdRow, VoteRow};
+use super::failure::StoreFailure;
 use super::poison::Poison;
 use super::store::{column_family, preallocate_less_in_simulation};
 use super::types::{Entry, LogId, TypeConfig, Vote};
@@ -107,6 +109,8 @@ pub(crate) struct SharedLog {
     /// older value on the disk, some entries are merely applied later after the restart.
     committed: Mutex<Option<LogId>>,
     pub(crate) poison: Arc<Poison>,
+    /// The batches of the writer.
+    pub(crate) activity: DiskActivity,
     /// The beginning and the end of the last sync that was slow.
     slow_sync: Mutex<Option<std::ops::Range<tokio::time::Instant>>>,
     /// Additional duration of each sync, to simulate a slow disk.
@@ -247,6 +251,7 @@ impl LogStore {
             newest_vote: Mutex::new(vote),
             committed: Mutex::new(committed),
             poison: Arc::new(Poison::new()),
+            activity: DiskActivity::default(),
             slow_sync: Mutex::default(),
             #[cfg(test)]
             sync_takes: Mutex::default(),

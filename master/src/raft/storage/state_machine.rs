@@ -88,6 +88,7 @@ impl StateMachine {
     /// has the entries in its logs.
     pub(crate) fn apply_batch(&self, items: Vec<EntryToApply>) -> io::Result<()> {
         let _guard = self.store.poison.panic_guard();
+        let _operation = self.store.activity.begin();
         let mut items = items.into_iter();
         while items.len() > 0 {
             self.apply_up_to_comparison(&mut items)?;

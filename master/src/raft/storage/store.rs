@@ -27,6 +27,7 @@ use gfs_proto::work::Workers;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressionType, Options, WriteBatch};
 
+use super::activity::DiskActivity;
 use super::codec::{self, LogIdRow, StoredMembershipRow};
 use super::poison::Poison;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
@@ -98,6 +99,8 @@ pub(crate) struct StateStore {
     flush: BackgroundFlush,
     pub(crate) comparisons: Comparisons,
     pub(crate) poison: Arc<Poison>,
+    /// The batches of the state machine.
+    pub(crate) activity: DiskActivity,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -308,6 +311,7 @@ impl StateStore {
             flush: BackgroundFlush::default(),
             comparisons: Comparisons::default(),
             poison: Arc::new(Poison::new()),
+            activity: DiskActivity::default(),
         })
     }
 

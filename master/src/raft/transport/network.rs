@@ -48,6 +48,7 @@ use crate::raft::ReadIndex;
 use crate::raft::reports::clock::GroupClock;
 use crate::raft::reports::cluster_version::{OwnReleaseAndVersionLimit, VersionReport};
 use crate::raft::reports::disk_space::FreeSpace;
+use crate::raft::reports::hanging_disks::{DiskCondition, HangingDisks};
 use crate::raft::reports::safe_ids::IdSkipState;
 use crate::raft::storage::codec;
 use crate::raft::storage::store::CheckpointHandle;
@@ -95,6 +96,7 @@ pub(crate) struct Network {
     /// The last entry that each member has acknowledged to this node. Locked for a few instructions only.
     acknowledged: Mutex<BTreeMap<u64, AcknowledgedEntry>>,
     pub(crate) restart: IdSkipState,
+    pub(crate) disks: HangingDisks,
     /// When each member last answered a heartbeat or took entries. Locked for a few instructions only.
     answered: Mutex<BTreeMap<u64, Moment>>,
     /// Locked for a few instructions only.
@@ -151,6 +153,7 @@ impl Network {
             addresses: Addresses::default(),
             acknowledged: Mutex::default(),
             restart,
+            disks: HangingDisks::default(),
             answered: Mutex::default(),
             spare: Mutex::default(),
             confirmation: Mutex::default(),
@@ -162,6 +165,20 @@ impl Network {
             #[cfg(test)]
             slowness: Mutex::default(),
         }
+    }
+
+    /// The disk of this master, or what another one has reported about its disk.
+    pub(crate) fn disk_of(&self, master: MasterId) -> DiskCondition {
+        if master.raw() == self.source {
+            self.disks.own()
+        } else {
+            self.disks.reported(master, self.environment.clock.moment())
+        }
+    }
+
+    pub(crate) fn record_disk_report(&self, request: &pb::ReadIndexRequest) {
+        let disk = DiskCondition { wait_s: request.disk_wait_s, has_hung: request.disk_has_hung };
+        self.disks.record_report(MasterId::from_raw(request.master), disk, self.environment.clock.moment());
     }
 
     /// The last entry that a member has acknowledged to this node, while this node led in this term.
@@ -254,6 +271,7 @@ impl Network {
     ) -> gfs_proto::Result<pb::ReadIndexReply> {
         let mut peer = self.peer_client(address)?;
         let VersionReport { release, level, holds } = self.own.report();
+        let disk = self.disks.own();
         let question = pb::ReadIndexRequest {
             cluster: self.cluster.to_string(),
             master: self.source,
@@ -264,6 +282,8 @@ impl Network {
             release,
             holds,
             is_routine: recency == Recency::Routine,
+            disk_wait_s: disk.wait_s,
+            disk_has_hung: disk.has_hung,
         };
         self.call_with_timeout(address, PEER_TIMEOUT, peer.read_index(question)).await
     }

@@ -216,6 +216,8 @@ impl Service {
                 is_behind: lacks_entries || report.is_some_and(|report| report.applied < overdue),
                 clock_ahead_ms: self.node.wrong_clock_ms(MasterId::from_raw(master.id)),
                 audit_lines_lost: report.map_or(0, |report| report.audit_lines_lost),
+                disk_hangs_for: self.node.disk_hangs_for(MasterId::from_raw(master.id)),
+                is_last_voter: self.node.is_last_voter(MasterId::from_raw(master.id)),
             };
             facts.masters.insert(master.id, faults);
         }

@@ -143,6 +143,7 @@ impl Service {
                 release: reported.release,
                 version_known: reported.level,
                 holds: reported.holds,
+                disk_hangs: self.node.disk_hangs_for(MasterId::from_raw(master.id)).is_some(),
             }
         });
         details.collect()

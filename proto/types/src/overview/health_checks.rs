@@ -41,6 +41,8 @@ lights! {
     ChunksUnreadable = "chunks_unreadable",
     /// The disk of a master is nearly full.
     MasterFull = "master_full",
+    /// The disk of a master or shadow does not answer.
+    MasterDiskHangs = "master_disk_hangs",
     /// A master or shadow does not answer the leader.
     MasterSilent = "master_silent",
     /// Too few chunkservers run for the replicas of a new file.

@@ -57,6 +57,7 @@ pub(crate) fn run_writer(shared: &SharedLog, mut commands: mpsc::Receiver<LogCom
     let _guard = shared.poison.panic_guard();
     let mut committed = *shared.committed.lock();
     while let Some(command) = commands.blocking_recv() {
+        let _operation = shared.activity.begin();
         write_next_batch(shared, command, &mut commands, &mut committed);
     }
     let last = *shared.committed.lock();
@@ -77,6 +78,7 @@ pub(crate) async fn run_writer_task(
 ) {
     let mut committed = *shared.committed.lock();
     while let Some(command) = commands.recv().await {
+        let _operation = shared.activity.begin();
         tokio::time::sleep(pace()).await;
         write_next_batch(&shared, command, &mut commands, &mut committed);
     }

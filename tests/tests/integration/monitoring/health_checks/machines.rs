@@ -140,7 +140,8 @@ async fn slow_chunkserver_is_found() {
 async fn master_with_a_stalled_disk_is_found() {
     require!(Need::Program("cc"));
     // A shadow, because it can't become the leader meanwhile.
-    let cluster = start_with_slow_disks(unsecured(Shape { shadows: 1, ..Shape::default() })).await;
+    let mut cluster = start_with_slow_disks(unsecured(Shape { shadows: 1, ..Shape::default() })).await;
+    cluster.expect_error("this master's disk hangs");
     see_green(&cluster).await;
     let flag = slow_disk_flag(&cluster, "shadow-1").with_extension("stalled");
     std::fs::write(&flag, "").unwrap();
