@@ -109,9 +109,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Disk(args) => disks::run(&top, args).await,
         Command::Scrub(args) => run_connected(&top, &args.settings, disks::scrub::run, &args).await,
         Command::OkToStop(args) => run_connected(&top, &args.settings, chunkservers::ok_to_stop, &args).await,
-        Command::Cluster(args::Cluster::Status(args)) => {
-            run_connected(&top, &args.settings, status::print_status, &args).await
-        }
+        Command::Cluster(args::Cluster::Status(args)) => status::run(&top, &args).await,
         Command::Volume(args) => volume::run(&top, args).await,
         Command::Top(args) => watch::top::run(&top, &args).await,
         Command::Notify(args) => watch::notify::run(&top, &args).await,

@@ -4,6 +4,7 @@
 //! May use: `args`, `config`, `exit`, `output`.
 
 pub(crate) mod command_trace;
+pub(crate) mod lost_quorum;
 pub(crate) mod master_certificate;
 pub(crate) mod quorum_advice;
 pub(crate) mod reachability;

@@ -17,7 +17,7 @@ use crate::config::CommandSettings;
 use crate::exit::{self, ErrorWithAdvice};
 
 /// Time for a master to answer.
-const TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 /// After this time without a first answer, a command tells the user that no master answers.
 const QUIET: Duration = Duration::from_secs(2);
 
@@ -82,7 +82,7 @@ pub(crate) async fn add_quorum_advice(settings: &CommandSettings, error: anyhow:
 
 /// The ways to connect to the masters: with the user's tokens, if there are any, and without authentication,
 /// unless tokens are required.
-fn nets_of(settings: &CommandSettings) -> Vec<Arc<dyn Net>> {
+pub(super) fn nets_of(settings: &CommandSettings) -> Vec<Arc<dyn Net>> {
     let plain = Environment::real().net;
     let candidates = settings.token_source().candidates(&settings.masters).unwrap_or_default();
     let with_tokens = candidates.net(plain.clone(), None).ok().filter(|_| !candidates.tokens.is_empty());
@@ -92,7 +92,7 @@ fn nets_of(settings: &CommandSettings) -> Vec<Arc<dyn Net>> {
 
 /// Asks each master for the current leader. A master's reply is `None` if it can't be reached in any way in
 /// `nets`.
-async fn ask_each_for_leader(
+pub(super) async fn ask_each_for_leader(
     nets: &[Arc<dyn Net>],
     masters: &[String],
 ) -> Vec<(String, Option<LeaderReply>)> {
@@ -187,7 +187,7 @@ pub(crate) async fn add_volume_advice(
 }
 
 /// Advice if too few masters answer to elect a leader; `None` if enough answer.
-fn lost_quorum_advice(voters: &[(String, Option<LeaderReply>)]) -> Option<String> {
+pub(super) fn lost_quorum_advice(voters: &[(String, Option<LeaderReply>)]) -> Option<String> {
     let silent: Vec<&str> =
         voters.iter().filter(|(_, reply)| reply.is_none()).map(|(address, _)| address.as_str()).collect();
     let all = voters.len();
@@ -195,7 +195,8 @@ fn lost_quorum_advice(voters: &[(String, Option<LeaderReply>)]) -> Option<String
     let answering = all - silent.len();
     (answering < needed).then(|| {
         let silent = silent.join(", ");
-        format!("only {answering} of {all} masters answer, and {needed} are needed: start those at {silent}")
+        format!("only {answering} of {all} masters answer, and {needed} are needed: start those at {silent}. If they are lost for \
+             good, see `gfs master recover --help`")
     })
 }
 
@@ -217,6 +218,11 @@ mod tests {
         assert_eq!(lost_quorum_advice(&[voter("a:1", true), voter("b:2", true), voter("c:3", false)]), None);
         let step =
             lost_quorum_advice(&[voter("a:1", true), voter("b:2", false), voter("c:3", false)]).unwrap();
-        assert!(step.contains("1 of 3 masters") && step.ends_with("b:2, c:3"), "{step}");
+        assert!(
+            step.contains("1 of 3 masters")
+                && step.contains("b:2, c:3")
+                && step.contains("gfs master recover"),
+            "{step}"
+        );
     }
 }

@@ -7,12 +7,11 @@ use anyhow::Result;
 use gfs_client::fs::{
     BackgroundTask, ClusterOverview, Color, DoorOverview, Finding, MasterOverview, TrafficPoint,
 };
-use gfs_proto::pb::VolumeOverview;
+use gfs_proto::pb::{FindingChange, VolumeOverview};
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
 use serde_json::{Value, json};
 
-use crate::connection::session::Session;
-use crate::output::print_line;
+use crate::output::{print_line, print_value};
 use crate::values::date::show_date_from_ms;
 
 /// A line of text, and its color on a terminal. A word repeats what the color says.
@@ -156,17 +155,16 @@ pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
 }
 
 /// `gfs cluster status --since`
-pub(crate) async fn print_changes(session: &Session, age: Duration) -> Result<()> {
-    let changes = session.fs.admin().finding_changes(age).await?;
+pub(crate) fn print_changes(changes: &[FindingChange], age: Duration, json: bool) -> Result<()> {
     for (at_ms, finding) in changes.iter().filter_map(|change| Some((change.at_ms, change.finding.as_ref()?)))
     {
         let mut value = health_check_as_json(finding);
         value["at_ms"] = at_ms.into();
         let word = if finding.color() == Color::Green { "over" } else { finding.color().word() };
         let text = format!("{}  {word:<8} {}", show_date_from_ms(at_ms), escape_controls(&finding.text));
-        session.print(&value, || Line { text, color: Some(finding.color()) }.painted())?;
+        print_value(json, &value, || Line { text, color: Some(finding.color()) }.painted())?;
     }
-    if changes.is_empty() && !session.json {
+    if changes.is_empty() && !json {
         print_line(&format!("no health check failed or recovered in the last {}", show_rough_duration(age)))?;
     }
     Ok(())

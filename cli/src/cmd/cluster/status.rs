@@ -8,21 +8,44 @@ use gfs_proto::id::{MasterId, ServerId};
 use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
 use serde_json::{Value, json};
 
-use crate::args::ClusterStatus;
+use crate::args::{ClusterStatus, TopSettings};
 use crate::cmd::access::securing;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::masters::{describe_lag, describe_shared_names, role_name};
 use crate::cmd::cluster::{chunkservers, df, health_checks, volumes};
 use crate::cmd::locks::list_and_end;
-use crate::connection::session::Session;
+use crate::config::CommandSettings;
+use crate::connection::lost_quorum::LostQuorum;
+use crate::connection::session::{Session, run_connected};
+use crate::exit;
 
 /// The status warns if the cluster's own date, which decides when trash expires, is more than this ahead of the
 /// clocks.
 const DATE_AHEAD_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) async fn print_status(session: &Session, args: &ClusterStatus) -> Result<()> {
+/// Operators ask for the status to learn what is wrong, so it does not wait for a quorum unless `--timeout` says so.
+pub(crate) async fn run(top: &TopSettings, args: &ClusterStatus) -> Result<()> {
+    let settings = CommandSettings::merge(top, &args.settings)?;
+    let waits = args.settings.timeout.or(top.timeout).is_some() && args.since.is_none();
+    let lost = tokio::select! {
+        printed = run_connected(top, &args.settings, print_status, args) => match printed {
+            Err(error) if args.since.is_some() && exit::code_of(&error) == exit::UNAVAILABLE => {
+                LostQuorum::look(&settings).await.ok_or(error)?
+            }
+            printed => return printed,
+        },
+        lost = LostQuorum::wait_for(&settings), if !waits => lost,
+    };
+    let Some(age) = args.since else { return Err(lost.into_error()) };
+    let Some((master, changes)) = lost.fetch_changes(age).await else { return Err(lost.into_error()) };
+    exit::print_to_stderr(&format!("gfs: this is the history of the master at {master}; {}", lost.step));
+    health_checks::print_changes(&changes, age, settings.json)
+}
+
+async fn print_status(session: &Session, args: &ClusterStatus) -> Result<()> {
     if let Some(age) = args.since {
-        return health_checks::print_changes(session, age).await;
+        let changes = session.fs.admin().finding_changes(age).await?;
+        return health_checks::print_changes(&changes, age, session.json);
     }
     let details = session.fs.admin().partial_cluster_details().await?;
     let mut overview = session.fs.admin().overview().await?;

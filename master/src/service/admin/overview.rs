@@ -6,7 +6,7 @@ use std::time::Duration;
 use gfs_proto::access::Mode;
 use gfs_proto::id::{MasterId, ServerId};
 use gfs_proto::leader::Master;
-use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, TrafficCurve};
+use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, Light, TrafficCurve};
 use gfs_proto::task::every;
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::trail::{self, Place};
@@ -48,7 +48,7 @@ impl pb::insight_server::Insight for Service {
         &self,
         request: Request<pb::FindingChangesRequest>,
     ) -> Answer<pb::FindingChangesReply> {
-        self.leader.require_leadership()?;
+        // Every master keeps the history, and answers: it is needed most when there is no leader.
         let changes = self.finding_changes(Duration::from_millis(request.into_inner().age_ms));
         Ok(Response::new(pb::FindingChangesReply { changes }))
     }
@@ -271,7 +271,15 @@ impl Service {
 
     fn overview_without_leader(&self, error: &Error) -> ClusterOverview {
         let why = format!("{} says: {error}", self.node.id().name());
-        ClusterOverview::without_leader(self.node.cluster().to_string(), &why, self.environment.clock.wall())
+        let (cluster, now) = (self.node.cluster().to_string(), self.environment.clock.wall());
+        let mut overview = ClusterOverview::without_leader(cluster, &why, now);
+        // The history knows when the leader was lost, and which masters are missing.
+        if let Some(known) =
+            self.overview.history.lock().current().iter().find(|known| known.is(Light::NoLeader))
+        {
+            overview.findings = vec![known.clone()];
+        }
+        overview
     }
 
     fn record_master_report(&self, report: pb::MasterReport) {
@@ -324,7 +332,9 @@ impl Service {
         if let Err(error) = &outcome
             && self.moment().since(self.fresh_at.lock().unwrap_or(started)) >= LEADERLESS_AFTER
         {
-            let mut findings = self.overview_without_leader(error).findings;
+            let why = self.node.explain_lack_of_leader(error).await;
+            let mut findings =
+                ClusterOverview::without_leader(String::new(), &why, UnixMs::default()).findings;
             findings.iter_mut().for_each(|finding| finding.since_ms = 0);
             self.overview.history.lock().update(&mut findings, self.environment.clock.wall());
         }

@@ -97,7 +97,8 @@ impl ClusterOverview {
         let finding =
             Finding::new(Light::NoLeader, Color::Red, format!("No leader of the masters answers: {why}."));
         let finding = finding.advise(
-            "Start masters until more than half of them run. This says which ones answer:",
+            "Start masters until more than half of them run. If most are lost for good, see `gfs master recover --help`. \
+             This says which ones answer:",
             "gfs cluster status --timeout 3s",
         );
         let findings = vec![Finding { since_ms: now.raw(), ..finding }];
