@@ -506,6 +506,11 @@ impl Cluster {
         self.servers.values().flat_map(|server| server.lines_with(part)).collect()
     }
 
+    /// Lines with this text in the log of one server.
+    pub fn logged_by(&self, name: &str, part: &str) -> Vec<String> {
+        self.servers.get(name).map(|server| server.lines_with(part)).unwrap_or_default()
+    }
+
     /// ERROR lines and panics in the logs that the test does not expect.
     pub fn unexpected_errors(&self) -> Vec<String> {
         let expected = |line: &String| self.expected_errors.iter().any(|part| line.contains(part));

@@ -3,6 +3,7 @@
 mod binary;
 mod cluster;
 mod disks;
+mod failing_disks;
 mod hosts;
 mod leftovers;
 mod linked_files;
@@ -20,6 +21,7 @@ mod wait;
 pub use binary::{gfs_binary, gfs_has_faults, program};
 pub use cluster::{Cluster, LoneMaster, LoneMasters, ROOT_GROUP, Role, Shape};
 pub use disks::Disks;
+pub use failing_disks::{DiskFault, DiskOperation, FailingDisks};
 pub use gfs_prerequisites::{Prerequisite, require, skip, test_name};
 pub use hosts::{Hosts, Loopback};
 pub use leftovers::{name_of_this_process, remove_leftovers};

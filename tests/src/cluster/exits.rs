@@ -23,6 +23,24 @@ impl Cluster {
         self.server(name)?.start_to_refuse()
     }
 
+    /// Whether a server's process runs now.
+    ///
+    /// # Errors
+    /// There is no such server.
+    pub fn is_running(&mut self, name: &str) -> Result<bool> {
+        let server = self.server(name)?;
+        server.look()?;
+        Ok(server.id().is_some())
+    }
+
+    /// Excuses the exits of a server so far.
+    ///
+    /// # Errors
+    /// There is no such server.
+    pub fn forget_ends_of(&mut self, name: &str) -> Result<()> {
+        self.server(name)?.take_ends().map(drop)
+    }
+
     /// Allows every server to exit on its own from now on.
     pub fn expect_ends(&mut self) {
         self.ends_expected = true;

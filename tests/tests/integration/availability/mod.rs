@@ -3,6 +3,7 @@
 pub(crate) mod failover;
 pub(crate) mod kills_under_load;
 pub(crate) mod maintenance;
+pub(crate) mod master_disks;
 pub(crate) mod masters;
 pub(crate) mod reboots;
 pub(crate) mod restarts;
