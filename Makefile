@@ -322,6 +322,7 @@ TIME ?= 20s
 sim: setup
 	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME)
 	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME) --volumes
+	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME) --disk-errors
 
 # The same with fail points, armed as the seed decides.
 sim-faults: setup

@@ -24,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 use turmoil::Sim;
 
 use crate::environment::{self, Knobs};
-use crate::fail_points;
 use crate::plan::Plan;
+use crate::{disk_errors, fail_points};
 
 /// The groups of masters are numbered by the plan. The cluster may give its volumes other numbers.
 pub(crate) const ROOT_GROUP: usize = 0;
@@ -41,8 +41,6 @@ const CHUNKSERVER_PORT: u16 = 7100;
 pub(crate) const DISK_BYTES: u64 = 1 << 30;
 /// Space of a disk that chunks may not use.
 const HEADROOM_BYTES: u64 = 16 << 20;
-/// Number of replicas of a chunk.
-pub(crate) const REPLICATION: u32 = 3;
 
 /// The role of a host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -66,6 +64,8 @@ pub(crate) struct Server {
     directory: PathBuf,
     life: Cell<u64>,
     pub(crate) number: u64,
+    /// How many of its writes and syncs had been made to fail before its last start.
+    failed_writes_before: Cell<u64>,
     /// The running node or store, for inspection only.
     pub(crate) node: RefCell<Option<Node>>,
     pub(crate) store: RefCell<Option<Store>>,
@@ -114,6 +114,7 @@ impl Servers {
                     files: MemoryFiles::new(DISK_BYTES),
                     directory: directory.join(&name),
                     life: Cell::new(0),
+                    failed_writes_before: Cell::new(0),
                     number: all.len() as u64 + 1,
                     node: RefCell::default(),
                     store: RefCell::default(),
@@ -211,6 +212,7 @@ impl Server {
     /// Runs the server until it ends by itself or its host crashes.
     pub(crate) async fn run(self: Rc<Self>, servers: Servers) {
         fail_points::begin(self.number, Some(self.clone()));
+        self.failed_writes_before.set(disk_errors::count_failed_writes(&self));
         let ended = match self.role {
             Role::Master if self.group != ROOT_GROUP => self.run_master_while_wanted(&servers).await,
             Role::Master | Role::Shadow => self.run_master(&servers, CancellationToken::new()).await,
@@ -233,6 +235,11 @@ impl Server {
     /// How often the server has crashed.
     pub(crate) fn life(&self) -> u64 {
         self.life.get()
+    }
+
+    /// Whether a transient fault has hit a write or a sync of this process.
+    pub(crate) fn has_failed_write(&self) -> bool {
+        disk_errors::count_failed_writes(self) > self.failed_writes_before.get()
     }
 
     /// Whether this master has completed its first start.
@@ -309,7 +316,7 @@ impl Server {
         } else if self.name == FIRST_MASTER {
             StartMode::Bootstrap(BootstrapConfig {
                 chunk_bytes: ChunkBytes::parse(plan.chunk_bytes).map_err(Error::internal)?,
-                replication: REPLICATION,
+                replication: plan.replication,
                 trash: plan.trash,
                 session: plan.session,
             })

@@ -3,6 +3,7 @@
 
 mod clients;
 mod counts;
+mod disk_errors;
 mod environment;
 mod fail_points;
 mod hosts;
@@ -27,7 +28,7 @@ use clap::{Parser, Subcommand};
 use gfs_jepsen::parse_time;
 
 use crate::many_seeds::Sweep;
-use crate::plan::Plan;
+use crate::plan::{Plan, Variant};
 
 #[derive(Parser)]
 #[command(about = "Simulates a whole gfs cluster in one process, under a seed.")]
@@ -46,9 +47,8 @@ enum Command {
         /// Simulated time in which clients work under faults: 30s, 500ms, 2m.
         #[arg(long, default_value = "60s", value_parser = parse_time)]
         time: Duration,
-        /// Have two metadata volumes, and make and remove others. Odd seeds have a secured cluster.
-        #[arg(long)]
-        volumes: bool,
+        #[command(flatten)]
+        variant: Variant,
         /// Keep the trace and the histories even if the run is good.
         #[arg(long)]
         keep: bool,
@@ -67,9 +67,8 @@ enum Command {
         /// Simulated time of each seed, as for run.
         #[arg(long, default_value = "60s", value_parser = parse_time)]
         time: Duration,
-        /// Have volumes, as for run.
-        #[arg(long)]
-        volumes: bool,
+        #[command(flatten)]
+        variant: Variant,
         /// Number of concurrent processes.
         #[arg(long, default_value_t = 2)]
         jobs: usize,
@@ -101,14 +100,12 @@ fn main() -> Result<ExitCode> {
     let command = Arguments::parse().command;
     run::remove_dead_data()?;
     let good = match command {
-        Command::Run { seed, time, volumes, keep, trace, json } => {
-            let plan = Plan::draw(seed, time);
-            run_one(&if volumes { plan.with_volumes() } else { plan }, keep, &trace, json)?
+        Command::Run { seed, time, variant, keep, trace, json } => {
+            run_one(&variant.apply(Plan::draw(seed, time)), keep, &trace, json)?
         }
-        Command::Sweep { seeds, time, volumes, jobs, real_time, twice, record } => many_seeds::sweep(
-            seeds,
-            &Sweep { time, has_volumes: volumes, jobs: jobs.max(1), real_time, twice, record },
-        )?,
+        Command::Sweep { seeds, time, variant, jobs, real_time, twice, record } => {
+            many_seeds::sweep(seeds, &Sweep { time, variant, jobs: jobs.max(1), real_time, twice, record })?
+        }
         Command::Counts { groups } => {
             print_line(&serde_json::to_string(&run::count(groups.into())?)?)?;
             true

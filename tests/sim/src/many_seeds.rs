@@ -147,7 +147,7 @@ pub(crate) fn add_up(records: &[PathBuf]) -> Result<bool> {
 /// The parameters of a sweep.
 pub(crate) struct Sweep {
     pub(crate) time: Duration,
-    pub(crate) has_volumes: bool,
+    pub(crate) variant: plan::Variant,
     /// Number of concurrent processes.
     pub(crate) jobs: usize,
     /// No further seed starts after this real time.
@@ -194,7 +194,7 @@ pub(crate) fn sweep(seeds: Range<u64>, how: &Sweep) -> Result<bool> {
         }
         let time = prolonged.get(&seed).copied().unwrap_or(how.time);
         // A run with a secured cluster does not repeat exactly.
-        if how.twice && report.good && !(how.has_volumes && plan::has_secured_cluster(seed)) {
+        if how.twice && report.good && !(how.variant.volumes && plan::has_secured_cluster(seed)) {
             match hashes.remove(&seed) {
                 None => {
                     hashes.insert(seed, report.hash);
@@ -249,9 +249,7 @@ impl Running {
         let time = format!("{}ms", time.as_millis());
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["run", "--json", "--seed", &seed.to_string(), "--time", &time]);
-        if how.has_volumes {
-            command.arg("--volumes");
-        }
+        command.args(how.variant.flag());
         if how.twice {
             command.args(["--trace", COMPARED]);
         }
@@ -343,7 +341,7 @@ fn first_ended(running: &mut [Running], limit: Duration) -> Result<Option<(usize
 
 fn print_failure(report: &Report, time: Duration, how: &Sweep) -> Result<()> {
     let seed = report.seed;
-    print_line(&format!("seed {seed} FAILED: {}", plan::command(seed, time, how.has_volumes)))?;
+    print_line(&format!("seed {seed} FAILED: {}", plan::command(seed, time, how.variant)))?;
     let groups = [("finding", &report.findings), ("doubt", &report.doubts), ("note", &report.notes)];
     for (kind, lines) in groups {
         for line in lines.iter().take(VIOLATIONS_MAX) {

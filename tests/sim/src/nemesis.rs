@@ -20,11 +20,11 @@ use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
 use crate::clients::Phase;
-use crate::environment;
 use crate::fail_points::Points;
 use crate::hosts::{DISK_BYTES, ROOT_GROUP, Role, Server, Servers};
 use crate::plan::Plan;
 use crate::trace::Trace;
+use crate::{disk_errors, environment};
 
 /// Maximum number of chunks to examine in the search for a chunk with replicas on three running servers.
 const CHUNKS_MAX: usize = 100;
@@ -60,9 +60,12 @@ pub(crate) enum Fault {
     BitRot,
     /// A server's disks are slow.
     SlowDisk,
+    /// File operations of all chunkservers fail, or the disks of the leader or of all servers hang.
+    Transient,
 }
 
 impl Fault {
+    /// Those of a usual run.
     pub(crate) const ALL: [Self; 13] = [
         Self::Cut,
         Self::OneWay,
@@ -86,6 +89,7 @@ enum Later {
     Restart(Rc<Server>),
     MendDisk(Rc<Server>),
     QuickDisk(Rc<Server>),
+    EndTransient,
     /// The first of these servers loses its disks. Then all of them start again.
     Lose(Vec<Rc<Server>>),
 }
@@ -105,6 +109,7 @@ pub(crate) struct Nemesis {
     lossy: bool,
     down: BTreeSet<String>,
     ill_disk: Option<String>,
+    has_transient: bool,
     /// Number of faults by kind.
     pub(crate) counts: BTreeMap<String, u64>,
     /// Why servers ended by themselves: those that may in this run, and the others.
@@ -136,6 +141,7 @@ impl Nemesis {
             lossy: false,
             down: BTreeSet::new(),
             ill_disk: None,
+            has_transient: false,
             counts: BTreeMap::new(),
             allowed_exits: Vec::new(),
             wrong_exits: Vec::new(),
@@ -268,8 +274,11 @@ impl Nemesis {
             let why = format!("{} ended by itself: {ended:?}", server.name);
             self.say(sim, &why);
             // The first start of a volume's master fails if the root group does not answer.
-            let is_allowed =
-                self.plan.may_end(server.role) || (server.group != ROOT_GROUP && !server.has_started());
+            let is_allowed = self.plan.may_end(server.role)
+                || (server.group != ROOT_GROUP && !server.has_started())
+                || server.has_failed_write()
+                // A chunkserver may refuse to start while its disks fail.
+                || (self.has_transient && server.role == Role::Chunkserver && server.store.borrow().is_none());
             if is_allowed { &mut self.allowed_exits } else { &mut self.wrong_exits }.push(why);
             self.crash(sim, &server, false)?;
             let at = sim.elapsed() + Duration::from_millis(500);
@@ -313,6 +322,7 @@ impl Nemesis {
                 }
             }
             Later::QuickDisk(server) => server.knobs.slow.store(1, Ordering::Relaxed),
+            Later::EndTransient => self.end_transient(sim)?,
             Later::Lose(servers) => {
                 if let Some(last) = servers.first() {
                     self.say(sim, &format!("{} is lost with its disks", last.name));
@@ -339,6 +349,7 @@ impl Nemesis {
         let done = match fault {
             Fault::Kill | Fault::PowerCut => self.strike_some(sim, fault)?,
             Fault::Blackout => self.black_out(sim)?,
+            Fault::Transient => !self.has_transient && self.strike_transient(sim)?,
             Fault::Clock => self.strike_clock(sim),
             Fault::DiskFull | Fault::DiskError | Fault::BitRot | Fault::SlowDisk => {
                 self.strike_disk(sim, fault)
@@ -579,6 +590,52 @@ impl Nemesis {
         self.ill_disk = Some(server.name.clone());
         self.later.push((until, Later::MendDisk(server)));
         true
+    }
+
+    fn strike_transient(&mut self, sim: &mut Sim<'_>) -> Result<bool> {
+        let mut up = self.up();
+        if self.dice.random_ratio(1, 5) {
+            let leader = self.servers.leader(ROOT_GROUP).filter(|_| self.dice.random_bool(0.5));
+            up.retain(|server| leader.as_ref().is_none_or(|leader| server.name == *leader));
+            // Servers take a disk for hanging after 10 s.
+            let lasts = self.millis(2000..16_000);
+            up.iter().for_each(|server| disk_errors::hang(server, lasts));
+            self.say(
+                sim,
+                &format!("disks of {} hang for {lasts:?}", leader.as_deref().unwrap_or("all servers")),
+            );
+            *self.counts.entry("Hang".to_owned()).or_default() += 1;
+            return Ok(true);
+        }
+        up.retain(|server| server.role == Role::Chunkserver);
+        let (what, lasts) = (disk_errors::inject(&up, &mut self.dice), self.millis(200..4000));
+        self.say(sim, &format!("for {lasts:?}, {what}"));
+        self.has_transient = true;
+        self.later.push((sim.elapsed() + lasts, Later::EndTransient));
+        // Some start during the fault. A restart would hide that an earlier fault has put a disk out of use.
+        let are_starting = self.dice.random_ratio(1, 4);
+        for server in
+            up.into_iter().filter(|server| are_starting && disk_errors::failed_disks(server).is_empty())
+        {
+            self.crash(sim, &server, false)?;
+            self.mend(sim, Later::Restart(server))?;
+        }
+        Ok(true)
+    }
+
+    /// Ends the fault, and restarts only the servers that have seen a write or a sync fail.
+    fn end_transient(&mut self, sim: &mut Sim<'_>) -> Result<()> {
+        self.say(sim, "the disks work again");
+        self.bring_back(sim)?;
+        self.has_transient = false;
+        self.servers.of(Role::Chunkserver).for_each(|server| server.files.end_faults());
+        for server in self.up().into_iter().filter(|server| server.has_failed_write()) {
+            // Bytes whose sync has failed are in the page cache alone, so half of the hosts reboot.
+            let power_cut = self.dice.random_bool(0.5);
+            self.crash(sim, &server, power_cut)?;
+            self.mend(sim, Later::Restart(server))?;
+        }
+        Ok(())
     }
 
     /// Whether the chunk in this file has several members. Nothing is promised for a chunk with a single

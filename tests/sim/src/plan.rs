@@ -43,6 +43,31 @@ pub(crate) struct Volumes {
     pub(crate) is_secured: bool,
 }
 
+/// The kinds of runs beside the usual one.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct Variant {
+    /// Have two metadata volumes, and make and remove others. Odd seeds have a secured cluster.
+    #[arg(long)]
+    pub(crate) volumes: bool,
+    /// Have only transient faults of disks, on all servers at once. Odd seeds have one replica.
+    #[arg(long, conflicts_with = "volumes")]
+    disk_errors: bool,
+}
+
+impl Variant {
+    pub(crate) fn flag(self) -> Option<&'static str> {
+        self.volumes.then_some("--volumes").or(self.disk_errors.then_some("--disk-errors"))
+    }
+
+    pub(crate) fn apply(self, plan: Plan) -> Plan {
+        match self {
+            Self { volumes: true, .. } => plan.with_volumes(),
+            Self { disk_errors: true, .. } => plan.with_disk_errors(),
+            Self { .. } => plan,
+        }
+    }
+}
+
 /// The parameters of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
@@ -59,6 +84,8 @@ pub(crate) struct Plan {
     /// Number of data directories of each chunkserver.
     pub(crate) disks: usize,
     pub(crate) chunk_bytes: u64,
+    /// Number of replicas of a chunk.
+    pub(crate) replication: u32,
     pub(crate) trash: Duration,
     /// How long the session of a silent client lives.
     pub(crate) session: Duration,
@@ -186,11 +213,11 @@ pub(crate) fn has_secured_cluster(seed: u64) -> bool {
 }
 
 /// The command that runs a seed.
-pub(crate) fn command(seed: u64, time: Duration, has_volumes: bool) -> String {
-    let volumes = if has_volumes { " --volumes" } else { "" };
+pub(crate) fn command(seed: u64, time: Duration, variant: Variant) -> String {
+    let flag = variant.flag().map(|flag| format!(" {flag}")).unwrap_or_default();
     let features = if fault::BUILT { " --features gfs-sim/faults" } else { "" };
     format!(
-        "cargo run --release --bin gfs-sim{features} -- run --seed {seed} --time {}ms{volumes} --keep",
+        "cargo run --release --bin gfs-sim{features} -- run --seed {seed} --time {}ms{flag} --keep",
         time.as_millis()
     )
 }
@@ -215,6 +242,7 @@ impl Plan {
             chunkservers: dice.random_range(4..=6),
             disks: dice.random_range(1..=2),
             chunk_bytes: pick(dice, &[1, 1, 1, 2]) << 20,
+            replication: 3,
             trash: millis(dice, 5_000..=60_000),
             session: session(seed),
             client_hosts: dice.random_range(2..=3),
@@ -253,6 +281,13 @@ impl Plan {
         Self { volumes, liar, ..self }
     }
 
+    /// The same cluster with only transient faults of disks. Other faults restart servers, which would hide the need for it.
+    fn with_disk_errors(self) -> Self {
+        let replication = if self.seed % 2 == 1 { 1 } else { 3 };
+        let faults = BTreeSet::from([Fault::Transient]);
+        Self { replication, faults, last_lost: None, points: None, moves: false, ..self }
+    }
+
     /// A cluster without faults, in which each group has three masters, and all times are fixed.
     pub(crate) fn for_counts(groups: usize) -> Self {
         let millisecond = Duration::from_millis(1);
@@ -279,7 +314,15 @@ impl Plan {
 
     /// The command that repeats the run.
     pub(crate) fn command(&self) -> String {
-        command(self.seed, self.time, self.volumes.is_some())
+        command(
+            self.seed,
+            self.time,
+            Variant { volumes: self.volumes.is_some(), disk_errors: self.has_disk_errors() },
+        )
+    }
+
+    pub(crate) fn has_disk_errors(&self) -> bool {
+        self.faults.contains(&Fault::Transient)
     }
 
     pub(crate) fn is_secured(&self) -> bool {

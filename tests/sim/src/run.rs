@@ -16,6 +16,7 @@ use turmoil::{Builder, Sim};
 
 use crate::clients::{Phase, Stage, verdicts};
 use crate::counts::{self, Counts};
+use crate::disk_errors;
 use crate::environment;
 use crate::fail_points;
 use crate::hosts::Servers;
@@ -287,6 +288,12 @@ impl Run<'_> {
         report.findings.extend(panics().into_iter().map(|panic| format!("panic: {panic}")));
         report.findings.append(&mut self.probe.findings);
         report.findings.append(&mut self.nemesis.wrong_exits);
+        if self.plan.has_disk_errors() {
+            report
+                .findings
+                .extend(self.servers.all.values().flat_map(|server| disk_errors::failed_disks(server)));
+            report.faults.extend(disk_errors::count_failures(self.servers.all.values()));
+        }
         report.notes.append(&mut self.nemesis.allowed_exits);
         for (group, count) in &self.probe.kept_replicas.deleted {
             report.notes.push(format!("{count} replicas of {group} were deleted when it did not need them"));

@@ -52,6 +52,18 @@ fn simulation_with_volumes_finds_no_error() {
     assert!(report["volumes_removed"].as_u64() >= Some(1), "{report:#}");
 }
 
+#[test]
+fn simulation_with_disk_errors_loses_nothing() {
+    // With one replica and with three.
+    for seed in ["1", "2"] {
+        let arguments = ["run", "--json", "--seed", seed, "--time", "8s", "--disk-errors"];
+        let report = report(&Command::new(simulator()).args(arguments).output().unwrap());
+        assert_eq!(report["good"], true, "cargo run -p gfs-sim -- {}: {report:#}", arguments.join(" "));
+        let mut faults = report["faults"].as_object().unwrap().keys();
+        assert!(faults.any(|fault| fault.starts_with("Failed")), "{report:#}");
+    }
+}
+
 fn counts(groups: u32) -> serde_json::Value {
     report(&Command::new(simulator()).args(["counts", "--groups", &groups.to_string()]).output().unwrap())
 }
