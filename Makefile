@@ -12,7 +12,7 @@ export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 
 .PHONY: help setup setup-tests build build-kube python demo install optimised package check-package check-install docs
 .PHONY: test test-all test-secured test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
-.PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance faults bugs mutants bench bench-long
+.PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
 .PHONY: model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
@@ -49,6 +49,7 @@ Check a release
   make jepsen           a real cluster under faults of processes, network, disks and members (an hour)
   make jepsen-volumes   only its runs with two metadata volumes (10 minutes)
   make acceptance       16 clients append 10,000 records each under faults; measures failover times (half an hour)
+  make disk-errors      every file operation of real servers fails or hangs for a while, with 1 and 3 replicas; needs cc
   make faults           triggers every fail point under load; wrong clocks and slow disks (40 minutes)
   make bugs             shows that the workloads find five deliberate bugs; needs root and /dev/fuse
   make fuzz             the decoders under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)
@@ -243,12 +244,18 @@ acceptance: setup-tests build
 	$(JEPSEN) power
 	$(JEPSEN) restore
 	$(JEPSEN) rot --corruptions 1000
+	$(JEPSEN) rot --corruptions 1000 --all-replicas
 	$(JEPSEN) run --workload locks --nemesis leader --time 60s
 	$(JEPSEN) run --workload locks --nemesis holder-cut-10s --time 90s
 	$(JEPSEN) run --workload locks --nemesis holder-cut-60s --time 270s
 	$(JEPSEN) run --workload locks --nemesis holder-freeze-60s --time 135s
 	PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-master state::tests
 	@tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
+
+# Each kind of file operation with each error, on all servers at once, while they run and while they start.
+disk-errors: setup-tests build
+	$(JEPSEN) disk-errors --replicas 1
+	$(JEPSEN) disk-errors --replicas 3
 
 # Builds programs with fail points (docs/develop/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen

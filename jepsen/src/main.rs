@@ -9,10 +9,10 @@ use anyhow::{Context, Result, ensure};
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
 use clap::{Parser, Subcommand, ValueEnum};
 use gfs_jepsen::{
-    ACTIONS, Format, Ledger, Loss, Measured, Mixes, Needs, Placement, Plan, Promise, RepairPlan,
-    STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict, WaitLimits, all_workloads, cells,
-    check_file, export, grow, measure, missing_prerequisites, mixes, parse_time, power, repair, report,
-    restore, rot, run, stop, sweep, tally,
+    ACTIONS, DiskErrorPlan, Format, Ledger, Loss, Measured, Mixes, Needs, Placement, Plan, Promise,
+    RepairPlan, RotSpread, STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict,
+    WaitLimits, all_workloads, cells, check_file, disk_errors, export, grow, measure, missing_prerequisites,
+    mixes, parse_time, power, repair, report, restore, rot_with, run, stop, sweep, tally,
 };
 use tokio::runtime::Runtime;
 
@@ -128,16 +128,22 @@ enum Command {
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// Damage replicas, but never all replicas of a chunk. Check that clients never read damaged data, and
+    /// Damage replicas, but never all copies of a block. Check that clients never read damaged data, and
     /// that every replica is repaired.
     Rot {
         /// Number of replicas to damage.
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
         corruptions: u64,
+        /// Damage all replicas of each chunk, in different blocks.
+        #[arg(long)]
+        all_replicas: bool,
         /// Seed of all random choices [default: random].
         #[arg(long)]
         seed: Option<u64>,
     },
+    /// Make the file operations of all servers fail or hang for a while. Check that nothing is lost, and that only a
+    /// failed write or sync needs a restart. Needs cc.
+    DiskErrors(DiskErrorPlan),
     /// Restore masters from an older copy. Check that files keep their content, and that new files are stored
     /// correctly or refused.
     Restore {
@@ -284,6 +290,7 @@ fn main() -> Result<ExitCode> {
             | Command::Export { .. }
             | Command::Power { .. }
             | Command::Rot { .. }
+            | Command::DiskErrors { .. }
             | Command::Restore { .. }
             | Command::Repair { .. }
             | Command::Grow { .. }
@@ -359,7 +366,11 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             run_power(rounds, promise, seed.unwrap_or_else(draw)).await
         }
         Command::Restore { rounds, seed } => run_restore(rounds, seed.unwrap_or_else(draw)).await,
-        Command::Rot { corruptions, seed } => run_rot(corruptions, seed.unwrap_or_else(draw)).await,
+        Command::Rot { corruptions, all_replicas, seed } => {
+            let spread = if all_replicas { RotSpread::AllReplicas } else { RotSpread::SomeReplicas };
+            run_rot(corruptions, spread, seed.unwrap_or_else(draw)).await
+        }
+        Command::DiskErrors(plan) => run_disk_errors(&plan).await,
         Command::Repair(plan) => {
             let repaired = repair(plan, print_line).await?;
             print_line(&repaired.to_string())?;
@@ -421,8 +432,15 @@ async fn run_power(rounds: u32, promise: Promise, seed: u64) -> Result<bool> {
     print_violations(&report.findings, report.kept.as_deref(), &note)
 }
 
-async fn run_rot(corruptions: u64, seed: u64) -> Result<bool> {
-    let report = rot(corruptions, seed, print_line).await?;
+async fn run_disk_errors(plan: &DiskErrorPlan) -> Result<bool> {
+    let seed = plan.seed.unwrap_or_else(draw);
+    let report = disk_errors(&plan.draw_cases(seed), plan.replicas, seed, print_line).await?;
+    print_line(&report.to_string())?;
+    print_violations(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
+}
+
+async fn run_rot(corruptions: u64, spread: RotSpread, seed: u64) -> Result<bool> {
+    let report = rot_with(corruptions, spread, seed, print_line).await?;
     print_violations(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
 }
 

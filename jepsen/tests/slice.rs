@@ -1,7 +1,7 @@
 //! A short version of `make jepsen`: shows that clients, faults, network and checkers work together.
 #![allow(clippy::unwrap_used, reason = "a run that can't start fails the test")]
 
-use gfs_jepsen::{Needs, Placement, Plan, Site, rot, run_at_least};
+use gfs_jepsen::{Needs, Placement, Plan, RotSpread, Site, disk_errors, rot, rot_with, run_at_least};
 use gfs_tests::{Need, Prerequisite, require, skip};
 use tokio::runtime::Runtime;
 
@@ -71,4 +71,30 @@ fn damaged_replicas_are_repaired_and_never_served() {
     let report = Runtime::new().unwrap().block_on(rot(12, 1, |_| Ok(()))).unwrap();
     assert!(report.findings.is_empty(), "{report}: {:?}, kept in {:?}", report.findings, report.kept);
     assert_eq!((report.put, report.found), (12, 12), "{report}");
+}
+
+#[test]
+fn damaged_replicas_are_repaired_and_never_served_if_all_are_hit() {
+    let report =
+        Runtime::new().unwrap().block_on(rot_with(12, RotSpread::AllReplicas, 1, |_| Ok(()))).unwrap();
+    assert!(report.findings.is_empty(), "{report}: {:?}, kept in {:?}", report.findings, report.kept);
+}
+
+fn expect_no_loss(replicas: u32, cases: &[&str]) {
+    let cases: Vec<_> = cases.iter().map(|case| case.parse().unwrap()).collect();
+    let report = Runtime::new().unwrap().block_on(disk_errors(&cases, replicas, 1, |_| Ok(()))).unwrap();
+    assert!(report.findings.is_empty(), "{report}: {:?}, kept in {:?}", report.findings, report.kept);
+    assert!(report.hits.values().any(|hits| *hits > 0), "{report}");
+}
+
+#[test]
+fn acknowledged_bytes_outlast_disk_errors_with_one_replica() {
+    require!(Need::Program("cc"));
+    expect_no_loss(1, &["read:EIO:1:running", "open:EMFILE:1:running", "all-but-writes:ENOENT:16:starting"]);
+}
+
+#[test]
+fn acknowledged_bytes_outlast_disk_errors_with_three_replicas() {
+    require!(Need::Program("cc"));
+    expect_no_loss(3, &["all-but-writes:EACCES:1:running", "all:ENOSPC:4:running"]);
 }

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -15,8 +16,8 @@ use rand::seq::IteratorRandom;
 use super::Nemesis;
 
 /// Time between two corruptions, and their number in one fault.
-const ROT_MS: std::ops::Range<u64> = 50..600;
-const SPOTS: std::ops::Range<u32> = 1..12;
+const ROT_MS: Range<u64> = 50..600;
+const SPOTS: Range<u32> = 1..12;
 /// Bytes that are zeroed at a time: a page.
 const ZEROED_BYTES: u64 = 4096;
 /// What a server logs when it finds damage.
@@ -52,10 +53,12 @@ pub(crate) enum Fate {
 
 impl Corruption {
     /// Damages a server's file of a chunk; `None` if the file is gone or its content didn't change.
+    /// With `within`, only these bytes may change.
     pub(crate) fn inflict(
         cluster: &Cluster,
         server: &str,
         path: PathBuf,
+        within: Option<Range<u64>>,
         dice: &mut StdRng,
     ) -> Result<Option<Self>> {
         // The file may have been deleted.
@@ -65,7 +68,7 @@ impl Corruption {
         let number = file.metadata()?.ino();
         let handle =
             handle_of(&path).with_context(|| format!("{} is not named like a chunk file", path.display()))?;
-        let spoilt = spoil(&file, dice)?;
+        let spoilt = spoil(&file, within, dice)?;
         Ok(spoilt.map(|(what, at, bytes)| Self { path, number, handle, what, at, bytes, log, log_bytes }))
     }
 
@@ -129,13 +132,18 @@ pub(crate) fn chunk_file(cluster: &Cluster, server: &str, chunk: ChunkHandle) ->
 }
 
 /// Damages a file; returns the kind, offset and new bytes, or `None` if the content is the same.
-fn spoil(file: &File, dice: &mut StdRng) -> Result<Option<(&'static str, u64, Vec<u8>)>> {
+fn spoil(
+    file: &File,
+    within: Option<Range<u64>>,
+    dice: &mut StdRng,
+) -> Result<Option<(&'static str, u64, Vec<u8>)>> {
     let length = file.metadata()?.len();
-    if length == 0 {
+    let range = within.map_or(0..length, |within| within.start..within.end.min(length));
+    if range.is_empty() {
         return Ok(None);
     }
-    let at = dice.random_range(0..length);
-    let mut rest = vec![0; usize::try_from(length - at)?];
+    let at = dice.random_range(range.clone());
+    let mut rest = vec![0; usize::try_from(range.end - at)?];
     let read = file.read_at(&mut rest, at)?;
     rest.truncate(read);
     let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
@@ -146,7 +154,7 @@ fn spoil(file: &File, dice: &mut StdRng) -> Result<Option<(&'static str, u64, Ve
             file.write_all_at(&zeros, at)?;
             (!is_zero(&rest)).then_some(("zeros", at, zeros))
         }
-        1 => {
+        1 if range.end == length => {
             file.set_len(at)?;
             // Reads beyond the end return zeros, so cutting off zeros changes nothing.
             (!is_zero(&rest)).then_some(("a lost end", at, Vec::new()))
@@ -173,7 +181,7 @@ impl Nemesis<'_> {
             .context("the cluster has no chunkserver")?;
         for _ in 0..self.dice.random_range(SPOTS) {
             let Some(path) = self.any_undamaged_file(&name)? else { return Ok(()) };
-            if let Some(corruption) = Corruption::inflict(self.cluster, &name, path, &mut self.dice)? {
+            if let Some(corruption) = Corruption::inflict(self.cluster, &name, path, None, &mut self.dice)? {
                 self.recorder.nemesis(&corruption.to_string())?;
                 self.corruptions.push(corruption);
                 self.struck();

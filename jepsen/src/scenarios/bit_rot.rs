@@ -1,4 +1,4 @@
-//! Damages thousands of replicas, but never all replicas of a chunk. Clients must never read damaged data,
+//! Damages thousands of replicas, but never all copies of a block. Clients must never read damaged data,
 //! and the cluster must find and repair all damage.
 //!
 //! At the start of a round every chunk has all its replicas. The test damages the files of some replicas
@@ -6,6 +6,7 @@
 //! either order. In the end every replica must exist and be correct again (`docs/promises.md`, P6).
 
 use std::fmt;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use gfs_client::fs::{Admin, File, Gfs};
 use gfs_client::{Chunk, Server};
 use gfs_proto::Error;
 use gfs_proto::id::ChunkIndex;
+use gfs_proto::size::BLOCK_BYTES;
 use gfs_tests::{Cluster, Shape, eventually};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -40,6 +42,15 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 const GONE_PERCENT_MAX: u64 = 5;
 /// The test gives up after this many rounds in a row in which no replica could be damaged.
 const IDLE_ROUNDS_MAX: u32 = 3;
+
+/// Which replicas of a chunk are damaged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RotSpread {
+    /// At least one stays intact.
+    SomeReplicas,
+    /// Each has a damaged block, and each block has an intact copy.
+    AllReplicas,
+}
 
 /// Results of all rounds.
 #[derive(Debug, Default)]
@@ -112,8 +123,17 @@ enum Asked {
 ///
 /// # Errors
 /// The test itself fails, which says nothing about the product.
-pub async fn rot(
+pub async fn rot(corruptions: u64, seed: u64, progress: impl FnMut(&str) -> Result<()>) -> Result<RotReport> {
+    rot_with(corruptions, RotSpread::SomeReplicas, seed, progress).await
+}
+
+/// Like [`rot`], with a choice of the replicas.
+///
+/// # Errors
+/// The test itself fails.
+pub async fn rot_with(
     corruptions: u64,
+    spread: RotSpread,
     seed: u64,
     mut progress: impl FnMut(&str) -> Result<()>,
 ) -> Result<RotReport> {
@@ -129,7 +149,9 @@ pub async fn rot(
     let mut idle = 0;
     while report.put < corruptions && report.findings.is_empty() {
         let before = report.put;
-        if let Err(error) = round(&mut cluster, &files, corruptions - before, &mut dice, &mut report).await {
+        if let Err(error) =
+            round(&mut cluster, &files, corruptions - before, spread, &mut dice, &mut report).await
+        {
             report.findings.push(format!("round {} was aborted: {error:#}", report.rounds));
         }
         report.rounds += 1;
@@ -171,12 +193,13 @@ async fn round(
     cluster: &mut Cluster,
     files: &[Written],
     most: u64,
+    spread: RotSpread,
     dice: &mut StdRng,
     report: &mut RotReport,
 ) -> Result<()> {
     wait_until_whole(cluster).await?;
     let started = Instant::now();
-    let damaged = damage(cluster, files, most, dice).await?;
+    let damaged = damage(cluster, files, most, spread, dice).await?;
     report.put += damaged.len() as u64;
     // The read that finds the damage excludes the replica from its chunk. In half of the rounds the clients
     // read first, in the others the test first reads the damaged replicas directly.
@@ -230,11 +253,26 @@ async fn all<T>(futures: impl Iterator<Item = impl Future<Output = Result<T>>>) 
     stream::iter(futures).buffer_unordered(AT_ONCE).try_collect().await
 }
 
-/// Damages some replicas of each complete chunk, but never all of them.
+/// A block for each replica of a chunk of this length, not the same for all. Empty if the chunk has only one.
+fn choose_blocks(chunk_bytes: usize, replicas: usize, dice: &mut StdRng) -> Vec<Option<Range<u64>>> {
+    let size = u64::from(BLOCK_BYTES);
+    let count = (chunk_bytes as u64).div_ceil(size);
+    if count < 2 {
+        return Vec::new();
+    }
+    let mut blocks: Vec<u64> = (0..replicas).map(|_| dice.random_range(0..count)).collect();
+    if blocks.iter().all(|block| *block == blocks[0]) {
+        blocks[0] = (blocks[0] + 1) % count;
+    }
+    blocks.into_iter().map(|block| Some(block * size..(block + 1) * size)).collect()
+}
+
+/// Damages replicas of each complete chunk.
 async fn damage<'a>(
     cluster: &Cluster,
     files: &'a [Written],
     most: u64,
+    spread: RotSpread,
     dice: &mut StdRng,
 ) -> Result<Vec<Damaged<'a>>> {
     let mut damaged = Vec::new();
@@ -245,8 +283,11 @@ async fn damage<'a>(
                 continue;
             }
             replicas.shuffle(dice);
-            replicas.truncate(dice.random_range(1..replicas.len().max(2)));
-            for server in replicas {
+            let ranges = match spread {
+                RotSpread::SomeReplicas => vec![None; dice.random_range(1..replicas.len().max(2))],
+                RotSpread::AllReplicas => choose_blocks(written.of(chunk.index).len(), replicas.len(), dice),
+            };
+            for (server, within) in replicas.into_iter().zip(ranges) {
                 if damaged.len() as u64 >= most {
                     return Ok(damaged);
                 }
@@ -254,7 +295,7 @@ async fn damage<'a>(
                     .name_at(&server.address)
                     .with_context(|| format!("the cluster has no server at {}", server.address))?;
                 let Some(path) = chunk_file(cluster, &name, chunk.handle)? else { continue };
-                if let Some(corruption) = Corruption::inflict(cluster, &name, path, dice)? {
+                if let Some(corruption) = Corruption::inflict(cluster, &name, path, within, dice)? {
                     damaged.push(Damaged { written, chunk: chunk.clone(), server, corruption });
                 }
             }

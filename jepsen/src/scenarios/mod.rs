@@ -1,8 +1,9 @@
-//! Tests that bring their own faults and checks: bit rot, fail points, power cuts and restored masters.
+//! Tests that bring their own faults and checks: bit rot, disk errors, fail points, power cuts and restored masters.
 //!
 //! May use: `check`, `history`, `hosts`, `measure`, `nemesis`, `runs`, `workload`.
 
 pub(crate) mod bit_rot;
+pub(crate) mod disk_errors;
 pub(crate) mod fail_point_sweep;
 pub(crate) mod power_cuts;
 pub(crate) mod restore;
