@@ -1,4 +1,4 @@
-//! Starts a master again within its process after a disk error that may pass (docs/develop/decisions/0073).
+//! Starts a master again within its process after a disk error that may pass (docs/develop/decisions/0074).
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Notices that this master's disk hangs, and lets another master lead (docs/develop/decisions/0073).
+//! Notices that this master's disk hangs, and lets another master lead (docs/develop/decisions/0074).
 
 use std::fs::File;
 use std::io;
