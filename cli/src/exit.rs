@@ -268,7 +268,9 @@ fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
              '.gfs-put-*'` shows unfinished uploads; an administrator can free what others own, or raise max-bytes or \
              max-entries"
         }
-        _ if error.is_damage() => "`gfs fsck` lists damaged chunks and their replicas",
+        _ if error.is_damage() => {
+            "`gfs fsck` lists damaged chunks and their replicas, and `gfs get --salvage` fetches the intact parts of a file"
+        }
         _ => return None,
     })
 }

@@ -140,6 +140,8 @@ pub(crate) async fn run(session: &Session, args: &Get) -> Result<()> {
     let fetch = |job| fetch_until_stopped(context.clone(), job);
     let mut report =
         transfer_all(search, is_reachable, &args.transfer, &context.progress, is_single_file, fetch).await;
+    report.rerun_can_transfer_more |=
+        context.missing.as_ref().is_some_and(|missing| missing.check_none().is_err());
     finish_directories(&context.fixups.lock(), &mut report);
     let Some(missing) = &context.missing else {
         return print_report(session, &args.transfer, "fetched", report);

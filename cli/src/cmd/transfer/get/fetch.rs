@@ -62,6 +62,10 @@ async fn fetch_file(context: &FetchContext, job: &FetchJob, file: File) -> Resul
     let FetchContext { ref fs, force, preserve, .. } = *context;
     let local = tokio::fs::canonicalize(&job.local).await.unwrap_or_else(|_| job.local.clone());
     let existing = tokio::fs::metadata(&local).await.ok();
+    let had_gaps = existing.as_ref().is_some_and(|existing| {
+        let is_own = job.begun.is_some_and(|begun| change_time(existing) >= begun);
+        is_own && existing.is_file() && modification_time(existing) == TIME_OF_INCOMPLETE
+    });
     match &existing {
         Some(existing) if !existing.is_file() && !existing.is_dir() => {
             let mut sink = tokio::fs::File::options().write(true).open(&local).await?;
@@ -81,7 +85,7 @@ async fn fetch_file(context: &FetchContext, job: &FetchJob, file: File) -> Resul
             }
             return Ok(FileOutcome::Unchanged);
         }
-        Some(_) if !force => return Err(already_exists_error(&local)),
+        Some(_) if !force && !had_gaps => return Err(already_exists_error(&local)),
         Some(_) | None => {}
     }
     // The new content stays private until it gets its owner and mode from its source, or from the file that it replaces.
@@ -89,6 +93,10 @@ async fn fetch_file(context: &FetchContext, job: &FetchJob, file: File) -> Resul
     let (temporary, mut sink) = TemporaryFile::create(&local, mode)?;
     let Salvaged { length: bytes, has_gaps } =
         copy_or_salvage(context, &file, job, &mut sink, Zeros::AsHoles).await?;
+    // The earlier copy may have bytes that this one lacks.
+    if has_gaps && had_gaps && !force {
+        return Ok(FileOutcome::Unchanged);
+    }
     if context.archive {
         xattrs::mirror_xattrs_to_local(fs, &job.entry, &temporary.0).await?;
     }
@@ -101,7 +109,7 @@ async fn fetch_file(context: &FetchContext, job: &FetchJob, file: File) -> Resul
     if has_gaps {
         sink.try_clone().await?.into_std().await.set_modified(TIME_OF_INCOMPLETE)?;
     }
-    temporary.sync_and_rename(&sink, &local, force).await?;
+    temporary.sync_and_rename(&sink, &local, force || had_gaps).await?;
     Ok(FileOutcome::Transferred(bytes))
 }
 
