@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, FutureExt, Shared};
-use gfs_client::fs::{Cause, File, Result};
+use gfs_client::fs::{Cause, ErrorKind, File, Result};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -24,6 +24,9 @@ const FORWARD: u64 = 16 << 20;
 
 /// Fetched units are dropped when no program has read the file for this time.
 const IDLE: Duration = Duration::from_secs(5);
+
+/// If a unit takes this long, the bytes that the program wants are asked for alone: a bad block may lie beside them.
+const UNIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How far to read ahead for a program.
 #[derive(Debug, Default)]
@@ -63,6 +66,8 @@ struct FetchedUnits {
     epoch: u64,
     /// When a program last read.
     read: Option<Instant>,
+    /// The last units that were damaged or late. Reads in them fetch only their own bytes.
+    avoided: Range<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -100,6 +105,25 @@ impl ReadAhead {
         let is_in_order = window > 0 && size > 0;
         let units = is_in_order.then(|| self.fetch_units(file, epoch, &range, length, window)).flatten();
         let Some(units) = units else { return file.read_at(range.start, size).await };
+        let alone = async {
+            tokio::time::sleep(UNIT_TIMEOUT).await;
+            file.read_at(range.start, size).await
+        };
+        let indexes = range.start / UNIT_BYTES..range.end.div_ceil(UNIT_BYTES);
+        let read = tokio::select! {
+            biased;
+            joined = self.join_units(units, &range) => match joined {
+                Err(error) if error.kind() == ErrorKind::Damaged => file.read_at(range.start, size).await,
+                joined => return joined,
+            },
+            read = alone => read,
+        };
+        self.fetched.lock().avoided = indexes;
+        read
+    }
+
+    async fn join_units(&self, units: Vec<(u64, FetchedUnit)>, range: &Range<u64>) -> Result<Bytes> {
+        let size = range.end - range.start;
         let mut pieces = Vec::with_capacity(units.len());
         for (index, unit) in units {
             // Drop the failed unit, so that later reads fetch it again.
@@ -121,7 +145,7 @@ impl ReadAhead {
     }
 
     /// Returns the units of a range, and fetches the units after it in the background. `None` if there is no
-    /// memory for them.
+    /// memory for them, or they are avoided.
     fn fetch_units(
         &self,
         file: &File,
@@ -137,6 +161,9 @@ impl ReadAhead {
             fetched.units.clear();
         }
         fetched.read = Some(Instant::now());
+        if (first..=last).any(|index| fetched.avoided.contains(&index)) {
+            return None;
+        }
         let units = &mut fetched.units;
         // Drop units that the program has already read.
         *units = units.split_off(&first.saturating_sub(1));
