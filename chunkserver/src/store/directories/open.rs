@@ -97,8 +97,11 @@ pub(crate) fn open(
     // A new server fails unless all its directories work. If it started without one, later starts would refuse
     // that directory as empty.
     let is_new = !locked.is_empty() && locked.iter().all(|directory| directory.identity.is_none());
-    let lose =
-        |path: PathBuf, error| if is_new { Err(error) } else { tolerate_only_disk_failure(&path, error) };
+    let lose = |path: PathBuf, error| match error {
+        _ if is_new => Err(error),
+        Error::NoAccess { .. } if directories.len() == 1 => Err(error),
+        _ => tolerate_only_disk_failure(&path, error),
+    };
     let mut lost = failed.into_iter().map(|(path, error)| lose(path, error)).collect::<Result<Vec<_>>>()?;
     let identities = check_or_create_identities(&**files, &mut locked, options.add_directories, random)?;
     let boot_id =
@@ -140,6 +143,7 @@ pub(crate) fn open(
                 kept.push((disks.len(), identity));
                 disks.push(disk);
             }
+            Err(error @ Error::NoAccess { .. }) => lost.push(lose(path, error)?),
             Err(error) => lost.push(tolerate_only_disk_failure(&path, error)?),
         }
     }
@@ -186,7 +190,10 @@ fn recover_disks(
 /// If `error` is a disk failure, returns the state of that disk, and the store opens without it. Any other error is
 /// passed on, and the store does not open.
 fn tolerate_only_disk_failure(path: &Path, error: Error) -> Result<DiskSpaceReport> {
-    if !matches!(error, Error::DiskFailed { .. } | Error::Damaged { .. } | Error::DiskFull { .. }) {
+    if !matches!(
+        error,
+        Error::DiskFailed { .. } | Error::Damaged { .. } | Error::DiskFull { .. } | Error::NoAccess { .. }
+    ) {
         return Err(error);
     }
     tracing::error!(disk = %path.display(), %error, "opening disk failed: starting without it");

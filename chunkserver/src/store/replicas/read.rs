@@ -170,6 +170,12 @@ pub(crate) fn read_locked_blocks(
                 }
                 all.iter_mut().for_each(|all| all.extend_from_slice(&bytes));
             }
+            // The file may come back, unlike the bytes that a mismatch has lost.
+            Err(Failure::Mismatch) if file.is_none() => {
+                let path = disk.path_of(handle, state.meta.generation);
+                let cause = io::Error::new(io::ErrorKind::NotFound, format!("{} is missing", path.display()));
+                all = all.and(Err(record_failure(disk, chunk, block, &Failure::Io(cause), &mut bad)));
+            }
             Err(failure) => all = all.and(Err(record_failure(disk, chunk, block, &failure, &mut bad))),
         }
     }

@@ -1,13 +1,14 @@
 //! A committed block stays readable while any current replica has it intact (promise P14), and what is left of a file can be
 //! salvaged.
 
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::ensure;
 use gfs_client::fs::{ErrorKind, Gfs};
 use gfs_proto::id::ChunkIndex;
-use gfs_tests::{Cluster, Need, Release, Role, Shape, TIMEOUT, eventually, require};
+use gfs_tests::{Cluster, Mounted, Need, Release, Role, Shape, TIMEOUT, eventually, require};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -134,6 +135,55 @@ async fn the_rest_of_a_file_with_lost_blocks_is_salvaged() {
     [2, 3].into_iter().for_each(|block| flip_block(&replicas[0], block));
     until_printed(&cluster, "fsck", &["0 lost, 0 damaged"]).await;
     assert!(fs.read("/f").await.unwrap() == bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mount_reads_the_blocks_beside_a_lost_one() {
+    require!(Need::Fuse);
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let bytes = random_bytes(16 * BLOCK, 8);
+    fs.upload("/f", &bytes[..]).await.unwrap();
+    replica_files(&cluster, &fs, "/f", 0).await.iter().for_each(|file| flip_block(file, 9));
+    // Far longer than the test: a read of the lost block must not wait for it.
+    let mounted = Mounted::new(&cluster, "mount", &["--timeout", "1h"]).unwrap();
+    let file = std::fs::File::open(mounted.point().join("f")).unwrap();
+    for (block, expected) in bytes.chunks(BLOCK).enumerate() {
+        let mut read = vec![0; BLOCK];
+        let result = file.read_exact_at(&mut read, (block * BLOCK) as u64);
+        assert!(
+            if block == 9 { result.is_err() } else { result.is_ok() && read == expected },
+            "{block}: {result:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_salvage_fills_the_gaps_when_missing_files_are_back() {
+    let mut cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let bytes = random_bytes(200_000, 9);
+    run_once(&cluster, "mkdir /d", &[]);
+    fs.upload("/d/f", &bytes[..]).replication(1).await.unwrap();
+    let (file, aside) =
+        (replica_files(&cluster, &fs, "/d/f", 0).await.remove(0), cluster.directory().join("aside"));
+    cluster.stop_cleanly("chunkserver-1").await.unwrap();
+    std::fs::rename(&file, &aside).unwrap();
+    cluster.restart("chunkserver-1").unwrap();
+    until_fsck_says(&cluster, 5, "unreadable").await;
+    let local = cluster.directory().join("salvaged");
+    let salvage = || cluster.run_gfs(&["get", "--salvage", "-r", "/d", local.to_str().unwrap()]).unwrap();
+    for _ in 0..2 {
+        let output = salvage();
+        assert!(
+            !output.status.success() && String::from_utf8_lossy(&output.stdout).contains("is missing"),
+            "{output:?}"
+        );
+    }
+    std::fs::rename(&aside, &file).unwrap();
+    until_printed(&cluster, "fsck", &["0 away"]).await;
+    assert!(salvage().status.success() && std::fs::read(local.join("f")).unwrap() == bytes);
+    assert_eq!(std::fs::read_dir(&local).unwrap().count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
