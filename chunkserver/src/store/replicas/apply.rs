@@ -198,6 +198,7 @@ fn apply_extension(
 ) -> Result<Ticket> {
     let mut change = build_change_record(chunk, state, mutation);
     if !mutation.data.is_empty() {
+        check_last_block(disk, chunk, state)?;
         disk.reserve_space(mutation.data.len() as u64)?;
         let length = state.length();
         let hole = change.offset - length;
@@ -239,6 +240,16 @@ fn apply_extension(
         state.promised_at = sequence;
     }
     Ok(ticket)
+}
+
+/// Refuses to extend a block that is known to be bad, or a file that is missing: the new bytes could not be read either.
+fn check_last_block(disk: &Disk, chunk: &Arc<Chunk>, state: &mut State) -> Result<()> {
+    let last = checksums::block_of(state.length().saturating_sub(1));
+    let is_extended = !state.length().is_multiple_of(BLOCK_BYTES) || !state.created;
+    if is_extended && disk.damaged.of(chunk.handle).contains(last) {
+        blocking(|| read::read_locked_blocks(disk, chunk, state, last..last + 1, ReadFrom::Cache))?;
+    }
+    Ok(())
 }
 
 /// Writes bytes past the end of the chunk. If no log record covers these bytes yet, a recovery cuts them off.

@@ -184,7 +184,12 @@ fn an_append_does_not_hide_a_damaged_block() {
     let (memory, store, _) = alive(70_000);
     memory.flip_bit(&chunk_path(&memory), 69_000 * 8);
     store.apply(handle(1), &append(2, pattern(100, 2))).unwrap().wait().unwrap();
-    assert_eq!(whole(&store, handle(1)), Err(Error::Corrupt { handle: handle(1), block: 1 }));
+    let corrupt = Error::Corrupt { handle: handle(1), block: 1 };
+    assert_eq!(whole(&store, handle(1)), Err(corrupt.clone()));
+    // Now that the damage is known, no more bytes go where they could not be read.
+    assert_eq!(store.apply(handle(1), &append(3, pattern(100, 3))).unwrap_err(), corrupt);
+    memory.flip_bit(&chunk_path(&memory), 69_000 * 8);
+    store.apply(handle(1), &append(3, pattern(100, 3))).unwrap().wait().unwrap();
 }
 
 #[test]
