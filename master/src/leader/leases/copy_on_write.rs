@@ -248,6 +248,7 @@ impl Copies {
         }))
         .await;
         let mut members = Vec::new();
+        let mut bad_block = None;
         for (server, copied) in holders.iter().zip(copied) {
             match copied {
                 Ok(copied) if length.is_none_or(|length| copied == length) => members.push(*server),
@@ -257,6 +258,7 @@ impl Copies {
                     return Err(Error::NotUpgraded { what });
                 }
                 Err(Error::StaleTerm { .. }) => return Err(Error::NotLeader { leader: None }),
+                Err(error @ (Error::Corrupt { .. } | Error::Unreadable { .. })) => bad_block = Some(error),
                 Err(error) => tracing::debug!(%server, %copy, %error, "chunkserver failed to copy a replica"),
             }
         }
@@ -264,6 +266,12 @@ impl Copies {
         // chunk don't count, because they make no copy.
         let enough = chunk.goal.min(read::min_replicas(&*self.context.log.view())?);
         let copies = u32::try_from(members.len()).unwrap_or(u32::MAX);
+        // The client tries again, since repair may mend the block.
+        if let Some(error) = bad_block.filter(|_| copies < enough) {
+            return Err(Error::unavailable(format!(
+                "the change needs a copy of a damaged chunk ({error}): see `gfs fsck`"
+            )));
+        }
         if copies < enough {
             return Err(Error::NotEnoughServers { wanted: enough, alive: copies });
         }
