@@ -161,11 +161,6 @@ impl Cluster {
         weak.filter(|(handle, weak)| !self.any_can_take_replica(*handle, weak.live, &takers)).count() as u64
     }
 
-    pub(crate) fn count_full_servers(&self, chunk_bytes: u32, now: Moment) -> u64 {
-        let alive = self.servers.iter().filter(|(_, server)| server.is_alive(now));
-        alive.filter(|(id, server)| !server.to_candidate(**id).has_room(chunk_bytes)).count() as u64
-    }
-
     /// Whether a server is slow, or it or all its disks are being emptied. Such a server is read last, and gets new replicas only if
     /// no other server can take them.
     pub(crate) fn is_slow_or_draining(&self, server: ServerId) -> bool {

@@ -5,6 +5,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub(crate) mod copy_limits;
+pub(crate) mod disks;
 pub(crate) mod drain_space;
 pub(crate) mod garbage;
 pub(crate) mod grant_members;

@@ -11,6 +11,7 @@ use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
 use super::caller::open_session_command;
+use crate::cluster::Shortage;
 use crate::leader::{ChunkPosition, ClientLease, busy_error};
 use crate::plan;
 use crate::plan::placement::Urgency;
@@ -256,7 +257,8 @@ impl pb::master_server::Master for Service {
             }
         };
         let position = ChunkPosition { file, index };
-        let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, None).await?;
+        let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, None).await;
+        let leased = leased.map_err(|error| self.blame_full_servers(error))?;
         let lease = Some(self.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
         let rev = self.applied_rev();
         Ok(Response::new(pb::AddChunkReply { index: index.raw(), lease, rev }))
@@ -294,7 +296,8 @@ impl pb::master_server::Master for Service {
             self.parts.primaries.ensure_active_primary(&reign, handle).await?;
             return Ok(Response::new(pb::FindLeaseReply { lease: None, rev: self.applied_rev() }));
         }
-        let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, hint).await?;
+        let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, hint).await;
+        let leased = leased.map_err(|error| self.blame_full_servers(error))?;
         let lease = Some(self.with_write_chunk_tokens(self.lease_message(&leased), position.file)?);
         Ok(Response::new(pb::FindLeaseReply { lease, rev: self.applied_rev() }))
     }
@@ -430,7 +433,7 @@ impl Service {
     /// Chooses servers for the replicas of a new chunk; the first of them is the primary.
     pub(crate) fn place_new_chunk(&self, goal: u32) -> Result<(Vec<ServerId>, ServerId)> {
         let salt = self.environment.random.bits64();
-        self.soft.with(|cluster, view, now| {
+        let placed = self.soft.with(|cluster, view, now| {
             let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
             let candidates = cluster.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
             let members = plan::placement::pick_servers(&candidates, &[], goal as usize, Urgency::Now, salt);
@@ -442,16 +445,24 @@ impl Service {
                 }
                 Some(_) | None => {
                     let alive = u32::try_from(members.len()).unwrap_or(u32::MAX);
-                    // Distinguish full disks from missing servers, so that programs can say "No space left on device".
-                    let all = cluster.placement_candidates(0, &BTreeSet::new(), now);
-                    let full = all.iter().find(|server| !server.has_room(chunk_bytes));
-                    match full.filter(|_| all.len() >= enough as usize) {
-                        Some(full) => Err(Error::DiskFull { server: full.server }),
-                        None => Err(Error::NotEnoughServers { wanted: enough, alive }),
-                    }
+                    Err(Error::NotEnoughServers { wanted: enough, alive })
                 }
             }
-        })
+        });
+        placed.map_err(|error| self.blame_full_servers(error))
+    }
+
+    /// Turns a lack of servers into [`Error::DiskFull`] if they are full. Clients give up at once after that error.
+    fn blame_full_servers(&self, error: Error) -> Error {
+        let Error::NotEnoughServers { wanted, alive } = error else { return error };
+        let is_starting = !self.soft.servers_had_time_to_report();
+        let full = self.soft.with(|cluster, view, now| {
+            let mut rows = if is_starting { read::servers(view).ok()? } else { Vec::new() };
+            rows.retain(|row| !row.is_forgotten() && cluster.server(row.server).is_none());
+            let shortage = Shortage { wanted: wanted as usize, usable: alive as usize, unheard: rows.len() };
+            cluster.full_server_to_blame(shortage, read::settings(view).ok()?.chunk_bytes.raw(), now)
+        });
+        full.map_or(error, |server| Error::DiskFull { server })
     }
 
     /// Where a chunk can be read.

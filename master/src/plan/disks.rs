@@ -1,0 +1,17 @@
+//! What the report of a chunkserver's disk means for new data.
+
+use gfs_proto::pb::DiskReport;
+
+/// Whether a disk works and is not being emptied. Only such a disk can be full.
+pub(crate) fn is_in_service(disk: &DiskReport) -> bool {
+    disk.failure.is_empty() && disk.health.as_ref().is_none_or(|health| !health.failing && !health.draining)
+}
+
+/// Whether a server has no disk in service. A server that has not listed its disks is assumed to have one.
+pub(crate) fn none_is_in_service(disks: &[DiskReport]) -> bool {
+    !disks.is_empty() && !disks.iter().any(is_in_service)
+}
+
+pub(crate) fn hangs(disk: &DiskReport) -> bool {
+    disk.health.as_ref().is_some_and(|health| health.hangs)
+}
