@@ -227,17 +227,19 @@ pub(crate) fn advice_for(error: &anyhow::Error) -> Option<&str> {
     }
 }
 
-const MORE_SERVERS: &str = "start more chunkservers, or ask for fewer replicas with `put --replication`; `gfs df` lists the \
-                            servers and their free space, which `gfs trash empty` can add to";
+const MORE_SERVERS: &str = "`gfs cluster status` says which chunkservers or disks are missing; start or add some, or ask for \
+                            fewer replicas with `put --replication`";
+/// Only the health checks know whether it is safe to delete something.
 const FREE_SPACE: &str =
-    "`gfs df` shows the free space of each server; `gfs trash empty` frees the space of deleted files";
+    "the cluster is full: `gfs cluster status` says how to make room, and `gfs df` shows each server";
 const SERVERS_DOWN: &str = "`gfs cluster status` shows which servers are down; --timeout waits longer";
 const VOLUME_DOWN: &str = "`gfs volume list` shows the volume's masters; --timeout waits longer";
 const COPY_CONTENT: &str = "copy with `gfs get -a` and `gfs put -a`, then remove the original with `gfs rm -r`; `mv` and `cp` on \
                             a mount do that by themselves";
 const WORK_INSIDE: &str = "name the entries in the directory instead, as in 'DIRECTORY/*'; an administrator can remove an \
                            empty volume with `gfs volume remove`";
-const START_SERVERS: &str = "start the servers that hold the chunk: `gfs fsck PATH` names them";
+const START_SERVERS: &str =
+    "start the servers that hold the chunk, or mend their disks: `gfs fsck PATH` names them";
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "there is no advice for the other errors")]
 fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
@@ -344,17 +346,17 @@ mod tests {
         for (reason, part) in [
             (Error::NotEnoughServers { wanted: 3, alive: 1 }, "--replication"),
             (Error::NoReplica { handle: ChunkHandle::from_raw(1) }, "gfs fsck"),
-            (Error::DiskFull { server: gfs_proto::id::ServerId::from_raw(1) }, "gfs trash empty"),
+            (Error::DiskFull { server: gfs_proto::id::ServerId::from_raw(1) }, "gfs df"),
             (Error::VolumeUnavailable { volume: "/v".into(), why: "x".into() }, "gfs volume list"),
             (Error::NotFound { what: "no live replica".into() }, "gfs cluster status"),
         ] {
             let timeout = fs::Error::timeout(std::time::Duration::from_secs(1), reason.clone()).into();
             assert_eq!(code_of(&timeout), UNAVAILABLE);
             let late = advice_for(&timeout);
-            assert!(late.unwrap().contains(part), "{reason}: {late:?}");
+            assert!(late.unwrap().contains(part) && !late.unwrap().contains("trash"), "{reason}: {late:?}");
         }
         let full = step(Error::DiskFull { server: gfs_proto::id::ServerId::from_raw(1) }).unwrap();
-        assert!(full.contains("gfs trash empty"), "{full}");
+        assert!(full.contains("the cluster is full"), "{full}");
     }
 
     #[test]

@@ -66,8 +66,13 @@ pub(crate) fn to_no_such_key_or_s3_error(error: gfs_client::fs::Error) -> S3Erro
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "other errors are grouped by what the caller does next")]
-pub(crate) fn to_s3_error(error: impl Into<Cause>) -> S3Error {
+pub(crate) fn to_s3_error(error: impl Into<gfs_client::fs::Error>) -> S3Error {
     let error = error.into();
+    let error = match error.cause() {
+        // Also if the client has given up because the outcome of an earlier attempt is unknown.
+        Some(full @ Cause::DiskFull { .. }) => full.clone(),
+        _ => error.into(),
+    };
     let text = error.to_string();
     match error {
         Cause::NotFound { .. } => no_such_key(),

@@ -2,6 +2,7 @@
 //!
 //! All attempts carry the same request id, so that a mutation is executed only once.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,10 @@ const ANSWER_GRACE: Duration = LEASE_GRACE.saturating_sub(Duration::from_secs(1)
 /// How many times one call may resend its mutations because the chunk has a new version. The limit ends the call if
 /// replicas keep failing.
 const SETBACKS_MAX: u32 = 16;
+
+/// How long a full server may stay the chunk's primary before a mutation fails. By then the leader has replaced it, if
+/// another server has room.
+const FULL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How data above [`INLINE_BYTES_MAX`] reaches the members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -174,6 +179,7 @@ impl UnsyncedMutations {
         let mut failures = 0;
         let mut setbacks = 0;
         let mut outcome_unknown = false;
+        let mut full_since = BTreeMap::new();
         let began = core.now();
         let chunks = file.chunk_count();
         let found = match self.has_write_at_offset() {
@@ -210,7 +216,10 @@ impl UnsyncedMutations {
             if outcome_unknown {
                 mark_in_doubt();
             }
-            let step = retry_step_after(&error, lease.primary.server);
+            let stays_full = matches!(error, Error::DiskFull { server }
+                if core.now().since(*full_since.entry(server).or_insert(core.now())) >= FULL_TIMEOUT);
+            let step =
+                if stays_full { RetryStep::Fail } else { retry_step_after(&error, lease.primary.server) };
             match step {
                 RetryStep::NextChunk => return Err(error),
                 // This error already says that the outcome is unknown.

@@ -192,7 +192,8 @@ impl MasterChannel {
     /// restarts whenever the snapshot advances. `call` must be safe to repeat: a mutation has its request id.
     ///
     /// # Errors
-    /// The first error that a repeat can't change, [`Error::MastersFull`], or [`Error::DeadlineExceeded`].
+    /// The first error that a repeat can't change, [`Error::DiskFull`], [`Error::MastersFull`], or
+    /// [`Error::DeadlineExceeded`].
     pub async fn call<T, F>(&self, timeout: Duration, mut call: impl FnMut(Master) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>> + Send,
@@ -331,7 +332,6 @@ impl MasterChannel {
             | Error::NoReplica { .. }
             | Error::GrantPending { .. }
             | Error::SnapshotRuns { .. }
-            | Error::DiskFull { .. }
             | Error::MastersFull { .. } => false,
             // A deposed leader may also say this: after a few attempts, ask the other masters for the leader.
             Error::Busy { .. } | Error::VolumeUnavailable { .. }

@@ -74,7 +74,9 @@ async fn data_that_was_sent_may_have_been_written() {
     assert_eq!(outcome(&error), (ErrorKind::Unavailable, true), "{error}");
     let full = Cause::DiskFull { server: ServerId::from_raw(1) };
     fail(&fake, " write ", Verdict::Refuse(full));
+    let began = tokio::time::Instant::now();
     assert_eq!(outcome(&file.write_at(0, "x").await.unwrap_err()), (ErrorKind::Full, false));
+    assert!(began.elapsed().as_secs() < 2, "a full disk is not waited for");
 }
 
 #[tokio::test(start_paused = true)]

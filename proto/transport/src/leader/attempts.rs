@@ -125,6 +125,8 @@ impl<'a> Attempts<'a> {
                     return Err(error);
                 }
             }
+            // The leader says this only if no server is about to bring room.
+            Retry::Later if matches!(error, Error::DiskFull { .. }) => return Err(error),
             Retry::OtherMaster | Retry::Later => {}
             // That master belongs to another cluster: ask the others.
             Retry::Never if matches!(error, Error::WrongCluster { .. }) => {}

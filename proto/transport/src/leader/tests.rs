@@ -221,6 +221,16 @@ async fn full_disks_of_the_masters_are_reported_soon() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn full_chunkservers_are_reported_at_once() {
+    let full = Error::DiskFull { server: gfs_types::id::ServerId::from_raw(1) };
+    let (channel, _) = channel(3);
+    let began = tokio::time::Instant::now();
+    let outcome: Result<()> =
+        channel.call(Duration::from_secs(30), |_| std::future::ready(Err(full.clone()))).await;
+    assert_eq!((outcome, began.elapsed()), (Err(full), Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
 async fn calls_wait_for_as_long_as_a_snapshot_makes_progress() {
     let (channel, _) = channel(1);
     let began = tokio::time::Instant::now();
