@@ -12,6 +12,14 @@ pub(crate) fn none_is_in_service(disks: &[DiskReport]) -> bool {
     !disks.is_empty() && !disks.iter().any(is_in_service)
 }
 
+/// Like [`none_is_in_service`], but a failing disk counts: it gets new data if nothing else takes it.
+pub(crate) fn none_takes_data(disks: &[DiskReport]) -> bool {
+    let takes_data = |disk: &DiskReport| {
+        disk.failure.is_empty() && disk.health.as_ref().is_none_or(|health| !health.draining)
+    };
+    !disks.is_empty() && !disks.iter().any(takes_data)
+}
+
 pub(crate) fn hangs(disk: &DiskReport) -> bool {
     disk.health.as_ref().is_some_and(|health| health.hangs)
 }

@@ -101,10 +101,15 @@ impl Service {
     }
 }
 
-/// For each kind of health check, its worst color: 0 green, 1 grey, 2 yellow, 3 red.
+/// For each kind of health check, its worst color: 0 green, 1 grey, 2 yellow, 3 red. Planned ones alert nobody, so they count
+/// as green.
 fn update_health_check_metrics(findings: &[Finding]) {
     for light in Light::ALL {
-        let worst = findings.iter().filter(|finding| finding.is(*light)).map(|finding| finding.color).max();
+        let worst = findings
+            .iter()
+            .filter(|finding| finding.is(*light) && !finding.planned)
+            .map(|finding| finding.color)
+            .max();
         gauge!("gfs_finding", "light" => light.name()).set(worst.unwrap_or_default());
     }
 }
@@ -233,6 +238,7 @@ fn update_server_metrics(server: &pb::ServerStatus, more: &pb::ServerDetails) {
         gauge!(metric, "server" => name.clone(), "address" => server.address.clone()).set(gauge_value(value));
     };
     set("gfs_chunkserver_alive", server.alive.into());
+    set("gfs_chunkserver_maintenance", more.maintenance_ms.is_some().into());
     set("gfs_chunkserver_slow", (more.slow_ms > 0).into());
     set("gfs_chunkserver_reachable", more.unreachable.is_empty().into());
     set(

@@ -62,7 +62,7 @@ fn files(overview: &ClusterOverview) -> Markup {
         @match counted {
             Some((0, 0)) => (keyed_fact("green", "Healthy chunks", show_count(overview.chunks))),
             Some((0, few)) => (keyed_fact("yellow", "Chunks to repair", show_count(few))),
-            Some((unreadable, _)) => (keyed_fact("red", "Unreadable", show_count(unreadable))),
+            Some((unreadable, _)) => (keyed_fact("red", "Unreadable chunks", show_count(unreadable))),
             None => (fact("Chunks", show_count(overview.chunks))),
         }
         (fact("Directories", show_count(overview.directories)))

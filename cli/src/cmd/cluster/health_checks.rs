@@ -91,6 +91,9 @@ pub(crate) fn health_check_as_json(finding: &Finding) -> Value {
     if !volume.is_empty() {
         value["volume"] = json!(volume);
     }
+    if finding.planned {
+        value["planned"] = json!(true);
+    }
     value
 }
 

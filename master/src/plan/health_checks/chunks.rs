@@ -3,7 +3,8 @@
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 use gfs_proto::text::{count_of, show_count};
 
-use super::{Facts, Found, verb};
+use super::{Facts, Found, disks, live_servers, may_data_come_back, verb};
+use crate::plan::disks::is_in_service;
 
 /// Chunks that lack replicas. Each is counted once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -43,33 +44,70 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
         }
     };
     let chunks = |count| count_of(count, "chunk");
-    let text = format!("No good replica is left of {}.", chunks(faults.lost));
-    let advice = "Fetch the files from a copy elsewhere, or remove them. This names them:";
+    let may_come_back = may_data_come_back(overview, facts);
+    let bring_back = match disks::any_may_hide_data(overview, facts) {
+        true => "Mend the failed disks, and start the silent chunkservers if there are any.",
+        false => "Start the silent chunkservers.",
+    };
+
+    let (text, advice) = if may_come_back {
+        (
+            format!(
+                "No good replica of {} is on a working disk, but the data may come back.",
+                chunks(faults.lost)
+            ),
+            format!("Keep the files. {bring_back} This names the files:"),
+        )
+    } else {
+        (
+            format!("No good replica is left of {}.", chunks(faults.lost)),
+            "First save what is left of each file with `gfs get --salvage PATH LOCAL`. Then store the file again, from a copy \
+             elsewhere if you have one. This names the files:"
+                .to_owned(),
+        )
+    };
     add(faults.lost, Finding::new(Light::ChunksLost, Color::Red, text).advise(advice, "gfs fsck"));
 
     let text =
         format!("{} can't be read until you choose a replica: each may lack data.", chunks(faults.undecided));
-    let advice = "This shows what the replicas hold, and the command that chooses one:";
+    let mut advice = "This shows what the replicas hold, and the command that chooses one:".to_owned();
+    if may_come_back {
+        advice = format!("A better replica may come back, so choose last. {bring_back} {advice}");
+    }
     add(faults.undecided, Finding::new(Light::ChunksUndecided, Color::Red, text).advise(advice, "gfs fsck"));
+
+    let text = format!(
+        "{} can't be read, because disks hang or fail to read. The data may come back.",
+        chunks(faults.on_bad_disks)
+    );
+    let advice = "Keep the files. Check the disks that `gfs disk list` shows with errors, and the owner and modes of their \
+                  files. This names the files:";
+    let finding = Finding::new(Light::ChunksUnreadable, Color::Red, text).about("disks");
+    add(faults.on_bad_disks, finding.advise(advice, "gfs fsck"));
 
     let text = format!(
         "{} {} no replica on a live chunkserver.",
         chunks(faults.away),
         verb(faults.away, "has", "have")
     );
-    let advice =
-        "Start the silent chunkservers. This names the files, and the servers that have their replicas:";
+    let advice = format!("{bring_back} This names the files, and the servers that have their replicas:");
     add(faults.away, Finding::new(Light::ChunksUnreadable, Color::Red, text).advise(advice, "gfs fsck"));
 
     let text = format!(
         "{} of deleted files can't be read, so these files can't be restored.",
         chunks(faults.unreadable_in_trash)
     );
-    let advice = "Start the silent chunkservers, if there are any. Or, if nobody needs what is in the trash:";
     let finding = Finding::new(Light::ChunksUnreadable, Color::Yellow, text).about("trash");
-    add(faults.unreadable_in_trash, finding.advise(advice, facts.for_own_group("gfs trash empty", "")));
+    let finding = if may_come_back {
+        finding.advise(format!("{bring_back} This shows the servers and their disks:"), "gfs df")
+    } else {
+        let advice = "To save what is left of a file, undelete it and use `gfs get --salvage`. If nobody needs what is in the trash:";
+        finding.advise(advice, facts.for_own_group("gfs trash empty", ""))
+    };
+    add(faults.unreadable_in_trash, finding);
 
-    add(faults.below_goal, below_goal(faults.below_goal, facts));
+    let finding = below_goal(faults.below_goal, overview, facts);
+    add(faults.below_goal, finding.planned_if(is_maintenance_the_only_cause(overview, facts)));
 
     let misplaced = facts.details.chunks_misplaced;
     let text =
@@ -79,7 +117,18 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
     add(misplaced, Finding::new(Light::ChunksMisplaced, Color::Yellow, text).advise(advice, "gfs df"));
 }
 
-fn below_goal(count: u64, facts: &Facts) -> Finding {
+/// Whether a server is in maintenance, and nothing else is known that costs replicas or keeps them from being made.
+fn is_maintenance_the_only_cause(overview: &ClusterOverview, facts: &Facts) -> bool {
+    let servers = &overview.chunkservers;
+    let mut disks = live_servers(overview, facts).flat_map(|(_, details)| &details.disks);
+    servers.iter().any(|server| server.maintenance_ms.is_some())
+        && servers.iter().all(|server| server.alive || server.maintenance_ms.is_some())
+        && servers.len() >= overview.replication as usize
+        && facts.details.servers_full == 0
+        && disks.all(is_in_service)
+}
+
+fn below_goal(count: u64, overview: &ClusterOverview, facts: &Facts) -> Finding {
     let lack =
         format!("{} {} fewer replicas than wanted", count_of(count, "chunk"), verb(count, "has", "have"));
     let finding = |text| Finding::new(Light::ChunksBelowGoal, Color::Yellow, text);
@@ -94,7 +143,12 @@ fn below_goal(count: u64, facts: &Facts) -> Finding {
         some => format!("{} of them", show_count(some)),
     };
     let advice = match facts.details.servers_full {
-        0 => "Start the silent chunkservers, or add one. This lists them:",
+        _ if disks::any_may_hide_data(overview, facts) => {
+            "Mend the failed disks, or add disks. This shows who has room:"
+        }
+        full if full == 0 || may_data_come_back(overview, facts) => {
+            "Start the silent chunkservers, or add one. This lists them:"
+        }
         _ => "Add disks or chunkservers, or delete files. This shows who has room:",
     };
     finding(format!("{lack}, and no other chunkserver can take {these}.")).advise(advice, "gfs df")

@@ -1,16 +1,14 @@
-//! Health checks about chunkservers, their disks and their space.
+//! Health checks about chunkservers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color, Finding, Light};
 use gfs_proto::pb::ServerDetails;
-use gfs_proto::text::{count_of, show_bytes, show_rough_duration};
+use gfs_proto::text::{count_of, show_rough_duration};
 
-use super::{Facts, Found, list_names, name_of, show_millis, verb};
+use super::{Facts, Found, list_names, live_servers, name_of, show_millis};
 
-/// The chunkservers are nearly full if less than this part of their space is free.
-const FREE_PART_MIN: u64 = 10;
 /// A certificate with less time left has failed to be renewed for ten days.
 const CERTIFICATE_LEFT_MIN: Duration = Duration::from_secs(10 * 24 * 3600);
 const _: () =
@@ -18,15 +16,9 @@ const _: () =
 
 pub(super) fn judge(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
     judge_silence(overview, facts, found);
-    judge_space(overview, facts, found);
-    for (server, details) in overview.chunkservers.iter().zip(&facts.details.servers) {
-        if server.alive {
-            let findings =
-                [failed_disks(server, details), unreachable(server, details), slow(server, details)];
-            for finding in findings.into_iter().chain([stuck_drain(server, details)]).flatten() {
-                found.add(finding.about(name_of(server.id)));
-            }
-        }
+    for (server, details) in live_servers(overview, facts) {
+        let findings = [unreachable(server, details), slow(server, details), stuck_drain(server, details)];
+        findings.into_iter().flatten().for_each(|finding| found.add(finding.about(name_of(server.id))));
     }
     for (server, time) in &facts.failing_deletions {
         let text = format!(
@@ -70,6 +62,8 @@ fn judge_silence(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
         // A master that has just started has not heard from all servers yet.
         if server.silent_ms.is_none() && facts.chunks.is_none() {
             found.mark(&name_of(server.id), Color::Grey);
+        } else if server.maintenance_ms.is_some() {
+            found.add(silent_server(server).planned_if(true));
         } else {
             racks.entry(&server.rack).or_default().push(server);
         }
@@ -115,64 +109,6 @@ fn silent_server(server: &ChunkserverOverview) -> Finding {
         None => finding(silence)
             .advise("Start it again. If it is lost for good, remove it from the lists:", forget),
     }
-}
-
-fn judge_space(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
-    let alive = overview.chunkservers.iter().filter(|server| server.alive).count() as u64;
-    let (wanted, full) = (u64::from(overview.replication), facts.details.servers_full);
-    let needed = wanted.min(facts.details.min_replicas.into());
-    let running = format!("{} {}", count_of(alive, "chunkserver"), verb(alive, "runs", "run"));
-    let too_few = |color, text| {
-        Finding::new(Light::TooFewChunkservers, color, text)
-            .advise("Start more chunkservers. This shows how:", "gfs chunkserver --help")
-    };
-    if alive < needed && facts.chunks.is_some() {
-        found.add(too_few(
-            Color::Red,
-            format!("Nothing can be written: {running}, and a write needs {needed}."),
-        ));
-    } else if (overview.chunkservers.len() as u64) < wanted {
-        found.add(too_few(Color::Yellow, format!("New files want {wanted} replicas, but only {running}.")));
-    }
-    let free =
-        format!("{} of {} are free", show_bytes(overview.free_bytes), show_bytes(overview.total_bytes));
-    let are_full = format!("{full} of {} {} full", count_of(alive, "chunkserver"), verb(full, "is", "are"));
-    let (color, text) = if full > 0 && alive.saturating_sub(full) < needed {
-        (Color::Red, format!("Nothing can be written: {are_full}."))
-    } else if full > 0 {
-        (Color::Yellow, format!("{are_full}; in all, {free}."))
-    } else if overview.free_bytes < overview.total_bytes / FREE_PART_MIN {
-        (Color::Yellow, format!("The chunkservers are nearly full: {free}."))
-    } else {
-        return;
-    };
-    let finding = Finding::new(Light::ChunkserversFull, color, text);
-    found.add(match overview.trash_bytes.filter(|bytes| *bytes > 0) {
-        Some(bytes) => finding.advise(
-            format!(
-                "Add disks or chunkservers, or delete files. The trash holds {}; if nobody needs it:",
-                show_bytes(bytes)
-            ),
-            "gfs trash empty",
-        ),
-        None => finding.advise(
-            "Add disks or chunkservers, or delete files. This shows the large directories:",
-            "gfs du -h -d 1 /",
-        ),
-    });
-}
-
-fn failed_disks(server: &ChunkserverOverview, details: &ServerDetails) -> Option<Finding> {
-    let first = details.disks.iter().find(|disk| !disk.failure.is_empty())?;
-    let more = match server.failed_disks {
-        ..=1 => String::new(),
-        failed => format!(" In all, {failed} of its {} disks have.", server.disks),
-    };
-    let (name, address) = (name_of(server.id), &server.address);
-    let text =
-        format!("The disk {} of {name} at {address} has failed: {}.{more}", first.directory, first.failure);
-    let advice = "Other servers copy its chunks. Replace it, or start the server without it. This lists the failed disks:";
-    Some(Finding::new(Light::DiskFailed, Color::Yellow, text).advise(advice, "gfs df"))
 }
 
 fn unreachable(server: &ChunkserverOverview, details: &ServerDetails) -> Option<Finding> {

@@ -6,9 +6,11 @@
 mod checks;
 mod chunks;
 mod chunkservers;
+mod disks;
 mod interfaces;
 mod masters;
 mod others;
+mod space;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -19,8 +21,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::ServerId;
-use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
-use gfs_proto::pb::{CheckStatus, ClusterDetailsReply, DoorReport};
+use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color, Finding, Light};
+use gfs_proto::pb::{CheckStatus, ClusterDetailsReply, DoorReport, ServerDetails};
 use gfs_proto::text::{escape_controls, shell_quote, show_rough_duration};
 use gfs_proto::volume::Volume;
 
@@ -52,6 +54,8 @@ pub(crate) struct Facts {
     pub(crate) failing_deletions: Vec<(ServerId, Duration)>,
     /// Live chunkservers with a certificate, and how long it is still valid.
     pub(crate) certificates: Vec<(ServerId, Duration)>,
+    /// For each disk that is being emptied, by its server's id and its directory: how long no replica has left it.
+    pub(crate) idle_drains: BTreeMap<(u64, String), Duration>,
     pub(crate) full_quotas: u64,
     /// By the webhook's name.
     pub(crate) webhooks: BTreeMap<String, WebhookFacts>,
@@ -90,6 +94,8 @@ pub(crate) fn judge(overview: &mut ClusterOverview, facts: &Facts) {
     masters::judge(overview, facts, &mut found);
     chunks::judge(overview, facts, &mut found);
     chunkservers::judge(overview, facts, &mut found);
+    disks::judge(overview, facts, &mut found);
+    space::judge(overview, facts, &mut found);
     checks::judge(overview, facts, &mut found);
     interfaces::judge(facts, &mut found);
     webhooks::judge(facts, &mut found);
@@ -108,7 +114,8 @@ pub(crate) fn judge(overview: &mut ClusterOverview, facts: &Facts) {
 }
 
 fn sort_worst_first(findings: &mut [Finding]) {
-    findings.sort_by_key(|finding| (Reverse(finding.color()), Light::from_name(&finding.light)));
+    findings
+        .sort_by_key(|finding| (Reverse(finding.color()), Light::from_name(&finding.light), finding.planned));
 }
 
 #[derive(Default)]
@@ -156,6 +163,20 @@ fn limit_each_kind(mut findings: Vec<Finding>) -> Vec<Finding> {
         kept.push(finding);
     }
     kept
+}
+
+fn live_servers<'a>(
+    overview: &'a ClusterOverview,
+    facts: &'a Facts,
+) -> impl Iterator<Item = (&'a ChunkserverOverview, &'a ServerDetails)> {
+    overview.chunkservers.iter().zip(&facts.details.servers).filter(|(server, _)| server.alive)
+}
+
+/// Whether a silent server or a bad disk may hold data that can't be read now. No advice then suggests a deletion.
+fn may_data_come_back(overview: &ClusterOverview, facts: &Facts) -> bool {
+    overview.chunkservers.iter().any(|server| !server.alive && server.chunks_left != Some(0))
+        || facts.chunks.is_some_and(|faults| faults.on_bad_disks > 0)
+        || disks::any_may_hide_data(overview, facts)
 }
 
 fn name_of(chunkserver: u64) -> String {

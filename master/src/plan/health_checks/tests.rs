@@ -1,7 +1,7 @@
 //! Health checks from made-up facts. `tests/tests/integration/monitoring/health_checks/` causes the real faults.
 
 use gfs_proto::pb::{
-    ClusterStatusReply, DiskReport, MasterDetails, MasterStatus, ServerDetails, ServerStatus,
+    ClusterStatusReply, DiskHealth, DiskReport, MasterDetails, MasterStatus, ScrubStatus, ServerStatus,
 };
 use gfs_proto::time::UnixMs;
 
@@ -147,6 +147,10 @@ fn cluster_that_cannot_be_written_is_red() {
     let mut full = healthy(3);
     full.details.servers_full = 2;
     assert_eq!(texts(&full), ["Nothing can be written: 2 of 3 chunkservers are full."]);
+    assert_eq!(
+        judged(&full).headline(),
+        "The cluster is full: nothing can be written. All files can be read. 1 thing to do."
+    );
     assert_eq!(texts(&healthy(1)), ["Nothing can be written: 1 chunkserver runs, and a write needs 2."]);
     assert_eq!(
         [&full, &healthy(1), &healthy(2)].map(|facts| judged(facts).color()),
@@ -167,4 +171,118 @@ fn interfaces_cannot_turn_a_health_check_red_or_write_markup() {
     facts.doors = vec![door("mount"), door("gateway"), door("other")];
     assert_eq!((judged(&facts).color(), texts(&facts).len()), (Color::Yellow, 2));
     assert_eq!(texts(&facts)[1], "The mount ??here? ?x? could not save what was written to 1 file.");
+}
+
+fn disk(chunks: u64, health: DiskHealth) -> DiskReport {
+    DiskReport { directory: "/d".to_owned(), chunks, health: Some(health), ..DiskReport::default() }
+}
+
+fn failed_disk(hangs: bool) -> DiskReport {
+    DiskReport { failure: "read-only".to_owned(), ..disk(0, DiskHealth { hangs, ..DiskHealth::default() }) }
+}
+
+/// The only disk of the first of these servers.
+fn with_disk(servers: u64, disk: DiskReport) -> Facts {
+    let mut facts = healthy(servers);
+    facts.details.servers[0].disks = vec![disk];
+    status(&mut facts).servers[0].free_bytes = 0;
+    facts
+}
+
+fn suggests_deletion(facts: &Facts) -> bool {
+    judged(facts).findings.iter().any(|finding| {
+        let said = format!("{} {}", finding.advice, finding.command);
+        ["delete", "trash empty", "remove them", "store the file again"]
+            .iter()
+            .any(|words| said.contains(words))
+    })
+}
+
+#[test]
+fn failed_disk_comes_first_and_is_not_full() {
+    let mut facts = with_disk(1, failed_disk(false));
+    facts.chunks = Some(ChunkFaults { lost: 1, ..ChunkFaults::default() });
+    let expected = [
+        "The disk /d of s1 at s:1 has failed: read-only.",
+        "No good replica of 1 chunk is on a working disk, but the data may come back.",
+        "Nothing can be written: 0 of 1 live chunkserver have a disk in service, and a write needs 2.",
+    ];
+    assert_eq!(texts(&facts), expected);
+    assert!(judged(&facts).findings[0].advice.contains("don't erase it"));
+    assert_eq!(
+        judged(&facts).headline(),
+        "Some files can't be read. Nothing can be written. 3 things to do."
+    );
+}
+
+#[test]
+fn nothing_suggests_deleting_what_may_come_back() {
+    let mut silent = healthy(4);
+    status(&mut silent).servers[0].alive = false;
+    let unreadable = disk(1, DiskHealth { io_errors: 1, damaged_replicas: 1, ..DiskHealth::default() });
+    let doubtful = [failed_disk(false), failed_disk(true), unreadable].map(|disk| with_disk(4, disk));
+    for (at, mut facts) in [healthy(4), silent].into_iter().chain(doubtful).enumerate() {
+        facts.chunks =
+            Some(ChunkFaults { lost: 1, unreadable_in_trash: 1, below_goal: 1, ..Default::default() });
+        let details = &mut facts.details;
+        (details.servers_full, details.chunks_without_place, details.trash_bytes) = (3, 1, Some(9));
+        assert_eq!(suggests_deletion(&facts), at == 0, "{:#?}", judged(&facts).findings);
+    }
+}
+
+#[test]
+fn lost_chunks_are_salvaged_and_those_on_bad_disks_kept() {
+    let only_finding = |faults| judged(&Facts { chunks: Some(faults), ..healthy(3) }).findings.remove(0);
+    let lost = only_finding(ChunkFaults { lost: 1, ..ChunkFaults::default() });
+    assert!(lost.advice.starts_with("First save what is left of each file with `gfs get --salvage"));
+    let on_bad_disk = only_finding(ChunkFaults { on_bad_disks: 1, ..ChunkFaults::default() });
+    assert_eq!((on_bad_disk.color(), on_bad_disk.advice.starts_with("Keep the files.")), (Color::Red, true));
+}
+
+#[test]
+fn each_state_of_a_disk_has_its_health_check() {
+    let failing = DiskHealth { failing: true, checksum_errors: 32, io_errors: 1, ..DiskHealth::default() };
+    let draining = DiskHealth { draining: true, ..DiskHealth::default() };
+    let scrub = Some(ScrubStatus { period_ms: 30 * 86_400_000, overdue: true, ..ScrubStatus::default() });
+    for (servers, disk, idle_seconds, light, part) in [
+        (4, failed_disk(true), 0, "disk_failed", "hangs. Its replicas count as unavailable"),
+        (
+            4,
+            disk(5, failing.clone()),
+            60,
+            "disk_failing",
+            "and 1 I/O error. It is being emptied, with 5 replicas left.",
+        ),
+        (3, disk(5, failing.clone()), 60, "disk_failing", "still has 5 replicas, which nothing else takes."),
+        (3, disk(0, failing), 60, "disk_failing", "It is empty."),
+        (4, disk(5, draining.clone()), 60, "disk_draining", "is being drained: it has 5 replicas left."),
+        (4, disk(5, draining.clone()), 600, "drain_stuck", "can't be emptied"),
+        (3, disk(5, draining.clone()), 60, "drain_stuck", "can't be emptied"),
+        (3, disk(0, draining), 600, "disk_draining", "can be removed."),
+        (3, disk(5, DiskHealth { scrub, ..DiskHealth::default() }), 0, "scrub_overdue", "within 30 days"),
+    ] {
+        let mut facts = with_disk(servers, disk);
+        facts.idle_drains.insert((1, "/d".to_owned()), Duration::from_secs(idle_seconds));
+        let findings = judged(&facts).findings;
+        let [finding] = &findings[..] else { panic!("{findings:#?}") };
+        assert_eq!((&*finding.light, &*finding.subject, finding.color()), (light, "s1", Color::Yellow));
+        assert!(finding.text.contains(part), "{}", finding.text);
+        assert_eq!(finding.planned, part.contains("being drained"));
+    }
+}
+
+#[test]
+fn maintenance_is_planned_until_something_else_fails() {
+    let planned =
+        |facts: &Facts| judged(facts).findings.iter().map(|found| found.planned).collect::<Vec<_>>();
+    let mut facts = healthy(6);
+    status(&mut facts).servers[0].alive = false;
+    facts.details.servers[0].maintenance_ms = Some(60_000);
+    facts.chunks = Some(ChunkFaults { below_goal: 1, ..ChunkFaults::default() });
+    assert_eq!(planned(&facts), [true, true]);
+    facts.chunks = Some(ChunkFaults { below_goal: 1, away: 1, ..ChunkFaults::default() });
+    assert_eq!(planned(&facts), [false, true, true]);
+    // A server of the same rack.
+    status(&mut facts).servers[3].alive = false;
+    assert_eq!(planned(&facts), [false, false, true, false]);
 }

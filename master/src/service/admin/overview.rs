@@ -157,6 +157,7 @@ impl Service {
         }
         let mut facts = Facts { details, reign: now.since(reign.started), ..Facts::default() };
         self.add_facts_of_chunkservers(&mut overview, &mut facts, date);
+        facts.idle_drains = self.overview.disk_drains.lock().update(&facts.details.servers, now);
         self.add_facts_of_masters(&mut facts, now);
         facts.failing_tasks = self.leader.duties().health.failing();
         facts.full_quotas = self.list_full_quotas().len() as u64;

@@ -33,11 +33,13 @@ lights! {
     VolumeUnlisted = "volume_unlisted",
     /// The masters' states differ, or break an invariant. Nothing is deleted meanwhile.
     StatesDiffer = "states_differ",
+    /// A disk of a chunkserver has failed, or hangs.
+    DiskFailed = "disk_failed",
     /// No replica of some chunks is left.
     ChunksLost = "chunks_lost",
     /// An operator has to choose among the replicas of some chunks.
     ChunksUndecided = "chunks_undecided",
-    /// All replicas of some chunks are on silent chunkservers.
+    /// All replicas of some chunks are on silent chunkservers, or on disks that can't be read now.
     ChunksUnreadable = "chunks_unreadable",
     /// The disk of a master is nearly full.
     MasterFull = "master_full",
@@ -49,8 +51,8 @@ lights! {
     TooFewChunkservers = "too_few_chunkservers",
     /// A chunkserver, or several of one rack, send no heartbeats.
     ChunkserverSilent = "chunkserver_silent",
-    /// A disk of a chunkserver has failed.
-    DiskFailed = "disk_failed",
+    /// A disk of a chunkserver keeps damaging data, or failing to read it.
+    DiskFailing = "disk_failing",
     /// The chunkservers have little space left.
     ChunkserversFull = "chunkservers_full",
     /// The leader can't reach a chunkserver at the address that it advertises.
@@ -61,8 +63,12 @@ lights! {
     ChunksBelowGoal = "chunks_below_goal",
     /// Some chunks are in too few racks.
     ChunksMisplaced = "chunks_misplaced",
-    /// No chunkserver can take the replicas of one that is being drained.
+    /// Nothing can take the replicas of a chunkserver or disk that is being drained.
     DrainStuck = "drain_stuck",
+    /// A disk is being drained, or is empty and can be removed.
+    DiskDraining = "disk_draining",
+    /// A disk was not verified within the scrub period.
+    ScrubOverdue = "scrub_overdue",
     /// A master does not keep up with the leader.
     MasterBehind = "master_behind",
     /// The clock of a master differs from those of the others.

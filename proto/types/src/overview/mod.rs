@@ -53,6 +53,11 @@ impl Finding {
         Self { advice: advice.into(), command: command.into(), ..self }
     }
 
+    /// Sets whether an operator has announced the cause.
+    pub fn planned_if(self, planned: bool) -> Self {
+        Self { planned, ..self }
+    }
+
     /// Whether the health check is of this kind.
     pub fn is(&self, light: Light) -> bool {
         self.light == light.name()
@@ -116,19 +121,46 @@ impl ClusterOverview {
         self.findings.iter().any(|finding| finding.is(light))
     }
 
-    /// Whether all data is there and how much there is to do, as in `All files can be read. 1 thing to do.`
+    fn has_red(&self, light: Light) -> bool {
+        self.findings.iter().any(|finding| finding.is(light) && finding.color() == Color::Red)
+    }
+
+    /// Whether nothing can be written because the chunkservers are full.
+    pub fn is_full(&self) -> bool {
+        self.has_red(Light::ChunkserversFull)
+    }
+
+    fn why_nothing_is_written(&self) -> Option<&'static str> {
+        let voters = || self.masters.iter().filter(|master| master.role != "shadow");
+        let full_masters = voters().filter(|master| master.free_bytes == Some(0)).count();
+        if self.is_full() {
+            Some("The cluster is full: nothing can be written.")
+        } else if self.has_red(Light::TooFewChunkservers) {
+            Some("Nothing can be written.")
+        } else {
+            (full_masters > 0 && 2 * full_masters >= voters().count())
+                .then_some("The masters are full: no files can be made.")
+        }
+    }
+
+    /// Whether data can be read and written, and how much there is to do, as in `All files can be read. 1 thing to do.`
     pub fn headline(&self) -> String {
-        let is_volume_down = |found: &Finding| found.is(Light::VolumeSilent) && found.color() == Color::Red;
-        let data = match self.chunks_unreadable {
+        let reads = match self.chunks_unreadable {
             _ if self.has(Light::NoLeader) => "The cluster does not answer.",
             Some(1..) => "Some files can't be read.",
-            _ if self.findings.iter().any(is_volume_down) => "The files of a volume may be unavailable.",
+            _ if self.has_red(Light::VolumeSilent) => "The files of a volume may be unavailable.",
             None => "It is not known yet whether all files can be read.",
             Some(0) => "All files can be read.",
         };
+        // The worse news comes first: a headline is also the subject of a mail.
+        let data = match self.why_nothing_is_written() {
+            None => reads.to_owned(),
+            Some(writes) if self.chunks_unreadable > Some(0) => format!("{reads} {writes}"),
+            Some(writes) => format!("{writes} {reads}"),
+        };
         match self.findings.iter().filter(|finding| finding.color() >= Color::Yellow).count() {
             0 if self.color() == Color::Green => format!("{data} Nothing to do."),
-            0 => data.to_owned(),
+            0 => data,
             count => format!("{data} {} to do.", count_of(count as u64, "thing")),
         }
     }

@@ -11,10 +11,13 @@ use crate::plan::health_checks::{Facts, Found, OTHERS, list_names, name_of, verb
 /// and a volume that starts needs a moment for its chunkservers and its first update.
 const LASTING_MS: u64 = 10_000;
 /// Kinds of health checks that each group makes about the same thing, or that one command mends in all groups.
-const SHARED: [Light; 12] = [
+const SHARED: [Light; 15] = [
     Light::TooFewChunkservers,
     Light::ChunkserverSilent,
     Light::DiskFailed,
+    Light::DiskFailing,
+    Light::DiskDraining,
+    Light::ScrubOverdue,
     Light::ChunkserversFull,
     Light::ChunkserverUnreachable,
     Light::ChunkserverSlow,
