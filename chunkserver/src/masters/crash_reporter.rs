@@ -39,7 +39,7 @@ pub(crate) struct Farewell {
 
 impl Farewell {
     fn to_line(&self) -> String {
-        let pb::LeaveRequest { cluster, server, epoch } = &self.request;
+        let pb::LeaveRequest { cluster, server, epoch, .. } = &self.request;
         format!("{cluster} {server} {epoch} {}\n", self.leader)
     }
 
@@ -48,7 +48,10 @@ impl Farewell {
         let cluster = words.next()?.to_owned();
         let server = words.next()?.parse().ok()?;
         let epoch = words.next()?.parse().ok()?;
-        Some(Self { leader: words.next()?.to_owned(), request: pb::LeaveRequest { cluster, server, epoch } })
+        Some(Self {
+            leader: words.next()?.to_owned(),
+            request: pb::LeaveRequest { cluster, server, epoch, crashed: true },
+        })
     }
 }
 
@@ -208,14 +211,17 @@ mod tests {
 
     #[test]
     fn farewell_survives_the_pipe() {
-        let request = pb::LeaveRequest { cluster: "c".into(), server: 4, epoch: u64::MAX };
+        let request = pb::LeaveRequest { cluster: "c".into(), server: 4, epoch: u64::MAX, crashed: true };
         let farewell = Farewell { leader: "[::1]:7000".into(), request };
         assert_eq!(Farewell::parse(farewell.to_line().trim_end()), Some(farewell));
         assert_eq!(Farewell::parse("c 4 x a:1"), None);
     }
 
     fn farewell(epoch: u64) -> Farewell {
-        Farewell { leader: "a:1".into(), request: pb::LeaveRequest { cluster: "c".into(), server: 4, epoch } }
+        Farewell {
+            leader: "a:1".into(),
+            request: pb::LeaveRequest { cluster: "c".into(), server: 4, epoch, crashed: true },
+        }
     }
 
     #[test]

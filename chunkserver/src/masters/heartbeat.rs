@@ -434,8 +434,12 @@ impl MasterConnection {
         fault::try_reach("heartbeat::answered").await?;
         if let Some(crash_reporter) = self.info.crash_reporter.as_ref().filter(|_| reply.leader) {
             let (cluster, id) = server.identity()?;
-            let request =
-                pb::LeaveRequest { cluster: cluster.to_string(), server: id.raw(), epoch: epoch.raw() };
+            let request = pb::LeaveRequest {
+                cluster: cluster.to_string(),
+                server: id.raw(),
+                epoch: epoch.raw(),
+                crashed: true,
+            };
             crash_reporter.set_farewell(Farewell { leader: self.address.clone(), request });
         }
         self.handle_heartbeat_reply(sent, reply);

@@ -18,8 +18,12 @@ impl Chunkserver {
         let epoch = self.fence.lock().end_for_shutdown();
         let leader = self.leader.lock().clone();
         let (Some(mut leader), Ok((cluster, server))) = (leader, self.identity()) else { return };
-        let request =
-            pb::LeaveRequest { cluster: cluster.to_string(), server: server.raw(), epoch: epoch.raw() };
+        let request = pb::LeaveRequest {
+            cluster: cluster.to_string(),
+            server: server.raw(),
+            epoch: epoch.raw(),
+            crashed: false,
+        };
         match tokio::time::timeout(TIMEOUT, leader.leave(request)).await {
             Ok(Ok(_)) => tracing::debug!("told the leader that this server stops"),
             Ok(Err(error)) => tracing::debug!(%error, "could not tell the leader that this server stops"),
