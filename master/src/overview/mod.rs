@@ -4,6 +4,7 @@
 //!
 //! May use: `plan`, `state`.
 
+pub(crate) mod crashes;
 pub(crate) mod disk_drains;
 pub(crate) mod full_quotas;
 pub(crate) mod health_check_history;
@@ -50,6 +51,7 @@ pub(crate) struct OverviewState {
     pub(crate) traffic: Mutex<traffic_meter::TrafficMeter>,
     pub(crate) history: Mutex<health_check_history::HealthCheckHistory>,
     pub(crate) reports: Mutex<master_reports::MasterReports>,
+    pub(crate) crashes: Mutex<crashes::CrashCounts>,
     pub(crate) disk_drains: Mutex<disk_drains::DiskDrains>,
     pub(crate) quotas: Mutex<full_quotas::RefusingQuotas>,
 }

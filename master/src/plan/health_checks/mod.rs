@@ -6,6 +6,7 @@
 mod checks;
 mod chunks;
 mod chunkservers;
+mod crashes;
 mod disks;
 mod interfaces;
 mod masters;
@@ -49,6 +50,9 @@ pub(crate) struct Facts {
     pub(crate) chunks: Option<ChunkFaults>,
     /// By the master's id.
     pub(crate) masters: BTreeMap<u64, MasterFaults>,
+    /// The crashes of the last hour, by the server's id.
+    pub(crate) master_crashes: BTreeMap<u64, u64>,
+    pub(crate) chunkserver_crashes: BTreeMap<u64, u64>,
     pub(crate) failing_tasks: Vec<FailingTask>,
     /// Live chunkservers whose orders to delete garbage fail, and for how long.
     pub(crate) failing_deletions: Vec<(ServerId, Duration)>,
@@ -94,6 +98,7 @@ pub(crate) fn judge(overview: &mut ClusterOverview, facts: &Facts) {
     masters::judge(overview, facts, &mut found);
     chunks::judge(overview, facts, &mut found);
     chunkservers::judge(overview, facts, &mut found);
+    crashes::judge(overview, facts, &mut found);
     disks::judge(overview, facts, &mut found);
     space::judge(overview, facts, &mut found);
     checks::judge(overview, facts, &mut found);

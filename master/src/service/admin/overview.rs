@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use gfs_proto::access::Mode;
 use gfs_proto::id::{MasterId, ServerId};
 use gfs_proto::leader::Master;
@@ -16,6 +17,7 @@ use tonic::{Request, Response};
 
 use crate::leader::FAILING_AFTER;
 use crate::overview::Measured;
+use crate::overview::crashes::{self, Crashes};
 use crate::overview::health_check_history::{FILE_NAME, HealthCheckHistory};
 use crate::overview::traffic_meter::Source;
 use crate::plan::health_checks::{self, Facts, HeardVolume, MasterFaults, ServedVolume};
@@ -32,6 +34,8 @@ const SHARED_FOR: Duration = Duration::from_secs(1);
 const PERIOD: Duration = Duration::from_secs(2);
 /// A master that has not reached a leader for this long notes that there is none. An election takes far less.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(4);
+/// How long a master that stops waits for its disk to record that.
+const MARK_STOPPED_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
 impl pb::insight_server::Insight for Service {
@@ -69,7 +73,8 @@ impl pb::insight_server::Insight for Service {
             None => self.measure_as_leader().await?,
         };
         let masters = self.overview.reports.lock().all();
-        Ok(Response::new(pb::ExchangeReply { findings: latest.overview.findings.clone(), masters }))
+        let crashes = self.overview.crashes.lock().of_chunkservers(self.environment.clock.wall());
+        Ok(Response::new(pb::ExchangeReply { findings: latest.overview.findings.clone(), masters, crashes }))
     }
 }
 
@@ -196,6 +201,8 @@ impl Service {
             overview.replica_bytes =
                 servers.map(|server| server.replica_bytes()).fold(0, u64::saturating_add);
         });
+        let crashes = self.overview.crashes.lock().of_chunkservers(date);
+        facts.chunkserver_crashes = crashes.iter().map(|it| (it.server, it.at_ms.len() as u64)).collect();
         let reports = self.access.reports.lock();
         let expiry =
             |id: &ServerId| Some((*id, UnixMs::from_raw(reports.get(id)?.0.certificate_end_ms?).since(date)));
@@ -221,6 +228,7 @@ impl Service {
                 is_last_voter: self.node.is_last_voter(MasterId::from_raw(master.id)),
             };
             facts.masters.insert(master.id, faults);
+            facts.master_crashes.extend(report.map(|report| (master.id, report.crashes.into())));
         }
     }
 
@@ -300,6 +308,7 @@ impl Service {
         {
             *self.overview.history.lock() = history;
         }
+        self.mark_running().await;
         let tick = || async {
             let Some(outcome) = stop.run_until_cancelled(self.tick_overview(started)).await else {
                 return Ok(());
@@ -312,6 +321,26 @@ impl Service {
                 .map_err(Error::unavailable)
         };
         every("overview", PERIOD, stop.clone(), tick).await;
+        if self.node.until_failed().now_or_never().is_none() {
+            self.mark_stopped().await;
+        }
+    }
+
+    async fn mark_running(&self) {
+        let (path, now) = (self.access.dir.join(crashes::FILE_NAME), self.environment.clock.wall());
+        match self.environment.workers.run(move || Crashes::mark_running(&path, now)).await {
+            Ok(Ok(crashes)) => self.overview.crashes.lock().own = crashes,
+            Ok(Err(error)) => tracing::warn!(%error, "can't count the crashes of this master"),
+            Err(error) => tracing::debug!(%error, "can't count the crashes of this master"),
+        }
+    }
+
+    async fn mark_stopped(&self) {
+        let path = self.access.dir.join(crashes::FILE_NAME);
+        let removal = self.environment.workers.run(move || std::fs::remove_file(path));
+        if !matches!(tokio::time::timeout(MARK_STOPPED_TIMEOUT, removal).await, Ok(Ok(Ok(())))) {
+            tracing::debug!("can't record the clean stop: it will count as a crash");
+        }
     }
 
     async fn tick_overview(&self, started: Moment) -> Result<()> {
@@ -323,7 +352,9 @@ impl Service {
             reports.recent_audit_losses(lost_lines, now)
         };
         let totals = Some(self.overview.own_traffic.totals());
-        let own = pb::MasterReport { master: self.node.id().raw(), totals, applied, audit_lines_lost };
+        let crashes = self.overview.crashes.lock().own.count(self.environment.clock.wall());
+        let own =
+            pb::MasterReport { master: self.node.id().raw(), totals, applied, audit_lines_lost, crashes };
         self.record_master_report(own);
         self.overview.traffic.lock().sample(now, self.environment.clock.wall());
         let outcome = match self.leader.require_leadership() {
@@ -349,6 +380,7 @@ impl Service {
             Err(Error::Internal { .. }) => pb::ExchangeReply::default(),
             reply => reply?,
         };
+        self.overview.crashes.lock().adopt(reply.crashes);
         for report in reply.masters.into_iter().filter(|report| report.master != own.master) {
             self.record_master_report(report);
         }

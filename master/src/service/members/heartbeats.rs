@@ -41,10 +41,14 @@ impl pb::registry_server::Registry for Service {
             let boot = convert::parse_boot_id(&request);
             let epoch = Epoch::from_raw(request.epoch);
             let registration = Registration { address: request.address.clone(), rack: request.rack, epoch };
+            let (term, date) = (self.current_term(), self.environment.clock.wall());
             // Check again: another process with the same identity may have registered since the first check.
             let admission = self.soft.with(|cluster, _, now| {
                 let admission = cluster.admit_process(server, boot, &registration.address, now);
                 if admission == Admission::Admitted {
+                    let answered = cluster.server(server).and_then(|known| known.answered);
+                    let knew_leader = answered.is_some_and(|(answered_in, _)| answered_in.raw() == term);
+                    self.overview.crashes.lock().note_start(server, boot, knew_leader, date);
                     cluster.register(server, registration, now);
                     cluster.set_release(server, convert::truncate_text(&request.release));
                 }
@@ -129,7 +133,9 @@ impl pb::registry_server::Registry for Service {
         let epoch = Epoch::from_raw(request.epoch);
         self.check_caller_is_server(server)?;
         crate::service::audit::note_change(format_args!("{server} stops"));
-        self.soft.with(|cluster, _, _| cluster.mark_left(server, epoch));
+        if self.soft.with(|cluster, _, _| cluster.mark_left(server, epoch)) && !request.crashed {
+            self.overview.crashes.lock().note_clean_stop(server);
+        }
         tracing::info!(%server, "a chunkserver is stopping or has ended");
         Ok(Response::new(pb::LeaveReply {}))
     }

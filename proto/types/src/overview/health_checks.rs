@@ -51,6 +51,8 @@ lights! {
     TooFewChunkservers = "too_few_chunkservers",
     /// A chunkserver, or several of one rack, send no heartbeats.
     ChunkserverSilent = "chunkserver_silent",
+    /// A master or chunkserver has crashed several times within an hour.
+    CrashLoop = "crash_loop",
     /// A disk of a chunkserver keeps damaging data, or failing to read it.
     DiskFailing = "disk_failing",
     /// The chunkservers have little space left.

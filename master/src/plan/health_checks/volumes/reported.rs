@@ -68,7 +68,7 @@ fn is_shared(finding: &Finding, overview: &ClusterOverview) -> bool {
     let is_about_chunkserver =
         || overview.chunkservers.iter().any(|server| name_of(server.id) == finding.subject);
     SHARED.iter().any(|light| finding.is(*light))
-        || (finding.is(Light::TaskFailing) && is_about_chunkserver())
+        || ((finding.is(Light::TaskFailing) || finding.is(Light::CrashLoop)) && is_about_chunkserver())
 }
 
 fn in_volume(path: &str, reported: &Finding) -> Finding {
