@@ -3,7 +3,12 @@ groups:
   - name: gfs
     rules:
       - alert: GfsDown
-        expr: up{job="gfs"} == 0
+        # Not for chunkservers in maintenance. Prometheus may know them by other names, so their number is compared too.
+        expr: >-
+          up{job="gfs"} == 0
+          unless on (instance) label_replace(gfs_chunkserver_maintenance == 1, "instance", "$1", "address", "(.+)")
+          unless on () count(up{job="gfs"} == 0)
+          <= count(max by (server) (gfs_chunkserver_maintenance == 1 and gfs_chunkserver_alive == 0))
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "the gfs server {{ $labels.instance }} does not answer"}
@@ -31,7 +36,7 @@ groups:
         annotations: {summary: "the disk of the master {{ $labels.instance }} is nearly full: new files will be refused"}
       - alert: GfsChunkserverLost
         # A former leader shows its last values for a minute.
-        expr: min by (server, address) (gfs_chunkserver_alive) == 0
+        expr: min by (server, address) (gfs_chunkserver_alive) == 0 unless on (server) gfs_chunkserver_maintenance == 1
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "the chunkserver {{ $labels.server }} at {{ $labels.address }} is silent"}
@@ -55,7 +60,8 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $value }} chunks have no replica on a live chunkserver: run gfs fsck"}
       - alert: GfsChunksBelowGoal
-        expr: max(gfs_chunks_below_goal) > 0
+        # The health check is 0 if a maintenance is the cause.
+        expr: max(gfs_chunks_below_goal) > 0 unless on () max(gfs_finding{light="chunks_below_goal"}) == 0
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} chunks have had too few replicas for an hour"}
@@ -79,10 +85,16 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "too few chunkservers run: nothing can be written"}
+      - alert: GfsProblem
+        # Every red health check, also those of later releases, but for the two above.
+        expr: max by (light) (gfs_finding{light!~"states_differ|too_few_chunkservers"}) == 3
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "the health check {{ $labels.light }} is red: run gfs cluster status"}
       - alert: GfsFinding
-        # The health checks that have no alert of their own.
+        # Every health check that has no alert of its own, also those of later releases. An upgrade may take days.
         expr: >-
-          max by (light) (gfs_finding{light=~"volume_unlisted|wrong_clock|task_failing|old_backup|chunkserver_unreachable|drain_stuck|certificate|audit_lines_lost|quota|mount_lost_writes|webhook|unmeasured"}) > 0
+          max by (light) (gfs_finding{light!~"no_leader|volume_silent|master_behind|master_full|chunkserver_silent|chunkserver_slow|disk_failed|chunks_lost|chunks_undecided|chunks_unreadable|chunks_below_goal|chunks_misplaced|gateway_errors|older_release"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "the health check {{ $labels.light }} fails: run gfs cluster status"}

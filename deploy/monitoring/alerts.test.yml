@@ -173,3 +173,43 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, light: quota}
             exp_annotations: {summary: "the health check quota fails: run gfs cluster status"}
+  - interval: 15s
+    input_series:
+      - {series: 'gfs_finding{light="webhook"}', values: '3x2000'}
+      - {series: 'gfs_finding{light="chunkservers_full"}', values: '3x2000'}
+      - {series: 'gfs_finding{light="red_of_a_later_release"}', values: '3x2000'}
+      - {series: 'gfs_finding{light="yellow_of_a_later_release"}', values: '2x2000'}
+      - {series: 'gfs_finding{light="master_silent"}', values: '2x2000'}
+    alert_rule_test:
+      - {alertname: GfsProblem, eval_time: 1m}
+      - alertname: GfsProblem
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, light: webhook}
+            exp_annotations: {summary: "the health check webhook is red: run gfs cluster status"}
+          - exp_labels: {severity: critical, light: chunkservers_full}
+            exp_annotations: {summary: "the health check chunkservers_full is red: run gfs cluster status"}
+          - exp_labels: {severity: critical, light: red_of_a_later_release}
+            exp_annotations: {summary: "the health check red_of_a_later_release is red: run gfs cluster status"}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="GfsFinding",alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{labels: "{}", value: 5}]
+  # A maintenance alerts nobody, whatever Prometheus calls the server. Another server that fails meanwhile does.
+  - interval: 1m
+    input_series:
+      - {series: 'gfs_master_leads{instance="a:1"}', values: '1x200'}
+      - {series: 'up{job="gfs",instance="c:1"}', values: '0x200'}
+      - {series: 'up{job="gfs",instance="other-name:1"}', values: '0x200'}
+      - {series: 'up{job="gfs",instance="e:1"}', values: '1x130 0x70'}
+      - {series: 'gfs_chunkserver_alive{server="s4",address="c:1",instance="a:1"}', values: '0x200'}
+      - {series: 'gfs_chunkserver_maintenance{server="s4",address="c:1",instance="a:1"}', values: '1x200'}
+      - {series: 'gfs_chunkserver_alive{server="s5",address="d:1",instance="a:1"}', values: '0x200'}
+      - {series: 'gfs_chunkserver_maintenance{server="s5",address="d:1",instance="a:1"}', values: '1x200'}
+      - {series: 'gfs_chunks_below_goal{instance="a:1"}', values: '3x200'}
+      - {series: 'gfs_finding{light="chunks_below_goal",instance="a:1"}', values: '0x200'}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 2h, exp_samples: []}
+      - expr: count by (instance) (ALERTS{instance=~"c:1|e:1"})
+        eval_time: 3h
+        exp_samples: [{labels: '{instance="e:1"}', value: 1}]
