@@ -5,6 +5,7 @@
 
 pub(crate) mod exit_with_parent;
 pub(crate) mod logging;
+mod metric_help;
 pub(crate) mod open_file_limit;
 mod process_metrics;
 pub(crate) mod secret_input;

@@ -20,20 +20,35 @@ pub(super) fn render() -> String {
     };
     let open = std::fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as u64);
     let metrics = [
-        ("cpu_seconds_total", seconds(14).zip(seconds(15)).map(|(user, system)| user + system)),
-        ("resident_memory_bytes", number_after(&status, "VmRSS:").map(|kib| kib * 1024.0)),
-        ("virtual_memory_bytes", number_after(&status, "VmSize:").map(|kib| kib * 1024.0)),
-        ("threads", number_after(&status, "Threads:")),
-        ("open_fds", open.map(gfs_proto::monitor::gauge_value)),
-        ("max_fds", getrlimit(Resource::Nofile).current.map(gfs_proto::monitor::gauge_value)),
+        (
+            "cpu_seconds_total",
+            "Processor time.",
+            seconds(14).zip(seconds(15)).map(|(user, system)| user + system),
+        ),
+        (
+            "resident_memory_bytes",
+            "Resident memory.",
+            number_after(&status, "VmRSS:").map(|kib| kib * 1024.0),
+        ),
+        ("virtual_memory_bytes", "Virtual memory.", number_after(&status, "VmSize:").map(|kib| kib * 1024.0)),
+        ("threads", "Threads.", number_after(&status, "Threads:")),
+        ("open_fds", "Open files.", open.map(gfs_proto::monitor::gauge_value)),
+        (
+            "max_fds",
+            "The limit of open files.",
+            getrlimit(Resource::Nofile).current.map(gfs_proto::monitor::gauge_value),
+        ),
         (
             "start_time_seconds",
+            "When the process started.",
             number_after(&machine, "btime").zip(seconds(22)).map(|(boot, after)| boot + after),
         ),
     ];
     let mut text = String::new();
-    for (name, value) in metrics.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+    for (name, help, value) in metrics {
+        let Some(value) = value else { continue };
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        writeln!(text, "# HELP process_{name} {help}").ok();
         writeln!(text, "# TYPE process_{name} {kind}\nprocess_{name} {value}\n").ok();
     }
     text

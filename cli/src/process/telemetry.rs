@@ -21,6 +21,7 @@ pub(crate) fn publish_metrics() -> anyhow::Result<()> {
     let values = recorder.handle();
     metrics::set_global_recorder(recorder)
         .map_err(|error| anyhow::anyhow!("can't record metrics: {error}"))?;
+    super::metric_help::describe_metrics();
     let kept = values.clone();
     tokio::spawn(async move {
         // Without this upkeep, measured times pile up in memory until somebody reads `/metrics`.

@@ -7,5 +7,6 @@
 #[path = "../../../proto/transport/src/fault/list.rs"]
 mod fail_points;
 mod layers;
+mod metrics;
 mod test_suite;
 mod tidy;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use gfs_tests::{Cluster, Need, Role, Shape, TIMEOUT, eventually, free_address, require};
+use gfs_tests::{Cluster, Need, Prerequisite, Role, Shape, TIMEOUT, eventually, free_address, require};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -57,6 +57,20 @@ fn names(text: &str) -> BTreeSet<&str> {
     words.filter(|word| word.starts_with("gfs_")).collect()
 }
 
+/// Each metric has a HELP line, and Prometheus finds nothing else wrong.
+fn check_format(cluster: &Cluster, metrics: &str) {
+    for name in metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()) {
+        assert!(metrics.contains(&format!("# HELP {name} ")), "{name} has no HELP line");
+    }
+    if Need::Program("promtool").is_met() {
+        let path = cluster.directory().join("metrics.txt");
+        std::fs::write(&path, metrics).unwrap();
+        let input = std::fs::File::open(path).unwrap();
+        let checked = Command::new("promtool").args(["check", "metrics"]).stdin(input).output().unwrap();
+        assert!(checked.status.success(), "{checked:?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_answer_monitoring_systems() {
     let mut cluster = Cluster::start(Shape { shadows: 1, ..Shape::default() }).await.unwrap();
@@ -97,13 +111,16 @@ async fn servers_answer_monitoring_systems() {
         .unwrap();
         let (_, metrics) = page(&cluster, server, "/metrics").await.unwrap();
         assert!(metrics.contains("gfs_info{version="), "{server}: {metrics}");
+        check_format(&cluster, &metrics);
         shown.push_str(&metrics);
     }
     for request in ["Files/Make", "apply"] {
         assert!(shown.contains(&format!("gfs_request_seconds_count{{request=\"{request}\"}}")), "{shown}");
     }
     assert!(shown.contains("gfs_request_errors_total{request=\"Files/Make\",code="), "{shown}");
-    shown.push_str(&metrics_of_a_gateway(&cluster).await);
+    let of_gateway = metrics_of_a_gateway(&cluster).await;
+    check_format(&cluster, &of_gateway);
+    shown.push_str(&of_gateway);
     let used = std::fs::read_to_string(alerts()).unwrap();
     let mut missing: Vec<&str> = names(&used).difference(&names(&shown)).copied().collect();
     // This cluster has no volumes. `volumes/monitoring.rs` fires their alert.
