@@ -66,7 +66,7 @@ pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
 pub(crate) use versions::Retain;
 pub(crate) use volume::{Volume, VolumeAttach, VolumeFill, VolumeList, VolumeRemove};
-pub(crate) use watch::{Notify, Top};
+pub(crate) use watch::{Mute, Notify, Top};
 
 static VERSION: OnceLock<String> = OnceLock::new();
 

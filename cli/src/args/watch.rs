@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use gfs_client::fs::{Finding, Light};
 
 use crate::args::ClientSettings;
 use crate::values::units::{parse_duration, parse_number, parse_timeout};
@@ -41,7 +42,8 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 
 const NOTIFY_HELP: &str = "\
 Runs until it is stopped, and reports each health check that fails, changes its color or recovers; at its start, those that are \
-failing. It also reports when no leader answers, so run it on a machine without a master. The token of a monitor is enough.
+failing. It also reports when no leader answers, so run it on a machine without a master. The token of a monitor is enough. \
+An announced maintenance is not reported.
 
 A report is one object of JSON. Its field `text` is what Slack and Mattermost show. A command gets the JSON on its standard \
 input, and the variables GFS_TEXT, GFS_HEADLINE and GFS_COLOR. A report that fails is repeated. Without --url and --run, \
@@ -64,9 +66,46 @@ pub(crate) struct Notify {
     /// Report a change when it has lasted this long, so that the restart of a server wakes nobody
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "30s")]
     pub(crate) after: Duration,
+    /// Don't report this kind of health check, or only not for one subject, as in `old_backup` or `disk_failed:s3`. Can be
+    /// repeated
+    #[arg(long, value_name = "KIND[:SUBJECT]", value_parser = Mute::parse)]
+    pub(crate) mute: Vec<Mute>,
+    /// Also report the present state at the start and then this often, as a sign of life
+    #[arg(long, value_name = "TIME", value_parser = parse_heartbeat)]
+    pub(crate) heartbeat: Option<Duration>,
     /// Send one report of the present state, and end
     #[arg(long)]
     pub(crate) test: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
+}
+
+fn parse_heartbeat(text: &str) -> Result<Duration, String> {
+    match parse_duration(text)? {
+        Duration::ZERO => Err("signs of life need a pause between them: write a time such as 1d".to_owned()),
+        period => Ok(period),
+    }
+}
+
+/// Health checks that `gfs notify` does not report.
+#[derive(Clone, Debug)]
+pub(crate) struct Mute {
+    light: Light,
+    subject: Option<String>,
+}
+
+impl Mute {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let (kind, subject) =
+            text.split_once(':').map_or((text, None), |(kind, subject)| (kind, Some(subject)));
+        let light = Light::from_name(kind).ok_or_else(|| {
+            let kinds: Vec<_> = Light::ALL.iter().map(|light| light.name()).collect();
+            format!("no such kind of health check: write one of {}", kinds.join(", "))
+        })?;
+        Ok(Self { light, subject: subject.map(str::to_owned) })
+    }
+
+    pub(crate) fn covers(&self, finding: &Finding) -> bool {
+        finding.is(self.light) && self.subject.as_ref().is_none_or(|subject| *subject == finding.subject)
+    }
 }

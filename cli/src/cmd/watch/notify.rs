@@ -69,7 +69,7 @@ pub(crate) async fn run(top: &TopSettings, args: &Notify) -> Result<()> {
     }
     let mut stop = StopSignal::listen()?;
     tokio::select! {
-        ended = watch(source, &receiver, args.after, known) => ended,
+        ended = watch(source, &receiver, args, known) => ended,
         () = stop.wait() => Ok(()),
     }
 }
@@ -77,12 +77,13 @@ pub(crate) async fn run(top: &TopSettings, args: &Notify) -> Result<()> {
 async fn watch(
     mut source: OverviewSource,
     receiver: &Receiver,
-    after: Duration,
+    args: &Notify,
     known: Option<ReportedChecks>,
 ) -> Result<()> {
     let clock = Environment::real().clock;
-    let mut changes =
-        LastingChanges::new(after, known.as_ref().map(ReportedChecks::load).unwrap_or_default());
+    let reported = known.as_ref().map(ReportedChecks::load).unwrap_or_default();
+    let mut changes = LastingChanges::new(args.after, args.mute.clone(), reported);
+    let mut next_heartbeat = clock.moment();
     let mut waiting = VecDeque::new();
     let (mut pause, mut not_before) = (PERIOD, clock.moment());
     loop {
@@ -94,6 +95,13 @@ async fn watch(
                 print_to_stderr(&format!("gfs: {WAITING_MAX} reports are waiting: dropping the oldest"));
             }
             waiting.push_back((Report::new(&overview, &due), changes.reported().to_vec()));
+        }
+        // A report that waits will be a sign of life too, so heartbeats don't pile up.
+        if let Some(period) =
+            args.heartbeat.filter(|_| clock.moment() >= next_heartbeat && waiting.is_empty())
+        {
+            next_heartbeat = clock.moment().plus(period);
+            waiting.push_back((Report::heartbeat(&overview), changes.reported().to_vec()));
         }
         while let Some((report, reported)) = waiting.front().filter(|_| clock.moment() >= not_before) {
             match receiver.deliver(report).await {
@@ -143,6 +151,15 @@ impl Report {
             "changes": changes.iter().map(health_check_as_json).collect::<Vec<_>>(),
         });
         Self { headline, color: overview.color(), text, json }
+    }
+
+    fn heartbeat(overview: &ClusterOverview) -> Self {
+        const ALIVE: &str = "gfs notify is running.";
+        let mut report = Self::new(overview, &[]);
+        report.text = format!("{}\n{ALIVE}", report.text);
+        report.json["text"] = report.text.as_str().into();
+        report.json["heartbeat"] = true.into();
+        report
     }
 }
 
