@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use gfs_client::fs::Gfs;
-use hyper::header::AUTHORIZATION;
-use hyper::{Method, Request, StatusCode};
+use hyper::header::{AUTHORIZATION, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -12,6 +12,9 @@ use tokio::time::Instant;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long their answer is reused. Anybody can send a check, and must not be able to keep the masters busy.
 const KNOWN_FOR: Duration = Duration::from_millis(500);
+/// Marks the answer of a full cluster. Its status is 200 all the same: a restart would not help, and a gateway that a
+/// load balancer leaves out could not delete objects.
+const FULL_HEADER: &str = "x-gfs-full";
 
 /// What works. Each value includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -39,6 +42,7 @@ impl Health {
 #[derive(Clone, Copy)]
 struct Measurement {
     health: Health,
+    is_full: bool,
     at: Instant,
 }
 
@@ -53,15 +57,17 @@ impl HealthChecks {
         Self { fs, last: None.into() }
     }
 
-    pub(crate) async fn status_of(&self, asked: Health) -> StatusCode {
+    pub(crate) async fn answer<B>(&self, asked: Health, response: &mut Response<B>) {
         if asked == Health::GatewayRuns {
-            return StatusCode::OK;
+            return;
         }
         let found = self.recent_measurement().wait_for(Option::is_some).await.ok().and_then(|found| *found);
-        if found.is_some_and(|found| found.health >= asked) {
-            StatusCode::OK
-        } else {
-            StatusCode::SERVICE_UNAVAILABLE
+        match found.filter(|found| found.health >= asked) {
+            None => *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE,
+            Some(found) if found.is_full => {
+                response.headers_mut().insert(FULL_HEADER, HeaderValue::from_static("true"));
+            }
+            Some(_) => {}
         }
     }
 
@@ -75,8 +81,8 @@ impl HealthChecks {
         let (sender, receiver) = watch::channel(None);
         let fs = self.fs.clone();
         tokio::spawn(async move {
-            let health = measure(&fs).await;
-            sender.send_replace(Some(Measurement { health, at: Instant::now() }));
+            let (health, is_full) = tokio::join!(measure(&fs), is_full(&fs));
+            sender.send_replace(Some(Measurement { health, is_full, at: Instant::now() }));
         });
         last.insert(receiver).clone()
     }
@@ -88,6 +94,11 @@ async fn measure(fs: &Gfs) -> Health {
         Ok(Ok(_)) => Health::LeaderAnswers,
         Ok(Err(_)) | Err(_) => Health::GatewayRuns,
     }
+}
+
+async fn is_full(fs: &Gfs) -> bool {
+    let overview = tokio::time::timeout(TIMEOUT / 4, fs.admin().overview()).await;
+    matches!(overview, Ok(Ok(overview)) if overview.is_full())
 }
 
 #[cfg(test)]

@@ -147,7 +147,7 @@ impl Server {
         // Also without TLS on a port that has it: the answer reveals nothing, and a probe needs no certificate.
         if let Some(asked) = Health::asked_by(&request) {
             let mut response = Response::new(s3s::Body::empty().boxed_unsync());
-            *response.status_mut() = self.checks.status_of(asked).await;
+            self.checks.answer(asked, &mut response).await;
             return response;
         }
         let began = Instant::now();

@@ -16,7 +16,7 @@ use crate::values::{address, local_path};
 
 /// Longer than the gateway waits for the masters, and shorter than the image's HEALTHCHECK waits for this command.
 const TIMEOUT: Duration = Duration::from_secs(4);
-const STATUS_LINE_BYTES_MAX: u64 = 256;
+const HEAD_BYTES_MAX: u64 = 1024;
 
 /// Every failure has the code 1: Docker reserves the others.
 pub(crate) async fn run(flags: args::Health) -> Result<()> {
@@ -42,11 +42,15 @@ async fn check(flags: args::Health) -> Result<&'static str> {
         }
     };
     let address = address::parse("gfs health", &address)?;
-    let line = tokio::time::timeout(TIMEOUT, ask(&address))
+    let head = tokio::time::timeout(TIMEOUT, ask(&address))
         .await
         .map_err(|_| anyhow!("{address} does not answer: it may still be starting"))?
         .with_context(|| format!("can't ask {address}"))?;
+    let line = head.lines().next().unwrap_or_default();
     match line.split(' ').nth(1) {
+        Some("200") if head.contains("\nx-gfs-full: true") => {
+            Ok("full: objects can be read and deleted, but nothing can be written")
+        }
         Some("200") => Ok("healthy"),
         Some("503") => {
             bail!("the gateway at {address} has no leading master, no chunkserver, or too many connections")
@@ -55,13 +59,14 @@ async fn check(flags: args::Health) -> Result<&'static str> {
     }
 }
 
-/// The status line of the answer. A port with TLS answers this request without TLS, too.
+/// The status line and the headers of the answer. A port with TLS answers this request without TLS, too.
 async fn ask(address: &str) -> std::io::Result<String> {
     let mut socket = TcpStream::connect(address).await?;
     let request =
         format!("GET /minio/health/cluster HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await?;
-    let mut line = String::new();
-    BufReader::new(socket.take(STATUS_LINE_BYTES_MAX)).read_line(&mut line).await?;
-    Ok(line)
+    let (mut head, mut answer) = (String::new(), BufReader::new(socket.take(HEAD_BYTES_MAX)));
+    // An empty line ends the headers. Another program may send only one line.
+    while answer.read_line(&mut head).await? > "\r\n".len() && head.starts_with("HTTP/") {}
+    Ok(head)
 }
