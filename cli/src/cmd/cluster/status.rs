@@ -162,7 +162,7 @@ pub(crate) fn describe_lack_of_room(details: &ClusterDetails) -> Option<String> 
         0 => format!("{chunks} chunks lack replicas, and no chunkserver can take them: add a chunkserver"),
         full => format!(
             "{chunks} chunks lack replicas, and no chunkserver has room for them ({full} are full): add disks or \
-             chunkservers, or delete files"
+             chunkservers"
         ),
     })
 }
