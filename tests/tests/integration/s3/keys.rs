@@ -34,7 +34,7 @@ impl Key {
 
 pub(crate) struct Gateway {
     process: Child,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Gateway {

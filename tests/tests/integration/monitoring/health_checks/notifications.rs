@@ -1,11 +1,13 @@
 //! `gfs notify` and `gfs top`, with the token of a monitor.
 
 use anyhow::ensure;
+use gfs_client::ClusterStatusReply;
 use gfs_tests::{Cluster, Shape, eventually};
 
-use super::seen::{REPORT_TIMEOUT, see_green};
-use super::{operate, store};
-use crate::{json_lines, until_printed};
+use super::seen::{REPORT_TIMEOUT, see, see_green, until_check_fails};
+use super::{operate, store, unsecured, until_all_have_a_replica};
+use crate::monitoring::metrics::http_get;
+use crate::{chunkserver_at, json_lines, until_printed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn notifier_outlives_the_cluster_and_a_broken_receiver() {
@@ -95,4 +97,81 @@ async fn warning_that_ends_during_a_restart_is_reported() {
     let mut both = cluster.gfs(&["notify", "--test", "--run", "true"]).unwrap();
     let both = both.env("GFS_NOTIFY_URL", format!("http://{}/", cluster.masters()[0])).output().unwrap();
     assert!(both.status.success() && crate::complaint(&both).contains("GFS_NOTIFY_URL"), "{both:?}");
+}
+
+/// Runs a notifier until its reports have all these parts, and returns them.
+async fn reports_until(cluster: &Cluster, flags: &[&str], parts: &[&str]) -> String {
+    let path = cluster.directory().join("reports");
+    let mut command = cluster.gfs(&[&["notify"], flags].concat()).unwrap();
+    let mut notifier = command.stdout(std::fs::File::create(&path).unwrap()).spawn().unwrap();
+    let reports = eventually("the reports", REPORT_TIMEOUT, async || {
+        let reports = std::fs::read_to_string(&path)?;
+        ensure!(parts.iter().all(|part| reports.contains(part)), "{reports}");
+        Ok(reports)
+    })
+    .await;
+    notifier.kill().unwrap();
+    notifier.wait().unwrap();
+    reports.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_loops_are_reported_and_clean_restarts_are_not() {
+    let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
+    let until_ready = async |cluster: &Cluster, name: &str| {
+        let is_ready = async || {
+            ensure!(http_get(&cluster.address_of(name).unwrap(), "/readyz").await?.0.contains("200"));
+            Ok(())
+        };
+        eventually("the server is ready", REPORT_TIMEOUT, is_ready).await.unwrap();
+    };
+    // The master goes first, because it forgets the crashes of chunkservers.
+    for name in ["master-1", "chunkserver-1"] {
+        for _ in 0..3 {
+            until_ready(&cluster, name).await;
+            cluster.kill(name).unwrap();
+            cluster.restart(name).unwrap();
+            until_ready(&cluster, name).await;
+        }
+        let has_heard_all =
+            |status: &ClusterStatusReply| status.servers.iter().all(|server| server.total_bytes > 0);
+        cluster.wait_for_status("the master has heard all", REPORT_TIMEOUT, has_heard_all).await.unwrap();
+    }
+    for _ in 0..3 {
+        until_ready(&cluster, "chunkserver-2").await;
+        cluster.restart_cleanly("chunkserver-2").await.unwrap();
+    }
+    see(&cluster, "crash_loop", &["GfsFinding"]).await;
+    let [master, crashed, restarted] = ["master-1", "chunkserver-1", "chunkserver-2"]
+        .map(|name| format!("{} has crashed", cluster.address_of(name).unwrap()));
+    let reports = reports_until(&cluster, &["--after", "1h"], &[&master, &crashed]).await;
+    assert!(!reports.contains(&restarted), "{reports}");
+    for name in ["chunkserver-1", "master-1"] {
+        cluster.restart_cleanly(name).await.unwrap();
+    }
+    see_green(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn maintenance_and_muted_checks_alert_nobody() {
+    let mut cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
+    store(&cluster, "/file", 100, 3).await;
+    until_all_have_a_replica(&cluster).await;
+    let server = chunkserver_at(&cluster, &cluster.address_of("chunkserver-1").unwrap()).await;
+    operate(&cluster, &format!("server maintenance {server} 1h"));
+    operate(&cluster, "cluster set --backup-every 1s");
+    cluster.stop_cleanly("chunkserver-1").await.unwrap();
+    until_check_fails(&cluster, "old_backup", |_| true).await;
+    for kind in ["chunkserver_silent", "chunks_below_goal"] {
+        until_check_fails(&cluster, kind, |found| found["planned"] == true).await;
+    }
+    let (_, metrics) = http_get(&cluster.masters()[0], "/metrics").await.unwrap();
+    assert!(metrics.contains("gfs_finding{light=\"chunks_below_goal\"} 0"), "{metrics}");
+    assert!(
+        metrics.lines().any(|line| line.starts_with("gfs_chunkserver_maintenance{") && line.ends_with(" 1"))
+    );
+
+    let flags = ["--after", "0s", "--mute", "old_backup", "--mute", "chunkservers_full", "--heartbeat", "1h"];
+    let reports = reports_until(&cluster, &flags, &["gfs notify is running."]).await;
+    assert!(!reports.contains("warning:"), "{reports}");
 }
