@@ -168,7 +168,7 @@ impl ServerDisks<'_> {
             "{} was not scrubbed within {period}, so damage on it may go unnoticed.{more}",
             self.describe(disk)
         );
-        let advice = "If the disk is too slow or too busy, lengthen the server's scrub period. `gfs scrub --status` shows the \
+        let advice = "If the disk is too slow or too busy, give the server a longer --scrub-period. `gfs scrub --status` shows the \
                       progress. To scrub at full speed now:";
         Some(
             Finding::new(Light::ScrubOverdue, Color::Yellow, text)
