@@ -7,6 +7,7 @@ use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 
 use super::{Cluster, Server};
+use crate::plan::disks;
 use crate::plan::placement::Candidate;
 
 /// Why a chunkserver gets no new replica.
@@ -20,6 +21,8 @@ pub(crate) enum Obstacle {
     Suspect,
     Draining,
     Unreachable,
+    /// Its disks have failed or hang.
+    NoDisk,
     Full {
         free_bytes: u64,
         needed_bytes: u64,
@@ -65,6 +68,9 @@ impl Cluster {
         }
         if server.reach.unreachable_reason().is_some() {
             return Err(Obstacle::Unreachable);
+        }
+        if disks::none_takes_data(&server.space.disks) {
+            return Err(Obstacle::NoDisk);
         }
         if !server.is_usable(now) {
             return Err(Obstacle::Suspect);

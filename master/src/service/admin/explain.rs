@@ -159,6 +159,7 @@ fn describe_intake(intake: Intake) -> String {
         }
         Intake::Closed(Obstacle::Suspect) => "has just failed to answer the leader".to_owned(),
         Intake::Closed(Obstacle::Draining) => "is being drained".to_owned(),
+        Intake::Closed(Obstacle::NoDisk) => "has no disk that works".to_owned(),
         Intake::Closed(Obstacle::Unreachable) => {
             "can't be reached at the address that it advertises".to_owned()
         }
