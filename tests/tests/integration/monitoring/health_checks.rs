@@ -1,6 +1,7 @@
 //! Each health check: its real fault is seen in the shell, on the web UI, in the metrics and by its alerts, and is mended.
 
 mod all_kinds;
+mod disks;
 mod full_cluster;
 mod gateways_and_mounts;
 mod machines;

@@ -10,6 +10,7 @@ use super::{operate, store, unsecured};
 use crate::s3::keys::{Gateway, Key};
 use crate::{complaint, until_printed};
 
+#[track_caller]
 fn assert_refused<T>(outcome: gfs_client::fs::Result<T>) {
     let error = outcome.err().unwrap();
     assert_eq!((error.kind(), error.is_timeout()), (ErrorKind::Full, false), "{error}");
@@ -18,7 +19,7 @@ fn assert_refused<T>(outcome: gfs_client::fs::Result<T>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn full_cluster_refuses_writes_everywhere() {
     require!(Need::Disks, Need::Fuse);
-    let shape = Shape { disk_bytes: Some(2 << 30), ..Shape::default() };
+    let shape = Shape { chunk_bytes: 4 << 20, disk_bytes: Some(2 << 30), ..Shape::default() };
     let mut cluster = Cluster::start(unsecured(shape)).await.unwrap();
     let (gateway, key) = (Gateway::start_with(&cluster, &[]).await, Key::new(&cluster, &[]));
     let mount = Mounted::new(&cluster, "mount", &[]).unwrap();
@@ -35,7 +36,8 @@ async fn full_cluster_refuses_writes_everywhere() {
     assert_refused(fs.write("/small", "x").await);
     assert_refused(fs.write("/large", vec![7; 3 << 20]).await);
     assert_refused(fs.create("/log").await.unwrap().append("x").await);
-    assert_refused(begun.write_at(1, vec![7; 500_000]).await);
+    // More than the 1 MiB that a chunkserver writes before it looks at its free space again.
+    assert_refused(begun.write_at(1, vec![7; 3 << 20]).await);
     let said = complaint(&cluster.run_gfs(&["put", "/etc/passwd", "/put"]).unwrap());
     assert!(said.contains("the cluster is full") && !said.contains("gave up"), "{said}");
 
