@@ -56,6 +56,25 @@ impl Cluster {
         self.servers.values().filter(|server| server.is_full(chunk_bytes, now)).count() as u64
     }
 
+    /// One of a chunk's members, if each of them runs and lacks the room to fill the chunk. A member that has refused
+    /// a write is left out of the next grant, so the chunk then seems to have no replica.
+    pub(crate) fn full_member_to_blame(
+        &self,
+        members: &[ServerId],
+        chunk_bytes: u32,
+        now: Moment,
+    ) -> Option<ServerId> {
+        let is_stuck = |server: &Server| {
+            server.is_full(chunk_bytes, now)
+                && server.space.free_bytes < u64::from(chunk_bytes)
+                && !server.may_have_room_soon(chunk_bytes, now)
+        };
+        members
+            .first()
+            .copied()
+            .filter(|_| members.iter().all(|id| self.servers.get(id).is_some_and(is_stuck)))
+    }
+
     /// A full server, if a write gets only `usable` of its `wanted` replicas because of such servers, and waiting
     /// won't help. `unheard` servers may still register at this master.
     pub(crate) fn full_server_to_blame(

@@ -454,13 +454,21 @@ impl Service {
 
     /// Turns a lack of servers into [`Error::DiskFull`] if they are full. Clients give up at once after that error.
     fn blame_full_servers(&self, error: Error) -> Error {
-        let Error::NotEnoughServers { wanted, alive } = error else { return error };
         let is_starting = !self.soft.servers_had_time_to_report();
         let full = self.soft.with(|cluster, view, now| {
+            let chunk_bytes = read::settings(view).ok()?.chunk_bytes.raw();
+            if let Error::NoReplica { handle } = error {
+                return cluster.full_member_to_blame(
+                    &read::chunk(view, handle).ok()?.members,
+                    chunk_bytes,
+                    now,
+                );
+            }
+            let Error::NotEnoughServers { wanted, alive } = error else { return None };
             let mut rows = if is_starting { read::servers(view).ok()? } else { Vec::new() };
             rows.retain(|row| !row.is_forgotten() && cluster.server(row.server).is_none());
             let shortage = Shortage { wanted: wanted as usize, usable: alive as usize, unheard: rows.len() };
-            cluster.full_server_to_blame(shortage, read::settings(view).ok()?.chunk_bytes.raw(), now)
+            cluster.full_server_to_blame(shortage, chunk_bytes, now)
         });
         full.map_or(error, |server| Error::DiskFull { server })
     }

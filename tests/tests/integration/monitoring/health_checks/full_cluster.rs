@@ -25,8 +25,12 @@ async fn full_cluster_refuses_writes_everywhere() {
     let mount = Mounted::new(&cluster, "mount", &[]).unwrap();
     let fs = cluster.connect().await.unwrap();
     fs.create_dir("/bucket").await.unwrap();
-    let begun = fs.create("/begun").await.unwrap();
-    begun.write_at(0, "x").await.unwrap();
+    let mut begun = Vec::new();
+    for replication in [1, 3] {
+        let file = fs.create(format!("/begun-{replication}")).replication(replication).await.unwrap();
+        file.write_at(0, "x").await.unwrap();
+        begun.push(file);
+    }
 
     for name in cluster.names(Role::Chunkserver) {
         cluster.fill_disk(&name, 100 << 20).unwrap();
@@ -37,7 +41,10 @@ async fn full_cluster_refuses_writes_everywhere() {
     assert_refused(fs.write("/large", vec![7; 3 << 20]).await);
     assert_refused(fs.create("/log").await.unwrap().append("x").await);
     // More than the 1 MiB that a chunkserver writes before it looks at its free space again.
-    assert_refused(begun.write_at(1, vec![7; 3 << 20]).await);
+    for file in &begun {
+        let error = file.write_at(1, vec![7; 3 << 20]).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Full, "{error}");
+    }
     let said = complaint(&cluster.run_gfs(&["put", "/etc/passwd", "/put"]).unwrap());
     assert!(said.contains("the cluster is full") && !said.contains("gave up"), "{said}");
 
