@@ -201,7 +201,7 @@ impl ProblemCounts {
             (.., 1..) if without_space > 0 => advice(
                 &format!(
                     "{without_space} chunks don't get their missing replicas, because other chunkservers are full: add disks or \
-                     chunkservers, or free space; `gfs df` shows how much there is, `gfs trash empty` frees that of deleted files"
+                     chunkservers, or free space; `gfs df` shows how much there is, and `gfs cluster status` what can go"
                 ),
                 exit::UNAVAILABLE,
             ),
