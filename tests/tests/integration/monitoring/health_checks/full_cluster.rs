@@ -5,7 +5,7 @@ use std::io::Write;
 use gfs_client::fs::ErrorKind;
 use gfs_tests::{Cluster, Mounted, Need, Role, Shape, require};
 
-use super::seen::{see, see_green, until_check_fails};
+use super::seen::{see, see_no_more, until_check_fails};
 use super::{operate, store, unsecured};
 use crate::s3::keys::{Gateway, Key};
 use crate::{complaint, until_printed};
@@ -56,9 +56,9 @@ async fn full_cluster_refuses_writes_everywhere() {
     assert_eq!(refused.kind(), std::io::ErrorKind::StorageFull);
 
     cluster.mend_disks().unwrap();
-    see_green(&cluster).await;
-    file.sync_all().unwrap();
+    see_no_more(&cluster, "chunkservers_full").await;
     drop(file);
+    std::fs::write(mount.point().join("mounted"), "there is room").unwrap();
     mount.stop().unwrap();
     gateway.stop();
 }

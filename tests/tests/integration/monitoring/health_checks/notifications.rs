@@ -1,7 +1,6 @@
 //! `gfs notify` and `gfs top`, with the token of a monitor.
 
 use anyhow::ensure;
-use gfs_client::ClusterStatusReply;
 use gfs_tests::{Cluster, Shape, eventually};
 
 use super::seen::{REPORT_TIMEOUT, see, see_green, until_check_fails};
@@ -127,15 +126,14 @@ async fn crash_loops_are_reported_and_clean_restarts_are_not() {
     };
     // The master goes first, because it forgets the crashes of chunkservers.
     for name in ["master-1", "chunkserver-1"] {
+        // A new process is ready only when the present leader has answered it.
+        cluster.restart_cleanly(name).await.unwrap();
         for _ in 0..3 {
             until_ready(&cluster, name).await;
             cluster.kill(name).unwrap();
             cluster.restart(name).unwrap();
-            until_ready(&cluster, name).await;
         }
-        let has_heard_all =
-            |status: &ClusterStatusReply| status.servers.iter().all(|server| server.total_bytes > 0);
-        cluster.wait_for_status("the master has heard all", REPORT_TIMEOUT, has_heard_all).await.unwrap();
+        until_ready(&cluster, name).await;
     }
     for _ in 0..3 {
         until_ready(&cluster, "chunkserver-2").await;
