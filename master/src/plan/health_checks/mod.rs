@@ -1,7 +1,7 @@
 //! Turns what the leader has measured into health checks: what is wrong, and what to do (docs/develop/decisions/0044).
 //! Every token may read them, so they name no users, and no paths but those of volumes.
 //!
-//! May use: nothing beside it.
+//! May use: `disks`.
 
 mod checks;
 mod chunks;
