@@ -101,7 +101,11 @@ fn silent_servers_of_a_rack_are_one_health_check() {
 fn three_hundred_failed_disks_make_a_short_list() {
     let mut facts = healthy(300);
     let disk = DiskReport { directory: "/d".to_owned(), failure: "gone".to_owned(), ..DiskReport::default() };
-    facts.details.servers.iter_mut().for_each(|server| server.disks = vec![disk.clone()]);
+    facts
+        .details
+        .servers
+        .iter_mut()
+        .for_each(|server| server.disks = vec![disk.clone(), DiskReport::default()]);
     let texts = texts(&facts);
     assert_eq!(texts.len(), PER_KIND_MAX + 1);
     assert_eq!(texts[10], "The disk /d of s11 at s:11 has failed: gone. The same holds for 289 more.");
