@@ -218,6 +218,11 @@ pub(super) fn lock_directory(unwatched: &Arc<dyn Files>, path: &Path) -> Result<
     if identity.as_ref().is_some_and(|identity| identity.allows_packs) {
         files.create_directory(&pack_directory(path)).map_err(failed)?;
     }
+    if has_chunks_without_table(files, path).map_err(failed)? {
+        let cause =
+            "it has chunks, but its files `table-*` are missing: keep the disk, and put them back".into();
+        return Err(Error::DiskFailed { disk: disk(), cause });
+    }
     files.sync_directory(path).map_err(failed)?;
     let history = History::load(files, path)?;
     let calls = Arc::new(DiskCalls::default());
@@ -248,6 +253,15 @@ impl LockedDirectory {
         let saved = self.history.save(files, &self.path);
         saved.map_err(|error| Error::failed(&self.path, "writing the history", &error))
     }
+}
+
+/// A recovery would remove such chunks as unused.
+fn has_chunks_without_table(files: &dyn Files, path: &Path) -> io::Result<bool> {
+    if table::is_among(&files.list(path)?) {
+        return Ok(false);
+    }
+    let has_packs = files.list(&pack_directory(path)).is_ok_and(|packs| !packs.is_empty());
+    Ok(has_packs || !files.list(&chunk_directory(path))?.is_empty())
 }
 
 /// Whether a master has used this directory, or uses it now. A directory of an older release may belong to

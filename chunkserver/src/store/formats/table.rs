@@ -125,6 +125,11 @@ pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<LoadedT
     if tables.is_empty() { Ok(None) } else { Err(damaged_table_error(&directory.join("the full table"))) }
 }
 
+/// Whether a directory with these names in it has a table.
+pub(crate) fn is_among(names: &[String]) -> bool {
+    names.iter().any(|name| table_number(name).is_some())
+}
+
 fn read_table(files: &dyn Files, path: &Path) -> Result<(TableHeader, Vec<u8>)> {
     let bytes = files.open(path, Open::Existing).and_then(|file| read_all(&*file));
     let bytes = bytes.map_err(|error| Error::failed(path, "reading a table", &error))?;

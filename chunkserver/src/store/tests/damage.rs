@@ -526,6 +526,20 @@ fn wrong_directories_are_refused_with_the_reason() {
 }
 
 #[test]
+fn chunks_stay_while_their_tables_are_missing() {
+    let (memory, files) = killed(&[pattern(100_000, 1)]);
+    let is_metadata =
+        |path: &PathBuf| ["table-", "identity"].iter().any(|name| path.to_string_lossy().contains(name));
+    let metadata: Vec<_> = memory.paths().into_iter().filter(is_metadata).collect();
+    let aside =
+        |path: &PathBuf| path.with_file_name(format!("aside-{}", path.file_name().unwrap().display()));
+    metadata.iter().for_each(|path| files.rename(path, &aside(path)).unwrap());
+    assert!(open_in(&files, 2).unwrap_err().to_string().contains("`table-*` are missing"));
+    metadata.iter().for_each(|path| files.rename(&aside(path), path).unwrap());
+    assert_eq!(whole(&open_in(&files, 3).unwrap(), handle(1)).unwrap(), pattern(100_000, 1));
+}
+
+#[test]
 fn an_interrupted_registration_is_completed() {
     let directories = ["/a", "/b"].map(PathBuf::from);
     let registered = (ClusterId::from_bytes([3; 16]), ServerId::from_raw(4));
