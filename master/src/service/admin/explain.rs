@@ -117,7 +117,7 @@ fn describe_step(problem: Problem, step: &RepairStep) -> (&'static str, String) 
         ),
         RepairStep::NoSource => (
             "no_source",
-            "Repair has nothing to copy from. `gfs fsck` shows an administrator whether an older replica is left; if not, store the file again.",
+            "Repair has nothing to copy from. `gfs fsck` shows an administrator whether an older replica is left; if not, `gfs get --salvage` fetches what is intact.",
         ),
         RepairStep::DeletionsStopped => (
             "deletions_stopped",

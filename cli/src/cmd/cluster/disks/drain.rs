@@ -66,6 +66,9 @@ impl Progress {
         let waits_for = match disk.map(Disk::state) {
             None => Some(format!("{server}, which is silent")),
             Some(DiskState::Hanging) => Some("the disk, which hangs".to_owned()),
+            Some(_) if disk.and_then(|disk| disk.health.as_ref()).is_some_and(|health| health.damaged_replicas > 0) => {
+                Some("the repair of damaged replicas: `gfs fsck` names their files, unless they are in the trash".to_owned())
+            }
             Some(_) if is_stuck => Some(
                 "room or repairs elsewhere: `gfs cluster status` and `gfs explain /` say more".to_owned(),
             ),
