@@ -137,6 +137,48 @@ async fn slow_disk_is_named_behind_each_interface() {
     interfaces.check_writes(&cluster, ["a slow disk", &format!("the disk of chunkserver {slow}.")]).await;
 }
 
+/// Writes to a server's own disk hang until this is dropped.
+struct FrozenDisk(PathBuf);
+
+impl FrozenDisk {
+    fn of(cluster: &Cluster, name: &str) -> Self {
+        let disk = Self(cluster.disk_of(name).unwrap());
+        assert!(Command::new("fsfreeze").arg("--freeze").arg(&disk.0).status().unwrap().success());
+        disk
+    }
+}
+
+impl Drop for FrozenDisk {
+    fn drop(&mut self) {
+        Command::new("fsfreeze").arg("--unfreeze").arg(&self.0).status().ok();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hanging_disk_is_named_and_no_healthy_server() {
+    require!(Need::Disks, Need::Program("fsfreeze"));
+    let mut cluster = Cluster::start(Shape { disk_bytes: Some(2 << 30), ..Shape::default() }).await.unwrap();
+    cluster.expect_error("disk does not answer");
+    let file = cluster.directory().join("file").display().to_string();
+    std::fs::write(&file, vec![7; 300_000]).unwrap();
+    operate(&cluster, &["put", &file, "/first"]);
+    let hanging = chunkserver_at(&cluster, &cluster.address_of("chunkserver-2").unwrap()).await;
+    let frozen = FrozenDisk::of(&cluster, "chunkserver-2");
+    // Each client chooses by itself where its chain of servers begins.
+    let put = |number| cluster.gfs(&["put", "-q", &file, &format!("/{number}")]).unwrap().spawn().unwrap();
+    for mut put in (0..6).map(put).collect::<Vec<_>>() {
+        assert!(put.wait().unwrap().success());
+    }
+    let rows = json_lines(&cluster.run_gfs(&["slow", "--json", "--limit", "100"]).unwrap());
+    drop(frozen);
+    let is_slow_put = |row: &&Value| row["call"] == "gfs put" && row["took_us"].as_u64().unwrap() > 5_000_000;
+    let causes: Vec<&Value> = rows.iter().filter(is_slow_put).map(|row| &row["cause"]).collect();
+    assert!(
+        !causes.is_empty() && causes.iter().all(|it| it["place"] == "disk" && it["at"] == *hanging),
+        "{rows:?}"
+    );
+}
+
 /// Stands in front of a server, and delays what it passes on while `is_slow` is set.
 struct SlowLink {
     address: String,
