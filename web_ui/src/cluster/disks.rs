@@ -203,7 +203,7 @@ impl Row<'_> {
         let takes_orders = viewer.is_admin() && self.server.alive && self.color() != Color::Red;
         html! {
             aside #panel .card aria-label="Details" {
-                (parts::panel_heading(Icon::Disk, name(&disk.directory), close))
+                (parts::panel_heading(Icon::Disk, html! { (server.to_string()) " " (name(&disk.directory)) }, close))
                 (self.note())
                 @if let Some(health) = disk.health.as_ref().filter(|health| health.scrub.requested) { (progress(&health.scrub)) }
                 dl.facts {
