@@ -133,7 +133,9 @@ async fn order(fs: &Gfs, listed: ServerDisks, is_for_one_disk: bool) -> Result<B
     };
     let mut begun = Begun::default();
     for disk in listed.disks {
-        if taken.contains(&disk.directory) {
+        if disk.state() == DiskState::Hanging {
+            begun.left_out.push(format!("{} hangs", name_of(server, &disk.directory)));
+        } else if taken.contains(&disk.directory) {
             let (directory, before) = (disk.directory, disk.health.unwrap_or_default());
             begun.passes.push(Pass { server, directory, before, last_answer: Instant::now() });
         } else {
