@@ -22,6 +22,7 @@ mod paper;
 mod replay;
 mod rivals;
 mod s3;
+mod scrub;
 mod sdk;
 mod secured_cluster;
 mod small_files;
@@ -85,7 +86,7 @@ struct Arguments {
     #[arg(long)]
     rivals: bool,
     /// Compares with another gfs program, such as an earlier release. The column "bare limit" then shows that program's
-    /// speed. The workloads sdk, logs and secured are skipped.
+    /// speed. The workloads sdk, logs, secured and scrub are skipped.
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["masters", "rivals"])]
     beside: Option<PathBuf>,
     /// Makes each round trip on the network this many milliseconds longer. Needs root.
@@ -160,6 +161,9 @@ enum Workload {
     Secured,
     /// Appends many records with one call, and wakes a waiting reader. With --rivals, also appends to NATS and etcd.
     Logs,
+    /// Compares the p99 latency of small reads and writes while each disk is scrubbed as fast as one of 20 TB needs, and
+    /// with the default period. Takes about a minute.
+    Scrub,
     /// Counts messages, system calls, context switches and syncs for each operation. Needs root and perf.
     Counts,
 }
@@ -304,6 +308,9 @@ async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -
     }
     if arguments.wants(Workload::Secured) {
         secured_cluster::run(arguments, table).await?;
+    }
+    if arguments.wants(Workload::Scrub) {
+        scrub::run(arguments, table).await?;
     }
     Ok(())
 }
