@@ -368,6 +368,18 @@ async function servers(person, cluster) {
   assert.equal(listed().maintenance_ms, null);
 }
 
+async function disks(person, cluster) {
+  const { directory } = cluster.json("disk", "list", "s1")[0];
+  await person.open("Disks");
+  await person.follow(`s1 ${directory}`);
+  await person.act("Drain", {}, `gfs disk drain s1 ${directory} --no-wait`);
+  await person.sees("Drained: safe to remove.");
+  await person.inspect("disks");
+  await person.act("Undrain", {}, `gfs disk undrain s1 ${directory}`);
+  await person.act("Scrub", {}, `gfs scrub s1 ${directory} --no-wait`);
+  assert.equal(cluster.json("disk", "list", "s1")[0].state, "ok");
+}
+
 // Real faults, and the names behind their health checks.
 async function healthChecks(person, cluster) {
   const { tab } = person;
@@ -459,7 +471,7 @@ async function clickThrough(browser, { secured }) {
     const person = await Person.at(cluster.page, browser, cluster, secured ? "secured" : "unsecured");
     // The screens look the same in both clusters, so the unsecured one skips most screenshots.
     if (!secured) person.inspect = async (name) => name.startsWith("overview") && Person.prototype.inspect.call(person, name);
-    const steps = [strangers, files, oddNames, trash, locks, buckets, versions, keys, secured ? users : staleness, https, servers, masters, healthChecks];
+    const steps = [strangers, files, oddNames, trash, locks, buckets, versions, keys, secured ? users : staleness, https, servers, disks, masters, healthChecks];
     for (const step of steps) {
       console.log(`  ${step.name}`);
       await step(person, cluster, secured).catch(async (error) => {

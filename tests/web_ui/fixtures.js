@@ -28,6 +28,8 @@ async function shootFixtures(browser) {
     if (!["300-red", "lively", "volumes", "hostile"].includes(name)) continue;
     await tab.goto(`${address}/${name}/servers`);
     await browser.inspect(tab, `${name}-servers`);
+    await tab.goto(`${address}/${name}/disks`);
+    await browser.inspect(tab, `${name}-disks`);
   }
 
   // The picture of the README.

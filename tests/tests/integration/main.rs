@@ -5,6 +5,7 @@
 mod availability;
 mod chunkservers;
 mod cli;
+mod disk_commands;
 mod files;
 mod monitoring;
 mod mount;

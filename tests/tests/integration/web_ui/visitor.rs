@@ -33,7 +33,7 @@ impl Answer {
     }
 }
 
-pub(super) fn encode(text: &str) -> String {
+pub(crate) fn encode(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02x}")).collect()
 }
 
@@ -132,7 +132,7 @@ impl Visitor {
     }
 
     /// Opens a dialog, types into it, and sends it. Returns the answer.
-    pub(super) fn act(&self, query: &str, typed: &str) -> Result<String, String> {
+    pub(crate) fn act(&self, query: &str, typed: &str) -> Result<String, String> {
         self.post("act", format!("{}&{typed}", self.form(query)?).as_bytes()).into_result()
     }
 
