@@ -1,6 +1,6 @@
 //! What a running chunkserver keeps in memory: a `Chunkserver` for each group of masters, and its parts.
 //!
-//! May use: `replica`, `store`.
+//! May use: `config`, `replica`, `store`.
 
 pub(crate) mod change_journal;
 pub(crate) mod chunk;

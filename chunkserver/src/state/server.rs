@@ -75,7 +75,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn scrub_period(&self) -> Duration {
-        self.scrub_period.get().copied().unwrap_or(crate::SCRUB_PERIOD_DEFAULT)
+        self.scrub_period.get().copied().unwrap_or(crate::config::SCRUB_PERIOD_DEFAULT)
     }
 }
 
