@@ -613,7 +613,8 @@ impl Nemesis {
         self.has_transient = true;
         self.later.push((sim.elapsed() + lasts, Later::EndTransient));
         // Some start during the fault. A restart would hide that an earlier fault has put a disk out of use.
-        let are_starting = self.dice.random_ratio(1, 4);
+        // With two disks, one that fails at the start is taken back by code that opens real files (`chunkserver/src/reopen.rs`).
+        let are_starting = self.dice.random_ratio(1, 4) && self.plan.disks == 1;
         for server in
             up.into_iter().filter(|server| are_starting && disk_errors::failed_disks(server).is_empty())
         {
