@@ -142,6 +142,7 @@ pub async fn rot_with(
     let mut cluster = Cluster::start(shape).await?;
     // The report lists the errors of servers, so the cluster doesn't check for them when it is dropped.
     cluster.judge_elsewhere();
+    cluster.expect_error("disk keeps failing");
     let client = Gfs::connect(cluster.masters()).await?;
     let mut dice = StdRng::seed_from_u64(seed);
     let files = write_files(&client, corruptions.min(FILES_MAX), &mut dice).await?;
