@@ -109,7 +109,7 @@ impl Orders for Anybody {
             let is_base = request.base.contains(&server);
             let partial = !is_base && !request.fresh;
             let usual =
-                pb::StoreVersionReply { version: request.version, partial, epoch: 1, restored: false };
+                pb::StoreVersionReply { version: request.version, partial, epoch: 1, ..Default::default() };
             let answer = self.answer(request.handle, usual).await;
             let is_member = answer.as_ref().is_ok_and(|reply| {
                 let decided = request.accepted && request.primary == server;

@@ -167,7 +167,7 @@ impl Orders for Servers {
             let lost = mood == Mood::Partial || mood == Mood::Emptied;
             let partial = lost || (!is_base && !request.fresh);
             let version = if mood == Mood::Behind { request.version - 1 } else { request.version };
-            Ok(pb::StoreVersionReply { version, partial, epoch: 1, restored: false })
+            Ok(pb::StoreVersionReply { version, partial, epoch: 1, ..Default::default() })
         })
     }
     fn reconcile(
