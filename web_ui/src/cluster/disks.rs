@@ -146,12 +146,13 @@ impl Row<'_> {
     }
 
     fn state(&self) -> Markup {
-        match self.disk.state() {
-            _ if !self.server.alive => parts::state(Color::Grey, "silent"),
-            state @ (DiskState::Draining | DiskState::Drained) => {
-                html! { span.state.accent { (Icon::Down) (state.name()) } }
-            }
-            state => parts::state(self.color(), state.name()),
+        let state = self.disk.state();
+        if !self.server.alive {
+            parts::state(Color::Grey, "silent")
+        } else if matches!(state, DiskState::Draining | DiskState::Drained) {
+            html! { span.state.accent { (Icon::Down) (state.name()) } }
+        } else {
+            parts::state(self.color(), state.name())
         }
     }
 

@@ -97,10 +97,9 @@ pub(crate) fn open(
     // A new server fails unless all its directories work. If it started without one, later starts would refuse
     // that directory as empty.
     let is_new = !locked.is_empty() && locked.iter().all(|directory| directory.identity.is_none());
-    let lose = |path: PathBuf, error| match error {
-        _ if is_new => Err(error),
-        Error::NoAccess { .. } if directories.len() == 1 => Err(error),
-        _ => tolerate_only_disk_failure(&path, error),
+    let lose = |path: PathBuf, error| {
+        let is_denied_all = directories.len() == 1 && matches!(error, Error::NoAccess { .. });
+        if is_new || is_denied_all { Err(error) } else { tolerate_only_disk_failure(&path, error) }
     };
     let mut lost = failed.into_iter().map(|(path, error)| lose(path, error)).collect::<Result<Vec<_>>>()?;
     let identities = check_or_create_identities(&**files, &mut locked, options.add_directories, random)?;

@@ -112,8 +112,8 @@ fn choose_wanted_members(
     let is_off_a_disk =
         wanted_members == WantedMembers::Spread && cluster.leaving_chunks().contains_key(&handle);
     let may_join = |candidate: &&Candidate| {
-        !cluster.keeps_its_replica(candidate.server, handle, has_gaps)
-            && !(is_off_a_disk && cluster.has_only_bad_disks(candidate.server))
+        let is_no_better = is_off_a_disk && cluster.has_only_bad_disks(candidate.server);
+        !is_no_better && !cluster.keeps_its_replica(candidate.server, handle, has_gaps)
     };
     let candidates: Vec<Candidate> = candidates.iter().filter(may_join).cloned().collect();
     let leaves = |server: ServerId| {

@@ -24,11 +24,9 @@ pub(super) fn state_name(server: &ServerDisks, disk: &Disk) -> &'static str {
 /// What is special about a disk, in a few words.
 pub(crate) fn describe_state(disk: &Disk) -> Option<String> {
     let directory = escape_controls(&disk.directory);
-    match disk.state() {
-        DiskState::Ok => None,
-        DiskState::Failed => Some(format!("disk {directory} has failed")),
-        state => Some(format!("disk {directory} is {state}")),
-    }
+    let state = disk.state();
+    let verb = if state == DiskState::Failed { "has" } else { "is" };
+    (state != DiskState::Ok).then(|| format!("disk {directory} {verb} {state}"))
 }
 
 /// The same with its consequence.
