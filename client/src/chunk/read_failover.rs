@@ -27,9 +27,6 @@ const PRIMARY_AFTER: Duration = Duration::from_millis(500);
 /// How long a reader waits for a new grant before it tries the replicas again.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a read goes on while a block is corrupt in all replicas. A running repair or overwrite may still mend it.
-const CORRUPT_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// A range of bytes within one chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Piece {
@@ -41,7 +38,7 @@ pub(crate) struct Piece {
 /// How long a read goes on if no replica answers it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Patience {
-    /// Until the client's timeout, because a disk or a server may come back. Less if all replicas are corrupt.
+    /// Until the client's timeout, because a replica may be repaired, or a disk may recover.
     Usual,
     /// For this long, and not at all once every replica has named a bad block.
     Salvage(Duration),
@@ -247,7 +244,6 @@ async fn read_from_one_replica(
     };
     let began = core.now();
     let mut retries = ReadRetries::new();
-    let mut corrupt_since = None;
     loop {
         let located = chunk_location(core, file, piece.index, backoff.remaining()).await;
         let location = located.map_err(|error| retries.final_error(error))?;
@@ -295,11 +291,6 @@ async fn read_from_one_replica(
             } else {
                 error
             });
-        }
-        let is_corrupt = round.all_damaged && round.with_bad_block == round.asked;
-        corrupt_since = is_corrupt.then(|| corrupt_since.unwrap_or(core.now()));
-        if corrupt_since.is_some_and(|since| core.now().since(since) >= CORRUPT_TIMEOUT) {
-            return Err(round.last_error);
         }
         match retries.decide_after(round, backoff.remaining()) {
             AfterRound::RepeatAtOnce => {}
