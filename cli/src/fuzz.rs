@@ -15,7 +15,8 @@ use crate::values::mode::ModeChange;
 use crate::values::units::{parse_bytes, parse_duration, show_bytes_short};
 
 const TARGETS: &[Target] = &[
-    Target::new("settings", settings),
+    // A settings file is checked against the definitions of all commands, which take more than a mebibyte.
+    Target::new("settings", settings).holding(2 << 20),
     Target::new("clusters", clusters),
     Target::new("age", crate::cmd::backup::encryption::fuzz::backups),
 ];

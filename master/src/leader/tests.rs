@@ -108,7 +108,7 @@ async fn member_learns_of_its_exclusion_before_the_confirm() {
         &expect![[r#"
         s1: store v2 base
         s2: store v2 base
-        s1: reconcile v2
+        s1: reconcile v2, verified
         s3: v2 leaves it out
         s1: activate v2"#]],
     );

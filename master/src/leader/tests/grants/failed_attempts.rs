@@ -79,6 +79,8 @@ async fn last_replica_is_verified_before_the_confirm() {
         assert!(trace.contains("reconcile"), "{trace}");
         trace.contains("verified")
     };
+    stage.servers.set(3, Mood::Dead);
+    stage.pass(Duration::from_secs(20)).await;
     assert!(!verified(without(&[3])).await, "two members stay, so one can replace the other");
     assert!(verified(without(&[2, 3])).await);
     // These grants leave out no member, so nothing needs to be verified.
