@@ -128,8 +128,8 @@ impl Files for WatchedFiles {
         self.calls.run(|| self.files.create_directory(directory))
     }
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        let result = self.calls.run_timed(&self.calls.sync_us, || self.files.sync_directory(directory));
-        // The other errors are those of opening the directory.
+        let sync = || self.files.open_and_sync_directory(directory);
+        let result = self.calls.run_timed(&self.calls.sync_us, sync)?;
         self.calls.note_loss_if(&result, |error| is_device_error(error) || is_disk_full(error));
         result
     }

@@ -58,6 +58,10 @@ pub trait Files: Send + Sync {
     fn create_directory(&self, directory: &Path) -> io::Result<()>;
     /// Makes the names in a directory durable.
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
+    /// The same, with two kinds of errors. The outer one is that of opening the directory, which loses nothing.
+    fn open_and_sync_directory(&self, directory: &Path) -> io::Result<io::Result<()>> {
+        Ok(self.sync_directory(directory))
+    }
     /// Locks a file, created if needed. `None` if the file is locked already.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>>;
     /// The space of the directory's filesystem.
@@ -216,7 +220,10 @@ impl Files for RealFiles {
         })
     }
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        fs::File::open(directory)?.sync_all()
+        self.open_and_sync_directory(directory)?
+    }
+    fn open_and_sync_directory(&self, directory: &Path) -> io::Result<io::Result<()>> {
+        Ok(fs::File::open(directory)?.sync_all())
     }
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         let file = fs::OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
