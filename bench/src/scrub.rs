@@ -96,7 +96,7 @@ async fn measure(cluster: &mut Cluster, period: &str, duration: Duration) -> Res
     Ok(Turn { reads, writes, scrub_rate: least / elapsed.as_secs_f64() })
 }
 
-/// Reads and writes at random places. Overwriting keeps the amount of data, and so the rate that the period needs.
+/// Reads and overwrites at random offsets. The files don't grow, so the scrubbers' rate stays the same.
 async fn load(read: &File, written: &File, duration: Duration) -> Result<(Rate, Rate)> {
     let random_offset = |file_bytes| (rand::random_range(0..file_bytes / PIECE_BYTES) * PIECE_BYTES) as u64;
     let piece = Bytes::from(baselines::noise(PIECE_BYTES));

@@ -229,7 +229,8 @@ async fn read_block_by_block(
     Ok(last.map(|last| PieceReply { bytes: bytes.freeze(), ..last }))
 }
 
-/// `None` if the piece has several blocks, and several replicas may each lack only some of them.
+/// Reads the whole piece from the first replica that can supply it. `None` if the piece spans several blocks and more than
+/// one replica has a bad block in it: the caller then reads block by block.
 #[gfs_transport::boxed]
 async fn read_from_one_replica(
     core: &Core,

@@ -127,7 +127,7 @@ pub(crate) struct Report {
     /// Whether the batch is part of a full report, and whether it is the first or last part.
     pub(crate) full: Option<ReportPart>,
     pub(crate) replicas: Vec<(ChunkHandle, ReportedReplica)>,
-    /// Of the damaged ones among them.
+    /// The bad blocks of the damaged replicas in `replicas`.
     pub(crate) bad_blocks: Vec<(ChunkHandle, BadBlocks)>,
     /// Replicas that the server no longer has.
     pub(crate) removed: Vec<ChunkHandle>,
@@ -176,7 +176,7 @@ pub(crate) struct Server {
     /// The replicas that the server holds, as far as this master knows.
     pub(crate) replicas: PackedMap<ReportedReplica>,
     replica_bytes: u64,
-    /// Of its damaged replicas.
+    /// The bad blocks of its damaged replicas.
     pub(super) bad_blocks: BTreeMap<ChunkHandle, BadBlocks>,
     /// Chunks whose replicas the server reported as lost, and when. A grant that began earlier must not
     /// record these replicas as present when it is confirmed.

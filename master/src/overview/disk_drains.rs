@@ -11,7 +11,7 @@ const GAP_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct DiskDrains {
-    /// By the server's id and the directory.
+    /// The key is the server's id and the disk's directory.
     disks: BTreeMap<(u64, String), Progress>,
     updated_at: Moment,
 }

@@ -87,7 +87,8 @@ fn rate(state: &HealthState, now: UnixMs, period: Duration) -> u64 {
     }
 }
 
-/// Verifies until `report` has this cost, or the pass ends. Returns whether it has ended.
+/// Verifies replicas until the work in `report` reaches `cost`, which counts the bytes plus one block for each chunk.
+/// Returns true if the pass over the disk has ended first.
 pub(crate) fn scrub(disk: &Disk, cost: u64, now: UnixMs, report: &mut ScrubReport) -> Result<bool> {
     while report.cost() < cost {
         let position = disk.health.state.lock().record.scrub;

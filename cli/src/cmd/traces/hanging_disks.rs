@@ -7,7 +7,7 @@ use gfs_client::{DiskState, ServerDisks};
 
 use super::operation::HangingDisk;
 
-/// Spans can be had without a leader, but this list can't.
+/// How long to wait for the list of disks. It needs a leader, and the rest of the command must work without one.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Empty if the leader does not answer.

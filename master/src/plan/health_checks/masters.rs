@@ -120,7 +120,7 @@ fn hanging_disk(master: &MasterOverview, time: Duration, margin: Option<usize>, 
     )
 }
 
-/// A backup is due regularly only once there is one. A group that has lost its other masters needs the first one now.
+/// Warns if the only voter left of a group has no backup. The check for old backups is silent until there is a first one.
 fn last_voter_without_backup(
     master: &MasterOverview,
     faults: MasterFaults,

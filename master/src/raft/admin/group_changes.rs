@@ -29,7 +29,7 @@ const _: () = assert!(ANSWER_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 struct GroupHealth {
     members: Vec<Member>,
     answering: BTreeSet<MasterId>,
-    /// Those whose disks hang. They may answer, but can neither vote nor store entries.
+    /// The masters whose disks hang. They may answer, but can neither vote nor store entries.
     hanging: BTreeSet<MasterId>,
 }
 
