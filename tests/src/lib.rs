@@ -29,7 +29,7 @@ pub use linked_files::Stage;
 pub use local_trees::{Digest, Tree, digest_of, digest_of_file, write_noise};
 pub use master_states::{ALARM_LINE, check_no_alarm, compare_states};
 pub use mounted::Mounted;
-pub use needs::Need;
+pub use needs::{Need, faketime_library};
 pub use ports::{PortReservation, free_address, free_ports};
 pub use process::End;
 #[allow(deprecated, reason = "it keeps its public path")]

@@ -24,6 +24,8 @@ pub enum Need {
     Program(&'static str),
     /// Python 3.9 or later, with `sqlite3`.
     Python,
+    /// The library that [`faketime_library`] finds.
+    Faketime,
 }
 
 impl Prerequisite for Need {
@@ -33,6 +35,7 @@ impl Prerequisite for Need {
             Self::Fuse => probe_fuse().err().map(|error| format!("needs FUSE: {error:#}")),
             Self::Disks => Disks::obstacle(),
             Self::Program(name) => (!is_installed(name)).then(|| format!("needs the program {name}")),
+            Self::Faketime => faketime_library().is_none().then(|| "needs the program faketime".to_owned()),
             Self::Python => {
                 let probe = ["-c", "import sqlite3, sys; sys.exit(sys.version_info < (3, 9))"];
                 let ran = Command::new("python3").args(probe).output();
@@ -41,6 +44,15 @@ impl Prerequisite for Need {
             }
         }
     }
+}
+
+/// What `LD_PRELOAD` must name to shift a program's clock. The program `faketime` is not asked: it fails if a killed
+/// one with the same process id has left its semaphore behind.
+pub fn faketime_library() -> Option<String> {
+    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    let directories = [multiarch.as_str(), "/usr/lib64", "/usr/lib", "/usr/local/lib"];
+    let mut paths = directories.iter().map(|directory| format!("{directory}/faketime/libfaketimeMT.so.1"));
+    paths.find(|path| Path::new(path).is_file())
 }
 
 fn is_installed(program: &str) -> bool {

@@ -1,6 +1,5 @@
 //! Access control over the years: a running cluster is secured, rotates its CA, is off for long, and is restored.
 
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result, ensure};
@@ -252,10 +251,9 @@ async fn key_of_a_secured_cluster_never_travels_in_clear() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_comes_back_after_a_year_off() {
-    require!(Need::Program("faketime"));
-    let library = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
-    let library = printed(&library.unwrap());
-    let next_year = [("LD_PRELOAD", library.trim()), ("FAKETIME", "+400d"), ("DONT_FAKE_MONOTONIC", "1")];
+    require!(Need::Faketime);
+    let library = gfs_tests::faketime_library().unwrap();
+    let next_year = [("LD_PRELOAD", library.as_str()), ("FAKETIME", "+400d"), ("DONT_FAKE_MONOTONIC", "1")];
     let mut cluster = Cluster::start(Shape { masters: 3, chunkservers: 4, ..closed() }).await.unwrap();
     let ann = Person::with_token(&cluster, "ann", &["--admin"]);
     printed(&ann.run_with_input(&["put", "-", "/kept"], "kept"));

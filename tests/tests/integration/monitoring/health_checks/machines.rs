@@ -1,6 +1,5 @@
 //! Health checks of the machines of servers: their disks, clocks and releases.
 
-use std::process::Command;
 use std::time::Duration;
 
 use gfs_tests::{Cluster, Need, Release, Role, Shape, eventually, require};
@@ -9,7 +8,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::seen::{REPORT_TIMEOUT, see, see_green, see_no_more, until_check_fails};
 use super::{operate, store, unsecured};
 use crate::monitoring::slow_requests::{slow_disk_flag, start_with_slow_disks};
-use crate::printed;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_and_failed_disks_are_found() {
@@ -48,10 +46,9 @@ async fn full_and_failed_disks_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_clock_and_old_certificate_are_found() {
-    require!(Need::Program("faketime"));
-    let library = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
-    let library = printed(&library.unwrap());
-    let shifted = |by| [("LD_PRELOAD", library.trim()), ("FAKETIME", by), ("DONT_FAKE_MONOTONIC", "1")];
+    require!(Need::Faketime);
+    let library = gfs_tests::faketime_library().unwrap();
+    let shifted = |by| [("LD_PRELOAD", library.as_str()), ("FAKETIME", by), ("DONT_FAKE_MONOTONIC", "1")];
     let mut cluster = Cluster::prepare(Shape { masters: 3, closed: true, ..Shape::default() }).unwrap();
     cluster.set_variables(&shifted("-25d"));
     cluster.restart_all().unwrap();
