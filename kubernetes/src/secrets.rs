@@ -17,6 +17,12 @@ pub(crate) const VOLUME: &str = "volume";
 /// The Secret with this suffix says that the release has a cluster.
 pub(crate) const CLUSTER: &str = "cluster";
 
+/// Argo CD may take each object with the release's labels for its own, and delete those that the chart doesn't make.
+const NEVER_PRUNED: [(&str, &str); 2] = [
+    ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+    ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+];
+
 pub(crate) fn text<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
     str::from_utf8(&secret.data.as_ref()?.get(key)?.0).ok()
 }
@@ -43,9 +49,9 @@ pub(crate) async fn save(
     if component == VOLUME {
         new.metadata.labels.get_or_insert_default().insert(TOKEN_LABEL.to_owned(), "true".to_owned());
     }
-    if !annotations.is_empty() {
-        new.metadata.annotations.get_or_insert_default().extend(annotations);
-    }
+    let notes = new.metadata.annotations.get_or_insert_default();
+    notes.extend(annotations);
+    notes.extend(NEVER_PRUNED.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let entries = data.iter().map(|(key, value)| ((*key).to_owned(), ByteString(value.as_bytes().to_vec())));
     new.data = (!data.is_empty()).then(|| entries.collect());
     match old {

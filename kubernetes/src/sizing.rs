@@ -1,4 +1,4 @@
-//! Gives a new StatefulSet its first number of replicas.
+//! Gives a new StatefulSet its first number of replicas, and raises a number of masters that is too small to lead.
 //!
 //! The chart sets none, or `helm upgrade` would stop servers that were not drained. So a new StatefulSet has one pod.
 //! One master of several can't lead, so this needs no leader.
@@ -25,12 +25,7 @@ pub(crate) async fn size_new_stateful_sets(client: &Client, release: &Release) -
             continue;
         }
         let wanted = Wanted::read(client, release).await?.count(role)?;
-        let claims =
-            release.api::<PersistentVolumeClaim>(client).list_metadata(&ListParams::default()).await?;
-        let claims = claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none());
-        let present = set.spec.as_ref().and_then(|spec| u32::try_from(spec.replicas?).ok()).unwrap_or(0);
-        let replicas =
-            wanted.max(present).max(servers_with_disks(release, role, claims.map(ResourceExt::name_any)));
+        let replicas = wanted.max(replicas_of(&set)).max(count_disks(client, release, role).await?);
         let patch = json!({
             "metadata": {"resourceVersion": set.resource_version(), "annotations": {SIZED: "true"}},
             "spec": {"replicas": replicas},
@@ -39,6 +34,32 @@ pub(crate) async fn size_new_stateful_sets(client: &Client, release: &Release) -
         tracing::info!(name, replicas, "sized a new StatefulSet");
     }
     Ok(())
+}
+
+/// Brings back masters that `kubectl scale` has stopped. If they were the majority, there is no leader to do it.
+pub(crate) async fn raise_too_few_masters(client: &Client, release: &Release) -> Result<()> {
+    let sets = release.api::<StatefulSet>(client);
+    let name = release.stateful_set(Role::Master);
+    let set = sets.get(&name).await?;
+    let wanted = Wanted::read(client, release).await?.count(Role::Master)?;
+    let replicas = wanted.min(count_disks(client, release, Role::Master).await?);
+    if replicas_of(&set) < replicas {
+        let patch =
+            json!({"metadata": {"resourceVersion": set.resource_version()}, "spec": {"replicas": replicas}});
+        sets.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await?;
+        tracing::info!(name, replicas, "raised the number of masters, because none leads");
+    }
+    Ok(())
+}
+
+fn replicas_of(set: &StatefulSet) -> u32 {
+    set.spec.as_ref().and_then(|spec| u32::try_from(spec.replicas?).ok()).unwrap_or(0)
+}
+
+async fn count_disks(client: &Client, release: &Release, role: Role) -> Result<u32> {
+    let claims = release.api::<PersistentVolumeClaim>(client).list_metadata(&ListParams::default()).await?;
+    let claims = claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none());
+    Ok(servers_with_disks(release, role, claims.map(ResourceExt::name_any)))
 }
 
 /// An earlier installation may have had more servers than are wanted now. They must run until they are drained.

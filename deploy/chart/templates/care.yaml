@@ -1,7 +1,7 @@
 {{- $name := .Release.Name }}
 {{- $namespace := .Release.Namespace | quote }}
 {{- range $role := list "master" "chunkserver" }}
-# The controller sets `maxUnavailable`. Until it has, no ready pod is evicted.
+# The controller sets `maxUnavailable`. Until it has, no running pod is evicted.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -9,7 +9,8 @@ metadata:
   namespace: {{ $namespace }}
   labels: {{- include "gfs.labels" (list $ $role) | nindent 4 }}
 spec:
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # Without a leader no server is ready, however healthy it is.
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels: {{- include "gfs.selector" (list $ $role) | nindent 6 }}
 ---
@@ -38,6 +39,7 @@ metadata:
 rules:
   - {apiGroups: [policy], resources: [poddisruptionbudgets], resourceNames: [{{ $name }}-master, {{ $name }}-chunkserver], verbs: [patch]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+  - {apiGroups: [""], resources: [pods], verbs: [delete]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [patch, delete]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -59,8 +61,8 @@ metadata:
 rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-wanted], verbs: [get]}
   - {apiGroups: [""], resources: [pods, persistentvolumeclaims], verbs: [list]}
-  - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
-  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get, list]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

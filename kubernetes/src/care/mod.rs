@@ -12,5 +12,6 @@ mod steps;
 mod stop_checks;
 mod tick;
 pub(crate) mod wait;
+pub(crate) mod without_leader;
 
 pub(crate) use self::tick::Care;

@@ -129,10 +129,16 @@ impl Groups {
         let servers =
             format!("{},app.kubernetes.io/component in (master,chunkserver)", release.whole_selector());
         let servers = ListParams::default().labels(&servers);
+        // By name, because Argo CD may overwrite the labels of what the chart makes.
+        let (mut sets, mut budgets) = (Vec::new(), Vec::new());
+        for name in Role::ALL.map(|role| release.stateful_set(role)) {
+            sets.extend(release.api::<StatefulSet>(client).get_opt(&name).await?);
+            budgets.extend(release.api::<PodDisruptionBudget>(client).get_opt(&name).await?);
+        }
         let listed = Listed {
-            sets: release.api(client).list(&servers).await?.items,
+            sets,
             claims: release.api(client).list(&servers).await?.items,
-            budgets: release.api(client).list(&servers).await?.items,
+            budgets,
             pods: release.api(client).list(&servers).await?.items,
         };
         Ok(Self {

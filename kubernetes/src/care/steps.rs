@@ -37,6 +37,10 @@ impl Site<'_> {
                 self.patch_set(json!({"metadata": metadata, "spec": {"replicas": replicas}})).await?;
             }
             Step::Evict { ordinal } => self.evict(*ordinal).await?,
+            Step::DeletePod { ordinal } => {
+                let uid = group.pods.get(ordinal).and_then(|pod| pod.uid.clone());
+                context.api::<Pod>().delete(&group.pod_name(*ordinal), &only(uid)).await?;
+            }
             Step::EnlargeClaim { ordinal } => {
                 let requests = json!({"storage": group.wanted_size.to_string()});
                 self.patch_claim(*ordinal, json!({"spec": {"resources": {"requests": requests}}})).await?;

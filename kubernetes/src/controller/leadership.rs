@@ -8,7 +8,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-const REQUEST: &[u8] = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
 /// A master without a majority takes two seconds to answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The page has some 100 KiB.
@@ -29,7 +28,7 @@ impl Leadership {
 
     pub(super) async fn wait_until(&mut self, leads: bool, period: Duration) {
         loop {
-            let page = timeout(TIMEOUT, fetch_metrics(self.port)).await.ok().and_then(Result::ok);
+            let page = timeout(TIMEOUT, fetch(self.port, "/metrics")).await.ok().and_then(Result::ok);
             self.note(page.as_deref().and_then(says_it_leads));
             if self.leads == leads {
                 return;
@@ -44,9 +43,17 @@ impl Leadership {
     }
 }
 
-async fn fetch_metrics(port: u16) -> io::Result<String> {
+/// Whether the master says that it is not ready, which it does after three seconds without a leader.
+pub(super) async fn is_unready(port: u16) -> bool {
+    let page = timeout(TIMEOUT, fetch(port, "/readyz")).await.ok().and_then(Result::ok);
+    page.is_some_and(|page| page.starts_with("HTTP/1.1 503"))
+}
+
+async fn fetch(port: u16, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-    stream.write_all(REQUEST).await?;
+    stream
+        .write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes())
+        .await?;
     let mut page = String::new();
     stream.take(PAGE_BYTES_MAX).read_to_string(&mut page).await?;
     Ok(page)

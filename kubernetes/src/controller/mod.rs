@@ -73,7 +73,11 @@ pub(crate) async fn run(args: Args) -> Result<()> {
         scratch: args.scratch,
     };
     let disk = Disk::new(args.disk, Role::Master);
-    tokio::join!(Box::pin(follow_leadership(&context, &disk)), Box::pin(do_chores(&context, &disk)));
+    tokio::join!(
+        Box::pin(follow_leadership(&context, &disk)),
+        Box::pin(do_chores(&context, &disk)),
+        Box::pin(watch_for_lost_leader(&context))
+    );
     Ok(())
 }
 
@@ -120,6 +124,18 @@ async fn log_in(context: &Context, disk: &Disk) -> Result<()> {
         .run(&["login", "--data", &directory.to_string_lossy(), "--name", USER])
         .await?;
     tokio::fs::rename(&new, &file).await.map_err(Error::io(format!("write {}", file.display())))
+}
+
+/// Never returns.
+async fn watch_for_lost_leader(context: &Context) {
+    loop {
+        if leadership::is_unready(Role::Master.port()).await
+            && let Err(error) = care::without_leader::protect_masters(context).await
+        {
+            tracing::warn!(%error, "can't protect the masters while none leads");
+        }
+        sleep(PERIOD).await;
+    }
 }
 
 /// Never returns.

@@ -53,6 +53,10 @@ pub(super) enum Step {
     Evict {
         ordinal: u32,
     },
+    /// Deletes a pod that serves nobody. Its budget would refuse an eviction.
+    DeletePod {
+        ordinal: u32,
+    },
     EnlargeClaim {
         ordinal: u32,
     },

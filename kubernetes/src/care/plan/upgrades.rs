@@ -13,19 +13,14 @@ pub(in crate::care) fn plan(facts: &Facts, role: Role, verdict: &Verdict) -> Vec
         return Vec::new();
     }
     let wait = |reason: &str| vec![Step::Wait(format!("{left} outdated pods wait: {reason}"))];
-    let replace = |ordinal| {
-        [
-            Step::Evict { ordinal },
-            Step::Tell(format!("replacing the outdated pod {}", group.pod_name(ordinal))),
-        ]
-    };
+    let tell = |ordinal| Step::Tell(format!("replacing the outdated pod {}", group.pod_name(ordinal)));
 
     // A mistake in the values must cost one pod at most, even in a cluster that could do without more.
     let unproven = facts.groups.both().into_iter().find_map(describe_unready_new_pod);
     if let Some(ordinal) =
         group.outdated().find(|ordinal| is_stuck(facts, group, *ordinal, unproven.is_some()))
     {
-        return replace(ordinal).into();
+        return vec![Step::DeletePod { ordinal }, tell(ordinal)];
     }
     if let Some(reason) = unproven {
         return wait(&reason);
@@ -64,7 +59,7 @@ pub(in crate::care) fn plan(facts: &Facts, role: Role, verdict: &Verdict) -> Vec
             }
         }
     }
-    steps.extend(replace(ordinal));
+    steps.extend([Step::Evict { ordinal }, tell(ordinal)]);
     steps
 }
 
@@ -163,7 +158,7 @@ mod tests {
 
         facts.change_chart("a");
         facts.status.chunks_below_goal = Some(9);
-        assert_eq!(changes(plan_of(&facts, Chunkserver)), [Step::Evict { ordinal: 0 }]);
+        assert_eq!(changes(plan_of(&facts, Chunkserver)), [Step::DeletePod { ordinal: 0 }]);
     }
 
     #[test]
