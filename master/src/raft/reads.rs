@@ -109,6 +109,12 @@ impl Node {
             async move {
                 fault::try_reach("raft::read_index::before").await?;
                 let began = network.environment.clock.moment();
+                let requested = (began, tokio::time::Instant::now());
+                let recency = if network.confirmation.lock().trusts_heartbeats(requested) {
+                    recency
+                } else {
+                    Recency::Now
+                };
                 // Don't use `LeaseRead`: openraft's lease reads are unsafe if a follower restarts quickly.
                 let confirmed = raft.get_read_linearizer(match recency {
                     Recency::Now => ReadPolicy::ReadIndex.into(),
@@ -127,6 +133,7 @@ impl Node {
                 let id = confirmed.read_log_id();
                 let term = network.restart.term_for_chunkservers(id.committed_leader_id().term);
                 let index = LogIndex::from_raw(id.index());
+                network.confirmation.lock().note_confirmed_request(requested);
                 if recency == Recency::Now {
                     network.confirmation.lock().renew(began, index);
                 }
