@@ -351,6 +351,7 @@ impl Cluster {
                 member_uuids: Vec::new(),
                 keeps_readers: false,
                 chunk_bytes: CHUNK_BYTES,
+                ..Default::default()
             };
             self.control(*server).await.store_version(request).await?;
         }

@@ -19,6 +19,7 @@ use crate::file::{File, SharedFile};
 use crate::lock::{Listed, Lock};
 use crate::log::Log;
 use crate::runtime::{ProcessLocal, block_if_pending, block_on};
+use crate::undelete::{UndeleteOptions, UndeletedPath};
 use crate::versions::Versions;
 
 /// Chains the options without arguments whose flags are set. A flag has the name of its option.
@@ -430,6 +431,10 @@ impl Connection {
             restore = restore.id(EntryId::from_raw(id));
         }
         block_on(py, restore)
+    }
+
+    fn undelete(&self, py: Python<'_>, path: Path, options: UndeleteOptions) -> PyResult<Vec<UndeletedPath>> {
+        crate::undelete::run(py, self.0.get()?.undelete(path.0), options)
     }
 }
 

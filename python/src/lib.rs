@@ -9,6 +9,7 @@ mod file;
 mod lock;
 mod log;
 mod runtime;
+mod undelete;
 mod versions;
 
 #[pyo3::pymodule(name = "_native", gil_used = true)]

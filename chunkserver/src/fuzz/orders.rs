@@ -380,5 +380,6 @@ fn grant(
         accepted: dice.below(8) == 0,
         member_uuids: Vec::new(),
         keeps_readers: dice.coin(),
+        ..Default::default()
     }
 }

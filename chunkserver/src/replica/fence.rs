@@ -6,6 +6,9 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, Term};
 use gfs_proto::time::{Moment, VALIDITY};
 
+/// Masters that skip ids raise their term by at least twice this much. Elections never do.
+const TERMS_SKIPPED_MIN: u64 = 1 << 19;
+
 /// The number of a change to this server's replicas, in the order in which masters learn the changes. A
 /// master that has change 5 has all earlier ones too.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -50,12 +53,21 @@ pub(crate) struct Fence {
     expired: Option<HeartbeatAnswer>,
     /// Whether the server is stopping: nothing is validated any more.
     is_shut_down: bool,
+    /// The term of the last answer that was accepted.
+    answered_term: Option<Term>,
 }
 
 impl Fence {
     /// The fence after a start: nothing is validated, because a restart ends all validation.
     pub(crate) fn new(epoch: Epoch) -> Self {
-        Self { epoch, term: Term::default(), answer: None, expired: None, is_shut_down: false }
+        Self {
+            epoch,
+            term: Term::default(),
+            answer: None,
+            expired: None,
+            is_shut_down: false,
+            answered_term: None,
+        }
     }
 
     /// The current epoch. Answers to heartbeats of another epoch are ignored.
@@ -116,6 +128,17 @@ impl Fence {
         self.answer = Some(answer);
         self.expired = None;
         true
+    }
+
+    /// After an accepted answer: the chunks that it denies, if it is the first one of masters that have skipped ids. They may
+    /// have been restored, and then don't know the leases of these chunks.
+    pub(crate) fn take_denied_after_skip(&mut self) -> Vec<ChunkHandle> {
+        let Some(answer) = &self.answer else { return Vec::new() };
+        let has_skipped = self
+            .answered_term
+            .replace(answer.term)
+            .is_some_and(|before| answer.term.raw().saturating_sub(before.raw()) >= TERMS_SKIPPED_MIN);
+        if has_skipped { answer.denied.iter().copied().collect() } else { Vec::new() }
     }
 
     /// Whether the last answer of a leader is still valid.

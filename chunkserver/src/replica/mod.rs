@@ -340,6 +340,13 @@ impl Replica {
         }
     }
 
+    /// Orders no more mutations until the next grant.
+    pub(crate) fn end_lease(&mut self) {
+        if self.primary().is_some() {
+            self.role = Role::None;
+        }
+    }
+
     /// Stops serving the chunk and ends this server's role, because a pending grant leaves this server out.
     pub(crate) fn exclude(&mut self, version: ChunkVersion, now: Moment) -> Result<(), Error> {
         if version <= self.summary.version {

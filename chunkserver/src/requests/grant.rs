@@ -13,7 +13,7 @@ use crate::requests::trace;
 use crate::state::change_journal::Change;
 use crate::state::chunk::{State, summary_of};
 use crate::state::server::Chunkserver;
-use crate::store::{CopyOptions, Membership, VersionedChunk};
+use crate::store::{CopyOptions, Lineage, Membership, VersionedChunk};
 
 /// How long the leader's order to stop serving a chunk (`exclude`) waits for the chunk's lock.
 const EXCLUDE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,6 +28,8 @@ impl Chunkserver {
             request.member_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
         let uuids = uuids.ok_or_else(|| Error::bad_argument("the uuid of a member must have 16 bytes"))?;
         let version = grant.version;
+        let (file, index) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
+        let lineage = (request.file != 0).then_some(Lineage { file, index, supersedes_below: handle });
         let (partial, restored) = self.with_chunk_or_create(handle, |state| {
             let here = state.replica.as_ref().map(|replica| replica.summary().version);
             let participation = Replica::decide_participation(us, handle, here, &grant)?;
@@ -38,7 +40,7 @@ impl Chunkserver {
                     let held = replica.summary();
                     return Ok((held.partial, held.restored));
                 }
-                Participation::Fresh => self.store.create(handle, version),
+                Participation::Fresh => self.store.create_with_lineage(handle, version, lineage),
                 Participation::Base => self.store.store_version(handle, version, Membership::Base),
                 Participation::Joiner => self.store.store_version(handle, version, Membership::Joiner),
             };
@@ -193,7 +195,12 @@ impl Chunkserver {
             chunk => chunk?,
         };
         let content = request.place.then(|| self.store.content(handle).ok()).flatten();
-        let (file, index) = content.and_then(|content| content.requests.file_position()).unwrap_or_default();
+        let copied_for = content.as_ref().and_then(|content| content.requests.file_position());
+        // An older release copies the lineage of the original along with its requests.
+        let lineage = content
+            .and_then(|content| content.requests.lineage())
+            .filter(|it| copied_for.is_none_or(|place| place == (it.file, it.index)));
+        let (file, index) = copied_for.or(lineage.map(|it| (it.file, it.index))).unwrap_or_default();
         let bad = self.store.condition(handle).bad;
         let inspected = chunk.with_state(|state| {
             let replica = state.replica.as_ref()?;
@@ -214,6 +221,7 @@ impl Chunkserver {
                 committed_serial: replica.primary().and(committed).map(|committed| committed.serial.raw()),
                 file: file.raw(),
                 index: index.raw(),
+                supersedes_below: lineage.map_or(0, |it| it.supersedes_below.raw()),
             })
         });
         Ok(inspected.unwrap_or_default())

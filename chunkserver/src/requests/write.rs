@@ -19,7 +19,7 @@ use crate::replica::{
 use crate::requests::trace;
 use crate::state::chunk::{Chunk, State};
 use crate::state::server::Chunkserver;
-use crate::store::{Durability, FILE_POSITION_CLIENT, Mutation, RequestStatus, Ticket};
+use crate::store::{Durability, FIRST_RESERVED_CLIENT, Mutation, RequestStatus, Ticket};
 
 /// How long a member may be silent during a mutation before it counts as failed. A member of an older release
 /// gives no signs of life, and has to apply the mutation within this time.
@@ -461,7 +461,8 @@ fn to_replica_request(request: &WriteRequest) -> Result<Request> {
     if !is_sync && request.length == 0 {
         return Err(Error::bad_argument("the mutation has no data"));
     }
-    if !is_sync && (request.request == RequestId::default() || request.request.client == FILE_POSITION_CLIENT)
+    if !is_sync
+        && (request.request == RequestId::default() || request.request.client >= FIRST_RESERVED_CLIENT)
     {
         return Err(Error::bad_argument("the mutation has no request id"));
     }

@@ -153,6 +153,23 @@ impl Chunkserver {
         }
     }
 
+    /// Stops ordering the mutations of these chunks. A chunk whose disk hangs takes none anyway.
+    // Guard lease_outlives_restore: the writes would be acknowledged, and belong to no file.
+    pub(crate) fn end_leases(&self, handles: &[ChunkHandle]) {
+        for chunk in handles.iter().filter_map(|handle| self.find_chunk(*handle)) {
+            if self.check_disk_responds(chunk.handle).is_ok() {
+                chunk.try_with_state(Duration::from_secs(1), |state| {
+                    if let Some(replica) =
+                        state.replica.as_mut().filter(|replica| replica.primary().is_some())
+                    {
+                        replica.end_lease();
+                        state.wake_waiters_and_drop_tickets();
+                    }
+                });
+            }
+        }
+    }
+
     /// Ends the permission to serve reads. The server must register and report again to get a new one.
     pub(crate) fn start_new_epoch(&self) {
         self.fence.lock().start_new_epoch(Epoch::from_raw(self.environment.clock.wall().raw()));

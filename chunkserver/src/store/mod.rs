@@ -53,7 +53,8 @@ pub use types::content::{
 };
 pub use types::error::{Error, Result};
 pub use types::options::Options;
-pub(crate) use types::request_ids::FILE_POSITION_CLIENT;
+pub(crate) use types::request_ids::FIRST_RESERVED_CLIENT;
+pub use types::request_ids::Lineage;
 pub use types::request_ids::{Outcome, RequestStatus, Requests};
 pub use types::ticket::Ticket;
 
@@ -246,11 +247,21 @@ impl Store {
     /// Fails with [`Error::VersionMismatch`] if the stored version is higher; [`Error::DiskFull`] and errors of
     /// the disk.
     pub fn create(&self, handle: ChunkHandle, version: ChunkVersion) -> Result<ReplicaState> {
+        self.create_with_lineage(handle, version, None)
+    }
+
+    /// Like [`Store::create`], and keeps with the replica for which file it was made.
+    pub fn create_with_lineage(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        lineage: Option<Lineage>,
+    ) -> Result<ReplicaState> {
         self.create_or_update_replica(
             handle,
             version,
-            EmptyReplicaKind::Fresh,
-            replicas::life_cycle::recreate_empty,
+            EmptyReplicaKind::Fresh(lineage),
+            |disk, chunk, version| replicas::life_cycle::recreate_empty(disk, chunk, version, lineage),
         )
     }
     /// Makes a replica at the first version with the content of a new file. The content can be read as soon

@@ -35,6 +35,7 @@ impl Cluster {
             member_uuids: Vec::new(),
             keeps_readers: false,
             chunk_bytes: CHUNK_BYTES,
+            ..Default::default()
         };
         let stored = self.control(server).await.store_version(request).await?.into_inner();
         assert!(stored.partial, "the replica stays partial until it adopts");

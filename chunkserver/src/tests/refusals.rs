@@ -57,6 +57,7 @@ async fn failed_copies_leave_nothing_and_can_be_repeated() {
         member_uuids: Vec::new(),
         keeps_readers: false,
         chunk_bytes: CHUNK_BYTES,
+        ..Default::default()
     };
     assert!(control.store_version(joiner).await.unwrap().into_inner().partial);
     assert_eq!(control.copy_replica(copied(51)).await.unwrap().into_inner().length, 200_000);
@@ -205,6 +206,7 @@ async fn a_waiting_adoption_does_not_block_a_newer_one() {
         member_uuids: Vec::new(),
         keeps_readers: false,
         chunk_bytes: CHUNK_BYTES,
+        ..Default::default()
     };
     let mut joins = cluster.control(3).await;
     joins.store_version(store(3, 2, 1)).await.unwrap();

@@ -51,6 +51,7 @@ pub(crate) fn lead(server: &Chunkserver, handle: u64) {
         member_uuids: Vec::new(),
         keeps_readers: false,
         chunk_bytes: CHUNK_BYTES,
+        ..Default::default()
     };
     server.store_version(request).unwrap();
     server.activate(&pb::ActivateRequest { head: Cluster::head(1), handle, version: 1 }).unwrap();

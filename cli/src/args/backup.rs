@@ -60,11 +60,12 @@ pub(crate) struct BackupKey {
 
 const RESTORE_HELP: &str = "\
 For a cluster whose masters are all lost. Checks the backup, and makes the directory of a first master from it. Start this \
-master, then others with empty directories and --join. Chunkservers and clients go on as before if they know its address.
+master, then others with empty directories and --join. Chunkservers and clients return if they know its address. \
+All sessions and locks end, and their holders are told.
 
-Chunks that were stored after the backup belong to no file any more. They are kept: `gfs fsck --orphans` lists them.
+Files of the backup get the chunks that they got after it. Other later chunks belong to no file. They are kept: `gfs fsck --orphans` lists them.
 
-The backup of a metadata volume restores only that volume. The root group must run, and the volume's former masters must not. In a \
+The backup of a metadata volume restores only that volume. The root group must run. In a \
 secured cluster, add --invited with what `gfs invite master` prints.
 
 Example:

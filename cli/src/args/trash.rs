@@ -5,19 +5,25 @@ use gfs_client::fs::VersionId;
 
 use super::ClientSettings;
 use super::versions::parse_version_id;
+use crate::values::date::{TimeArgument, parse_date};
 
 const UNDELETE_HELP: &str = "\
 If several files or directories were deleted from PATH, the last one is restored. --id selects another one; \
 `gfs trash list PATH` shows the ids.
-A directory is restored with its contents. If files were deleted one by one below PATH, as S3 clients do, all of them \
-are restored.
+A directory comes back as it was just before its removal, also if a mount or an S3 client has removed it file by file.
+
+A directory that still exists gets back all files that were deleted below it. --since limits that, and --dry-run lists \
+them. Journals and lock files are skipped, because programs would act on them: name one to restore it.
+
 In a directory with versions, --id also takes what `gfs ls --versions PATH` shows: that file becomes the current one, and a \
 delete marker is removed.
 
 Examples:
   gfs undelete /docs/report.pdf
   gfs undelete /bucket/photos
-  gfs undelete /docs --to /docs-restored";
+  gfs undelete /docs --to /docs-restored
+  gfs undelete /docs --since 2h --dry-run
+  gfs undelete /docs --as-of '2026-12-31 08:00' --to /docs-before";
 
 #[derive(Args, Debug)]
 #[command(after_help = UNDELETE_HELP)]
@@ -30,6 +36,15 @@ pub(crate) struct Undelete {
     /// Restore what has this id, as `gfs trash list` or `gfs ls --versions` shows it
     #[arg(long, value_name = "ID", value_parser = parse_version_id)]
     pub(crate) id: Option<VersionId>,
+    /// Restore all that was deleted below PATH from this time on, such as 2h or '2026-12-31 08:00' (UTC)
+    #[arg(long, value_name = "TIME", value_parser = parse_date, conflicts_with = "id")]
+    pub(crate) since: Option<TimeArgument>,
+    /// Copy a directory with versions to --to, as it was at this time
+    #[arg(long, value_name = "TIME", value_parser = parse_date, requires = "to", conflicts_with_all = ["id", "since"])]
+    pub(crate) as_of: Option<TimeArgument>,
+    /// Only list what would be restored
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

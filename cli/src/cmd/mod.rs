@@ -30,7 +30,7 @@ use self::cluster::{chunks, chunkservers, compare, df, disks, fsck, masters, set
 use self::diagnose::{bundle, calls, explain, log};
 use self::listing::{du, find, ls, stat};
 use self::locks::{command_guard, list_and_end, lock};
-use self::namespace::{ln, mkdir, mv, rm, snapshot, trash};
+use self::namespace::{ln, mkdir, mv, rm, snapshot, trash, undelete};
 use self::serve::{dev, gateway, master_and_chunkserver, mount, single};
 use self::traces::{slow, stats};
 use self::transfer::{append, cat, get, put};
@@ -82,7 +82,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Snapshot(args) => run_connected(&top, &args.settings, snapshot::run, &args).await,
         Command::Mv(args) => run_connected(&top, &args.settings, mv::run, &args).await,
         Command::Rm(args) => run_connected(&top, &args.settings, rm::run, &args).await,
-        Command::Undelete(args) => run_connected(&top, &args.settings, trash::undelete, &args).await,
+        Command::Undelete(args) => run_connected(&top, &args.settings, undelete::run, &args).await,
         Command::Retain(args) => run_connected(&top, &args.settings, versions::retain::run, &args).await,
         Command::Trash(args::Trash::List(args)) => {
             run_allowing_stale_reads(&top, &args.settings, trash::list, &args).await

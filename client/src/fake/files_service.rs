@@ -296,7 +296,7 @@ impl Files for FakeMaster {
 
     async fn settle(&self, request: Request<pb::SettleRequest>) -> Answer<pb::FileReply> {
         self.check_age()?;
-        let pb::SettleRequest { request, file, index, handle, length } = request.into_inner();
+        let pb::SettleRequest { request, file, index, handle, length, .. } = request.into_inner();
         self.change_once("settle", request, |cluster| {
             let chunks = cluster.files.get(&file).ok_or_else(|| not_found("file"))?;
             if chunks.last() == Some(&handle) {

@@ -296,11 +296,12 @@ impl Master for FakeMaster {
                 path: path.clone(),
                 deleted_ms: date,
                 collect_ms: date,
+                ..Default::default()
             });
             let end = from + 1;
             let next = (end + 1 < cluster.trash.len())
                 .then(|| pb::TrashCursor { collect_ms: u64::try_from(end).unwrap(), id: 0 });
-            Ok(pb::ListTrashReply { entries: entries.collect(), next, rev: 0 })
+            Ok(pb::ListTrashReply { entries: entries.collect(), next, rev: 0, ..Default::default() })
         })
         .await
     }
@@ -308,7 +309,7 @@ impl Master for FakeMaster {
         &self,
         request: Request<pb::UndeleteRequest>,
     ) -> Result<Response<pb::EntryReply>, Status> {
-        let pb::UndeleteRequest { request, id, target } = request.into_inner();
+        let pb::UndeleteRequest { request, id, target, .. } = request.into_inner();
         self.change_once("undelete", request, |cluster| {
             if cluster.names.contains_key(&target) {
                 return Err(Error::AlreadyExists { path: target });

@@ -59,6 +59,8 @@ pub struct Usage {
     pub object_lock: Option<ObjectLock>,
     /// Number of directories below this one that keep versions.
     pub versioned_directories: u64,
+    /// Whether a watcher or a webhook gets the events of this directory.
+    pub is_watched: bool,
 }
 
 /// One group's part of the usage of a directory.
@@ -153,6 +155,7 @@ impl Core {
             versioning: reply.versioning().into(),
             object_lock: reply.lock.map(ObjectLock::parse),
             versioned_directories: reply.versioned_directories,
+            is_watched: reply.is_watched,
         };
         Ok(GroupUsage { usage, volumes: reply.volumes.into_iter().filter_map(Group::from_number).collect() })
     }

@@ -135,6 +135,12 @@ async fn end_of_data_in_chunk(
     Ok(Some(length))
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writing {
+    Finished,
+    GoesOn,
+}
+
 impl OpenFile {
     /// The exact current length of the file in bytes: the end of the acknowledged data.
     #[gfs_transport::boxed]
@@ -160,17 +166,23 @@ impl OpenFile {
     /// Reports the length of the written data to the masters, so that the file's attributes are exact. A
     /// failure is no error, because the data is safe anyway.
     pub(crate) async fn try_report_length(&self) -> Option<Attributes> {
-        let reported = self.report_length_within(REPORT_TIMEOUT).await;
+        let reported = self.report_length_within(REPORT_TIMEOUT, Writing::Finished).await;
         reported.inspect_err(|error| tracing::debug!(file = %self.id(), %error, "can't report the file's length to the masters")).ok()?
     }
     /// Waits until the masters know the length of the written data, and returns the file's new attributes. `None` if
     /// there was nothing to report, or the masters are of an older release.
     #[gfs_transport::boxed]
     pub(crate) async fn report_length(&self) -> Result<Option<Attributes>> {
-        self.report_length_within(self.core.timeout()).await
+        self.report_length_within(self.core.timeout(), Writing::Finished).await
     }
 
-    async fn report_length_within(&self, timeout: Duration) -> Result<Option<Attributes>> {
+    /// Like [`OpenFile::report_length`], but causes no event, and the next report repeats this one.
+    #[gfs_transport::boxed]
+    pub(crate) async fn report_progress(&self) -> Result<Option<Attributes>> {
+        self.report_length_within(self.core.timeout(), Writing::GoesOn).await
+    }
+
+    async fn report_length_within(&self, timeout: Duration, writing: Writing) -> Result<Option<Attributes>> {
         if self.core.files_support.is_missing(self.core.now()) {
             return Ok(None);
         }
@@ -178,24 +190,32 @@ impl OpenFile {
         let unreported = *self.state.unreported.lock();
         let mut attributes = None;
         for written in unreported.chunks() {
-            match self.report_chunk_length(written, timeout).await {
+            match self.report_chunk_length(written, timeout, writing).await {
                 Ok(reported) => attributes = Some(reported),
                 // The file was truncated, or the masters are too old to know lengths.
                 Err(Error::NoSuchChunk { .. } | Error::NotUpgraded { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
-        self.state.unreported.lock().mark_reported(unreported);
+        if writing == Writing::Finished {
+            self.state.unreported.lock().mark_reported(unreported);
+        }
         Ok(attributes)
     }
     #[gfs_transport::boxed]
-    async fn report_chunk_length(&self, written: WrittenChunk, timeout: Duration) -> Result<Attributes> {
+    async fn report_chunk_length(
+        &self,
+        written: WrittenChunk,
+        timeout: Duration,
+        writing: Writing,
+    ) -> Result<Attributes> {
         let request = pb::SettleRequest {
             request: None,
             file: self.id().raw(),
             index: written.index.raw(),
             handle: written.handle.raw(),
             length: written.length,
+            is_unfinished: writing == Writing::GoesOn,
         };
         let call = |mut files: Files, id| async move {
             files.settle(pb::SettleRequest { request: id, ..request }).await

@@ -38,6 +38,7 @@ mod lock;
 mod log;
 mod namespace;
 mod transfer;
+mod undelete;
 mod version;
 mod volume;
 
@@ -77,13 +78,14 @@ pub use namespace::copy::Copy;
 pub use namespace::create::{Create, CreateDir, OpenOrCreate};
 pub use namespace::extended_attributes::SetExtended;
 pub use namespace::list::{Find, List, Trash};
-pub use namespace::remove::{Remove, Restore};
+pub use namespace::remove::Remove;
 pub use namespace::rename::Rename;
 pub use namespace::versions::{LookUpVersion, OldVersions, RemoveVersion, Retain};
 pub use transfer::delegated_directory::Claim;
 pub use transfer::download::Download;
 pub use transfer::new_file::{BeginFile, NewFile};
 pub use transfer::upload::{Upload, Write};
+pub use undelete::{Restore, Undelete, UndeleteOutcome, Undeleted, UndeletedPath};
 pub use version::Version;
 pub use volume::Volume;
 

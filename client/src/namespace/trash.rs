@@ -1,10 +1,11 @@
 //! The trash: deleted files and directories that can still be restored (GFS §4.4).
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{BoxStream, TryStreamExt};
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use gfs_transport::leader::Master;
 use gfs_types::id::EntryId;
 use gfs_types::path::FilePath;
@@ -39,6 +40,48 @@ impl Trashed {
     }
 }
 
+/// How an entry returns from the trash. All but the first need masters that say `can_put_back`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PutBack {
+    Plain,
+    WithDirectories,
+    AsOldVersion,
+}
+
+/// An entry of the trash, with what undoing its removal needs. The numbers are those of `TrashEntry`.
+#[derive(Clone, Debug)]
+pub(crate) struct Deleted {
+    pub(crate) trashed: Trashed,
+    /// The path of the entry as the caller would write it, through the symbolic links of the listed path.
+    pub(crate) path: String,
+    pub(crate) deleted_in: u64,
+    pub(crate) removal_began: u64,
+    pub(crate) is_link: bool,
+    pub(crate) version_order: u64,
+    pub(crate) hidden_until_ms: u64,
+}
+
+impl Deleted {
+    fn parse(entry: pb::TrashEntry) -> Result<Self> {
+        let pb::TrashEntry { deleted_in, removal_began, link_to, version_order, hidden_until_ms, .. } = entry;
+        let (path, is_link) = (entry.path.clone(), link_to != 0);
+        Ok(Self {
+            trashed: Trashed::parse(entry)?,
+            path,
+            deleted_in,
+            removal_began,
+            is_link,
+            version_order,
+            hidden_until_ms,
+        })
+    }
+
+    /// Higher for later deletions.
+    pub(crate) fn recency(&self) -> (UnixMs, u64, EntryId) {
+        (self.trashed.deleted, self.deleted_in, self.trashed.entry.id)
+    }
+}
+
 impl Core {
     /// Deleted entries at `path` or below it that can still be restored, ordered by expiry and fetched page
     /// by page. `/` lists everything.
@@ -50,6 +93,14 @@ impl Core {
         path: &str,
         max_staleness: Duration,
     ) -> BoxStream<'static, Result<Trashed>> {
+        self.deleted_in_group(path, max_staleness).map_ok(|deleted| deleted.trashed).boxed()
+    }
+
+    fn deleted_in_group(
+        self: &Arc<Self>,
+        path: &str,
+        max_staleness: Duration,
+    ) -> BoxStream<'static, Result<Deleted>> {
         self.stream_pages(parse_path(path), None, move |core, path, after| async move {
             let (page, next) = core.trash_page(&path, after, max_staleness).await?;
             // Guard part_for_whole: the root group answers a client that has the list, and expects it to ask the volumes.
@@ -60,35 +111,43 @@ impl Core {
         })
     }
 
-    #[gfs_transport::boxed]
     pub(crate) async fn trash_page(
         &self,
         path: &FilePath,
         after: Option<pb::TrashCursor>,
         max_staleness: Duration,
-    ) -> Result<(Vec<Trashed>, Option<pb::TrashCursor>)> {
+    ) -> Result<(Vec<Deleted>, Option<pb::TrashCursor>)> {
+        let request = pb::ListTrashRequest { path: path.to_string(), after, ..Default::default() };
+        let reply = self.ask_for_trash(request, max_staleness).await?;
+        let page = reply.entries.into_iter().map(Deleted::parse).collect::<Result<_>>()?;
+        // End the listing if a page does not advance: the same page would be requested for ever.
+        Ok((page, reply.next.filter(|next| after != Some(*next))))
+    }
+
+    #[gfs_transport::boxed]
+    pub(crate) async fn ask_for_trash(
+        &self,
+        request: pb::ListTrashRequest,
+        max_staleness: Duration,
+    ) -> Result<pb::ListTrashReply> {
         let freshness = self.freshness(max_staleness);
-        let request =
-            pb::ListTrashRequest { path: path.to_string(), after, limit: 0, freshness: Some(freshness) };
         let ask = |mut master: Master| {
-            let request = request.clone();
+            let request = pb::ListTrashRequest { freshness: Some(freshness), ..request.clone() };
             async move { master.list_trash(request).await }
         };
         let reply = self.ask_master_with_freshness(freshness, self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
-        let page = reply.entries.into_iter().map(Trashed::parse).collect::<Result<_>>()?;
-        // End the listing if a page does not advance: the same page would be requested for ever.
-        Ok((page, reply.next.filter(|next| after != Some(*next))))
+        Ok(reply)
     }
 
     /// The entry that was deleted last at exactly this path, if it can still be restored. Reads the whole
     /// trash from the leader, because the caller will act on the result and needs the newest state.
     pub(crate) async fn last_trashed(self: &Arc<Self>, path: &str) -> Result<Option<Trashed>> {
-        newest_at(self.list_trash_with_staleness(path, Duration::ZERO), path).await
+        Ok(newest_at(self.deleted_in_group(path, Duration::ZERO), path).await?.map(|last| last.trashed))
     }
 
     pub(crate) async fn last_trashed_id(self: &Arc<Self>, path: &str) -> Result<EntryId> {
-        newest_id_at(self.list_trash_with_staleness(path, Duration::ZERO), path).await
+        Ok(self.last_trashed(path).await?.ok_or_else(|| not_in_trash(path))?.entry.id)
     }
 
     /// The newest deleted entry of each path below a directory, sorted by path. Reads the whole trash from the leader.
@@ -97,59 +156,66 @@ impl Core {
         directory: &str,
         paths_max: usize,
     ) -> Result<Vec<Trashed>> {
-        newest_below(self.list_trash_with_staleness(directory, Duration::ZERO), directory, paths_max).await
+        newest_below(self.deleted_in_group(directory, Duration::ZERO), directory, paths_max).await
     }
 
     /// Restores a deleted file or directory, with everything in it, to a path that does not exist.
-    #[gfs_transport::boxed]
     pub(crate) async fn undelete_entry(&self, id: EntryId, target: &str) -> Result<Entry> {
+        self.put_back(id, target, PutBack::Plain).await
+    }
+
+    #[gfs_transport::boxed]
+    pub(crate) async fn put_back(&self, id: EntryId, target: &str, how: PutBack) -> Result<Entry> {
         let target = parse_path(target)?;
         let change = |mut master: Master, request| {
             let target = target.to_string();
-            let message = pb::UndeleteRequest { request: Some(request), id: id.raw(), target };
+            let message = pb::UndeleteRequest {
+                request: Some(request),
+                id: id.raw(),
+                target,
+                makes_directories: how == PutBack::WithDirectories,
+                as_old_version: how == PutBack::AsOldVersion,
+            };
             async move { master.undelete(message).await }
         };
         self.change_and_get_entry(change).await
     }
 }
 
+pub(crate) fn not_in_trash(what: impl Display) -> Error {
+    Error::NotFound { what: format!("{what} in the trash") }
+}
+
 /// The entry of a listing that was deleted last at exactly this path.
 pub(crate) async fn newest_at(
-    mut trash: BoxStream<'static, Result<Trashed>>,
+    mut trash: BoxStream<'static, Result<Deleted>>,
     path: &str,
-) -> Result<Option<Trashed>> {
-    let mut last: Option<Trashed> = None;
-    while let Some(trashed) = trash.try_next().await? {
-        let key = |trashed: &Trashed| (trashed.deleted, trashed.entry.id);
-        if trashed.path == path && last.as_ref().is_none_or(|last| key(last) <= key(&trashed)) {
-            last = Some(trashed);
+) -> Result<Option<Deleted>> {
+    let mut last: Option<Deleted> = None;
+    while let Some(deleted) = trash.try_next().await? {
+        if deleted.path == path && last.as_ref().is_none_or(|last| last.recency() <= deleted.recency()) {
+            last = Some(deleted);
         }
     }
     Ok(last)
 }
 
-pub(crate) async fn newest_id_at(trash: BoxStream<'static, Result<Trashed>>, path: &str) -> Result<EntryId> {
-    let last = newest_at(trash, path).await?;
-    Ok(last.ok_or_else(|| Error::NotFound { what: format!("{path} in the trash") })?.entry.id)
-}
-
 /// The newest entry of a listing for each path below a directory, sorted by path.
 pub(crate) async fn newest_below(
-    mut trash: BoxStream<'static, Result<Trashed>>,
+    mut trash: BoxStream<'static, Result<Deleted>>,
     directory: &str,
     paths_max: usize,
 ) -> Result<Vec<Trashed>> {
-    let mut found: BTreeMap<String, Trashed> = BTreeMap::new();
-    while let Some(trashed) = trash.try_next().await? {
-        let key = |trashed: &Trashed| (trashed.deleted, trashed.entry.id);
-        let is_older = found.get(&trashed.path).is_some_and(|last| key(last) > key(&trashed));
-        if trashed.path != directory && !is_older {
-            found.insert(trashed.path.clone(), trashed);
+    let mut found: BTreeMap<String, Deleted> = BTreeMap::new();
+    while let Some(deleted) = trash.try_next().await? {
+        let is_older = found.get(&deleted.path).is_some_and(|last| last.recency() > deleted.recency());
+        if deleted.path != directory && !is_older {
+            found.insert(deleted.path.clone(), deleted);
         }
         if found.len() > paths_max {
             let what = format!("the number of deleted files below {directory}");
             return Err(Error::TooLarge { what, size: found.len() as u64, limit: paths_max as u64 });
         }
     }
-    Ok(found.into_values().collect())
+    Ok(found.into_values().map(|deleted| deleted.trashed).collect())
 }

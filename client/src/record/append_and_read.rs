@@ -38,7 +38,7 @@ impl RecordReader {
             if let Some(record) = self.scanner.next_record() {
                 return Ok(Some(record));
             }
-            if !self.read_next_piece().await? {
+            if !self.read_next_piece().await? && !self.scanner.skip_torn_record() {
                 return Ok(None);
             }
         }

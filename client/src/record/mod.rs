@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::str::FromStr;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use gfs_types::{Error, Result};
 
 pub use append_and_read::RecordReader;
@@ -186,17 +186,69 @@ impl Scanner {
             if self.buffer.len() < size {
                 return None;
             }
-            let position = self.position;
-            self.position += size as u64;
-            let mut record = self.buffer.split_to(size).freeze();
-            let payload = record.split_off(HEAD_BYTES);
-            if crc32fast::hash(&payload) != head.payload_crc {
-                // The head is valid, so trust its length: don't search the payload for records.
-                self.skipped_bytes += size as u64;
+            if crc32fast::hash(&self.buffer[HEAD_BYTES..size]) != head.payload_crc {
+                if self.buffer.len() < size + HEAD_BYTES && self.may_end_in_a_head() {
+                    return None;
+                }
+                // The head is valid, so trust its length, unless a truncation has cut the record short.
+                self.skip(self.start_of_appended(size).unwrap_or(size));
                 continue;
             }
+            let position = self.position;
+            self.position += size as u64;
+            let payload = self.buffer.split_to(size).freeze().split_off(HEAD_BYTES);
             return Some(Record { position, next: self.position, id: head.id, payload });
         }
+    }
+
+    /// Call this at the end of the file. Skips a record that a truncation has cut short, if others were appended after the
+    /// cut. Returns whether it has.
+    pub(crate) fn skip_torn_record(&mut self) -> bool {
+        let appended =
+            parse_head(&self.buffer).and_then(|head| self.start_of_appended(HEAD_BYTES + head.length));
+        appended.inspect(|start| self.skip(*start)).is_some()
+    }
+
+    fn skip(&mut self, count: usize) {
+        self.buffer.advance(count);
+        self.position += count as u64;
+        self.skipped_bytes += count as u64;
+    }
+
+    fn may_end_in_a_head(&self) -> bool {
+        let tail = &self.buffer[self.buffer.len().saturating_sub(HEAD_BYTES - 1).max(HEAD_BYTES)..];
+        (0..tail.len()).any(|at| MAGIC.starts_with(&tail[at..tail.len().min(at + MAGIC.len())]))
+    }
+
+    /// Where records were appended within the `size` bytes that the first record claims. Unlike records in a payload, these
+    /// follow each other up to the end of the buffer, or across the claimed end.
+    fn start_of_appended(&self, size: usize) -> Option<usize> {
+        let bytes = &self.buffer[..];
+        let mut start = HEAD_BYTES;
+        while start < size.min(bytes.len()) {
+            let mut at = start;
+            while at < size
+                && let Some(head) = parse_head(&bytes[at..])
+            {
+                let end = at + HEAD_BYTES + head.length;
+                if end > size {
+                    return Some(start);
+                }
+                if bytes
+                    .get(at + HEAD_BYTES..end)
+                    .is_none_or(|payload| crc32fast::hash(payload) != head.payload_crc)
+                {
+                    break;
+                }
+                // Padding may follow.
+                at = end + bytes[end..].iter().take_while(|byte| **byte == 0).count();
+                if at >= size.min(bytes.len()) {
+                    return Some(start);
+                }
+            }
+            start = at.max(start + 1);
+        }
+        None
     }
 
     /// Drops at least one byte, and all bytes that can't be the start of a record.
@@ -314,6 +366,25 @@ mod tests {
             scanner.feed(&bytes);
             prop_assert_eq!(scanner.next_record(), None);
             prop_assert!(scanner.buffer.len() < HEAD_BYTES);
+        }
+    }
+
+    #[test]
+    fn records_after_a_cut_inside_a_record_are_found() {
+        let record = |sequence, length| encode(RecordId { producer: 1, sequence }, &vec![7; length]).unwrap();
+        for (cut, appended) in (1..132).flat_map(|cut| [1, 2, 9].map(|appended| (cut, appended))) {
+            let mut file = record(0, 100)[..cut].to_vec();
+            (1..=appended).for_each(|sequence| file.extend(record(sequence, 10)));
+            for piece in [1, 1000] {
+                let (mut scanner, mut found) = (Scanner::new(0), Vec::new());
+                for bytes in file.chunks(piece) {
+                    scanner.feed(bytes);
+                    found.extend(std::iter::from_fn(|| scanner.next_record()).map(|it| it.id.sequence));
+                }
+                scanner.skip_torn_record();
+                found.extend(std::iter::from_fn(|| scanner.next_record()).map(|it| it.id.sequence));
+                assert_eq!(found, Vec::from_iter(1..=appended), "cut at {cut}, pieces of {piece}");
+            }
         }
     }
 }

@@ -141,6 +141,8 @@ impl DirectoryDelegation {
             length: Some(0),
             settled: true,
             created: now,
+            current_since: now,
+            earlier_paths: Vec::new(),
             modified: now,
             changed: now,
             accessed: None,

@@ -215,6 +215,7 @@ fn attributes_to_keep(old: &Attributes, extended: BTreeMap<String, Bytes>) -> Ch
     if old.change != 0 {
         kept = kept.mode(old.mode);
         (kept.0.owner, kept.0.group) = (old.owner, old.group);
+        (kept.0.inherits_mode, kept.0.inherits_owner, kept.0.inherits_group) = (true, true, true);
         if let Some(trash) = old.trash {
             kept = kept.trash(trash);
         }

@@ -8,5 +8,5 @@ pub(crate) mod route;
 mod search;
 pub(crate) mod store;
 mod sums;
-mod trash;
+pub(crate) mod trash;
 pub(crate) mod two_addresses;

@@ -138,6 +138,10 @@ pub struct Attributes {
     pub retention: Option<Retention>,
     /// Whether such a file has a legal hold; `None` if nobody has ever said so.
     pub legal_hold: Option<bool>,
+    /// Of a file with versions: when it got its path. For other entries, when they were made.
+    pub current_since: SystemTime,
+    /// For the owner of a file with versions: the last few paths at which it was current before, each with its date.
+    pub(crate) earlier_paths: Vec<(String, SystemTime)>,
 }
 
 impl Attributes {
@@ -183,6 +187,12 @@ impl Attributes {
             is_immutable: file.is_immutable,
             retention: file.retention.map(Retention::parse),
             legal_hold: file.legal_hold,
+            current_since: from_ns(file.current_since_ns.unwrap_or(file.created_ns)),
+            earlier_paths: file
+                .earlier_paths
+                .into_iter()
+                .map(|one| (one.path, from_ns(one.since_ns)))
+                .collect(),
             kind,
             name: file.name,
             parent: (file.parent != 0).then(|| EntryId::from_raw(file.parent)),
@@ -247,6 +257,8 @@ impl From<Entry> for Attributes {
             length: is_empty.then_some(0),
             settled: false,
             created: UNIX_EPOCH + Duration::from_millis(entry.created.raw()),
+            current_since: UNIX_EPOCH + Duration::from_millis(entry.created.raw()),
+            earlier_paths: Vec::new(),
             modified,
             changed: modified,
             accessed: None,

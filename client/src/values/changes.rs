@@ -147,6 +147,17 @@ impl Changes {
             extended,
             retention: new.retention.or(old.retention),
             legal_hold: new.legal_hold.or(old.legal_hold),
+            inherits_mode: if new.mode.is_some() { new.inherits_mode } else { old.inherits_mode },
+            inherits_owner: if new.owner.is_some() {
+                new.inherits_owner
+            } else {
+                old.inherits_owner || new.inherits_owner
+            },
+            inherits_group: if new.group.is_some() {
+                new.inherits_group
+            } else {
+                old.inherits_group || new.inherits_group
+            },
         })
     }
 

@@ -286,6 +286,19 @@ impl Gateway {
         }
     }
 
+    /// Whether somebody has given a prefix something that the next upload would not give it again.
+    // Guard prefix_opened: a private prefix must not come back public.
+    async fn has_own_settings(&self, directory: &Attributes) -> Result<bool, Error> {
+        let fs = &self.store.fs;
+        let Some(parent) = directory.parent else { return Ok(true) };
+        let (parent, usage) = (fs.attributes(parent).await?, fs.own_usage(directory).await?);
+        let has_limit = usage.bytes_max.or(usage.entries_max).is_some() || usage.is_watched;
+        let has_setting = directory.trash.is_some()
+            || directory.replication.is_some()
+            || directory.versioning != Versioning::Off;
+        Ok(has_limit || has_setting || has_own_rights(directory, &parent))
+    }
+
     async fn remove_if_empty_and_implied(&self, path: &str) -> Result<(), Error> {
         let (fs, path) = (&self.store.fs, &self.store.at(path).await?);
         let mut entries = fs.list(path).page_size(1).stream();
@@ -293,7 +306,9 @@ impl Gateway {
             return Ok(());
         }
         let directory = fs.attributes_with_extended(path, &[DIRECTORY]).await?;
-        if DirectoryKind::stored_with(&directory) != Some(DirectoryKind::Implied) {
+        if DirectoryKind::stored_with(&directory) != Some(DirectoryKind::Implied)
+            || self.has_own_settings(&directory).await?
+        {
             return Ok(());
         }
         // Remove the directory only if it is unchanged: another client may just have stored it as the object
@@ -313,4 +328,14 @@ fn refuse_other_conditions(object: &dto::ObjectIdentifier) -> S3Result<()> {
         ));
     }
     Ok(())
+}
+
+/// A gateway gives a prefix the mode of its parent or 755, and any owner that may write in the parent.
+fn has_own_rights(directory: &Attributes, parent: &Attributes) -> bool {
+    let [mode, parents_mode] = [directory, parent].map(|it| it.mode & 0o777);
+    let is_shared = parents_mode & 0o022 != 0;
+    let is_given_away = |own: Option<u32>, parents: Option<u32>| own.unwrap_or(0) != 0 && own != parents;
+    let has_other_owner = is_given_away(directory.owner, parent.owner) && !is_shared;
+    let has_other_group = is_given_away(directory.group, parent.group) && (mode >> 3) & 0o7 != mode & 0o7;
+    (mode != parents_mode | 0o700 && mode != 0o755) || has_other_owner || has_other_group
 }

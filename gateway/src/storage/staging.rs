@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{At, Attributes, Cause, Changes, EntryId, Error, Gfs, New, Usage};
+use gfs_client::fs::{VersionId, Versioning};
 use gfs_proto::path::PATH_DEPTH_MAX;
 use s3s::{S3Result, s3_error};
 
@@ -117,8 +118,9 @@ impl ObjectStore {
                 usage => usage.map_err(to_s3_error)?,
             };
             // `bytes_left` also covers the quotas above, but does not show by how much one is exceeded already.
-            let over_own =
-                usage.bytes_max.map_or(0, |limit| usage.bytes.saturating_add(length).saturating_sub(limit));
+            let over_own = usage.bytes_max.map_or(0, |limit| {
+                (usage.bytes + usage.version_bytes).saturating_add(length).saturating_sub(limit)
+            });
             let mut excess = usage.bytes_left.map_or(0, |left| length.saturating_sub(left)).max(over_own);
             if let Some(staged) = staged.filter(|_| excess > 0) {
                 excess =
@@ -128,7 +130,10 @@ impl ObjectStore {
                 continue;
             }
             let replaced = self.look_up_if_present(&staging.address.path()).await?;
-            if excess > replaced.and_then(|file| file.length).unwrap_or(0) {
+            // An old version goes on counting.
+            let is_freed =
+                |file: &Attributes| usage.versioning != Versioning::On && file.version_id == VersionId::Null;
+            if excess > replaced.filter(is_freed).and_then(|file| file.length).unwrap_or(0) {
                 return Err(quota_exceeded(format!(
                     "the object does not fit into the quota of {directory}, in which unfinished uploads count too: \
                      delete objects, abort uploads, or have the quota raised"

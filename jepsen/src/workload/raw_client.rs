@@ -241,7 +241,7 @@ async fn ask_master_service(
             one(master.snapshot(pb::SnapshotRequest { request, source, target }).await?.into_inner())
         }
         Call::Undelete { id, target, .. } => {
-            let request = pb::UndeleteRequest { request, id, target: below(target) };
+            let request = pb::UndeleteRequest { request, id, target: below(target), ..Default::default() };
             one(master.undelete(request).await?.into_inner())
         }
         Call::Stat { path, .. } => {

@@ -12,6 +12,7 @@ use gfs_proto::{Error, Result, fault};
 use parking_lot::Mutex;
 
 use super::address_probe::probe_server_addresses;
+use super::former_masters::{FORMER_MASTERS_PERIOD, stop_former_masters};
 use super::garbage::abandoned_files::{ABANDONED_PERIOD, AbandonedFiles};
 use super::garbage::ended_holders::{ENDED_HOLDERS_PERIOD, EndedHolders};
 use super::garbage::old_events::{OLD_EVENTS_PERIOD, OldEvents};
@@ -21,7 +22,7 @@ use super::grants::driver::LEASE;
 use super::grants::options::GrantOptions;
 use super::leases::writers::is_file_writable;
 use super::parts::LeaderParts;
-use super::repair::lost_chunks::replace_lost_chunks;
+use super::repair::lost_chunks::{finish_restore, replace_lost_chunks};
 use super::repair::repairer::Repairer;
 use super::repair::restored_replicas::start_grants_for_restored;
 use super::self_check::rounds::{Rounds, SELF_CHECK_PERIOD};
@@ -206,6 +207,8 @@ impl Duties {
             ticking!("writes", WRITES_PERIOD, parts.lengths.record_reported_writes().await),
             ticking!("lengths", WRITES_PERIOD, parts.lengths.record_final_lengths_or_revoke(reign).await),
             ticking!("lost", LOST_PERIOD, replace_lost_chunks(&parts.context, reign).await),
+            ticking!("restore", FILES_PERIOD, finish_restore(&parts.context, reign).await),
+            ticking!("former", FORMER_MASTERS_PERIOD, stop_former_masters(&parts.context, node).await),
             ticking!("trash", TRASH_PERIOD, duties.trash.add_up_next_page(&parts.context)),
             ticking!("files", FILES_PERIOD, duties.advance_file_updates().await),
             ticking!("drafts", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),

@@ -6,6 +6,7 @@
 mod address_probe;
 mod background;
 mod files;
+mod former_masters;
 mod garbage;
 mod grants;
 mod leases;

@@ -32,6 +32,8 @@ fn purpose_of(task: &str) -> &'static str {
         "writes" => "records what clients have written",
         "lengths" => "records the final lengths of chunks",
         "lost" => "replaces chunks that a restore has lost",
+        "restore" => "completes the files after a restore",
+        "former" => "stops the masters from before a restore",
         "trash" => "adds up the size of the trash",
         "files" => "applies changes of replication",
         "drafts" => "gives up small files that were not finished",

@@ -11,6 +11,7 @@ pub(crate) mod garbage;
 pub(crate) mod grant_members;
 pub(crate) mod health;
 pub(crate) mod health_checks;
+pub(crate) mod later_chunks;
 pub(crate) mod placement;
 pub(crate) mod rebalance;
 pub(crate) mod repair;

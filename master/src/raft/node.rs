@@ -193,6 +193,11 @@ impl Node {
         self.inner.id
     }
 
+    /// Tells a master of the group before a restore that it is replaced. Fails unless it answers.
+    pub(crate) async fn tell_replaced(&self, former: MasterId, address: &str) -> Result<()> {
+        self.inner.members.network.tell_replaced(former.raw(), address, self.address()).await
+    }
+
     /// Where this master is reached. The membership has its former address for a moment after a move.
     pub(crate) fn address(&self) -> &str {
         &self.inner.members.own_address

@@ -206,6 +206,12 @@ impl pb::raft_server::Raft for RaftService {
         Ok(self.encode_reply(message.source, &self.succession.answer(leader).await))
     }
 
+    async fn replaced(&self, request: Request<pb::RaftMessage>) -> Result<Response<pb::RaftMessage>, Status> {
+        let message = request.into_inner();
+        self.members.network.note_replaced_by(self.decode_checked::<String>(&message)?);
+        Ok(self.encode_reply(message.source, &()))
+    }
+
     async fn install_snapshot(
         &self,
         request: Request<tonic::Streaming<pb::SnapshotFrame>>,

@@ -144,6 +144,7 @@ fn audited(method: Method) -> Audited {
         | RaftPreVote
         | RaftTransferLeader
         | RaftIsLeaderGone
+| RaftReplaced
         | RaftInstallSnapshot
         | ChecksExamine
         | PeerReadIndex
@@ -196,7 +197,9 @@ fn named_entries(command: &Command) -> NamedEntries {
         Command::Mkdir { path, .. } | Command::Create { path, .. } | Command::Delete { path, .. } => {
             one(path.into())
         }
-        Command::Undelete { entry, target } => two(Address::of_id(*entry), target.into()),
+        Command::Undelete { entry, target } | Command::PutBack { entry, target, .. } => {
+            two(Address::of_id(*entry), target.into())
+        }
         Command::Rename { source, target, .. } => two(source.into(), target.into()),
         Command::Snapshot { source, target } => two(Address::from(source).following_links(), target.into()),
         Command::Make { at, .. }

@@ -14,10 +14,12 @@ mod locks;
 mod members;
 mod messages;
 mod monitor;
+mod restoring;
 mod traces;
 mod volumes;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use gfs_proto::access::{Gate, with_access_check};
@@ -64,6 +66,7 @@ use crate::access::Access;
 use crate::leader::{Leader, LeaderParts, SoftState, busy_error, explain_if_frozen};
 use crate::overview::OverviewState;
 use crate::raft::{Node, ReadView};
+use crate::state::lookup::read;
 use crate::state::metadata::extended_attributes::{EXTENDED_BYTES_MAX, EXTENDED_NAME_MAX};
 use crate::state::{Applied, Command, Proposal, Rejected};
 
@@ -110,6 +113,8 @@ pub(crate) struct Service {
     delegation_holders: Arc<DelegationHolders>,
     lock_queues: Arc<LockQueues>,
     watchers: Arc<events::watchers::Watchers>,
+    /// Set once the state is known not to be in the midst of a restore.
+    is_restored: Arc<AtomicBool>,
     searched: Arc<SearchedDirectories>,
     notebook: Arc<Notebook>,
     told: Arc<Mutex<traces::Told>>,
@@ -142,6 +147,7 @@ impl Service {
             delegation_holders: Arc::default(),
             lock_queues: Arc::default(),
             watchers: Arc::default(),
+            is_restored: Arc::default(),
             searched: Arc::default(),
             overview: Arc::default(),
             volumes: Arc::default(),
@@ -364,6 +370,11 @@ impl Service {
 
     fn check_cluster(&self, theirs: &str) -> Result<()> {
         messages::convert::check_cluster(self.node.cluster(), theirs)
+    }
+
+    /// The cluster version in this master's state. It never falls.
+    fn cluster_version(&self) -> Result<u32> {
+        Ok(read::cluster_level(&self.node.view())?)
     }
 
     /// Checks that this master leads, and that the cluster has this version. Each proposal checks its own cluster

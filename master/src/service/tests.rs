@@ -280,13 +280,23 @@ async fn deleted_files_can_be_restored_or_removed_for_good() {
     assert_eq!(second.entries[0].entry.as_ref().unwrap().id, ids[1]);
     assert_eq!(second.entries[0].collect_ms - second.entries[0].deleted_ms, 3 * 24 * 3_600_000);
 
-    let undelete = pb::UndeleteRequest { request: id(client, 5), id: ids[0], target: "/back".into() };
+    let undelete = pb::UndeleteRequest {
+        request: id(client, 5),
+        id: ids[0],
+        target: "/back".into(),
+        ..Default::default()
+    };
     let restored = master.undelete(undelete.clone()).await.unwrap().into_inner();
     assert_eq!(restored.entry.as_ref().unwrap().name, "back");
     let again = master.undelete(undelete.clone()).await.unwrap().into_inner();
     assert_eq!(restored, again, "a repeat gets the first answer, with its log index");
     let error = async |sequence, id_: u64, target: &str| {
-        let request = pb::UndeleteRequest { request: id(client, sequence), id: id_, target: target.into() };
+        let request = pb::UndeleteRequest {
+            request: id(client, sequence),
+            id: id_,
+            target: target.into(),
+            ..Default::default()
+        };
         Error::from(MasterClient::new(stage.channel()).undelete(request).await.unwrap_err())
     };
     let in_trash = |id: u64| Error::NotFound { what: format!("e{id} in the trash") };

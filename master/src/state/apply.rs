@@ -14,14 +14,14 @@ use super::metadata::extended_attributes;
 use super::namespace::entries::{self, MissingParents};
 use super::namespace::{
     append_lock, delegated_directories, held_files, large_snapshot, links, object_lock, set_attributes,
-    small_files, snapshot, trash, version_commands,
+    small_files, snapshot, trash, undelete, version_commands,
 };
 use super::schema::actor::Actor;
 use super::schema::{codec, format};
 use super::session::{self, Admission};
 use super::{
     Address, Applied, Command, Condition, Master, Overlay, Proposal, Rejected, Reply, Settings, Table, View,
-    Writes, id_skip, locks,
+    Writes, id_skip, incarnation, locks,
 };
 
 /// Result of a command: the changes to the state, and the answer.
@@ -154,7 +154,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         Command::Create { path, replication } => entries::create_file(change, path, *replication),
         Command::Delete { path, recursive } => entries::delete(change, path, *recursive),
         Command::Rename { source, target, replace } => entries::rename(change, source, target, *replace),
-        Command::Undelete { entry, target } => trash::undelete(change, *entry, target),
+        Command::Undelete { entry, target } => undelete::undelete(change, *entry, target),
         Command::Expedite { entry } => trash::expire_now(change, *entry),
         Command::CollectTrash { limit } => trash::collect_expired(change, *limit),
         Command::AddChunk { file, expected_count, members, primary } => {
@@ -242,6 +242,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             change,
             &copy_on_write::ChunkCopy { file, index, old, version, copy, members },
         ),
+        Command::BeginIncarnation { former } => incarnation::begin(change, former),
         command if command.required_level() > change.level() => Err(Rejected::TooEarly {}),
         Command::Make { at, kind, parents, changes } => {
             entries::make_entry(change, at, kind.clone(), changes, MissingParents::make_if(*parents))
@@ -331,6 +332,14 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             let report = DeliveryReport { sender, sent, error: error.as_ref(), made_up_for };
             queues::note_delivery(change, directory, webhook, &report)
         }
+        Command::PutBack { entry, target, as_old_version: false } => {
+            undelete::with_directories(change, *entry, target)
+        }
+        Command::PutBack { entry, target, as_old_version: true } => {
+            undelete::as_old_version(change, *entry, target)
+        }
+        Command::BeginRemoval { directory, client } => undelete::begin_removal(change, *directory, *client),
+        Command::EndRestore {} => incarnation::end_restore(change),
         Command::TrimEvents {} => queues::trim(change),
         Command::SetVersions { at, versioning, lock } => {
             version_commands::configure(change, at, *versioning, *lock)

@@ -118,6 +118,13 @@ pub(crate) fn note_end_of_session(change: &mut Change<'_>, client: ClientId) -> 
     Ok(())
 }
 
+/// Chunkservers take any mark that is newer than their list. This makes the list newer than the marks of a lost period.
+pub(crate) fn void_unknown_marks(change: &mut Change<'_>) -> Result<(), Rejected> {
+    let all = LockSummary { marks_changed: id_from_log_index(change)?, ..summary(change.view())? };
+    put_summary(change, &all);
+    Ok(())
+}
+
 /// Removes some locks of a session that has ended.
 pub(crate) fn free_ended(change: &mut Change<'_>, client: ClientId) -> Result<Applied, Rejected> {
     let mut all = summary(change.view())?;

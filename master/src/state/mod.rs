@@ -14,6 +14,7 @@ pub(crate) mod chunks;
 pub(crate) mod comparison;
 pub(crate) mod events;
 mod id_skip;
+pub(crate) mod incarnation;
 pub mod invariant;
 pub(crate) mod locks;
 pub mod lookup;

@@ -56,6 +56,8 @@ const HOLE_BYTES_MAX: u64 = 1 << 40;
 pub(crate) enum SaveScope {
     /// Only the data. Other hosts see the new length and modification time later.
     Data,
+    /// Like `All`, while a program has the file open and has not asked for it. Watchers get no event yet.
+    Progress,
     /// The data, the length and the modification time.
     All,
 }
@@ -120,6 +122,8 @@ struct FileUsage {
     is_written: bool,
     /// Whether all content comes from this mount: it has made or emptied the file since the first handle was opened.
     is_ours: bool,
+    /// Whether the last save was only one of the progress.
+    is_unfinished: bool,
     /// The file's change counter when the kernel cached its pages; 0 if it is not known.
     pages: u64,
     /// When the kernel's cached length or pages last became outdated: by another host's change, or by an append.

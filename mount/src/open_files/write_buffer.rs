@@ -247,17 +247,26 @@ impl WriteBuffer {
         self.announce(&AttributeUpdate::default(), false).await?;
         let saved = self.try_save_whole_content().await?;
         if saved.is_none() {
-            if let Some(stream) = &mut self.stream {
-                let flushed = stream.writer.flush_data().await;
-                self.end_stream_keeping_unstored();
-                flushed?;
-            }
-            self.save_collected().await?;
-            self.save_appends().await?;
+            self.save_in_pieces().await?;
         }
         self.since = None;
         Ok(saved)
     }
+
+    /// Like [`WriteBuffer::save`], but never in one step, which would tell watchers that the file is complete.
+    pub(crate) async fn save_in_pieces(&mut self) -> Result<()> {
+        self.announce(&AttributeUpdate::default(), false).await?;
+        if let Some(stream) = &mut self.stream {
+            let flushed = stream.writer.flush_data().await;
+            self.end_stream_keeping_unstored();
+            flushed?;
+        }
+        self.save_collected().await?;
+        self.save_appends().await?;
+        self.since = None;
+        Ok(())
+    }
+
     /// Saves the whole content of a new small file in one step. Returns `None` if this is not possible.
     async fn try_save_whole_content(&mut self) -> Result<Option<AttributeReport>> {
         let Some(data) = self.take_whole_content() else { return Ok(None) };

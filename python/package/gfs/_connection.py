@@ -36,6 +36,7 @@ from ._values import (
     Location,
     Path,
     Trashed,
+    Undeleted,
     Usage,
     Volume,
     encode_changes,
@@ -653,13 +654,37 @@ class Gfs(VersionCalls):
         return map(parse_trashed, _iterate(self._connection.get().trash(path)))
 
     def restore(self, path: Path, *, to: Path | None = None, id: int | None = None) -> None:
-        """Brings back what was deleted last at this path, or the entry with an `id` that `trash` lists.
+        """Undoes the last removal of this path, or that of the entry with an `id` that `trash` lists.
+
+        A directory comes back as it was just before, with its versions and hard links.
 
         Raises:
-            NotFoundError: It is not in the trash, or its directory is gone.
+            NotFoundError: Nothing can be restored, or its directory is in the trash.
             AlreadyExistsError: Something else is there: give another path as `to`.
         """
         self._connection.get().restore(path, to, id)
+
+    def undelete(
+        self,
+        path: Path,
+        *,
+        to: Path | None = None,
+        since: datetime | None = None,
+        as_of: datetime | None = None,
+        dry_run: bool = False,
+    ) -> list[Undeleted]:
+        """Like `restore`, but also fills a directory that still exists, and tells what became of each path.
+
+        Args:
+            path: What was removed, or a directory below which files were deleted.
+            to: Restores to this path instead.
+            since: Restores all that was deleted below the directory from this time on.
+            as_of: Copies a directory with versions to `to`, as it was at this time.
+            dry_run: Changes nothing.
+        """
+        times = {"since": since and since.timestamp(), "as_of": as_of and as_of.timestamp()}
+        options = {"to": to, "dry_run": dry_run, **times}
+        return [Undeleted(**fields) for fields in self._connection.get().undelete(path, options)]
 
     def lock(
         self,

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias, TypedDict
 
 if TYPE_CHECKING:
     from typing_extensions import Buffer as Buffer
@@ -198,6 +198,17 @@ class Trashed:
     kind: Kind
     deleted: datetime
     until: datetime
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Undeleted:
+    """What `Gfs.undelete` has done with one path, or would do."""
+
+    path: str
+    target: str
+    outcome: Literal["restored", "version", "written_since", "exists", "skipped", "failed"]
+    """`version`: an old version again. `written_since`: copied with later writes. `skipped`: a journal or lock file."""
+    error: str | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,6 +11,7 @@ use crate::store::Store;
 use crate::store::formats::checksums;
 use crate::store::types::content::{Content, Membership, REQUESTS_MAX, ReplicaState};
 use crate::store::types::error::{Error, Result};
+use crate::store::types::request_ids::Lineage;
 
 /// Bytes copied at a time.
 const PIECE_BYTES: u32 = 1 << 20;
@@ -50,6 +51,14 @@ pub(crate) fn copy(
         None => content.clone(),
     };
     kept.requests.set_file_position(options.place.filter(|_| kept.requests.len() < REQUESTS_MAX));
+    // A truncation ends the file here. A copy on write leaves the chunks after it as they were.
+    let inherited =
+        content.requests.lineage().map_or(ChunkHandle::from_raw(1), |lineage| lineage.supersedes_below);
+    let supersedes_below = if options.length.is_some() { target.handle } else { inherited };
+    kept.requests.set_lineage(
+        options.place.map(|(file, index)| Lineage { file, index, supersedes_below }),
+        REQUESTS_MAX,
+    );
     let mut adoption = store.begin_adoption(target.handle, target.version, kept, Origin::Unknown)?;
     for range in adoption.missing_ranges() {
         for at in range.clone().step_by(PIECE_BYTES as usize) {

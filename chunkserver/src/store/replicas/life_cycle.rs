@@ -14,21 +14,25 @@ use crate::store::formats::records::{Meta, Record};
 use crate::store::log::{AppendOptions, LogPermit};
 use crate::store::types::content::{Membership, ReplicaState};
 use crate::store::types::error::{Error, Result};
+use crate::store::types::request_ids::Lineage;
 use crate::store::types::ticket::Completion;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum EmptyReplicaKind {
     /// This is the chunk's first grant, so the chunk is empty, and the replica is whole.
-    Fresh,
+    Fresh(Option<Lineage>),
     /// The replica joins an existing chunk, and has to adopt its content.
     Partial,
 }
 
 impl EmptyReplicaKind {
     fn meta(self, version: ChunkVersion, generation: u64) -> Meta {
-        let empty = Meta::empty(version, generation);
+        let mut empty = Meta::empty(version, generation);
         match self {
-            Self::Fresh => Meta { adopted: version, ..empty },
+            Self::Fresh(lineage) => {
+                empty.content.requests.set_lineage(lineage, usize::MAX);
+                Meta { adopted: version, ..empty }
+            }
             Self::Partial => Meta { partial: true, ..empty },
         }
     }
@@ -146,6 +150,7 @@ pub(crate) fn recreate_empty(
     disk: &Arc<Disk>,
     chunk: &Arc<Chunk>,
     version: ChunkVersion,
+    lineage: Option<Lineage>,
 ) -> Result<ReplicaState> {
     let mut permit = disk.log.reserve(SMALL_RECORD_BYTES)?;
     let handle = chunk.handle;
@@ -158,7 +163,7 @@ pub(crate) fn recreate_empty(
             return Err(Error::VersionMismatch { handle, asked: version, here: version });
         }
     };
-    let meta = EmptyReplicaKind::Fresh.meta(version, disk.next_generation());
+    let meta = EmptyReplicaKind::Fresh(lineage).meta(version, disk.next_generation());
     clear_replica_content(disk, chunk, state, &mut permit, meta)
 }
 

@@ -24,7 +24,8 @@ fn hanging_file_open_blocks_no_other_disk() {
     let directories = ["/a", "/b"].map(PathBuf::from);
     let store = Store::open(&directories, options(), files, &SeededRandom::new(1)).unwrap();
     for (disk, chunk) in store.inner.disks.iter().zip(1..) {
-        replicas::life_cycle::create_empty(disk, handle(chunk), version(1), EmptyReplicaKind::Fresh).unwrap();
+        replicas::life_cycle::create_empty(disk, handle(chunk), version(1), EmptyReplicaKind::Fresh(None))
+            .unwrap();
     }
     let held = memory.block_operation(FileOperation::Open, "/a/chunks");
     let append_to = |chunk| {

@@ -3,11 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use gfs_proto::id::{ChunkIndex, ClientId, EntryId, RequestId};
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ClientId, EntryId, RequestId};
 
 /// A reserved client id. A chunk made by copy on write or truncation stores its file and index as a fake request
 /// of this client, because requests reach every replica with the content, and older releases keep them.
 pub(crate) const FILE_POSITION_CLIENT: ClientId = ClientId::from_raw(u64::MAX);
+
+/// Three more reserved ids. The sequence numbers of their fake requests are the fields of a [`Lineage`]. These requests have no
+/// offset, so that every release takes them.
+const LINEAGE_CLIENTS: [ClientId; 3] =
+    [ClientId::from_raw(u64::MAX - 3), ClientId::from_raw(u64::MAX - 2), ClientId::from_raw(u64::MAX - 1)];
+pub(crate) const FIRST_RESERVED_CLIENT: ClientId = LINEAGE_CLIENTS[0];
+
+/// What restored masters need to give a chunk back to its file (docs/develop/decisions/0076).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Lineage {
+    pub file: EntryId,
+    pub index: ChunkIndex,
+    /// As in `InspectReplicaReply`.
+    pub supersedes_below: ChunkHandle,
+}
 
 /// Where the data of a request is in the chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -106,6 +121,33 @@ impl Requests {
         Some((EntryId::from_raw(request.sequence), ChunkIndex::from_raw(outcome.offset)))
     }
 
+    /// Leaves the lineage out if the chunk has no room for it.
+    pub(crate) fn set_lineage(&mut self, lineage: Option<Lineage>, len_max: usize) {
+        self.forget_clients(&LINEAGE_CLIENTS);
+        if let Some(Lineage { file, index, supersedes_below }) =
+            lineage.filter(|_| self.len() + LINEAGE_CLIENTS.len() <= len_max)
+        {
+            for (client, sequence) in
+                LINEAGE_CLIENTS.into_iter().zip([file.raw(), index.raw().into(), supersedes_below.raw()])
+            {
+                self.outcomes.insert(RequestId { client, sequence }, Outcome { offset: 0, length: 0 });
+            }
+        }
+    }
+
+    pub(crate) fn lineage(&self) -> Option<Lineage> {
+        let [file, index, supersedes_below] = LINEAGE_CLIENTS.map(|client| {
+            let (request, _) = self.outcomes.range(RequestId { client, sequence: 0 }..).next()?;
+            (request.client == client).then_some(request.sequence)
+        });
+        let index = ChunkIndex::from_raw(index?.try_into().ok()?);
+        Some(Lineage {
+            file: EntryId::from_raw(file?),
+            index,
+            supersedes_below: ChunkHandle::from_raw(supersedes_below?),
+        })
+    }
+
     /// Adds the outcome of a request, and forgets the client's requests below `first_unacked`, which it won't repeat.
     /// That number is part of the mutation, so all members and all replays of the log forget the same requests.
     pub fn record(&mut self, request: RequestId, first_unacked: u64, outcome: Outcome) {
@@ -130,7 +172,7 @@ impl Requests {
         // than requests.
         while let Some((next, _)) = self.outcomes.range((Bound::Excluded(after), Bound::Unbounded)).next() {
             let client = next.client;
-            if client == FILE_POSITION_CLIENT
+            if client >= FIRST_RESERVED_CLIENT
                 || (all.len() >= limit && all.last().is_some_and(|highest| client > *highest))
             {
                 return;

@@ -6,8 +6,8 @@ use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
 use serde_json::{Value, json};
 
 use crate::args::Set;
-use crate::cmd::attributes::bucket;
 use crate::cmd::attributes::recursive_change::change;
+use crate::cmd::attributes::{bucket, kept_data};
 use crate::cmd::versions::settings as versions;
 use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
@@ -59,6 +59,10 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
         .await?;
         if !args.recursive {
             note_volumes_below(fs, &top).await;
+        } else if top.is_directory()
+            && args.changes.iter().any(|setting| matches!(setting, Setting::Replication(_)))
+        {
+            kept_data::set_replication(fs, path).await?;
         }
         Ok(())
     })

@@ -93,6 +93,9 @@ pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
             let lacks = || format!("the backup of the volume {} has failed", volume.path);
             failures.extend(backed_up.await.with_context(lacks).err());
         }
+        if path.is_none() {
+            failures.extend(refuse_unlisted_volumes(&admin).await.err());
+        }
         let last = failures.pop();
         for failure in &failures {
             exit::print_to_stderr(&format!("gfs: {}", exit::message_of(failure)));
@@ -105,6 +108,19 @@ pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
         // Dropping `written` removes the temporary file.
         () = signal.wait() => Err(Interrupted.into()),
     }
+}
+
+/// A backup can't reach a volume that the root group does not list, and must not pass for complete.
+async fn refuse_unlisted_volumes(admin: &Admin) -> Result<()> {
+    // A token that may only make backups can't ask.
+    let unlisted = admin.unlisted_volumes().await.unwrap_or_default();
+    let Some(volume) = unlisted.first() else { return Ok(()) };
+    let what = format!("the backup lacks the unlisted volume {}", escape_controls(&volume.path));
+    Err(error_with_advice(
+        exit::UNAVAILABLE,
+        what,
+        "`gfs volume list` shows how to attach it; then make a new backup",
+    ))
 }
 
 /// The known volumes, without those that were given up.

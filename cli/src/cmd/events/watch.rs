@@ -1,6 +1,8 @@
 //! `gfs watch`
 
+use std::collections::VecDeque;
 use std::io::ErrorKind as IoErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -22,6 +24,9 @@ use crate::values::date::{show_date, to_unix_ms};
 /// The pause before the masters are asked again after they were unavailable.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// How many of its latest bookmark files a watcher recognises. The events of earlier ones are read by then.
+const OWN_FILES_MAX: usize = 64;
+
 pub(crate) async fn run(session: &Session, args: &Watch) -> Result<()> {
     let after = match &args.bookmark {
         Some(file) => read_bookmark(file).await?,
@@ -31,19 +36,43 @@ pub(crate) async fn run(session: &Session, args: &Watch) -> Result<()> {
     let mut events = after.into_iter().fold(watch, |watch, after| watch.after(after)).await?;
     let mut stop = StopSignal::listen()?;
     let mut saved = None;
-    for _ in 0..args.count.unwrap_or(u64::MAX) {
+    let (mut left, mut own_files) = (args.count.unwrap_or(u64::MAX), VecDeque::new());
+    while left > 0 {
         if events.ready() == 0 {
+            note_own_file(args, &mut own_files).await;
             save_bookmark(args, &events, &mut saved).await?;
+            note_own_file(args, &mut own_files).await;
         }
+        let is_saved = saved.as_ref() == Some(&events.bookmark());
         let event = tokio::select! {
             biased;
             () = stop.wait() => None,
             event = next_event(&mut events, args) => event?,
         };
         let Some(event) = event else { break };
+        let name = args.bookmark.as_deref().and_then(Path::file_name);
+        if own_files.contains(&event.id.raw()) && Path::new(&event.path).file_name() == name {
+            // Saving the bookmark for this would cause the next such event.
+            if is_saved {
+                saved = Some(events.bookmark());
+            }
+            continue;
+        }
         print_event(session, &event, &events.bookmark())?;
+        left -= 1;
     }
     save_bookmark(args, &events, &mut saved).await
+}
+
+/// The bookmark may lie in the watched directory, on a mount. Its inode number is then its id in the events.
+async fn note_own_file(args: &Watch, own_files: &mut VecDeque<u64>) {
+    let Some(file) = &args.bookmark else { return };
+    if let Ok(inode) = tokio::fs::metadata(file).await.map(|found| found.ino())
+        && !own_files.contains(&inode)
+    {
+        own_files.push_front(inode);
+        own_files.truncate(OWN_FILES_MAX);
+    }
 }
 
 /// A watcher that waits outlasts the time without masters.

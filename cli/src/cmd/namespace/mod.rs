@@ -8,3 +8,4 @@ pub(crate) mod mv;
 pub(crate) mod rm;
 pub(crate) mod snapshot;
 pub(crate) mod trash;
+pub(crate) mod undelete;

@@ -7,7 +7,6 @@ use gfs_client::fs::{At, Cause, Error, Gfs, Kind, RemoveVersion, VersionId, Vers
 use gfs_proto::versions::is_hidden_name;
 use serde_json::json;
 
-use super::directory_with_versions;
 use crate::args::Rm;
 use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
@@ -50,7 +49,7 @@ fn removal(fs: &Gfs, args: &Rm, path: &str, id: VersionId) -> RemoveVersion {
 
 async fn remove_all(fs: &Gfs, args: &Rm, path: &str) -> Result<()> {
     let remove_name = || if args.recursive { fs.remove(path).recursive() } else { fs.remove(path) };
-    let Some(top) = directory_with_versions(fs, path).await? else { return Ok(remove_name().await?) };
+    let Some(top) = fs.directory_with_versions(path).await? else { return Ok(remove_name().await?) };
     let entry = fs.attributes(At::from(path).itself()).await.if_found()?;
     let is_top = entry.as_ref().is_some_and(|entry| entry.id == top.id);
     if is_top && !top.is_volume_top() && top.object_lock.is_none() {

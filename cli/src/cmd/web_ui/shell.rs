@@ -20,7 +20,7 @@ use crate::cmd::attributes::bucket::Bucket;
 use crate::cmd::attributes::set;
 use crate::cmd::cluster::{chunkservers, disks};
 use crate::cmd::locks::list_and_end;
-use crate::cmd::namespace::{mkdir, rm, trash};
+use crate::cmd::namespace::{mkdir, rm, undelete};
 use crate::cmd::transfer::put;
 use crate::exit::{self, IfFound, usage_error};
 use crate::files::remote_path::utf8_remote_path;
@@ -61,7 +61,7 @@ impl Commands {
             }
             (Command::Set(args), None) if let Some(id) = id => set::change_one(fs, args, id).await?,
             (Command::Undelete(args), None) if let Some(id) = args.id => {
-                trash::restore_by_id(fs, &args.path, args.to.as_ref().unwrap_or(&args.path), id).await?;
+                undelete::restore_by_id(fs, &args.path, args.to.as_ref().unwrap_or(&args.path), id).await?;
             }
             (Command::Trash(args::Trash::Empty(args)), None) if let Some(id) = args.id => {
                 fs.remove_from_trash(EntryId::from_raw(id)).await.if_found()?;

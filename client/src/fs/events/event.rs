@@ -49,7 +49,8 @@ impl EventKind {
 pub struct Event {
     /// What has happened.
     pub kind: EventKind,
-    /// The path that was given to [`Gfs::watch`](crate::fs::Gfs::watch), and the names below it. For a gap, only the former.
+    /// The path that was given to [`Gfs::watch`](crate::fs::Gfs::watch), or the one to which that directory has moved,
+    /// and the names below it. For a gap, only the former.
     pub path: String,
     /// The former path of a moved entry.
     pub moved_from: Option<String>,
@@ -79,6 +80,15 @@ impl Event {
             has_entries: false,
             version: None,
             time: UNIX_EPOCH + Duration::from_millis(date_ms),
+        }
+    }
+
+    pub(super) fn directory_moved(from: String, to: &str, directory: EntryId, date_ms: u64) -> Self {
+        Self {
+            kind: EventKind::Moved,
+            moved_from: Some(from),
+            has_entries: true,
+            ..Self::gap(to, directory, date_ms)
         }
     }
 

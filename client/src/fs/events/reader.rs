@@ -8,7 +8,7 @@ use gfs_types::pb;
 
 use super::bookmark::EventBookmark;
 use super::event::Event;
-use crate::fs::{Error, Gfs, Result, impl_into_future};
+use crate::fs::{Cause, Error, ErrorKind, Gfs, Result, impl_into_future};
 use crate::values::address::At;
 
 impl Gfs {
@@ -78,16 +78,19 @@ impl Watch {
             None => watched.end.unwrap_or_default(),
         };
         let bookmark = EventBookmark { cluster, directory, position };
-        Ok(Events { fs, path, bookmark, ready: VecDeque::new(), fetched: position })
+        Ok(Events { fs, path, real_path: watched.path, bookmark, ready: VecDeque::new(), fetched: position })
     }
 }
 impl_into_future!(Watch -> Events);
 
-/// The events of a watched directory, each once and in order. It follows the directory if that is moved.
+/// The events of a watched directory, each once and in order. If the directory is moved, or one above it, a
+/// [`Moved`](crate::fs::EventKind::Moved) event tells so, and the events that follow have its new path.
 #[derive(Debug)]
 pub struct Events {
     fs: Gfs,
     path: String,
+    /// The path without symbolic links, as the masters told it last; empty from an older release.
+    real_path: String,
     bookmark: EventBookmark,
     /// Events that were not returned yet, each with the position after it.
     ready: VecDeque<(Event, pb::EventPosition)>,
@@ -157,7 +160,14 @@ impl Events {
             after: Some(self.fetched),
             waits: if_none == IfNone::Wait,
         };
-        let named = |error: Error| error.named(&self.path);
+        let named = |error: Error| {
+            if error.kind() == ErrorKind::NotFound {
+                Error::from(Cause::NotFound { what: format!("the watched directory {}", self.path) })
+                    .with_path(&self.path)
+            } else {
+                error.named(&self.path)
+            }
+        };
         let page = self.fs.read_events(&request).await.map_err(named)?;
         if page.is_closed {
             // The new queue does not know our position, so the next page reports a gap.
@@ -165,13 +175,25 @@ impl Events {
             return Ok(true);
         }
         let next = page.next.unwrap_or_default();
+        let date_ms = self.fs.core().environment.clock.wall().raw();
+        let mut moved = None;
+        if !page.path.is_empty() && !self.real_path.is_empty() && page.path != self.real_path {
+            let from = std::mem::replace(&mut self.path, page.path.clone());
+            moved = Some((Event::directory_moved(from, &self.path, directory, date_ms), self.fetched));
+        }
+        if !page.path.is_empty() {
+            self.real_path = page.path;
+        }
         let parse = |event: pb::Event| {
             let position = event.position.unwrap_or_default();
             Ok((Event::parse(&self.path, event)?, position))
         };
-        self.ready = page.events.into_iter().map(parse).collect::<gfs_types::Result<_>>()?;
+        self.ready = moved
+            .map(Ok)
+            .into_iter()
+            .chain(page.events.into_iter().map(parse))
+            .collect::<gfs_types::Result<_>>()?;
         if page.has_gap {
-            let date_ms = self.fs.core().environment.clock.wall().raw();
             self.ready.push_back((Event::gap(&self.path, directory, date_ms), next));
         }
         if self.ready.is_empty() {

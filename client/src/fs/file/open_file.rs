@@ -231,6 +231,14 @@ impl File {
         self.run_change(self.inner.report_length()).await
     }
 
+    /// Like [`File::report_length`], for a file that is still being written: watchers get no event yet.
+    ///
+    /// # Errors
+    /// As [`File::report_length`].
+    pub async fn report_progress(&self) -> Result<Option<Attributes>> {
+        self.run_change(self.inner.report_progress()).await
+    }
+
     /// Returns a handle that holds the file: until it is dropped, the file can be read and written even if its
     /// last name is deleted or replaced.
     ///

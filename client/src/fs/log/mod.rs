@@ -4,6 +4,7 @@
 
 mod bookmark;
 mod deduplication;
+mod files;
 mod poll_file;
 mod reader;
 
@@ -21,6 +22,7 @@ use crate::record::RecordId;
 use crate::values::changes::Changes;
 
 pub use bookmark::Bookmark;
+use files::LogFile;
 pub use reader::Records;
 
 /// How long a log uses its open file before looking up the name again, in case the file was rotated.
@@ -49,20 +51,55 @@ impl OpenLog {
     async fn run(self) -> Result<Log> {
         let core = self.fs.core();
         let random = &core.environment.random;
-        let file = self.open().await?;
+        let file = self.open(None).await?;
         let current = CurrentFile { file, looked: core.now() };
         let producer = random.bits64();
         let next = AtomicU64::new(1);
         Ok(Log(Arc::new(SharedLog { producer, next, current: Mutex::new(current), opening: self })))
     }
 
-    /// Opens the file that has the log's name now, or makes one.
-    async fn open(&self) -> Result<OpenFile> {
-        let mut open = self.fs.open_or_create(&self.path).changes(self.changes.clone());
-        if self.parents {
-            open = open.parents();
+    /// Opens the file that has the log's name now, or makes one. `earlier` is the file that had the name when the caller
+    /// last looked.
+    async fn open(&self, earlier: Option<&OpenFile>) -> Result<OpenFile> {
+        match self.fs.open(&self.path).await {
+            Err(missing) if missing.kind() == ErrorKind::NotFound => {}
+            opened => return Ok(opened?.inner),
         }
-        Ok(open.await?.inner)
+        let create = async |changes: Changes| {
+            let open = self.fs.open_or_create(&self.path).changes(changes);
+            Ok::<_, Error>(if self.parents { open.parents() } else { open }.await?.inner)
+        };
+        match create(self.changes_for_new_file(earlier).await?).await {
+            // Masters of the first release store no attributes.
+            Err(error) if error.kind() == ErrorKind::Unsupported => create(self.changes.clone()).await,
+            created => created,
+        }
+    }
+
+    // Guard rotation_opens_log: `chmod` has changed the earlier file, not the options of its writers.
+    async fn changes_for_new_file(&self, earlier: Option<&OpenFile>) -> Result<Changes> {
+        let rotated = match files::list_files(&self.fs, &self.path).await {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
+            listed => listed?.pop(),
+        };
+        let now_ms = self.fs.core().environment.clock.wall().raw();
+        let order = rotated.as_ref().map_or(now_ms, |file| now_ms.max(file.age.created_ms.saturating_add(1)));
+        let own = self.changes.clone().extended(files::ORDER, order.to_string());
+        if let Some(earlier) = earlier {
+            match self.fs.attributes(earlier.id()).await {
+                Ok(earlier) => return Ok(own.and(files::inherited_from(&earlier))),
+                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                Err(_) => {}
+            }
+        }
+        let Some(LogFile { entry, .. }) = rotated else { return Ok(own) };
+        // Where everybody may make files, this one may be a stranger's.
+        let is_open_to_all = match entry.parent {
+            Some(directory) => self.fs.attributes(directory).await?.mode & 0o002 != 0,
+            None => false,
+        };
+        let mode = if is_open_to_all { entry.mode & 0o644 } else { entry.mode };
+        Ok(files::inherited_from(&entry).mode(mode).and(own))
     }
 }
 impl_into_future!(OpenLog -> Log);
@@ -71,7 +108,8 @@ impl_into_future!(OpenLog -> Log);
 /// find where it begins and ends. Clones share the open file and the counter for record ids.
 ///
 /// Other programs may rotate the log: rename the file to a name that continues with `.`, `-` or `_` and a digit, such as
-/// `events.1` or `events-2026-12-24`. Within ten seconds, the log continues in a new file, and readers find both.
+/// `events.1` or `events-2026-12-24`. Within ten seconds, the log continues in a new file with the same mode, group
+/// and settings, and readers find both.
 #[derive(Clone, Debug)]
 pub struct Log(Arc<SharedLog>);
 
@@ -245,7 +283,8 @@ impl Log {
 
     /// Finds the file that has the log's name now.
     async fn reopen_or_create_file(&self) -> Result<OpenFile> {
-        let found = self.0.opening.open().await?;
+        let earlier = self.0.current.lock().file.clone();
+        let found = self.0.opening.open(Some(&earlier)).await?;
         let mut current = self.0.current.lock();
         // Keep the open file if it is the same one, because it has the cached chunks and length.
         if found.id() != current.file.id() {

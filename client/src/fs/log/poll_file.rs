@@ -1,13 +1,14 @@
 //! Reads one file of a log, and polls a chunkserver for new data.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use gfs_types::Error as Cause;
 use gfs_types::id::{ChunkHandle, ChunkIndex};
-use gfs_types::size::BLOCK_BYTES;
+use gfs_types::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
 use parking_lot::Mutex;
 
-use super::bookmark::FileProgress;
+use super::bookmark::{CreationOrder, FileProgress};
 use crate::chunk::read_failover::{AcknowledgedBytes, Piece, PieceReply, read_piece, wait_for_piece};
 use crate::file::open_file::OpenFile;
 use crate::file::read::Reader;
@@ -52,6 +53,37 @@ pub(super) async fn record_id_at(file: &OpenFile, position: u64) -> Result<Optio
     Ok(parse_record_id(&file.read_at(position, HEAD_BYTES as u64).await?))
 }
 
+/// Whether the first record in this range has the id, and no truncation has cut it short.
+async fn is_whole_at(file: &OpenFile, range: Range<u64>, id: RecordId) -> Result<bool, Cause> {
+    let mut scanner = Scanner::new(range.start);
+    scanner.feed(
+        &file
+            .read_at(range.start, range.end.saturating_sub(range.start).min(PAYLOAD_BYTES_MAX.into()))
+            .await?,
+    );
+    Ok(scanner.next_record().is_some_and(|record| (record.position, record.id) == (range.start, id)))
+}
+
+/// The progress of a reader that has returned all records of a file.
+pub(super) async fn progress_at_end(file: &OpenFile, age: CreationOrder) -> Result<FileProgress, Cause> {
+    let position = file.len().await?;
+    let (mut last, mut length) = (None, u64::from(BLOCK_BYTES));
+    // A record and the padding after it take at most twice the largest record.
+    while last.is_none() && position > 0 {
+        let start = position.saturating_sub(length);
+        let mut scanner = Scanner::new(start);
+        scanner.feed(&file.read_at(start, position - start).await?);
+        scanner.skip_torn_record();
+        last = std::iter::from_fn(|| scanner.next_including_repeats()).last().map(|it| (it.position, it.id));
+        if start == 0 || length >= 2 * u64::from(PAYLOAD_BYTES_MAX) {
+            break;
+        }
+        length *= 8;
+    }
+    let first = if position > 0 { record_id_at(file, 0).await? } else { None };
+    Ok(FileProgress { age, position, first, last })
+}
+
 impl LogFileReader {
     pub(super) fn new(core: &Arc<Core>, part: &FileProgress) -> Self {
         Self {
@@ -90,6 +122,7 @@ impl LogFileReader {
                         let rest = self.file.reader_within(self.scanned_until()..end);
                         *self.stream.get_mut() = Some(rest);
                     }
+                    PollOutcome::Nothing if self.scanner.skip_torn_record() => {}
                     PollOutcome::Nothing => return Ok(NextRecord::Nothing),
                     PollOutcome::Truncated => return Ok(NextRecord::Truncated),
                 }
@@ -126,7 +159,7 @@ impl LogFileReader {
     /// Compares the file with the bookmark, and asks the masters for its length.
     async fn compare_with_bookmark(&self, part: &FileProgress) -> Result<PollOutcome, Cause> {
         if let Some((place, id)) = part.last
-            && record_id_at(&self.file, place).await? != Some(id)
+            && !is_whole_at(&self.file, place..part.position, id).await?
         {
             return Ok(PollOutcome::Truncated);
         }
@@ -160,7 +193,11 @@ impl LogFileReader {
             if let Some((place, id)) = last.take()
                 && (end > self.scanned_until() || self.checked_handle != Some(answer.handle))
             {
-                if end <= place || record_id_at(&self.file, place).await? != Some(id) {
+                let is_there = match self.checked_handle == Some(answer.handle) {
+                    true => record_id_at(&self.file, place).await? == Some(id),
+                    false => is_whole_at(&self.file, place..part.position, id).await?,
+                };
+                if end <= place || !is_there {
                     return Ok(PollOutcome::Truncated);
                 }
                 self.checked_handle = Some(answer.handle);

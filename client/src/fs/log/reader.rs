@@ -1,7 +1,7 @@
 //! Reads the records of a log, also after it was rotated, truncated or restored.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
 use gfs_types::Error as Cause;
@@ -11,11 +11,12 @@ use gfs_types::time::Moment;
 
 use super::LOOK_AGAIN;
 use super::bookmark::{Bookmark, CreationOrder, FileProgress};
-use super::poll_file::{LogFileReader, NextRecord, record_id_at};
+use super::files::{LogFile, list_files, to_ms};
+use super::poll_file::{LogFileReader, NextRecord, progress_at_end, record_id_at};
 use crate::file::open_file::OpenFile;
 use crate::fs::{Error, ErrorKind, Gfs, Result, run_read};
 use crate::record::Record;
-use crate::values::address::parse_path;
+
 use crate::values::attributes::Attributes;
 
 /// Pauses between polls for new records, if no replica can wait for them. They grow while there are none.
@@ -47,6 +48,10 @@ pub struct Records {
     reading: Option<(EntryId, LogFileReader)>,
     /// Files that may have unread records, oldest first.
     waiting: VecDeque<EntryId>,
+    /// Rotated files to which writers may still append, oldest first.
+    growing: Vec<CreationOrder>,
+    /// For each file, the position up to which its records were there when the older files were last looked at.
+    ordered_until: BTreeMap<EntryId, u64>,
     /// A record that was read but not returned yet.
     ready: Option<Record>,
     /// When the directory was last listed.
@@ -62,6 +67,7 @@ struct LogFiles {
     parts: Vec<FileProgress>,
     /// The files that may have unread records.
     waiting: VecDeque<EntryId>,
+    growing: Vec<CreationOrder>,
     gone: BTreeSet<EntryId>,
 }
 
@@ -73,6 +79,8 @@ impl Records {
             bookmark,
             reading: None,
             waiting: VecDeque::new(),
+            growing: Vec::new(),
+            ordered_until: BTreeMap::new(),
             ready: None,
             listed: None,
             scanned: BTreeMap::new(),
@@ -159,8 +167,9 @@ impl Records {
     /// Reads the next record that was not returned yet.
     async fn find_new_record(&mut self) -> Result<Option<Record>> {
         loop {
-            if let Some(record) = self.next_unseen_in_current_file().await? {
-                return Ok(Some(record));
+            let found = self.next_unseen_in_current_file().await?;
+            if !self.turn_to_older_files(found.as_ref()).await? && found.is_some() {
+                return Ok(found);
             }
             let now = self.fs.core().now();
             if self.waiting.is_empty() && self.listed.is_none_or(|listed| now.since(listed) >= LOOK_AGAIN) {
@@ -173,6 +182,47 @@ impl Records {
                 self.reading = Some((next, LogFileReader::new(&self.fs.core_of_id(part.age.id), part)));
             }
         }
+    }
+
+    /// If rotated files have grown, puts them before the file that is read now, and returns true. A writer appends to the new
+    /// file only after its last record in the old one, so this keeps its records in order.
+    async fn turn_to_older_files(&mut self, found: Option<&Record>) -> Result<bool> {
+        let Some((id, file)) = self.reading.as_ref().filter(|_| !self.growing.is_empty()) else {
+            return Ok(false);
+        };
+        let (id, scanned_until) = (*id, file.scanned_until());
+        if found.is_some_and(|record| self.ordered_until.get(&id).is_some_and(|until| record.next <= *until))
+        {
+            return Ok(false);
+        }
+        // If this call is dropped or fails, the file is read again from the bookmark.
+        let reading = self.reading.take();
+        self.waiting.push_front(id);
+        let mut grown = Vec::new();
+        for older in self
+            .bookmark
+            .files
+            .iter()
+            .take_while(|part| part.age.id != id)
+            .filter(|part| self.growing.contains(&part.age))
+        {
+            let scanned = self.scanned.get(&older.age.id).copied().unwrap_or(0).max(older.position);
+            match run_read(&self.path, OpenFile::by_id(&self.fs.core_of_id(older.age.id), older.age.id).len())
+                .await
+            {
+                Ok(length) if length > scanned => grown.push(older.age.id),
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        self.ordered_until.retain(|other, _| self.bookmark.files.iter().any(|part| part.age.id == *other));
+        self.ordered_until.insert(id, scanned_until);
+        if grown.is_empty() {
+            self.waiting.pop_front();
+            self.reading = reading;
+        }
+        grown.iter().rev().for_each(|older| self.waiting.push_front(*older));
+        Ok(!grown.is_empty())
     }
 
     async fn next_unseen_in_current_file(&mut self) -> Result<Option<Record>> {
@@ -217,6 +267,7 @@ impl Records {
             return Err(self.ambiguous_records_error());
         }
         *part = FileProgress { age: part.age, ..FileProgress::default() };
+        self.ordered_until.remove(&id);
         self.reading = Some((id, LogFileReader::new(&self.fs.core_of_id(part.age.id), part)));
         Ok(())
     }
@@ -238,41 +289,26 @@ impl Records {
             let wrong = Cause::wrong_cluster(cluster, &theirs.to_string());
             return Err(Error::from(wrong).with_path(&self.path));
         }
-        let found = self.list_files().await?;
+        let found = list_files(&self.fs, &self.path).await?;
         if let Some(position) = self.bookmark.position {
             self.start_at_position(position, &found).await?;
         }
-        let LogFiles { parts, waiting, gone } = self.compare_with_bookmark(&found).await?;
+        let LogFiles { parts, waiting, growing, gone } = self.compare_with_bookmark(&found).await?;
         self.bookmark.cluster = Some(cluster);
         (self.bookmark.files, self.waiting, self.gone) = (parts, waiting, gone);
+        self.growing = growing;
         self.listed = Some(self.fs.core().now());
         self.forget_old_files();
         Ok(())
     }
 
-    /// The files whose names show that they belong to the log, oldest first.
-    async fn list_files(&self) -> Result<Vec<Attributes>> {
-        let path = parse_path(&self.path)?;
-        let Some((directory, name)) = path.split() else {
-            return Err(Cause::IsADirectory { path: self.path.clone() }.into());
-        };
-        let listed = self.fs.list(directory.as_str()).prefix(name).await;
-        let mut found = match listed {
-            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-            listed => listed?,
-        };
-        found.retain(|entry| entry.is_file() && belongs_to_log(&entry.name, name));
-        found.sort_by_key(creation_order_of);
-        Ok(found)
-    }
-
     /// Merges the listed files with those of the bookmark, and finds the ones with unread data.
-    async fn compare_with_bookmark(&self, found: &[Attributes]) -> Result<LogFiles> {
+    async fn compare_with_bookmark(&self, found: &[LogFile]) -> Result<LogFiles> {
         let known = &self.bookmark.files;
-        let is_found = |id: EntryId| found.iter().any(|entry| entry.id == id);
+        let is_found = |id: EntryId| found.iter().any(|file| file.entry.id == id);
         let mut gone = self.gone.clone();
         let mut parts = Vec::new();
-        let mut waiting = Vec::new();
+        let (mut waiting, mut growing) = (Vec::new(), Vec::new());
         // Keep following known files that are no longer listed: writers may still append to a file that was moved.
         for part in known.iter().filter(|part| !is_found(part.age.id)) {
             parts.push(*part);
@@ -280,28 +316,49 @@ impl Records {
                 continue;
             }
             match self.fs.attributes(part.age.id).await {
-                Ok(moved) if moved.links > 0 && self.may_have_more(&moved, part) => waiting.push(part.age),
+                Ok(moved)
+                    if moved.links > 0 && (self.may_have_more(&moved, part) || self.may_grow(&moved)) =>
+                {
+                    waiting.push(part.age);
+                    growing.push(part.age);
+                }
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 Ok(_) | Err(_) => {
                     gone.insert(part.age.id);
                 }
             }
         }
-        for entry in found {
-            let part = match known.iter().find(|part| part.age.id == entry.id) {
+        for LogFile { entry, age, is_current } in found {
+            let mut part = match known.iter().find(|part| part.age.id == entry.id) {
                 Some(part) => *part,
-                None if creation_order_of(entry) <= self.bookmark.done => continue,
-                None => self.progress_for_unknown_file(entry).await?,
+                None if *age <= self.bookmark.done && !is_current => continue,
+                None => self.progress_for_unknown_file(*age).await?,
             };
+            // After a rotation that copies, the file with the log's name is older than its copy.
+            if let Some(newest) =
+                parts.iter().map(|other| other.age).max().filter(|newest| *is_current && *newest > part.age)
+            {
+                part.age.created_ms = newest.created_ms.saturating_add(1);
+            }
             // Always poll the newest file: its length at the masters lags behind.
-            if self.may_have_more(entry, &part) || found.last().is_some_and(|last| last.id == entry.id) {
+            if found.last().is_some_and(|last| last.entry.id == entry.id) {
                 waiting.push(part.age);
+            } else {
+                waiting.extend(self.may_have_more(entry, &part).then_some(part.age));
+                growing.extend(self.may_grow(entry).then_some(part.age));
             }
             parts.push(part);
         }
         parts.sort_by_key(|part| part.age);
         waiting.sort();
-        Ok(LogFiles { parts, waiting: waiting.into_iter().map(|age| age.id).collect(), gone })
+        growing.sort();
+        Ok(LogFiles { parts, waiting: waiting.into_iter().map(|age| age.id).collect(), growing, gone })
+    }
+
+    /// A writer goes on with a rotated file until it looks up the name again. The rotation has set the time of change.
+    fn may_grow(&self, entry: &Attributes) -> bool {
+        let now_ms = self.fs.core().environment.clock.wall().raw();
+        !entry.settled || u128::from(now_ms.saturating_sub(to_ms(entry.changed))) < 3 * LOOK_AGAIN.as_millis()
     }
 
     fn may_have_more(&self, entry: &Attributes, part: &FileProgress) -> bool {
@@ -311,12 +368,12 @@ impl Records {
 
     /// Where to start in a file that is not in the bookmark. The file may be a copy of a known one, made by a restore
     /// or by a rotation that copies.
-    async fn progress_for_unknown_file(&self, entry: &Attributes) -> Result<FileProgress> {
-        let new = FileProgress { age: creation_order_of(entry), ..FileProgress::default() };
+    async fn progress_for_unknown_file(&self, age: CreationOrder) -> Result<FileProgress> {
+        let new = FileProgress { age, ..FileProgress::default() };
         if self.bookmark.files.iter().all(|part| part.first.is_none()) {
             return Ok(new);
         }
-        let file = OpenFile::by_id(&self.fs.core_of_id(entry.id), entry.id);
+        let file = OpenFile::by_id(&self.fs.core_of_id(age.id), age.id);
         let Some(head) = run_read(&self.path, record_id_at(&file, 0)).await? else { return Ok(new) };
         let Some(twin) = self.bookmark.files.iter().find(|part| part.first == Some(head)) else {
             return Ok(new);
@@ -330,19 +387,19 @@ impl Records {
     }
 
     /// Begins at a position in the file that has the log's name.
-    async fn start_at_position(&mut self, position: u64, found: &[Attributes]) -> Result<()> {
-        let is_log = |entry: &&Attributes| self.path.ends_with(&format!("/{}", entry.name));
-        let Some(entry) = found.iter().find(is_log) else { return Ok(()) };
+    async fn start_at_position(&mut self, position: u64, found: &[LogFile]) -> Result<()> {
+        let Some(LogFile { entry, age, .. }) = found.iter().find(|file| file.is_current) else {
+            return Ok(());
+        };
         let length =
             run_read(&self.path, OpenFile::by_id(&self.fs.core_of_id(entry.id), entry.id).len()).await?;
         if position > length {
             let what = format!("{}, which has {length} bytes and not {position} any more,", self.path);
             return Err(Error::from(Cause::Changed { what }).with_path(&self.path));
         }
-        let older = found.iter().map(creation_order_of).filter(|age| *age < creation_order_of(entry)).max();
+        let older = found.iter().filter(|file| !file.is_current).map(|file| file.age).max();
         self.bookmark.done = older.unwrap_or_default();
-        self.bookmark.files =
-            vec![FileProgress { age: creation_order_of(entry), position, ..FileProgress::default() }];
+        self.bookmark.files = vec![FileProgress { age: *age, position, ..FileProgress::default() }];
         self.bookmark.position = None;
         Ok(())
     }
@@ -352,7 +409,7 @@ impl Records {
         self.refresh_files().await?;
         for part in &mut self.bookmark.files {
             let file = OpenFile::by_id(&self.fs.core_of_id(part.age.id), part.age.id);
-            part.position = run_read(&self.path, file.len()).await?;
+            *part = run_read(&self.path, progress_at_end(&file, part.age)).await?;
         }
         Ok(())
     }
@@ -362,37 +419,6 @@ impl Records {
         let files = &mut self.bookmark.files;
         while files.len() > FILES_MAX && !self.waiting.contains(&files[0].age.id) {
             self.bookmark.done = files.remove(0).age;
-        }
-    }
-}
-
-/// Whether a file belongs to the log with this name: it has the name, or was rotated.
-fn belongs_to_log(name: &str, log: &str) -> bool {
-    let Some(rest) = name.strip_prefix(log) else { return false };
-    let mut rest = rest.bytes();
-    match rest.next() {
-        None => true,
-        Some(b'.' | b'-' | b'_') => rest.next().is_some_and(|digit| digit.is_ascii_digit()),
-        Some(_) => false,
-    }
-}
-
-fn creation_order_of(entry: &Attributes) -> CreationOrder {
-    let created = entry.created.duration_since(UNIX_EPOCH).unwrap_or_default();
-    CreationOrder { created_ms: u64::try_from(created.as_millis()).unwrap_or(u64::MAX), id: entry.id }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rotated_files_belong_to_the_log() {
-        for name in ["events", "events.1", "events-2026-12-24", "events_3.old"] {
-            assert!(belongs_to_log(name, "events"), "{name}");
-        }
-        for name in ["events-errors", "events2", "events.", "events.old", "event"] {
-            assert!(!belongs_to_log(name, "events"), "{name}");
         }
     }
 }

@@ -210,7 +210,7 @@ impl Gfs {
     }
 
     /// Makes the directories above an entry.
-    pub(super) async fn create_parents_of(&self, at: &At) -> Result<()> {
+    pub(in crate::fs) async fn create_parents_of(&self, at: &At) -> Result<()> {
         match at.directory()? {
             Some(directory) => self.create_dir(directory).parents().await.map(drop),
             None => Ok(()),

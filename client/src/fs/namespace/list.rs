@@ -9,6 +9,7 @@ use crate::fs::{Error, Gfs, Result, impl_into_future, run_read};
 use crate::namespace::files_service::Names;
 use crate::namespace::search::{Found, Search};
 use crate::namespace::trash::{Trashed, newest_at, newest_below};
+use crate::tree::trash::VolumesBelow;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind};
 
@@ -150,21 +151,22 @@ impl Trash {
     /// # Errors
     /// As [`Gfs::trash`].
     pub async fn newest(self) -> Result<Option<Trashed>> {
-        let trash = self.fs.core().own_trash(&self.path, Duration::ZERO);
-        run_read(&self.path, newest_at(trash, &self.path)).await
+        let trash = self.fs.core().trash_in_tree(&self.path, VolumesBelow::LeftOut, Duration::ZERO);
+        Ok(run_read(&self.path, newest_at(trash, &self.path)).await?.map(|last| last.trashed))
     }
     /// The entry that was deleted last at each path below this one, sorted by path. The answer comes from the leader.
     ///
     /// # Errors
     /// [`InvalidInput`](crate::fs::ErrorKind::InvalidInput) for a bad path, or if there are more than `paths_max` paths.
     pub async fn newest_below(self, paths_max: usize) -> Result<Vec<Trashed>> {
-        let trash = self.fs.core().trash_in_tree(&self.path, Duration::ZERO);
+        let trash = self.fs.core().trash_in_tree(&self.path, VolumesBelow::Included, Duration::ZERO);
         run_read(&self.path, newest_below(trash, &self.path, paths_max)).await
     }
     /// The entries one after the other, for a trash that is too large for the memory.
     pub fn stream(self) -> BoxStream<'static, Result<Trashed>> {
         let core = self.fs.core();
-        convert_errors(&At::from(&self.path), core.trash_in_tree(&self.path, core.options.max_staleness))
+        let trash = core.trash_in_tree(&self.path, VolumesBelow::Included, core.options.max_staleness);
+        convert_errors(&At::from(&self.path), trash.map_ok(|deleted| deleted.trashed).boxed())
     }
     async fn run(self) -> Result<Vec<Trashed>> {
         self.stream().try_collect().await

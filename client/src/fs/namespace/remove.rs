@@ -1,15 +1,14 @@
-//! Deletes entries, and restores them from the trash.
+//! Deletes entries.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use gfs_types::id::EntryId;
 use gfs_types::versions::{VersionId, VersionRule};
 
 use crate::fs::version::ExpectedEntry;
-use crate::fs::{ErrorKind, Gfs, Result, Version, impl_into_future, run_change, run_read};
-use crate::namespace::trash::newest_id_at;
+use crate::fs::{ErrorKind, Gfs, Result, Version, impl_into_future, run_change};
+
 use crate::state::core::Core;
 use crate::tree::route::Effect;
 use crate::values::address::At;
@@ -118,42 +117,6 @@ async fn remove_file_by_file(fs: &Gfs, top: &At) -> Result<()> {
     Ok(())
 }
 
-/// [`Gfs::restore`] with its options.
-#[derive(Clone, Debug)]
-#[must_use = "nothing happens until this is awaited"]
-pub struct Restore {
-    fs: Gfs,
-    path: String,
-    to: Option<String>,
-    id: Option<EntryId>,
-}
-
-impl Restore {
-    /// Restores to this path instead of the old one.
-    pub fn to(mut self, path: impl Into<String>) -> Self {
-        self.to = Some(path.into());
-        self
-    }
-    /// Restores the deleted entry with this id, which [`Gfs::trash`] lists, instead of the one that was deleted last.
-    pub fn id(mut self, id: EntryId) -> Self {
-        self.id = Some(id);
-        self
-    }
-
-    async fn run(self) -> Result<()> {
-        let Self { fs, path, to, id } = self;
-        let id = match id {
-            Some(id) => id,
-            None => run_read(&path, newest_id_at(fs.core().own_trash(&path, Duration::ZERO), &path)).await?,
-        };
-        let target = to.as_deref().unwrap_or(&path);
-        // With an id, `path` need not be where the entry was.
-        let source = if to.is_some() { path.clone() } else { format!("the deleted entry {id}") };
-        run_change(target, fs.core().restore_in_tree(id, &source, target)).await
-    }
-}
-impl_into_future!(Restore -> ());
-
 impl Gfs {
     /// Deletes a name: of a file, a link, or an empty directory. With its last name a file goes to the trash, from which
     /// [`Gfs::restore`] brings it back.
@@ -163,16 +126,6 @@ impl Gfs {
     /// [`HoldsVolume`](crate::fs::ErrorKind::HoldsVolume).
     pub fn remove(&self, at: impl Into<At>) -> Remove {
         Remove { fs: self.clone(), at: at.into(), options: RemoveOptions::new(), expected: None }
-    }
-
-    /// Restores the entry that was deleted last at this path.
-    ///
-    /// # Errors
-    /// [`NotFound`](crate::fs::ErrorKind::NotFound) if it is not in the trash, or its directory is gone;
-    /// [`AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if something else is there;
-    /// [`CrossesVolumes`](crate::fs::ErrorKind::CrossesVolumes).
-    pub fn restore(&self, path: impl Into<String>) -> Restore {
-        Restore { fs: self.clone(), path: path.into(), to: None, id: None }
     }
 
     /// Deletes an entry that [`Gfs::trash`] lists. It can't be restored any more, and its space is freed soon.

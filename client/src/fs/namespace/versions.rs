@@ -199,6 +199,36 @@ impl Retain {
 impl_into_future!(Retain -> Attributes);
 
 impl Gfs {
+    /// The directory that keeps the versions of this path: the one at the path, or one above it. The path need not exist.
+    ///
+    /// # Errors
+    /// [`PermissionDenied`](ErrorKind::PermissionDenied) if a directory on the way is closed.
+    pub async fn directory_with_versions(&self, mut path: &str) -> Result<Option<Attributes>> {
+        let mut directory = loop {
+            match self.attributes(if path.is_empty() { "/" } else { path }).await {
+                Ok(entry) if entry.is_directory() => break entry,
+                Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::WrongType) => {
+                    return Err(error);
+                }
+                Ok(_) | Err(_) => {}
+            }
+            let Some((above, _)) = path.rsplit_once('/') else { return Ok(None) };
+            path = above;
+        };
+        // By ids, because the path may lead through links.
+        while directory.versioning == Versioning::Off {
+            let Some(parent) = directory.parent.filter(|_| !directory.is_volume_top()) else {
+                return Ok(None);
+            };
+            directory = match self.attributes(parent).await {
+                // A confined token can't look above its directory.
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(None),
+                above => above?,
+            };
+        }
+        Ok(Some(directory))
+    }
+
     /// Sets whether a directory keeps the files that are replaced or removed below it. Its owner may do this.
     ///
     /// # Errors

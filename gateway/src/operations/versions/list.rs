@@ -3,7 +3,7 @@
 //! It works in rounds. Each reads some current objects, and only then the old versions up to their last key. So a
 //! version that is replaced meanwhile is found twice and shown once, but never missed.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use gfs_client::fs::{Attributes, FileVersion, VersionId, Versioning};
 use s3s::dto::{
@@ -66,7 +66,7 @@ impl Page {
     fn add_current(&mut self, key: String, file: Attributes) {
         let current = Some(VersionId::File(file.id));
         let marker = PageMarker { id: file.version_id, order: Some(u64::MAX), current };
-        let version = Version { marker, modified: file.modified, file: Some(file), is_latest: true };
+        let version = Version { marker, modified: time_of_version(&file), file: Some(file), is_latest: true };
         self.items.push(Item { key, version: Some(version) });
     }
     fn add_old(&mut self, old: FileVersion) {
@@ -77,7 +77,8 @@ impl Page {
         }
         let is_latest = old.is_latest() && last.is_none();
         let marker = PageMarker { id: old.id, order: Some(old.order), current };
-        let version = Version { marker, file: old.file, modified: old.modified, is_latest };
+        let modified = old.file.as_ref().map_or(old.modified, time_of_version);
+        let version = Version { marker, file: old.file, modified, is_latest };
         self.items.push(Item { key: old.key, version: Some(version) });
     }
 }
@@ -270,4 +271,12 @@ impl Gateway {
             ..marker
         }))
     }
+}
+
+/// Clients find the state at some time by these dates. So a file that was restored, moved, or stored with an older time
+/// shows when it got its key. An upload gets its key a moment after its last byte, and keeps the date that it has elsewhere.
+fn time_of_version(file: &Attributes) -> SystemTime {
+    let is_late =
+        file.current_since.duration_since(file.modified).is_ok_and(|later| later > Duration::from_secs(1));
+    if is_late { file.current_since } else { file.modified }
 }

@@ -178,6 +178,25 @@ const OTHERS: &[Recipe] = &[
         Command::FreeLocks { client: pick.usually_one_of(ended).unwrap_or_else(|| pick.client()) }
     }),
     (10, super::versions::any_command),
+    (5, |pick| Command::PutBack {
+        entry: pick.deleted_entry(),
+        target: pick.target_path(),
+        as_old_version: pick.one_in(3),
+    }),
+    (1, |pick| Command::BeginRemoval {
+        directory: pick.id_of_entry_that(Entry::is_directory),
+        client: pick.client(),
+    }),
+    (
+        1,
+        |pick| {
+            if pick.coin() {
+                Command::BeginIncarnation { former: Vec::new() }
+            } else {
+                Command::EndRestore {}
+            }
+        },
+    ),
     (1, volumes::change_list),
     (1, volumes::change_volume),
 ];

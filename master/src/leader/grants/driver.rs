@@ -21,6 +21,7 @@ use crate::leader::shared::context::Context;
 use crate::plan::grant_members::ChosenMembers;
 use crate::plan::health::ReplicaState;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
+use crate::state::chunks::write_tracking;
 use crate::state::lookup::read;
 use crate::state::{Applied, Chunk, Command, PendingGrant, Point, Rejected};
 
@@ -326,6 +327,11 @@ impl GrantDriver {
         // on one server.
         let accepted = read::accepted_replica(&*self.context.log.view(), chunk.handle)?;
         let accepted = accepted.filter(|it| it.version == pending.version).map(|it| it.server);
+        let index = if pending.fresh {
+            write_tracking::index_of_watched(&*self.context.log.view(), chunk)?
+        } else {
+            None
+        };
         let replies = futures::future::join_all(servers.iter().map(|server| {
             let request = pb::StoreVersionRequest {
                 head: None,
@@ -340,6 +346,8 @@ impl GrantDriver {
                 chunk_bytes,
                 accepted: accepted == Some(*server),
                 keeps_readers: readers.are_kept_by(chunk, *server),
+                file: index.map_or(0, |_| chunk.file.raw()),
+                index: index.unwrap_or_default().raw(),
             };
             self.context.servers.store_version(reign, *server, request)
         }))

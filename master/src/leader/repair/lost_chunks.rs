@@ -1,8 +1,7 @@
-//! Replaces lost chunks with their later copies, after masters were restored from a backup.
+//! Gives files the chunks that they got after the backup from which the masters were restored.
 //!
-//! A truncation, or a write to a chunk that a snapshot shares, replaces the chunk with a copy. If that happened
-//! after the backup, the restored masters know only the original, whose replicas may be deleted. The copy can be
-//! found, because chunkservers store the file and index of each copy.
+//! Growth adds chunks to a file. A truncation, or a write to a chunk that a snapshot shares, replaces a chunk with a copy. The
+//! restored masters know none of these, but chunkservers store the file and the index with each of them.
 
 use std::collections::BTreeMap;
 
@@ -10,94 +9,194 @@ use futures::StreamExt;
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, ServerId};
 
-use crate::cluster::{Reign, chunk_health};
+use crate::cluster::{FENCE, Reign, chunk_health};
 use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::context::Context;
 use crate::plan::health::Health;
+use crate::plan::later_chunks::{self, KnownChunk, LaterChunk, Step};
 use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::chunks::truncate::TAIL_CHUNKS_MAX;
 use crate::state::lookup::read;
 use crate::state::schema::command::COPIES_LEVEL;
-use crate::state::{Chunk, Command};
+use crate::state::{Chunk, Command, Rejected, incarnation};
 
-/// Maximum number of orphans that one step looks at.
+/// Number of orphans that are looked for at a time. Once clients use the cluster, a step looks at no more.
 const ORPHANS_MAX: usize = 10_000;
-/// Maximum number of orphans that servers are asked about at the same time.
-const ASKED_AT_ONCE: usize = 64;
+/// Maximum number of chunks that servers are asked about, and of files that are changed, at the same time.
+const AT_ONCE: usize = 64;
 
-/// An orphan that a truncation or a copy on write made, with the file and chunk index for which it was made.
-struct OrphanedCopy {
+/// An orphan with the place for which it was made.
+struct PlacedOrphan {
     file: EntryId,
-    index: ChunkIndex,
-    handle: ChunkHandle,
+    index: usize,
+    chunk: LaterChunk,
     /// The servers with the newest whole replicas.
     members: Vec<ServerId>,
 }
 
-/// Replaces each lost chunk with the newest orphan that was copied for the same place in the file, if there is one.
+/// Completes the files of a new incarnation, and then lets clients use them.
+pub(crate) async fn finish_restore(context: &Context, reign: &Reign) -> Result<()> {
+    if !incarnation::is_restoring(&*context.log.view())? || !context.soft.has_all_reports()? {
+        return Ok(());
+    }
+    watch_chunks_that_have_grown(context, reign).await?;
+    if !are_deletions_stopped(&*context.log.view()) {
+        adopt_orphans(context, reign, true).await?;
+    }
+    // Guard lock_after_restore: until then, a chunkserver may take the writes of a holder from the lost period.
+    tokio::time::sleep(FENCE.saturating_sub(context.clock.moment().since(reign.started))).await;
+    context.log.propose(Command::EndRestore {}).await??;
+    tracing::info!("the restored files have their latest chunks: serving clients");
+    Ok(())
+}
+
+/// Replaces lost chunks by later ones, from servers that come late or after masters were started on older copies of their data.
 pub(crate) async fn replace_lost_chunks(context: &Context, reign: &Reign) -> Result<()> {
     let Context { soft, log, .. } = context;
     let is_lost = soft.with(|cluster, _, _| !cluster.unreadable_chunks().is_empty());
     if !is_lost
         || are_deletions_stopped(&*log.view())
         || read::cluster_level(&*log.view())? < COPIES_LEVEL
+        || incarnation::is_restoring(&*log.view())?
         || !soft.has_all_reports()?
     {
         return Ok(());
     }
-    let orphans =
-        soft.with(|cluster, view, _| cluster.find_orphans(view, ChunkHandle::default(), ORPHANS_MAX))?;
-    let ask = |(handle, servers)| inspect_orphan(context, reign, handle, servers);
-    let copies: Vec<Option<OrphanedCopy>> =
-        futures::stream::iter(orphans).map(ask).buffered(ASKED_AT_ONCE).collect().await;
-    // Later copies have higher handles.
-    let latest: BTreeMap<_, _> =
-        copies.into_iter().flatten().map(|copy| ((copy.file, copy.index), copy)).collect();
-    for copy in latest.into_values() {
-        replace_if_lost(context, copy).await?;
-    }
-    Ok(())
+    adopt_orphans(context, reign, false).await
 }
 
-/// Asks chunkservers about an orphan. `None` if the orphan was not copied from another chunk, or no replica is
-/// whole.
+/// A file's last chunk may have grown in the lost period, although the backup takes its length for final.
+async fn watch_chunks_that_have_grown(context: &Context, reign: &Reign) -> Result<()> {
+    let chunk_bytes = u64::from(read::settings(&*context.log.view())?.chunk_bytes.raw());
+    let check = |handle| async move {
+        let chunk = context.chunk(handle)?;
+        let Ok(file) = read::file_by_id(&*context.log.view(), chunk.file) else { return Ok(()) };
+        let index = ChunkIndex::from_raw(file.chunk_count.saturating_sub(1));
+        if read::file_chunk(&*context.log.view(), file.id, index) != Ok(handle) {
+            return Ok(());
+        }
+        let replicas = context.servers.inspect_replicas(reign, handle, &chunk.members).await;
+        let longest = replicas.into_iter().flatten().map(|replica| u64::from(replica.length)).max();
+        if longest.is_none_or(|length| Some(u64::from(index.raw()) * chunk_bytes + length) > file.length()) {
+            // A locked file refuses this, and can't have grown.
+            drop(context.log.propose(Command::ExpectWrites { file: file.id, index, handle }).await?);
+        }
+        Ok(())
+    };
+    let newer: Vec<_> =
+        context.soft.with(|cluster, _, _| cluster.restored_chunks_after(ChunkHandle::default()).collect());
+    let checked: Vec<Result<()>> =
+        futures::stream::iter(newer).map(check).buffer_unordered(AT_ONCE).collect().await;
+    checked.into_iter().try_for_each(|done| {
+        done.or_else(
+            |error| if matches!(error, gfs_proto::Error::NoSuchChunk { .. }) { Ok(()) } else { Err(error) },
+        )
+    })
+}
+
+/// `is_untouched`: no client has used the restored files yet.
+async fn adopt_orphans(context: &Context, reign: &Reign, is_untouched: bool) -> Result<()> {
+    let mut by_file: BTreeMap<EntryId, BTreeMap<usize, PlacedOrphan>> = BTreeMap::new();
+    let mut next = Some(ChunkHandle::default());
+    while let Some(from) = next {
+        let orphans = context.soft.with(|cluster, view, _| cluster.find_orphans(view, from, ORPHANS_MAX))?;
+        let last = orphans.last().filter(|_| is_untouched && orphans.len() == ORPHANS_MAX);
+        next = last.map(|(handle, _)| ChunkHandle::from_raw(handle.raw() + 1));
+        let ask = |(handle, servers)| inspect_orphan(context, reign, handle, servers);
+        let placed: Vec<Option<PlacedOrphan>> =
+            futures::stream::iter(orphans).map(ask).buffered(AT_ONCE).collect().await;
+        // Later chunks have higher handles.
+        for orphan in placed.into_iter().flatten() {
+            by_file.entry(orphan.file).or_default().insert(orphan.index, orphan);
+        }
+    }
+    let complete = |(file, orphans)| complete_file(context, file, orphans, is_untouched);
+    let completed: Vec<Result<()>> =
+        futures::stream::iter(by_file).map(complete).buffer_unordered(AT_ONCE).collect().await;
+    completed.into_iter().collect()
+}
+
+/// Asks chunkservers about an orphan. `None` if it has no place in a file of the backup, or no replica is whole.
 async fn inspect_orphan(
     context: &Context,
     reign: &Reign,
     handle: ChunkHandle,
     servers: Vec<ServerId>,
-) -> Option<OrphanedCopy> {
+) -> Option<PlacedOrphan> {
+    // It is a newer replica of a chunk that the state has.
+    if context.chunk(handle).is_ok() {
+        return None;
+    }
     let replies = context.servers.inspect_replicas(reign, handle, &servers).await;
     let answered =
         servers.into_iter().zip(replies).filter_map(|(server, replica)| Some((server, replica.ok()?)));
-    let mut whole: Vec<_> =
-        answered.filter(|(_, replica)| has_content(replica) && replica.file != 0).collect();
+    let mut whole: Vec<_> = answered.filter(|(_, replica)| has_content(replica)).collect();
     let newest = whole.iter().map(|(_, replica)| replica.adopted).max()?;
     whole.retain(|(_, replica)| replica.adopted == newest);
-    let (_, replica) = whole.first()?;
-    Some(OrphanedCopy {
-        file: EntryId::from_raw(replica.file),
-        index: ChunkIndex::from_raw(replica.index),
+    let (_, replica) = whole
+        .iter()
+        .filter(|(_, replica)| replica.file != 0)
+        .max_by_key(|(_, replica)| replica.supersedes_below)?;
+    let view = context.log.view();
+    let chunk = LaterChunk {
         handle,
+        supersedes_below: (replica.supersedes_below > 0)
+            .then(|| ChunkHandle::from_raw(replica.supersedes_below)),
+        is_full: replica.length >= read::settings(&*view).ok()?.chunk_bytes.raw(),
+    };
+    let file = read::file_by_id(&*view, EntryId::from_raw(replica.file)).ok()?.id;
+    Some(PlacedOrphan {
+        file,
+        index: replica.index as usize,
+        chunk,
         members: whole.iter().map(|(server, _)| *server).collect(),
     })
 }
 
-/// Puts `copy` into its file, in place of the chunk at the same index, if that chunk is lost.
-async fn replace_if_lost(context: &Context, copy: OrphanedCopy) -> Result<()> {
-    let OrphanedCopy { file, index, handle, members } = copy;
-    // The file may have been deleted, or made after the backup.
-    let chunks =
-        read::file_chunks(&*context.log.view(), file, index, TAIL_CHUNKS_MAX as usize).unwrap_or_default();
-    let Some(((_, lost), later)) = chunks.split_first() else { return Ok(()) };
-    if !is_lost(context, lost) {
-        return Ok(());
+async fn complete_file(
+    context: &Context,
+    file: EntryId,
+    orphans: BTreeMap<usize, PlacedOrphan>,
+    is_untouched: bool,
+) -> Result<()> {
+    let mut known = Vec::new();
+    loop {
+        let first = ChunkIndex::from_raw(u32::try_from(known.len()).unwrap_or(u32::MAX));
+        // The file may have been deleted.
+        let page =
+            read::file_chunks(&*context.log.view(), file, first, read::PAGE_ROWS_MAX).unwrap_or_default();
+        known.extend(
+            page.iter()
+                .map(|(_, chunk)| KnownChunk { handle: chunk.handle, is_lost: is_lost(context, chunk) }),
+        );
+        if page.len() < read::PAGE_ROWS_MAX {
+            break;
+        }
     }
-    let is_last = later.iter().all(|(_, chunk)| is_lost(context, chunk));
-    let lost = lost.handle;
-    let command = Command::ReplaceLost { file, index, lost, copy: handle, members, is_last };
-    context.log.propose(command).await??;
-    tracing::warn!(%file, %index, %lost, copy = %handle, "the masters' state is older than this chunk: using its later copy");
+    let later = orphans.iter().map(|(index, orphan)| (*index, orphan.chunk)).collect();
+    for Step { index, replaces, ends_file } in later_chunks::plan(&known, &later, is_untouched) {
+        let PlacedOrphan { chunk, members, .. } = &orphans[&index];
+        let (index, lost) =
+            (ChunkIndex::from_raw(u32::try_from(index).unwrap_or(u32::MAX)), replaces.unwrap_or_default());
+        let command = Command::ReplaceLost {
+            file,
+            index,
+            lost,
+            copy: chunk.handle,
+            members: members.clone(),
+            is_last: ends_file,
+        };
+        match context.log.propose(command).await? {
+            Ok(_) => {
+                tracing::warn!(%file, %index, %lost, copy = %chunk.handle, "the masters' state is older than this chunk: using its later copy")
+            }
+            Err(damaged @ Rejected::Damaged {}) => return Err(damaged.into()),
+            // One file must not keep the whole cluster waiting.
+            Err(refusal) => {
+                tracing::warn!(%file, %index, %refusal, "a restored file can't get its later chunk, which stays an orphan");
+                break;
+            }
+        }
+    }
     Ok(())
 }
 

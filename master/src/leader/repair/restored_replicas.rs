@@ -16,6 +16,7 @@ use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
 use crate::leader::leases::writers::is_file_writable;
 use crate::leader::shared::context::Context;
+use crate::state::incarnation;
 
 /// No further grant for restored replicas starts while this many grants other than repairs are under way.
 const RUNNING_MAX: usize = 64;
@@ -29,6 +30,10 @@ pub(crate) fn start_grants_for_restored(
     repairer: &Repairer,
     compared: &Mutex<ChunkHandle>,
 ) -> Result<()> {
+    // `finish_restore` needs to see which chunks are newer than the state.
+    if incarnation::is_restoring(&*context.log.view())? {
+        return Ok(());
+    }
     let room = RUNNING_MAX.saturating_sub(repairer.count_other_grants());
     let from = *compared.lock();
     let next: Vec<_> =

@@ -42,6 +42,8 @@ use crate::state::{Command, Proposal};
 const ENTRIES_PER_MS: u64 = 16;
 /// Number of log entries that are read at a time.
 const PIECE_ENTRIES: u64 = 1024;
+/// How many of the masters that were registered last are told to stop. More than a group has members.
+const FORMER_MASTERS_MAX: usize = 32;
 const CACHE_BYTES: usize = 64 << 20;
 /// Subdirectory of the data directory, for a state that is being restored.
 const UNFINISHED: &str = "restoring";
@@ -325,6 +327,14 @@ fn found_group(
         append(command(Command::RaiseLevel { level: BEFORE_FILES }))?;
     }
     append(command(Command::SkipIds {}))?;
+    // Guard session_outlives_restore: a session of the backup may have got locks and answers since.
+    for client in read::first_sessions(&store.view(), usize::MAX)? {
+        append(command(Command::CloseSession { client }))?;
+    }
+    let mut former: Vec<_> =
+        read::masters(&store.view())?.into_iter().map(|row| (row.master, row.address)).collect();
+    former.drain(..former.len().saturating_sub(FORMER_MASTERS_MAX));
+    append(command(Command::BeginIncarnation { former }))?;
     if new.access == RestoredAccess::Closed {
         let open_metrics = access::settings(&store.view())?.is_some_and(|settings| settings.open_metrics);
         append(command(Command::RaiseLevel { level: ACCESS_LEVEL }))?;

@@ -51,9 +51,13 @@ use crate::raft::reports::disk_space::FreeSpace;
 use crate::raft::reports::hanging_disks::{DiskCondition, HangingDisks};
 use crate::raft::reports::safe_ids::IdSkipState;
 use crate::raft::storage::codec;
+
 use crate::raft::storage::store::CheckpointHandle;
 use crate::raft::storage::types::{LogId, MasterNode, TypeConfig, Vote};
 use crate::state::schema::command::LEVEL;
+
+/// How long a former master may take to answer that it is told to stop.
+const REPLACED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sending entries to a member fails if it has answered nothing for this long, not even a heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -307,6 +311,33 @@ impl Network {
     /// Asks the leader whether this master is a member.
     pub(crate) async fn is_member(&self, address: &str) -> gfs_proto::Result<bool> {
         Ok(!self.ask_leader(address, None, None, Recency::Now).await?.stranger)
+    }
+
+    /// A master at this address claims to belong to a group that has replaced ours.
+    pub(crate) fn note_replaced_by(&self, address: String) {
+        *self.replaced.lock() = Some(address);
+    }
+
+    /// Fails unless that master answers.
+    pub(crate) async fn tell_replaced(
+        &self,
+        target: u64,
+        address: &str,
+        own_address: &str,
+    ) -> gfs_proto::Result<()> {
+        let body = prost::Message::encode_to_vec(&own_address.to_owned()).into();
+        let message = pb::RaftMessage {
+            cluster: self.cluster.to_string(),
+            target,
+            source: self.source,
+            format: u32::from(codec::FORMAT),
+            body,
+        };
+        // A new connection each time: an old one may lead to a machine that is gone.
+        let channel = net::channel(self.environment.net.clone(), address, REPLACED_TIMEOUT)?;
+        let mut client = RaftClient::new(channel);
+        let answer = tokio::time::timeout(REPLACED_TIMEOUT, client.replaced(message)).await;
+        answer.map_err(Error::unavailable)?.map(drop).map_err(Error::from)
     }
 
     /// Whether this master belongs to an old group that an operator has replaced with a new one (docs/develop/decisions/0030).

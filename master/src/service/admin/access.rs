@@ -51,7 +51,8 @@ impl Authenticator for Service {
         })
     }
     fn admit(&self, method: Method, metadata: &axum::http::HeaderMap) -> Result<()> {
-        self.admit_call(method, metadata)
+        self.admit_call(method, metadata)?;
+        self.check_is_restored(method)
     }
     fn record_call(&self, call: &Call, method: Method, notes: Option<&CallNotes>, error: Option<&Error>) {
         self.record_in_audit_log(call, method, notes, error);

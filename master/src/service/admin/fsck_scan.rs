@@ -11,7 +11,9 @@ use super::fsck::is_healthy_and_undamaged;
 use crate::cluster::Cluster;
 use crate::service::Service;
 use crate::state::lookup::read;
-use crate::state::{Chunk, Rejected, View};
+use crate::state::metadata::directory_sums::{directories_down_to, inherited_replication};
+use crate::state::schema::file_versions::{Edition, EditionKey};
+use crate::state::{Chunk, Entry, Rejected, Table, View};
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 1024;
@@ -52,10 +54,10 @@ impl SurveyScope {
     }
 
     /// A name that the file has in one of the checked directories; `None` if it has none there.
-    fn name_in_scope(&mut self, view: &dyn View, file: EntryId) -> Result<Option<FileName>, Rejected> {
-        let entry = read::entry(view, file).map_err(|_| Rejected::Damaged {})?;
+    fn name_in_scope(&mut self, view: &dyn View, entry: &Entry) -> Result<Option<FileName>, Rejected> {
+        let file = entry.id;
         let former = entry.file_version_key().map(|at| (at.top, format!("{} (version {file})", at.key)));
-        for (directory, name) in read::names_of(view, &entry)?.into_iter().chain(former) {
+        for (directory, name) in read::names_of(view, entry)?.into_iter().chain(former) {
             if self.contains_directory(view, directory)? {
                 return Ok(Some(FileName { directory, name }));
             }
@@ -91,10 +93,42 @@ struct Survey {
     /// The file of the chunk that was examined last, and the file's name if the file is checked.
     file: Option<(EntryId, Option<FileName>)>,
     checked: u64,
+    short_versions: u64,
+    short_deleted: u64,
     found: Vec<Finding>,
 }
 
 impl Survey {
+    /// Counts an old version or a deleted file that has fewer replicas than its directory asks for.
+    fn count_if_short(&mut self, view: &dyn View, file: &Entry) -> Result<(), Rejected> {
+        let former: Vec<EntryId> = match file.file_version_key() {
+            Some(at) => {
+                let kept: Option<Edition> = read::row(view, Table::Entry, &at.row_key())?;
+                [at.top]
+                    .into_iter()
+                    .chain(kept.into_iter().flat_map(|kept| kept.directories).map(|it| it.id))
+                    .collect()
+            }
+            None => file.more.deleted_from.iter().map(|it| it.id).collect(),
+        };
+        let Some(directory) = former.into_iter().rev().find(|id| read::entry(view, *id).is_ok()) else {
+            return Ok(());
+        };
+        if !self.scope.contains_directory(view, directory)? {
+            return Ok(());
+        }
+        let ancestors = directories_down_to(view, directory)?;
+        if file.replication >= inherited_replication(view, &ancestors)? {
+            return Ok(());
+        }
+        match file.file_version_key() {
+            Some(at) if !has_as_few_as_current(view, at, file)? => self.short_versions += 1,
+            Some(_) => {}
+            None => self.short_deleted += 1,
+        }
+        Ok(())
+    }
+
     fn check_next_chunks(&mut self, cluster: &Cluster, view: &dyn View, now: Moment) -> Result<(), Rejected> {
         let Some(from) = self.from else { return Ok(()) };
         // Since the last step, the file may have been moved and its former directory deleted.
@@ -104,7 +138,11 @@ impl Survey {
         self.from = last.map(|((file, index), _)| (*file, ChunkIndex::from_raw(index.raw() + 1)));
         for ((file, index), handle) in rows {
             if self.file.as_ref().is_none_or(|(known, _)| *known != file) {
-                self.file = Some((file, self.scope.name_in_scope(view, file)?));
+                let entry = read::entry(view, file).map_err(|_| Rejected::Damaged {})?;
+                self.file = Some((file, self.scope.name_in_scope(view, &entry)?));
+                if index.raw() == 0 {
+                    self.count_if_short(view, &entry)?;
+                }
             }
             let Some((_, Some(name))) = &self.file else { continue };
             self.checked += 1;
@@ -118,6 +156,16 @@ impl Survey {
     }
 }
 
+/// Whether the current file of an old version's path has no more replicas than it: somebody wants that number.
+fn has_as_few_as_current(view: &dyn View, at: &EditionKey, old: &Entry) -> Result<bool, Rejected> {
+    let mut id = at.top;
+    for name in at.key.split('/') {
+        let Some(child) = read::child_id(view, id, name)? else { return Ok(false) };
+        id = child;
+    }
+    Ok(read::entry(view, id)?.replication <= old.replication)
+}
+
 impl Service {
     /// Checks the chunks from the request's cursor on, and returns the unhealthy or misplaced ones.
     pub(crate) async fn survey_chunks(&self, request: pb::SurveyRequest) -> Result<pb::SurveyReply> {
@@ -128,7 +176,15 @@ impl Service {
         let after = request.after.unwrap_or_default();
         let from = (EntryId::from_raw(after.file), ChunkIndex::from_raw(after.index));
         let scope = SurveyScope { top: top.filter(|top| *top != EntryId::ROOT), known: BTreeMap::new() };
-        let mut survey = Survey { scope, from: Some(from), file: None, checked: 0, found: Vec::new() };
+        let mut survey = Survey {
+            scope,
+            from: Some(from),
+            file: None,
+            checked: 0,
+            short_versions: 0,
+            short_deleted: 0,
+            found: Vec::new(),
+        };
         for _ in 0..STEPS_MAX {
             if survey.from.is_none() || survey.found.len() >= FOUND_MAX {
                 break;
@@ -141,6 +197,8 @@ impl Service {
         Ok(pb::SurveyReply {
             chunks: survey.found.into_iter().filter_map(|found| self.describe_problem(found)).collect(),
             checked: survey.checked,
+            short_versions: survey.short_versions,
+            short_deleted: survey.short_deleted,
             next: survey.from.map(cursor),
             counted,
             rev,

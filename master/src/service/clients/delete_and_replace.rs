@@ -14,6 +14,7 @@ use crate::service::{CommittedCommand, Service, parse_request_id};
 use crate::state::lookup::path_walk;
 use crate::state::lookup::read;
 use crate::state::schema::address::Address;
+use crate::state::schema::command::UNDO_LEVEL;
 use crate::state::{Applied, Command, Condition, Entry, Proposal, Rejected};
 
 /// How long one request waits for a large snapshot before the client is told to try again.
@@ -66,6 +67,24 @@ impl Service {
             _ => {}
         }
         Ok(CommittedCommand { rev, applied })
+    }
+
+    /// A client that is refused a whole tree with versions removes it file by file. Marks where that begins, so that exactly
+    /// this removal can be undone.
+    pub(crate) async fn note_start_of_removal(
+        &self,
+        request: Option<pb::RequestId>,
+        at: &Address,
+    ) -> Result<()> {
+        let named = Address { follow: false, ..at.clone() };
+        let Ok(directory) = path_walk::look_up(&self.caller_view(), &named) else { return Ok(()) };
+        if self.cluster_version()? >= UNDO_LEVEL {
+            let command =
+                Command::BeginRemoval { directory: directory.id, client: parse_request_id(request)?.client };
+            // If the directory is gone or frozen, the client's next call tells it so.
+            drop(self.node.propose(Proposal::internal(self.node.date().await, command)).await?);
+        }
+        Ok(())
     }
 
     /// The file whose latest writes must be recorded before `condition` is checked. `None` if they don't matter:

@@ -85,14 +85,15 @@ impl pb::drafts_server::Drafts for Service {
         let handle = self.verified_handle_or_dummy(request.handle, &request.servers, &request.receipt)?;
         let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
         let length = request.length;
-        let mut changes = attributes::parse_changes(request.changes);
         if request.entry != 0 {
+            let changes = attributes::parse_changes(request.changes);
             let entry = EntryId::from_raw(request.entry);
             let command = Command::Add { at, entry, length, handle, members: members.clone(), changes };
             let added = self.propose_mutation(request.request, command).await?;
             self.parts.drafts.record_published([(handle, &*members)]);
             return self.file_reply(added);
         }
+        let mut changes = attributes::parse_changes_of_replacement(request.changes, self.cluster_version()?);
         let (mut replace, mut condition) = (request.replace, attributes::parse_condition(request.condition));
         if request.inherits
             && request.condition.is_none()

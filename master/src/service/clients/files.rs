@@ -4,6 +4,7 @@
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ClientId, EntryId};
 use gfs_proto::path::Name;
 use gfs_proto::pattern::{PathPattern, Pattern};
+use gfs_proto::versions::VersionRule;
 use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
@@ -119,9 +120,13 @@ impl pb::files_server::Files for Service {
         let condition = attributes::parse_condition(request.condition);
         let condition = without_condition_if_bug("remove", condition);
         let command = Command::Remove { at: at.clone(), recursive, only, forever, condition };
-        Ok(Response::new(removal_reply(
-            self.end_leases_and_propose_unlink(request.request, &at, command).await?,
-        )))
+        let removed = self.end_leases_and_propose_unlink(request.request, &at, command).await;
+        if let Err(Error::Versions { rule: VersionRule::WholeTree, .. }) =
+            removed.as_ref().map_err(Refusal::error)
+        {
+            self.note_start_of_removal(request.request, &at).await?;
+        }
+        Ok(Response::new(removal_reply(removed?)))
     }
 
     async fn r#move(&self, request: Request<pb::MoveRequest>) -> Answer<pb::FileReply> {
@@ -190,7 +195,12 @@ impl pb::files_server::Files for Service {
         let chunk = chunk.ok_or(Error::NoSuchChunk { handle })?;
         let written = self.parts.lengths.ensure_primary_and_fetch_length(&reign, &chunk).await?;
         let command = Command::NoteWrites { writes: vec![written], is_final: false };
-        let rev = self.propose_mutation(request.request, command).await?.rev;
+        // Only the report of a client ends a write.
+        let noted = match request.is_unfinished {
+            true => self.propose(None, 0, command).await?,
+            false => self.propose_mutation(request.request, command).await?,
+        };
+        let rev = noted.rev;
         // The file may have been deleted for good since the command.
         let entry = read::file_by_id(&self.node.view(), file).unwrap_or(before);
         self.file_reply(CommittedCommand { rev, applied: Applied::Entry { entry } })
@@ -293,6 +303,7 @@ impl pb::files_server::Files for Service {
             versioning: pb::Versioning::from(top.versioning).into(),
             lock: top.lock.map(attributes::describe_object_lock),
             versioned_directories: sums.versioned,
+            is_watched: !entry.more.event_queues.is_empty(),
         }))
     }
 }
@@ -334,7 +345,7 @@ impl Service {
         let at = attributes::parse_address(request.target.as_ref())?;
         let target = at.clone();
         let condition = attributes::parse_condition(request.condition);
-        let changes = attributes::parse_changes(request.changes);
+        let changes = attributes::parse_changes_of_replacement(request.changes, self.cluster_version()?);
         let mut _no_leases = None;
         let command = if let Some(source_condition) = source_condition {
             self.node.require_level(MOVE_IF_LEVEL).await?;

@@ -7,8 +7,9 @@ use gfs_proto::pb;
 use crate::raft::ReadView;
 use crate::service::Service;
 use crate::service::messages::refusal::Refusal;
-use crate::state::lookup::path_walk;
+use crate::state::lookup::{path_walk, read};
 use crate::state::metadata::extended_attributes::{S3_CONTENT_ATTRIBUTES, read_visible};
+use crate::state::schema::command::UNDO_LEVEL;
 use crate::state::{Address, Changes};
 
 impl Service {
@@ -46,6 +47,11 @@ fn inherit_in(
     extended.retain(|(name, _)| !S3_CONTENT_ATTRIBUTES.contains(&name.as_str()) && !is_set(name));
     changes.extended.extend(extended);
     changes.replication = Some(replication);
+    if read::cluster_level(view).ok()? >= UNDO_LEVEL {
+        changes.inherits_mode = changes.mode.is_none();
+        changes.inherits_owner = changes.owner.is_none();
+        changes.inherits_group = changes.group.is_none();
+    }
     changes.mode = changes.mode.or(Some(old.mode()));
     changes.owner = changes.owner.or(old.more.owner);
     changes.group = changes.group.or(old.more.group);

@@ -20,11 +20,13 @@ use crate::service::admin::fsck::read_chunk_page;
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{Answer, CommittedCommand, Service, to_millis};
+use crate::state::lookup::path_walk;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::volumes::volume_list;
 use crate::state::lookup::{confinement, path_permissions, read};
 use crate::state::metadata::quota;
 use crate::state::schema::address::Address;
+use crate::state::schema::command::UNDO_LEVEL;
 use crate::state::schema::reply::Denial;
 use crate::state::{Applied, Chunk, Command};
 
@@ -193,18 +195,36 @@ impl pb::master_server::Master for Service {
             if confinement::of(view).is_some_and(|to| !to.overlaps(below.as_str())) {
                 return Err(Denial::Outside {}.refuse(&below));
             }
-            read::restorable_entries(view, clock.wall(), &below, after, page_limit(request.limit))
+            if request.only_real_paths {
+                let real_paths = path_walk::other_meanings(view, &below);
+                return Ok(pb::ListTrashReply {
+                    real_paths,
+                    can_put_back: read::cluster_level(view)? >= UNDO_LEVEL,
+                    ..Default::default()
+                });
+            }
+            Ok(convert::trash_reply(&read::restorable_entries(
+                view,
+                clock.wall(),
+                &below,
+                after,
+                page_limit(request.limit),
+            )?))
         };
         let (page, rev) = self.read_state(request.freshness, page).await?;
         self.check_trash_is_here(&below, known_volumes)?;
-        Ok(Response::new(convert::trash_reply(&page, rev)))
+        Ok(Response::new(pb::ListTrashReply { rev, ..page }))
     }
 
     async fn undelete(&self, request: Request<pb::UndeleteRequest>) -> Answer<pb::EntryReply> {
         let request = request.into_inner();
         let entry = EntryId::from_raw(request.id);
         let target = convert::parse_path(&request.target)?;
-        let restored = self.propose_mutation(request.request, Command::Undelete { entry, target }).await?;
+        let command = match request.makes_directories || request.as_old_version {
+            true => Command::PutBack { entry, target, as_old_version: request.as_old_version },
+            false => Command::Undelete { entry, target },
+        };
+        let restored = self.propose_mutation(request.request, command).await?;
         Ok(Response::new(convert::entry_reply(restored)?))
     }
 

@@ -227,7 +227,14 @@ fn describe_file_version(
     names: &[String],
     bytes_max: usize,
 ) -> Result<pb::FileVersion, Rejected> {
-    let describe = |file| attributes::describe_with_extended(view, file, names, bytes_max);
+    let describe = |file: &Entry| {
+        attributes::describe_with_extended(
+            view,
+            &file_versions::with_limited_mode(view, file.clone())?,
+            names,
+            bytes_max,
+        )
+    };
     let file = file.map(describe).transpose()?;
     Ok(pb::FileVersion {
         key: String::new(),

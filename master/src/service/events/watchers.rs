@@ -86,9 +86,13 @@ impl Service {
                 return Err(Rejected::NotADirectory { path: at.path.clone() });
             }
             permissions::check_list(view, &directory, at)?;
-            Ok((events::queue(view, directory.id, "")?, directory))
+            Ok((
+                events::queue(view, directory.id, "")?,
+                read::path_of(view, directory.id)?.unwrap_or_default(),
+                directory,
+            ))
         };
-        let ((queue, directory), _) = self.read_state(None, find).await?;
+        let ((queue, path, directory), _) = self.read_state(None, find).await?;
         check_has_no_volume(&self.node.view(), &directory)?;
         let end = match queue {
             Some(queue) => self.renew_if_due(&queue).await.map(|()| queue.end)?,
@@ -103,7 +107,7 @@ impl Service {
                 queue.ok_or(Error::NotFound { what: at.to_string() })?.end
             }
         };
-        Ok(pb::WatchDirectoryReply { directory: directory.id.raw(), end: Some(describe_position(end)) })
+        Ok(pb::WatchDirectoryReply { directory: directory.id.raw(), end: Some(describe_position(end)), path })
     }
 
     fn calling_token(&self) -> Option<u64> {
@@ -178,6 +182,7 @@ fn read_page(
         events: page.events.into_iter().map(describe_event).collect(),
         next: Some(describe_position(page.next)),
         has_gap: page.has_gap,
+        path: read::path_of(view, id)?.unwrap_or_default(),
         ..Default::default()
     };
     Ok((reply, Some(queue)))

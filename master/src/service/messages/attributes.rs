@@ -12,9 +12,9 @@ use crate::state::lookup::{permissions, read};
 use crate::state::metadata::extended_attributes;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition, to_nanoseconds};
-use crate::state::schema::command::KindFilter;
+use crate::state::schema::command::{KindFilter, UNDO_LEVEL};
 use crate::state::schema::file_versions::{DefaultRetention, ObjectLock, Retention};
-use crate::state::{Entry, EntryKind, Rejected};
+use crate::state::{Entry, EntryKind, Rejected, View};
 
 /// Largest number of extended attributes that a lookup returns with an entry.
 const EXTENDED_NAMES_MAX: usize = 4;
@@ -62,7 +62,15 @@ pub(crate) fn parse_changes(changes: Option<pb::Changes>) -> Changes {
         extended: changes.extended.into_iter().map(|one| (one.name, one.value.into())).collect(),
         retention: changes.retention.map(parse_retention),
         legal_hold: changes.legal_hold,
+        ..Changes::default()
     }
+}
+
+/// Like [`parse_changes`], for a file that may replace another one.
+pub(crate) fn parse_changes_of_replacement(changes: Option<pb::Changes>, level: u32) -> Changes {
+    let Some(asked) = changes.as_ref().filter(|_| level >= UNDO_LEVEL) else { return parse_changes(changes) };
+    let pb::Changes { inherits_mode, inherits_owner, inherits_group, .. } = *asked;
+    Changes { inherits_mode, inherits_owner, inherits_group, ..parse_changes(changes) }
 }
 
 pub(crate) fn parse_retention(retention: pb::Retention) -> Retention {
@@ -121,7 +129,16 @@ pub(crate) fn kind_to_message(kind: &EntryKind) -> pb::FileKind {
 
 /// An entry of `view` as clients see it.
 pub(crate) fn describe_entry(view: &ReadView, entry: &Entry) -> Result<pb::Attributes, Rejected> {
-    Ok(entry_to_attributes(entry, is_settled(view, entry)?))
+    let mut file = entry_to_attributes(entry, is_settled(view, entry)?);
+    // The paths may be private.
+    if view.actor().is_none_or(|actor| actor.owns(entry) && actor.confinement.is_none()) {
+        let describe = |(path, since): &(String, UnixMs)| pb::EarlierPath {
+            path: path.clone(),
+            since_ns: to_nanoseconds(*since),
+        };
+        file.earlier_paths = entry.more.earlier_paths.iter().map(describe).collect();
+    }
+    Ok(file)
 }
 
 /// The entry in the result of a command, as clients see it. `view` is a later state, in which others may have changed
@@ -185,6 +202,8 @@ fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
             until_ms: retention.until.raw(),
         }),
         legal_hold: more.legal_hold,
+        current_since_ns: more.current_since.map(to_nanoseconds),
+        earlier_paths: Vec::new(),
     }
 }
 

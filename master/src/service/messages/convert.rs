@@ -69,15 +69,25 @@ pub(crate) fn entry_to_message(entry: &Entry) -> pb::Entry {
 }
 
 /// A page of deleted entries that can be restored.
-pub(crate) fn trash_reply(page: &RestorablePage, rev: u64) -> pb::ListTrashReply {
+pub(crate) fn trash_reply(page: &RestorablePage) -> pb::ListTrashReply {
     let entries = page.items.iter().map(|(trashed, found)| pb::TrashEntry {
         entry: Some(entry_to_message(found)),
         path: trashed.path.clone(),
         deleted_ms: trashed.deleted_at.raw(),
         collect_ms: trashed.collect_at.raw(),
+        deleted_in: found.more.deleted_in,
+        removal_began: found.more.removal.map_or(0, |(_, began)| began),
+        link_to: found.more.link_to.unwrap_or_default().raw(),
+        version_order: found.more.former_version.map_or(0, |version| version.order),
+        hidden_until_ms: found
+            .more
+            .former_version
+            .and_then(|version| version.hidden_until)
+            .unwrap_or_default()
+            .raw(),
     });
     let next = page.next.map(|(date, id)| pb::TrashCursor { collect_ms: date.raw(), id: id.raw() });
-    pb::ListTrashReply { entries: entries.collect(), next, rev }
+    pb::ListTrashReply { entries: entries.collect(), next, ..Default::default() }
 }
 
 /// The answer to a command that makes an entry.

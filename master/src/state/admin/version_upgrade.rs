@@ -8,8 +8,9 @@ use crate::state::chunks::write_tracking;
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::schema::codec::decode;
-use crate::state::schema::command::ATTRIBUTES_LEVEL;
-use crate::state::schema::format::{self, Entry, UncountedEntries};
+use crate::state::schema::command::{ATTRIBUTES_LEVEL, UNDO_LEVEL};
+use crate::state::schema::file_versions::{OriginsStart, order_of_file};
+use crate::state::schema::format::{self, Entry, UncountedEntries, system};
 use crate::state::schema::reply::{Applied, Rejected};
 use crate::state::schema::table::Table;
 
@@ -23,6 +24,11 @@ pub(crate) fn raise_cluster_version(change: &mut Change<'_>, level: u32) -> Resu
     if !change.cluster_has_attributes() && level >= ATTRIBUTES_LEVEL {
         let until = read::counters(change.view())?.next_entry;
         change.put_or_remove_uncounted(Some(UncountedEntries { next: EntryId::ROOT, until }));
+    }
+    if change.level() < UNDO_LEVEL && level >= UNDO_LEVEL {
+        let entry = read::counters(change.view())?.next_entry;
+        let start = OriginsStart { order: order_of_file(change.change_counter()), entry };
+        change.put_system_row(system::ORIGINS_START.to_vec(), &start);
     }
     Ok(Applied::Done {})
 }

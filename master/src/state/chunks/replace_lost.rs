@@ -15,6 +15,7 @@ use crate::state::lookup::frozen;
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
+use crate::state::schema::command::INCARNATIONS_LEVEL;
 use crate::state::schema::format::Chunk;
 use crate::state::schema::reply::{Applied, GrantRule, Rejected};
 
@@ -39,7 +40,10 @@ pub(crate) fn replace_lost_chunk(
     old.check_is_mutable()?;
     frozen::check_not_frozen(change.view(), file)?;
     let is_there = index.raw() < old.chunk_count && read::file_chunk(change.view(), file, index)? == lost;
-    if !is_there {
+    let is_added = change.level() >= INCARNATIONS_LEVEL
+        && lost == ChunkHandle::default()
+        && index.raw() == old.chunk_count;
+    if !is_there && !is_added {
         return Err(Rejected::NoSuchChunk { handle: lost });
     }
     // The copy must be an orphan, made after the backup: then no other file has this chunk.
@@ -62,11 +66,14 @@ pub(crate) fn replace_lost_chunk(
         pending: None,
         lease: None,
     });
-    change.put_or_remove_watched_chunk(lost, file, None);
     change.put_file_chunk(file, index, copy);
-    copy_on_write::unreference_and_remove_if_last(change, lost)?;
+    if !is_added {
+        change.put_or_remove_watched_chunk(lost, file, None);
+        copy_on_write::unreference_and_remove_if_last(change, lost)?;
+    }
     let mut new = old.clone();
-    if is_last {
+    if is_last || is_added {
+        write_tracking::stop_watching_for_length(change, &old)?;
         new.chunk_count = index.raw() + 1;
         truncate::move_chunks_to_hidden_tail(change, &old, new.chunk_count)?;
         new.more.length = None;

@@ -20,7 +20,7 @@ use crate::state::lookup::read::{self, Page};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::schema::codec::decode;
-use crate::state::schema::command::{LATE_REPORTS_LEVEL, WriteReport};
+use crate::state::schema::command::{INCARNATIONS_LEVEL, LATE_REPORTS_LEVEL, WriteReport};
 use crate::state::schema::format::{self, Chunk, Entry, Point, WatchedChunk, system};
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::{Table, View};
@@ -282,6 +282,25 @@ fn watch_for_length(change: &mut Change<'_>, file: &Entry, index: ChunkIndex) ->
     let handle = read::file_chunk(change.view(), file.id, index)?;
     change.put_or_remove_watched_chunk(handle, file.id, Some(&WatchedChunk { index, point: UNKNOWN }));
     Ok(())
+}
+
+/// Call this before the last chunk of a file of unknown length gets a successor: its report would cut the length short.
+pub(crate) fn stop_watching_for_length(change: &mut Change<'_>, file: &Entry) -> Result<(), Rejected> {
+    let Some(last) = file.chunk_count.checked_sub(1).filter(|_| change.level() >= INCARNATIONS_LEVEL) else {
+        return Ok(());
+    };
+    let handle = read::file_chunk(change.view(), file.id, ChunkIndex::from_raw(last))?;
+    if !expects_writes(change.view(), handle, file.id)? {
+        change.put_or_remove_watched_chunk(handle, file.id, None);
+    }
+    Ok(())
+}
+
+/// The index of a watched chunk in the file through which it is written.
+pub(crate) fn index_of_watched(view: &dyn View, chunk: &Chunk) -> Result<Option<ChunkIndex>, Rejected> {
+    let watched: Option<WatchedChunk> =
+        read::row(view, Table::System, &system::watched_chunk_key(chunk.handle, chunk.file))?;
+    Ok(watched.map(|watched| watched.index))
 }
 
 /// If the length of a file is unknown, puts its last chunk on the list of watched chunks.

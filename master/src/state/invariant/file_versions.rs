@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::versions::Versioning;
 
-use super::ensure;
+use super::{decode_row, ensure};
 use crate::state::lookup::file_versions::{self, VersionedName};
 use crate::state::lookup::{path_walk, read};
+use crate::state::schema::file_versions::VersionOrigin;
 use crate::state::schema::format::{Entry, Sums, system};
 use crate::state::schema::table::{Table, View};
 
@@ -30,6 +31,34 @@ pub(super) fn sums(view: &dyn View, entries: &BTreeMap<u64, Entry>) -> Result<Ve
         }
     }
     Ok(found)
+}
+
+/// Each directory's row of origins counts the file versions that name the directory.
+pub(super) fn check_origins(view: &dyn View, entries: &BTreeMap<u64, Entry>) -> Result<(), String> {
+    let start = file_versions::origins_start(view).map_err(|error| error.to_string())?;
+    let mut counted: BTreeMap<Vec<u8>, (u64, u64)> = BTreeMap::new();
+    for top in entries.values().filter(|entry| entry.has_versions()) {
+        for row in file_versions::first_rows(view, top.id, usize::MAX) {
+            let (at, file_version) =
+                file_versions::decode_file_version(&row).map_err(|error| error.to_string())?;
+            if start.is_none_or(|start| at.order < start.order) {
+                continue;
+            }
+            let sums = Sums::of_file_version(file_version.file.and_then(|id| entries.get(&id.raw())));
+            for directory in &file_version.directories {
+                let (versions, bytes) = counted.entry(system::version_origin_key(directory.id)).or_default();
+                (*versions, *bytes) = (*versions + 1, *bytes + sums.version_bytes);
+            }
+        }
+    }
+    for row in
+        view.scan(Table::System, &[system::VERSION_ORIGINS], &[system::VERSION_ORIGINS + 1], usize::MAX)
+    {
+        let origin: VersionOrigin = decode_row(&row)?;
+        let found = counted.remove(&row.0).unwrap_or_default();
+        ensure(found == (origin.versions, origin.bytes), || format!("{origin:?} should count {found:?}"))?;
+    }
+    ensure(counted.is_empty(), || format!("no rows count the file versions {counted:?}"))
 }
 
 /// No top lies below another one. Exactly the visible files of locked directories are immutable; they have one name, and no

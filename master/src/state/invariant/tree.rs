@@ -63,6 +63,7 @@ pub(super) fn check(view: &dyn View, entries: &Entries) -> Result<(), String> {
     check_watched_chunks(view, entries, &is_counted)?;
     check_extra_rows(view, entries)?;
     check_trash_sums(view, entries)?;
+    super::file_versions::check_origins(view, entries)?;
     let chunk_bytes = read::settings(view).map_err(|error| error.to_string())?.chunk_bytes.raw();
     for entry in entries.values() {
         let stored = read::directory_sums(view, entry.id).map_err(|error| error.to_string())?;
@@ -147,7 +148,7 @@ fn check_extra_rows(view: &dyn View, entries: &Entries) -> Result<(), String> {
             Some(3) => {}
             Some(4) => ensure(entry.more.held, || format!("{entry} has holders, but `held` is false"))?,
             Some(5) => ensure(entry.is_directory(), || format!("{entry} is delegated, but is no directory"))?,
-            Some(7..=9) => {
+            Some(7..=10) => {
                 ensure(entry.has_versions(), || format!("{entry} has old file versions, but no versioning"))?
             }
             _ => return Err(format!("unknown key {key:02x?}")),

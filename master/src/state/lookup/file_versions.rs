@@ -9,8 +9,10 @@ use crate::state::schema::actor::{READ, SEARCH};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::FormerDirectory;
 use crate::state::schema::codec::decode;
-use crate::state::schema::file_versions::{self, Edition, EditionKey, refusal};
-use crate::state::schema::format::{self, Chunk, Entry};
+use crate::state::schema::file_versions::{
+    self, Edition, EditionKey, OriginsStart, VersionLimit, VersionOrigin, refusal,
+};
+use crate::state::schema::format::{self, Chunk, Entry, system};
 use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::{Row, Table, View};
 
@@ -197,13 +199,38 @@ pub(crate) fn old_since(
     Ok(current.is_file().then_some(current.created_at.max(file_version.made_at)))
 }
 
-/// A former directory of a file version as it is now, or as it was if it is gone.
+/// `None` before cluster version 16.
+pub(crate) fn origins_start(view: &dyn View) -> Result<Option<OriginsStart>, Rejected> {
+    read::row(view, Table::System, &system::ORIGINS_START)
+}
+
+pub(crate) fn origin(view: &dyn View, directory: EntryId) -> Result<VersionOrigin, Rejected> {
+    Ok(read::row(view, Table::System, &system::version_origin_key(directory))?.unwrap_or_default())
+}
+
+/// An entry with the mode that counts for it. That of an old version is limited by later changes of the current file.
+// Guard chmod_misses_versions: closing a file closes its history.
+pub(crate) fn with_limited_mode(view: &dyn View, mut entry: Entry) -> Result<Entry, Rejected> {
+    let Some(at) = entry.file_version_key() else { return Ok(entry) };
+    let limit: Option<VersionLimit> =
+        read::row(view, Table::Entry, &file_versions::limit_key(at.top, &at.key))?;
+    if let Some(limit) = limit.filter(|limit| at.order < limit.order && entry.mode() & limit.closed_bits != 0)
+    {
+        entry.more.mode = Some(entry.mode() & !limit.closed_bits);
+    }
+    Ok(entry)
+}
+
+/// A former directory of a file version or a deleted entry as it is now, or as it was last.
 pub(crate) fn present_or_former(
     view: &dyn View,
     former: &FormerDirectory,
 ) -> Result<FormerDirectory, Rejected> {
     let present: Option<Entry> = read::row(view, Table::Entry, &format::entry_key(former.id))?;
-    Ok(present.as_ref().map_or_else(|| former.clone(), FormerDirectory::of))
+    match present {
+        Some(directory) => Ok(FormerDirectory::of(&directory)),
+        None => Ok(origin(view, former.id)?.last.unwrap_or_else(|| former.clone())),
+    }
 }
 
 /// Whether the caller, who has reached the top, may know of a file version. For a list, it must also be allowed to read
@@ -278,9 +305,9 @@ pub(crate) fn is_in_public_directories(
 
 /// Whether others may not read the file of a file version, or could not read the one that its marker has deleted.
 pub(crate) fn is_private(view: &dyn View, file_version: &Edition) -> Result<bool, Rejected> {
-    file_version
-        .file
-        .map_or(Ok(file_version.is_private), |id| Ok(!read::entry(view, id)?.is_readable_by_others()))
+    file_version.file.map_or(Ok(file_version.is_private), |id| {
+        Ok(!with_limited_mode(view, read::entry(view, id)?)?.is_readable_by_others())
+    })
 }
 
 /// The immutable file that has this chunk, if the chunk names it.

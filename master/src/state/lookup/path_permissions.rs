@@ -49,7 +49,7 @@ pub(crate) fn check_link(view: &dyn View, directory: &Entry, link: &Entry) -> Re
 /// Looks up an entry by its id, if the actor can reach it. A file with several names is returned under a name that the
 /// actor can reach.
 pub(crate) fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
-    let entry = read::entry(view, id)?;
+    let entry = file_versions::with_limited_mode(view, read::entry(view, id)?)?;
     let Some(actor) = view.actor() else { return Ok(entry) };
     let mut best = match &entry.place {
         Place::Root {} if actor.confinement.is_some() => Reach::Outside,
@@ -94,7 +94,7 @@ pub(crate) fn may_use_deleted(
     let Some(actor) = view.actor() else { return Ok(true) };
     // An empty `path` marks a part of a tree being collected, or of an unfinished snapshot: always refuse it.
     let top = trashed.path.split('/').nth(1);
-    if !actor.owns(entry) || top.is_none_or(|top| is_reserved(EntryId::ROOT, top)) {
+    if !is_responsible_for_deleted(actor, entry) || top.is_none_or(|top| is_reserved(EntryId::ROOT, top)) {
         return Ok(false);
     }
     let Some(above) = confinement::count_above_top(view, &entry.more.deleted_from)? else { return Ok(false) };
@@ -114,6 +114,16 @@ pub(crate) fn may_use_deleted(
         }
     }
     Ok(true)
+}
+
+/// A deleted entry is the business of its owner, and of the user who has deleted it. A file is also that of the owner of
+/// its directory, who could have moved it anywhere.
+fn is_responsible_for_deleted(actor: &Actor, entry: &Entry) -> bool {
+    let directory =
+        entry.more.deleted_from.last().filter(|_| entry.more.deleted_in > 0 && !entry.is_directory());
+    actor.owns(entry)
+        || entry.more.deleted_by.is_some_and(|user| actor.is_user(user))
+        || directory.is_some_and(|directory| actor.is_user(directory.owner))
 }
 
 /// Whether the actor may search those directories above a path that exist. An entry that was deleted before cluster

@@ -99,7 +99,12 @@ impl<'a> PathWalk<'a> {
             Err(Rejected::NoSuchEntry { .. }) if start == EntryId::ROOT => Err(Rejected::NotBootstrapped {}),
             found => found,
         };
-        Ok(Self { view, ancestors: vec![first?], links: 0, names: 0 })
+        let mut first = first?;
+        // The record of a removed hard link has no content of its own.
+        if let Some(file) = first.more.link_to {
+            first = path_permissions::entry_by_id(view, file)?;
+        }
+        Ok(Self { view, ancestors: vec![first], links: 0, names: 0 })
     }
 
     /// While a confined actor is above its directory: the only name that it may follow.
@@ -300,7 +305,13 @@ pub(crate) fn resolve_existing_directories(
     if !walk.ancestors.iter().all(Entry::is_directory) {
         return Err(Rejected::NotADirectory { path: at.path.clone() });
     }
-    walk.ancestors = directories_from_root(view, at.start_directory())?;
+    // The old versions of a deleted directory can be listed by its id.
+    let find = if at.path.is_root() && walk.ancestors.iter().any(Entry::has_versions) {
+        directories_down_to
+    } else {
+        directories_from_root
+    };
+    walk.ancestors = find(view, at.start_directory())?;
     let (mut names, mut reached) = (at.path.names().peekable(), 0);
     while let Some(name) = names.next() {
         let is_last = names.peek().is_none();
@@ -348,6 +359,22 @@ pub(crate) fn real_path(view: &dyn View, at: &Address) -> Option<String> {
     let mut path = present_or_former_path(view, first)?.trim_end_matches('/').to_owned();
     path.extend(names.flat_map(|name| ["/", name]));
     Some(if path.is_empty() { "/".to_owned() } else { path })
+}
+
+/// The other paths that a path means through symbolic links: for the name at its end, and for what that leads to. A path
+/// that leads to another group is resolved up to the border.
+pub(crate) fn other_meanings(view: &dyn View, path: &FilePath) -> Vec<String> {
+    let meaning = |follow| {
+        let at = Address { follow, ..Address::from(path) };
+        match look_up(view, &at) {
+            Err(Rejected::Elsewhere { path, .. }) => path.map(|path| path.to_string()),
+            Ok(_) | Err(_) => real_path(view, &at),
+        }
+    };
+    let mut others: Vec<_> =
+        [false, true].into_iter().filter_map(meaning).filter(|other| other != path.as_str()).collect();
+    others.dedup();
+    others
 }
 
 fn present_or_former_path(view: &dyn View, entry: &Entry) -> Option<String> {

@@ -47,6 +47,7 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::Delete { .. }
                 | Command::Rename { .. }
                 | Command::Undelete { .. }
+| Command::PutBack { .. }
                 | Command::Expedite { .. }
                 | Command::AddChunk { .. }
                 | Command::Snapshot { .. }

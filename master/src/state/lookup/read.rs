@@ -537,6 +537,16 @@ pub(crate) fn stored_reply(
     row(view, Table::Session, &format::reply_key(client, sequence))
 }
 
+/// At most `limit` open sessions.
+pub(crate) fn first_sessions(view: &dyn View, limit: usize) -> Result<Vec<ClientId>, Rejected> {
+    let rows = view.scan(Table::System, &[system::SESSION_ENDS], &[system::SESSION_ENDS + 1], limit);
+    rows.iter()
+        .map(|(key, _)| {
+            system::parse_session_expiry_key(key).map(|(_, client)| client).ok_or(Rejected::Damaged {})
+        })
+        .collect()
+}
+
 /// When the next session expires unless it is used.
 pub fn next_session_end(view: &dyn View) -> Result<Option<UnixMs>, Rejected> {
     let rows = view.scan(Table::System, &[system::SESSION_ENDS], &[system::SESSION_ENDS + 1], 1);

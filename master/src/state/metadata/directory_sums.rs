@@ -11,10 +11,10 @@ use gfs_proto::id::EntryId;
 use crate::state::change::Change;
 use crate::state::lookup::path_walk;
 use crate::state::lookup::read;
-use crate::state::metadata::quota;
+use crate::state::metadata::{quota, version_origins};
 use crate::state::schema::format::{Entry, Sums};
 use crate::state::schema::reply::Rejected;
-use crate::state::schema::table::View;
+use crate::state::schema::table::{Table, View};
 
 /// The entries and bytes that one name of this entry adds to the directories above, including its subtree.
 pub(crate) fn subtree_sums(change: &Change<'_>, entry: &Entry) -> Result<Sums, Rejected> {
@@ -159,14 +159,17 @@ pub(crate) fn update_sums_for_new_length(
     old: &Entry,
     new: &Entry,
 ) -> Result<(), Rejected> {
-    let by = SumsChange { removed: old.own_sums(), added: new.own_sums() };
+    let mut by = SumsChange { removed: old.own_sums(), added: new.own_sums() };
     if by.removed == by.added || !change.is_in_sums(new.id) {
         return Ok(());
     }
-    let by = match new.file_version_key() {
-        Some(_) => SumsChange::replacing(Sums::of_file_version(Some(old)), Sums::of_file_version(Some(new))),
-        None => by,
-    };
+
+    if let Some(at) = new.file_version_key() {
+        by = SumsChange::replacing(Sums::of_file_version(Some(old)), Sums::of_file_version(Some(new)));
+        let file_version =
+            read::row(change.view(), Table::Entry, &at.row_key())?.ok_or(Rejected::Damaged {})?;
+        version_origins::recount(change, (at, &file_version), by.removed, by.added)?;
+    }
     for directory in directories_counting(change.view(), new)? {
         let ancestors = directories_down_to(change.view(), directory)?;
         update_sums(change, &ancestors, by)?;

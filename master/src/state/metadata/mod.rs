@@ -6,3 +6,4 @@
 pub(crate) mod directory_sums;
 pub(crate) mod extended_attributes;
 pub(crate) mod quota;
+pub(crate) mod version_origins;

@@ -8,11 +8,11 @@ use std::fmt::Display;
 use gfs_proto::id::{ChunkIndex, EntryId};
 
 use crate::state::change::Change;
-use crate::state::lookup::holders;
 use crate::state::lookup::read;
+use crate::state::lookup::{file_versions, holders};
 use crate::state::metadata::directory_sums;
 use crate::state::schema::attributes::{Changes, TRASH_INHERITED};
-use crate::state::schema::command::USER_TRASH_LEVEL;
+use crate::state::schema::command::{UNDO_LEVEL, USER_TRASH_LEVEL};
 use crate::state::schema::format::{self, Entry, Place, Sums};
 use crate::state::schema::reply::{Denial, Quota, Rejected};
 use crate::state::schema::table::{Table, View};
@@ -34,6 +34,13 @@ impl Entry {
 /// What was deleted below a directory while it had a quota, and still takes space.
 pub(crate) fn trash_sums(view: &dyn View, directory: EntryId) -> Result<Sums, Rejected> {
     Ok(read::row(view, Table::Entry, &format::trash_sums_key(directory))?.unwrap_or_default())
+}
+
+/// What lies below a directory, and the old versions that a directory above keeps of it.
+fn kept_sums(view: &dyn View, directory: EntryId) -> Result<Sums, Rejected> {
+    let origin = file_versions::origin(view, directory)?;
+    let kept_above = Sums { versions: origin.versions, version_bytes: origin.bytes, ..Sums::default() };
+    Ok(read::directory_sums(view, directory)?.plus(kept_above))
 }
 
 /// The trash that counts for the view's caller. Administrators can empty any trash, so none counts for them.
@@ -111,14 +118,21 @@ fn check_directory(view: &dyn View, directory: &Entry, growth: Growth) -> Result
     if !directory.has_quota() {
         return Ok(());
     }
-    let present = read::directory_sums(view, directory.id)?;
-    let with_trash = present.plus(trash_of_caller(view, directory.id)?);
-    let passed = passed_limit(directory, present, growth).or_else(|| {
-        let (what, limit) = passed_limit(directory, with_trash, growth)?;
-        Some((
-            if what == (Quota::Bytes {}) { Quota::BytesWithTrash {} } else { Quota::EntriesWithTrash {} },
-            limit,
-        ))
+    let kept = kept_sums(view, directory.id)?;
+    let names_versions = read::cluster_level(view)? >= UNDO_LEVEL;
+    let current = if names_versions { Sums { versions: 0, version_bytes: 0, ..kept } } else { kept };
+    let totals = [
+        (current, Quota::Entries {}, Quota::Bytes {}),
+        (kept, Quota::EntriesWithVersions {}, Quota::BytesWithVersions {}),
+        (
+            kept.plus(trash_of_caller(view, directory.id)?),
+            Quota::EntriesWithTrash {},
+            Quota::BytesWithTrash {},
+        ),
+    ];
+    let passed = totals.into_iter().find_map(|(used, entries, bytes)| {
+        let (what, limit) = passed_limit(directory, used, growth)?;
+        Some((if what == (Quota::Bytes {}) { bytes } else { entries }, limit))
     });
     let Some((what, limit)) = passed else { return Ok(()) };
     let directory = directory_sums::path_text(&directory_sums::directories_down_to(view, directory.id)?);
@@ -230,7 +244,7 @@ pub(crate) fn check_trash_time(
 pub(crate) fn bytes_left(view: &dyn View, ancestors: &[Entry]) -> Result<Option<u64>, Rejected> {
     let mut left: Option<u64> = None;
     for limited in ancestors.iter().filter(|directory| directory.more.bytes_max > 0) {
-        let used = read::directory_sums(view, limited.id)?.plus(trash_of_caller(view, limited.id)?);
+        let used = kept_sums(view, limited.id)?.plus(trash_of_caller(view, limited.id)?);
         let free = limited.more.bytes_max.saturating_sub(used.all_bytes());
         left = Some(left.map_or(free, |left| left.min(free)));
     }
@@ -241,7 +255,7 @@ pub(crate) fn bytes_left(view: &dyn View, ancestors: &[Entry]) -> Result<Option<
 pub(crate) fn entries_left(view: &dyn View, ancestors: &[Entry]) -> Result<Option<u64>, Rejected> {
     let mut left: Option<u64> = None;
     for limited in ancestors.iter().filter(|directory| directory.more.entries_max > 0) {
-        let used = read::directory_sums(view, limited.id)?.plus(trash_of_caller(view, limited.id)?);
+        let used = kept_sums(view, limited.id)?.plus(trash_of_caller(view, limited.id)?);
         let free = limited.more.entries_max.saturating_sub(used.entries());
         left = Some(left.map_or(free, |left| left.min(free)));
     }

@@ -95,6 +95,10 @@ impl NameSlot {
         }
     }
 
+    pub(crate) fn path(&self) -> String {
+        format!("{}/{}", directory_sums::path_text(&self.ancestors).trim_end_matches('/'), self.name)
+    }
+
     pub(crate) fn as_name(&self) -> note::Name<'_> {
         note::Name { ancestors: &self.ancestors, name: &self.name }
     }
@@ -435,6 +439,9 @@ pub(crate) fn unlink_and_trash_if_last(
             None => trash::move_to_trash(change, entry, slot, forever).map(Some),
         };
     }
+    if !forever {
+        trash::note_removed_link(change, &entry, slot)?;
+    }
     links::remove_one_name(change, &mut entry, slot.parent, &slot.name)?;
     entry.mark_attributes_changed(change.date(), change.change_counter());
     change.put_entry(&entry);
@@ -519,6 +526,12 @@ pub(crate) fn move_entry(
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
     change.raise_epoch_if_directory(&entry);
+    versions::note_new_path(
+        change,
+        &mut entry,
+        from.versioned().map(|_| from.path()),
+        to.versioned().is_some(),
+    );
     versions::note_arrival(change, (&to.ancestors, &to.name), &mut entry, arrival)?;
     links::move_name(change, &mut entry, &from, &to);
     directory_sums::update_ancestors_after_move(change, &from.ancestors, &to.ancestors, &entry)?;

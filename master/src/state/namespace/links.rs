@@ -26,25 +26,40 @@ pub(crate) fn add_hard_link(
     if found.is_directory() {
         return Err(Rejected::IsADirectory { path: at.path.clone() });
     }
-    let mut entry = read::entry(change.view(), found.id)?;
+    let entry = read::entry(change.view(), found.id)?;
     let is_live = read::has_path(change.view(), entry.id)?;
     // A file in the trash has no name, and can't get a new hard link.
     if !is_live || !matches!(entry.place, Place::In { .. }) {
         return Err(Rejected::NoSuchEntry { entry: entry.id });
     }
-    Limit::Names {}.check(entry.more.further_names as usize + 2, read::NAMES_PER_FILE_MAX + 1)?;
+    check_has_room_for_name(&entry)?;
     let slot = NameSlot::find_free(change, target)?;
     permissions::check_hard_link(change.view(), &entry, at)?;
     permissions::check_add(change.view(), slot.directory()?, target)?;
     frozen::check_not_frozen(change.view(), slot.parent)?;
     delegated_directories::check_not_delegated(change, slot.parent)?;
+    add_name(change, entry, &slot)
+}
+
+fn check_has_room_for_name(entry: &Entry) -> Result<(), Rejected> {
+    Limit::Names {}.check(entry.more.further_names as usize + 2, read::NAMES_PER_FILE_MAX + 1)
+}
+
+/// Gives an entry one more name. The caller has checked that the name may be added.
+pub(crate) fn add_name(
+    change: &mut Change<'_>,
+    mut entry: Entry,
+    slot: &NameSlot,
+) -> Result<Applied, Rejected> {
+    check_has_room_for_name(&entry)?;
     frozen::check_not_frozen(change.view(), entry.id)?;
     quota::check_addition(change.view(), &slot.ancestors, entry.own_sums())?;
     entry.check_is_mutable()?;
+    entry.more.further_names += 1;
     versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
     change.put_name(slot.parent, &slot.name, entry.id);
     change.put_further_name_row(entry.id, slot.parent, &slot.name);
-    entry.more.further_names += 1;
+
     entry.mark_attributes_changed(change.date(), change.change_counter());
     change.put_entry(&entry);
     directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;

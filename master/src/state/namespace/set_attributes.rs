@@ -13,9 +13,10 @@ use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::delegated_directories;
 use crate::state::namespace::entries::{self, MovedEntry};
-use crate::state::namespace::object_lock;
+use crate::state::namespace::{object_lock, versions};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition, SEARCH_FOR_ALL};
+use crate::state::schema::command::UNDO_LEVEL;
 use crate::state::schema::format::Entry;
 use crate::state::schema::reply::{Applied, Denial, Rejected};
 
@@ -40,8 +41,19 @@ pub(crate) fn change_attributes(
         return Err(Denial::AboveVolume {}.refuse(at));
     }
     condition.check(&named)?;
-    let mut entry = read_changeable_entry(change.view(), &named)?;
+    // What can still be restored needs its replicas, too.
+    let reaches_trash = change.level() >= UNDO_LEVEL
+        && changes.sets_only_replication()
+        && !read::has_path(change.view(), named.id)?;
+    let mut entry = if reaches_trash {
+        read::entry(change.view(), named.id)?
+    } else {
+        read_changeable_entry(change.view(), &named)?
+    };
     apply_changes(change, &mut entry, changes)?;
+    if changes.mode.is_some() || entry.group_or_root() != named.group_or_root() {
+        versions::limit_old_versions(change, &named, &entry)?;
+    }
     change.put_entry(&entry);
     note::attributes_changed(change, &entry, names_of_extended(changes))?;
     Ok(Applied::Entry { entry: Entry { place: named.place, ..entry } })
@@ -61,7 +73,12 @@ fn apply_changes(change: &mut Change<'_>, entry: &mut Entry, changes: &Changes) 
     }
     entry.apply_changes(changes, change.date())?;
     extended_attributes::put_attributes(change, entry, &changes.extended)?;
-    entry.mark_attributes_changed(change.date(), change.change_counter());
+    if change.level() >= UNDO_LEVEL && entry.is_file() && changes.sets_only_replication() {
+        // Lifecycles count from the time of the last change.
+        entry.more.change = change.change_counter();
+    } else {
+        entry.mark_attributes_changed(change.date(), change.change_counter());
+    }
     let Some(replication) = changes.replication.filter(|_| entry.is_file()) else { return Ok(()) };
     let replication = match (replication, entry.parent()) {
         (0, Some(parent)) => directory_sums::inherited_replication(
@@ -87,7 +104,8 @@ pub(crate) fn finish_move(
 ) -> Result<Applied, Rejected> {
     let MovedEntry { from, slot, mut entry, replaced } = moved;
     let before = entry.clone();
-    let changes = &*permissions::changes_of_move(change.view(), &entry, changes, &slot.name)?;
+    let changes = changes.replacing(slot.entry.as_ref());
+    let changes = &*permissions::changes_of_move(change.view(), &entry, &changes, &slot.name)?;
     // A file may take over the time of the file that it replaces.
     let present = if entry.is_directory() { Some(&entry) } else { slot.entry.as_ref() };
     quota::check_trash_time(change, &slot.ancestors, present, changes, &slot.name)?;

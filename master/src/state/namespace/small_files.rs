@@ -99,7 +99,7 @@ pub(crate) fn publish_file(change: &mut Change<'_>, file: &NewFile<'_>) -> Resul
     let new = NewEntry {
         name: &slot.name,
         kind: EntryKind::File {},
-        changes: file.changes,
+        changes: &file.changes.replacing(slot.entry.as_ref()),
         reserved_id: file.id,
         length: Some(file.length).filter(|length| *length > 0),
         // The client of a reserved id has the file open, and may write more.

@@ -7,28 +7,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkIndex, EntryId};
-use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
 use crate::state::change::Change;
 use crate::state::chunks::copy_on_write;
-use crate::state::events::note;
-use crate::state::lookup::file_versions;
-use crate::state::lookup::frozen;
-use crate::state::lookup::path_permissions;
-use crate::state::lookup::permissions;
-use crate::state::lookup::read;
-use crate::state::metadata::directory_sums;
-use crate::state::metadata::quota;
-use crate::state::namespace::delegated_directories;
+use crate::state::lookup::{file_versions, path_permissions, read};
+use crate::state::metadata::{directory_sums, quota, version_origins};
 use crate::state::namespace::entries::NameSlot;
-use crate::state::namespace::held_files;
-use crate::state::namespace::links;
-use crate::state::namespace::versions::{self, Arrival};
-use crate::state::schema::address::Address;
-use crate::state::schema::attributes::FormerDirectory;
+use crate::state::namespace::{held_files, links, returning, versions};
+use crate::state::schema::actor::ActorKind;
+use crate::state::schema::attributes::{Attributes, FormerDirectory};
 use crate::state::schema::codec::{DecodeError, decode};
-use crate::state::schema::command::USER_TRASH_LEVEL;
+use crate::state::schema::command::{UNDO_LEVEL, USER_TRASH_LEVEL};
 use crate::state::schema::format::{self, Entry, Place, Sums, TrashRecord};
 use crate::state::schema::reply::{Applied, Rejected};
 use crate::state::schema::table::{Row, Table};
@@ -40,8 +30,18 @@ const STEPS_MAX: u32 = 4096;
 /// `forever`, this time is now.
 pub(crate) fn move_to_trash(
     change: &mut Change<'_>,
-    mut entry: Entry,
+    entry: Entry,
     slot: &NameSlot,
+    forever: bool,
+) -> Result<UnixMs, Rejected> {
+    move_to_trash_from(change, entry, (slot, &[]), forever)
+}
+
+/// Like [`move_to_trash`], for a name that is a path. `below` are the directories on that path.
+pub(crate) fn move_to_trash_from(
+    change: &mut Change<'_>,
+    mut entry: Entry,
+    (slot, below): (&NameSlot, &[FormerDirectory]),
     forever: bool,
 ) -> Result<UnixMs, Rejected> {
     let trash_ms = if forever {
@@ -55,13 +55,20 @@ pub(crate) fn move_to_trash(
     let collect_at = deleted_at.plus(Duration::from_millis(trash_ms)).min(last);
     change.detach_entry(&entry);
     entry.more.forget_version();
-    let directory = directory_sums::path_text(&slot.ancestors);
-    let path = format!("{}/{}", directory.trim_end_matches('/'), slot.name);
+    let path = slot.path();
     if change.cluster_has_attributes() {
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
     if change.level() >= USER_TRASH_LEVEL {
         entry.more.deleted_from = slot.ancestors.iter().map(FormerDirectory::of).collect();
+    }
+    if change.level() >= UNDO_LEVEL {
+        entry.more.deleted_from.extend(returning::last_rights(change.view(), below)?);
+        entry.more.deleted_in = change.change_counter();
+        entry.more.deleted_by =
+            change.view().actor().filter(|actor| actor.kind == ActorKind::User {}).map(|actor| actor.uid);
+        // The removal of another session was given up.
+        entry.more.removal.take_if(|(client, _)| change.client() != Some(*client));
     }
     let trashed = TrashRecord { entry: entry.id, path, deleted_at, collect_at };
     change.put_in_trash(&mut entry, &trashed);
@@ -69,8 +76,36 @@ pub(crate) fn move_to_trash(
     Ok(collect_at)
 }
 
+/// Records in the trash that a file loses one of several names, so that this can be undone.
+pub(crate) fn note_removed_link(
+    change: &mut Change<'_>,
+    file: &Entry,
+    slot: &NameSlot,
+) -> Result<(), Rejected> {
+    if change.level() >= UNDO_LEVEL
+        && directory_sums::nearest_trash_ms(change.view(), slot.ancestors.iter().chain([file]))? > 0
+    {
+        let record = link_record(change, file)?;
+        move_to_trash(change, record, slot, false)?;
+    }
+    Ok(())
+}
+
+/// An empty entry that stands for a name of this file. It has no place yet.
+pub(crate) fn link_record(change: &mut Change<'_>, file: &Entry) -> Result<Entry, Rejected> {
+    let Attributes { mode, owner, group, trash_ms, .. } = file.more;
+    let more = Attributes { mode, owner, group, trash_ms, link_to: Some(file.id), ..Attributes::default() };
+    Ok(Entry {
+        id: change.allocate_entry_id(&file.kind)?,
+        place: Place::Root {},
+        chunk_count: 0,
+        more,
+        ..file.clone()
+    })
+}
+
 /// An entry that a client has deleted, with its row in the trash.
-fn find_deleted(change: &Change<'_>, id: EntryId) -> Result<(Entry, TrashRecord), Rejected> {
+pub(crate) fn find_deleted(change: &Change<'_>, id: EntryId) -> Result<(Entry, TrashRecord), Rejected> {
     let entry = match read::entry(change.view(), id) {
         Err(Rejected::NoSuchEntry { entry }) => return Err(Rejected::NotInTrash { entry }),
         found => found?,
@@ -86,30 +121,6 @@ fn find_deleted(change: &Change<'_>, id: EntryId) -> Result<(Entry, TrashRecord)
         return Err(Rejected::NotInTrash { entry: id });
     }
     Ok((entry, trashed))
-}
-
-/// Restores an entry from the trash. An expired entry may be half collected, so it can't be restored.
-pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) -> Result<Applied, Rejected> {
-    let (mut entry, trashed) = find_deleted(change, id)?;
-    if trashed.collect_at <= change.now() {
-        return Err(Rejected::NotInTrash { entry: id });
-    }
-    let slot = NameSlot::find_free(change, &Address::from(target))?;
-    permissions::check_add(change.view(), slot.directory()?, target)?;
-    frozen::check_not_frozen(change.view(), slot.parent)?;
-    delegated_directories::check_not_delegated(change, slot.parent)?;
-    quota::uncount_deleted(change, &entry)?;
-    entry.more.forget_deletion();
-    quota::check_move(change, &[], &slot.ancestors, &entry)?;
-    change.detach_entry(&entry);
-    if change.cluster_has_attributes() {
-        entry.mark_attributes_changed(change.date(), change.change_counter());
-    }
-    versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
-    change.put_in_directory(&mut entry, slot.parent, &slot.name);
-    directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
-    note::created(change, slot.as_name(), &entry)?;
-    Ok(Applied::Entry { entry })
 }
 
 /// Makes a deleted entry expire now, so that it is collected.
@@ -274,7 +285,10 @@ fn put_part_in_trash(
 }
 
 /// Removes a deleted entry that has no chunks or names left.
-fn remove_for_good(change: &mut Change<'_>, entry: &Entry) -> Result<(), Rejected> {
+pub(crate) fn remove_for_good(change: &mut Change<'_>, entry: &Entry) -> Result<(), Rejected> {
+    if entry.is_directory() {
+        version_origins::keep_last_rights(change, entry)?;
+    }
     change.detach_entry(entry);
     quota::uncount_deleted(change, entry)?;
     change.remove_entry(entry)
@@ -282,6 +296,7 @@ fn remove_for_good(change: &mut Change<'_>, entry: &Entry) -> Result<(), Rejecte
 
 #[cfg(test)]
 mod tests {
+    use gfs_proto::path::FilePath;
     use std::cell::Cell;
 
     use gfs_proto::id::LogIndex;

@@ -9,19 +9,18 @@ use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::{frozen, path_permissions, path_walk, read};
 use crate::state::metadata::directory_sums::{self, SumsChange};
 use crate::state::metadata::quota;
-use crate::state::namespace::entries::{self, NameSlot, NewEntry, RemoveOptions};
+use crate::state::namespace::entries::{self, NameSlot, RemoveOptions};
+use crate::state::namespace::returning::{self, Successor};
 use crate::state::namespace::{delegated_directories, object_lock, trash, versions};
 use crate::state::schema::address::Address;
-use crate::state::schema::attributes::{Changes, Condition, Sums};
+use crate::state::schema::attributes::{Condition, FormerDirectory, Sums};
 use crate::state::schema::command::KindFilter;
 use crate::state::schema::file_versions::{Edition, EditionKey, ObjectLock, VersionRemoval, refusal};
-use crate::state::schema::format::{Entry, EntryKind};
+use crate::state::schema::format::Entry;
 use crate::state::schema::reply::{Applied, Denial, Rejected};
 
 /// How many file versions a restore without an id looks at to find a file behind the markers.
 const MARKERS_SKIPPED_MAX: usize = 1000;
-/// The right to search a directory, for its group and for others.
-const SEARCH_FOR_OTHERS: u32 = 0o011;
 
 pub(crate) fn configure(
     change: &mut Change<'_>,
@@ -143,7 +142,8 @@ pub(crate) fn remove_version(
             let slot = path.slot()?;
             let version = path.id_of_current(change.view(), &file);
             note::version_removed(change, path.as_name(), Some(&file), version, &[])?;
-            if let Some(file) = unlink_current(change, &slot, file, at)? {
+            if let Some(mut file) = unlink_current(change, &slot, file, at)? {
+                versions::remember_place_of_current(change, &mut file);
                 trash::move_to_trash(change, file, &slot, false)?;
             }
         }
@@ -154,7 +154,7 @@ pub(crate) fn remove_version(
         }
     }
     if is_latest {
-        promote_newest(change, &path, at, options)?;
+        promote_newest(change, (&path, at), options, file.is_none())?;
     }
     Ok(Applied::VersionRemoved { file: file.map(|file| file.id) })
 }
@@ -178,9 +178,9 @@ fn unlink_current(
 /// Makes the newest old version or marker the latest. A file stays an old version if it can't have its name.
 fn promote_newest(
     change: &mut Change<'_>,
-    path: &VersionPath,
-    at: &Address,
+    (path, at): (&VersionPath, &Address),
     options: &VersionRemoval,
+    was_hidden: bool,
 ) -> Result<(), Rejected> {
     let name = path.require_name(at)?;
     let Some((place, file_version)) = file_versions::newest(change.view(), &name, 1)?.pop() else {
@@ -195,13 +195,14 @@ fn promote_newest(
     }
     let promoted = change.try_part(|change| {
         let file = versions::take_file_version(change, name.down_to_top, &place, &file_version)?;
-        name_again(
+        let mut file = file.ok_or(Rejected::Damaged {})?;
+        versions::remember_place(
             change,
-            path,
-            at,
-            (file.ok_or(Rejected::Damaged {})?, &file_version),
-            &options.for_directories,
-        )
+            &mut file,
+            (&place, &file_version),
+            was_hidden.then(|| change.now()),
+        );
+        name_again(change, path, at, (file, &file_version), &options.for_directories)
     });
     match promoted {
         Ok(_)
@@ -231,7 +232,8 @@ pub(crate) fn restore_version(
         }
     };
     let file = versions::take_file_version(change, name.down_to_top, &place, &file_version)?;
-    let file = file.ok_or_else(|| refusal(VersionRule::IsMarker, at))?;
+    let mut file = file.ok_or_else(|| refusal(VersionRule::IsMarker, at))?;
+    versions::note_new_path(change, &mut file, Some(path.slot()?.path()), true);
     permissions::check_data(change.view(), &file, DataUse::Read)?;
     versions::outdate_marker(change, &name)?;
     if let Some(current) = path.entry.clone().filter(|entry| !entry.is_directory())
@@ -265,9 +267,7 @@ fn name_again(
     extended: &[(String, Vec<u8>)],
 ) -> Result<Entry, Rejected> {
     let depth = path.require_name(at)?.down_to_top.len();
-    let former =
-        file_version.directories.iter().map(|former| file_versions::present_or_former(change.view(), former));
-    let former = former.collect::<Result<Vec<_>, _>>()?;
+    let former = returning::last_rights(change.view(), &file_version.directories)?;
     let mut ancestors = path.ancestors.clone();
     let mut names = path.rest.split('/');
     let (parent, name) = loop {
@@ -277,31 +277,15 @@ fn name_again(
             return Err(Rejected::AlreadyExists { path: at.path.clone() });
         }
         let Some(was) = former.get(ancestors.len() - depth) else { break (parent, name) };
-        let [owner, group] = [was.owner, was.group].map(|id| Some(id).filter(|id| *id != 0));
-        let changes = &Changes {
-            mode: Some(was.mode),
-            owner,
-            group,
-            extended: extended.to_vec(),
-            ..Changes::default()
-        };
-        let new = NewEntry::without_content(name, EntryKind::Directory {}, changes);
-        let made = entries::insert_entry(change, &ancestors, new)?;
-        ancestors.push(made);
+        returning::make_again(change, &mut ancestors, &Successor { name, was, extended, is_in_place: true })?;
     };
     permissions::check_add(change.view(), parent, at)?;
     frozen::check_not_frozen(change.view(), parent.id)?;
     delegated_directories::check_not_delegated(change, parent.id)?;
     let below_top = ancestors.get(depth..).unwrap_or_default();
     quota::check_addition(change.view(), below_top, file.own_sums())?;
-    // Guard version_escapes: another directory may have the name of a private one by now.
-    let opened = former.iter().zip(below_top).fold(0, |opened, (was, is)| opened | (is.mode() & !was.mode));
-    let closed_mode = file.mode() & !((opened & SEARCH_FOR_OTHERS) * 0o7);
-    if closed_mode != file.mode() {
-        file.check_is_mutable().map_err(|_| refusal(VersionRule::Private, at))?;
-        file.more.mode = Some(closed_mode);
-        file.mark_attributes_changed(change.date(), change.change_counter());
-    }
+    let present: Vec<_> = below_top.iter().map(FormerDirectory::of).collect();
+    returning::close_if_exposed(change, &mut file, (&former, &present), at)?;
     change.put_in_directory(&mut file, parent.id, name);
     directory_sums::update_ancestors_after_add(change, &ancestors, &file)?;
     note::created(change, note::Name { ancestors: &ancestors, name }, &file)?;

@@ -1,14 +1,15 @@
 //! Attributes of files and directories: how they are stored, read and changed.
 
+use std::borrow::Cow;
 use std::fmt;
 
-use gfs_proto::id::EntryId;
+use gfs_proto::id::{ClientId, EntryId};
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::Versioning;
 use gfs_proto::volume::Group;
 
 use crate::state::schema::codec::{record, sparse};
-use crate::state::schema::file_versions::{ObjectLock, Retention};
+use crate::state::schema::file_versions::{FormerVersion, ObjectLock, Retention};
 use crate::state::schema::format::{Entry, EntryKind, Place};
 use crate::state::schema::reply::Rejected;
 
@@ -78,6 +79,20 @@ sparse! {
         30 event_queues: Vec<String>,
         /// Of a file: whether clients have written it since its last event.
         31 owes_event: bool,
+        /// Of a deleted entry: the change counter of its deletion. This and the following are stored from cluster version 16 on.
+        32 deleted_in: u64,
+        /// Of a deleted entry: the user who has deleted it.
+        33 deleted_by: Option<u32>,
+        /// Of a deleted entry that only records a removed hard link: the file, which has kept its other names.
+        34 link_to: Option<EntryId>,
+        /// Of a removed version, and of an old one that has become current because all newer ones were removed.
+        35 former_version: Option<FormerVersion>,
+        /// Of a directory: the session that removes it file by file, and the change counter at which it began.
+        36 removal: Option<(ClientId, u64)>,
+        /// Of a file with versions: when it got its path. `None` if it was made there.
+        37 current_since: Option<UnixMs>,
+        /// Of a file with versions: the last few paths at which it was current before, each with its date. The oldest first.
+        38 earlier_paths: Vec<(String, UnixMs)>,
     }
 }
 
@@ -126,6 +141,7 @@ sparse! {
 impl Attributes {
     pub(crate) fn forget_deletion(&mut self) {
         (self.deleted_from, self.counted_entries, self.counted_bytes) = (Vec::new(), 0, 0);
+        (self.deleted_in, self.deleted_by, self.former_version, self.removal) = (0, None, None, None);
     }
     pub(crate) fn forget_version(&mut self) {
         (self.has_version_id, self.is_immutable, self.retention, self.legal_hold) =
@@ -148,6 +164,10 @@ impl Attributes {
             is_immutable: false,
             retention: None,
             legal_hold: None,
+            former_version: None,
+            removal: None,
+            current_since: None,
+            earlier_paths: Vec::new(),
             ..self.clone()
         }
     }
@@ -212,6 +232,11 @@ sparse! {
         /// Of a file that gets its name in a locked directory. These two need cluster version 13.
         13 retention: Option<Retention>,
         14 legal_hold: Option<bool>,
+        /// Of a file that replaces another one: whether it gets the mode, the owner and the group that the other one has at
+        /// that moment, instead of those above. These three need cluster version 16.
+        15 inherits_mode: bool,
+        16 inherits_owner: bool,
+        17 inherits_group: bool,
     }
 }
 
@@ -219,6 +244,30 @@ impl Changes {
     pub(crate) fn protects(&self) -> bool {
         self.retention.is_some() || self.legal_hold.is_some()
     }
+    pub(crate) fn inherits_rights(&self) -> bool {
+        self.inherits_mode || self.inherits_owner || self.inherits_group
+    }
+
+    /// These changes with the inherited rights filled in.
+    // Guard chmod_undone: the client has read the rights before its upload, and they may have changed since.
+    pub(crate) fn replacing(&self, replaced: Option<&Entry>) -> Cow<'_, Self> {
+        if !self.inherits_rights() {
+            return Cow::Borrowed(self);
+        }
+        let mut changes =
+            Self { inherits_mode: false, inherits_owner: false, inherits_group: false, ..self.clone() };
+        if let Some(old) = replaced.filter(|old| old.is_file()) {
+            changes.mode = if self.inherits_mode { Some(old.mode()) } else { self.mode };
+            changes.owner = if self.inherits_owner { old.more.owner } else { self.owner };
+            changes.group = if self.inherits_group { old.more.group } else { self.group };
+        }
+        Cow::Owned(changes)
+    }
+
+    pub(crate) fn sets_only_replication(&self) -> bool {
+        self.replication.is_some() && *self == Self { replication: self.replication, ..Self::default() }
+    }
+
     /// The part of these changes that also applies to parent directories created on the way: owner and group.
     pub(crate) fn owner_and_group_only(&self) -> Self {
         Self { owner: self.owner, group: self.group, ..Self::default() }

@@ -507,7 +507,8 @@ tagged! {
         80 ReplaceLost {
             file: EntryId,
             index: ChunkIndex,
-            /// The lost chunk that the leader saw at this index: compare-and-set.
+            /// The lost chunk that the leader saw at this index: compare-and-set. From cluster version 16 on, 0 adds a chunk
+            /// at the end.
             lost: ChunkHandle,
             /// The handle of the copy. The restored state has no chunk with this handle.
             copy: ChunkHandle,
@@ -668,6 +669,27 @@ tagged! {
         }
         /// Removes queues and events that nobody will read, in bounded steps.
         113 TrimEvents {}
+        /// Like [`Command::Undelete`], but makes missing directories as they were. This and the following commands need
+        /// cluster version 16.
+        114 PutBack {
+            entry: EntryId,
+            target: FilePath,
+            /// Whether a removed version becomes an old version again, instead of getting the name.
+            as_old_version: bool,
+        }
+        /// Notes that a session begins to remove a directory file by file.
+        115 BeginRemoval {
+            directory: EntryId,
+            client: ClientId,
+        }
+        /// Voids the locks of the lost period. Only `gfs restore` and `gfs master recover` apply this, before the new group has
+        /// a log, so it works at any cluster version.
+        116 BeginIncarnation {
+            /// The masters of the former group, with their addresses.
+            former: Vec<(MasterId, String)>,
+        }
+        /// The files have the chunks that they got in the lost period.
+        117 EndRestore {}
     }
 }
 

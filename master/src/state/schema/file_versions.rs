@@ -7,6 +7,7 @@
 //! top(8) 07 key 00 inverted order(8)     Edition: by key, and the newest first
 //! top(8) 08 key                          order of the key's `null` version
 //! top(8) 09 order(8)                     key of a delete marker
+//! top(8) 0a key                          VersionLimit; from cluster version 16 on
 //! ```
 
 use std::fmt::Display;
@@ -26,6 +27,7 @@ const TAGS: &str = "trusted.gfs.s3.tags";
 pub(crate) const FILE_VERSIONS: u8 = 0x07;
 pub(crate) const NULL_FILE_VERSIONS: u8 = 0x08;
 pub(crate) const MARKERS: u8 = 0x09;
+pub(crate) const LIMITS: u8 = 0x0a;
 
 record! {
     /// Where a file version is.
@@ -50,6 +52,47 @@ record! {
         directories: Vec<FormerDirectory>,
         /// Of a marker: whether it has deleted a file that others could not read, or follows such a marker.
         is_private: bool,
+    }
+}
+
+record! {
+    /// The place of a file among the versions of its key, so that it can get that place again.
+    #[derive(Copy)]
+    pub struct FormerVersion {
+        order: u64,
+        is_null: bool,
+        old_since: UnixMs,
+        /// Until when a delete marker hid the key. The largest date if one still did when this version was removed.
+        hidden_until: Option<UnixMs>,
+    }
+}
+
+record! {
+    /// What `chmod` and `chown` of the current file have taken from the old versions of its key.
+    #[derive(Copy)]
+    pub struct VersionLimit {
+        /// The limit applies to the versions with a lower order.
+        order: u64,
+        closed_bits: u32,
+    }
+}
+
+sparse! {
+    /// The file versions that have come from below a directory under their top. The row outlasts the directory.
+    pub struct VersionOrigin {
+        1 versions: u64,
+        2 bytes: u64,
+        /// The last rights of the directory, once it is gone.
+        3 last: Option<FormerDirectory>,
+    }
+}
+
+record! {
+    /// Where cluster version 16 began. No [`VersionOrigin`] counts older file versions.
+    #[derive(Copy, Default)]
+    pub struct OriginsStart {
+        order: u64,
+        entry: EntryId,
     }
 }
 
@@ -132,9 +175,18 @@ pub(crate) fn end_of_prefix(top: EntryId, prefix: &str) -> Vec<u8> {
 pub(crate) fn null_key(top: EntryId, key: &str) -> Vec<u8> {
     [&top.raw().to_be_bytes()[..], &[NULL_FILE_VERSIONS], key.as_bytes()].concat()
 }
+pub(crate) fn limit_key(top: EntryId, key: &str) -> Vec<u8> {
+    [&top.raw().to_be_bytes()[..], &[LIMITS], key.as_bytes()].concat()
+}
+
 pub(crate) fn marker_key(top: EntryId, order: u64) -> Vec<u8> {
     [&top.raw().to_be_bytes()[..], &[MARKERS], &order.to_be_bytes()].concat()
 }
+/// The order of a file that becomes an old version at this change counter.
+pub(crate) fn order_of_file(change_counter: u64) -> u64 {
+    order_of_marker(change_counter) - 1
+}
+
 /// The order of the marker with this id, which is a change counter.
 pub(crate) fn order_of_marker(id: u64) -> u64 {
     id.saturating_mul(2) | 1

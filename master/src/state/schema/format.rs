@@ -37,6 +37,9 @@
 //!             2a handle(8)                          last version before the skipped ones, first after them
 //!             2b handle(8) file(8)                  WatchedChunk: a chunk that clients may have written
 //!             2c file(8)                            index of the next chunk that gets the new replication
+//!             2d directory(8)                       VersionOrigin (`file_versions.rs` has this and the next one)
+//!             2e                                    OriginsStart
+//!             2f                                    Incarnation: the last restore or recovery
 //!             30 server(8)                          ServerDirectories
 //!             31 name                               UserRow
 //!             32 sha256(32)                         name of the user with this token
@@ -56,7 +59,7 @@
 //!             id(8) 03 directory(8) name            nothing: a further name of a file
 //!             id(8) 04 client(8)                    nothing: a session that holds the file
 //!             id(8) 06                              Sums of the deleted entries that count for a directory's quota
-//!             id(8) 07 to 09                        old versions below a directory (`file_versions.rs`)
+//!             id(8) 07 to 0a                        old versions below a directory (`file_versions.rs`)
 //! name        directory(8) name                     id of the entry
 //! file_chunk  file(8) index(4)                      handle
 //! chunk       handle(8)                             Chunk
@@ -407,6 +410,17 @@ record! {
 }
 
 record! {
+    /// The beginning of a group of masters that was restored or recovered (`incarnation.rs`).
+    pub struct Incarnation {
+        began_at: UnixMs,
+        /// Whether files may still lack the chunks that they got in the lost period.
+        is_restoring: bool,
+        /// The masters of the former group, with their addresses.
+        former: Vec<(MasterId, String)>,
+    }
+}
+
+record! {
     pub struct Session {
         client: ClientId,
         /// The nonce that the session was opened with.
@@ -467,6 +481,8 @@ pub(crate) mod system {
     pub(crate) const ACQUITTAL: [u8; 2] = [0x0e, 0x01];
     pub(crate) const ROUND: [u8; 2] = [0x0e, 0x02];
     pub(crate) const BACKUPS: [u8; 1] = [0x0f];
+    pub(crate) const ORIGINS_START: [u8; 1] = [0x2e];
+    pub(crate) const INCARNATION: [u8; 1] = [0x2f];
     pub(crate) const DIRECTORY_EPOCH: [u8; 1] = [0x35];
     pub(crate) const VOLUMES: [u8; 1] = [0x3a];
     pub(crate) const OWN_VOLUME: [u8; 1] = [0x3b];
@@ -488,6 +504,7 @@ pub(crate) mod system {
     pub(crate) const SKIPPED_VERSIONS: u8 = 0x2a;
     pub(crate) const WATCHED: u8 = 0x2b;
     pub(crate) const GOALS: u8 = 0x2c;
+    pub(crate) const VERSION_ORIGINS: u8 = 0x2d;
     pub(crate) const USERS: u8 = 0x31;
     pub(crate) const TOKENS: u8 = 0x32;
     pub(crate) const SERVER_KEYS: u8 = 0x33;
@@ -495,6 +512,10 @@ pub(crate) mod system {
 
     pub(crate) fn directories_key(server: ServerId) -> Vec<u8> {
         concat(&[0x30], &server.raw().to_be_bytes())
+    }
+
+    pub(crate) fn version_origin_key(directory: EntryId) -> Vec<u8> {
+        concat(&[VERSION_ORIGINS], &directory.raw().to_be_bytes())
     }
 
     pub(crate) fn older_points_key(handle: ChunkHandle) -> Vec<u8> {

@@ -453,6 +453,9 @@ tagged! {
         /// The same two, if only the deleted entries make them pass the limit. From cluster version 9 on.
         3 EntriesWithTrash {}
         4 BytesWithTrash {}
+        /// The same two, if only the old versions make them pass the limit. From cluster version 16 on.
+        5 EntriesWithVersions {}
+        6 BytesWithVersions {}
     }
 }
 
@@ -767,6 +770,8 @@ impl From<Rejected> for Error {
                     Quota::Bytes {} => "bytes",
                     Quota::EntriesWithTrash {} => "files and directories, including those in the trash",
                     Quota::BytesWithTrash {} => "bytes, including those in the trash",
+                    Quota::EntriesWithVersions {} => "files and directories, including old versions",
+                    Quota::BytesWithVersions {} => "bytes, including those of old versions",
                 };
                 Self::OverQuota { directory, what: what.to_owned(), limit }
             }

@@ -255,7 +255,7 @@ impl fmt::Display for VolumeRefusal {
             Self::Changed {} => f.write_str("the list of volumes, which has just changed,"),
             Self::HasEntries { path } => write!(
                 f,
-                "the volume {path} is not empty: remove its files, and then run `gfs trash empty {}`",
+                "the volume {path} is not empty: remove its files with `gfs rm -r`, old versions with --all-versions, and then run `gfs trash empty {}`",
                 quoted(path)
             ),
             Self::HasTrash { path } => {

@@ -256,6 +256,10 @@ impl Model {
             | Command::RemoveVersion { .. }
             | Command::RestoreVersion { .. }
             | Command::Retain { .. }
+| Command::PutBack { .. }
+| Command::BeginRemoval { .. }
+| Command::BeginIncarnation { .. }
+| Command::EndRestore { .. }
             | Command::ChangeAccess { .. }
             | Command::RegisterMaster { .. } => panic!("the model has no {command}"),
         }

@@ -100,7 +100,8 @@ impl Inode {
     /// Saves the file when no program waits for the result. Changes that can't be stored now are kept for the next attempt.
     pub(crate) async fn save_or_retry_later(&self) {
         let mut content = self.content.lock().await;
-        if let Err(error) = self.store(&mut content, SaveScope::All).await {
+        let what = if self.is_open() { SaveScope::Progress } else { SaveScope::All };
+        if let Err(error) = self.store(&mut content, what).await {
             self.retry_rescue_or_discard(&mut content, &error).await;
         }
     }
@@ -173,10 +174,18 @@ impl Inode {
             self.create_at_masters(content, true).await?;
         }
         let unsaved = *self.state.lock().unsaved();
+        if what == SaveScope::All && !unsaved.has_changes() && self.usage.lock().is_unfinished {
+            self.file.report_length().await?;
+            self.usage.lock().is_unfinished = false;
+        }
         if !unsaved.has_changes() || (what == SaveScope::Data && !unsaved.has_data) {
             return Ok(());
         }
-        let saved = content.save().await?;
+        let saved = if what == SaveScope::Progress {
+            content.save_in_pieces().await.map(|()| None)?
+        } else {
+            content.save().await?
+        };
         if unsaved.appended > 0 {
             self.mark_changing();
         }
@@ -185,7 +194,12 @@ impl Inode {
             return Ok(());
         }
         let asked = Instant::now();
-        let reported = self.file.report_length().await?;
+        let reported = if what == SaveScope::Progress {
+            self.file.report_progress().await?
+        } else {
+            self.file.report_length().await?
+        };
+        self.usage.lock().is_unfinished = what == SaveScope::Progress;
         let saved = reported.map(|entry| AttributeReport { entry, asked }).or(saved);
         let report = match self.store_update(&unsaved, saved).await? {
             Some(report) => report,

@@ -155,6 +155,7 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | RaftPreVote
         | RaftTransferLeader
         | RaftIsLeaderGone
+        | RaftReplaced
         | RaftInstallSnapshot
         | VolumesList
         | VolumesAdd

@@ -155,6 +155,7 @@ impl Method {
             | Self::RaftPreVote
             | Self::RaftTransferLeader
             | Self::RaftIsLeaderGone
+            | Self::RaftReplaced
             | Self::RaftInstallSnapshot
             | Self::ChecksExamine
             | Self::ProcessAsk

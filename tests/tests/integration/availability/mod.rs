@@ -7,6 +7,7 @@ pub(crate) mod master_disks;
 pub(crate) mod masters;
 pub(crate) mod reboots;
 pub(crate) mod restarts;
+pub(crate) mod restores;
 pub(crate) mod self_checks;
 pub(crate) mod simulation;
 

@@ -10,4 +10,5 @@ pub(crate) mod sdk;
 pub(crate) mod snapshots;
 pub(crate) mod transfers;
 pub(crate) mod trash;
+pub(crate) mod undelete;
 pub(crate) mod versions;

@@ -121,6 +121,12 @@ async fn volume_that_a_restored_root_group_lacks_is_found() {
     cluster.restart("master-1").unwrap();
     see(&cluster, "volume_unlisted", &["GfsFinding"]).await;
     let unlisted = until_check_fails(&cluster, "volume_unlisted", |found| found["volume"] == "/photos").await;
+    let incomplete = cluster.run_gfs(&["backup", &format!("{backup}-2")]).unwrap();
+    assert!(
+        incomplete.status.code() == Some(5)
+            && crate::complaint(&incomplete).contains("unlisted volume /photos"),
+        "{incomplete:?}"
+    );
     operate(&cluster, unlisted["command"].as_str().unwrap().strip_prefix("gfs ").unwrap());
     see_green(&cluster).await;
     until_served(&cluster, &master, "/readyz", &["ready\n"]).await;

@@ -18,6 +18,7 @@ use gfs_client::{
     CheckChunksReply, CheckedChunk, ChunkHealth, ClusterDetails, SurveyCursor, SurveyReply, SurveyedChunk,
 };
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
+use gfs_proto::text::count_of;
 use gfs_proto::text::{escape_controls, shell_quote};
 use gfs_proto::volume::Group;
 use indicatif::ProgressBar;
@@ -41,6 +42,7 @@ const COUNT_PAUSE: Duration = Duration::from_millis(500);
 const REPORT_ATTEMPTS: u32 = 6;
 /// After this many replicas were missing indeed, the leader is believed. A lost disk may have held millions.
 const TRUE_ALARMS_MAX: u32 = 4;
+const SET_AGAIN: &str = "`gfs set -R DIRECTORY replication=N` reaches them";
 
 pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
     if let (Some((handle, version)), Some(server)) = (args.accept, args.from) {
@@ -140,6 +142,9 @@ struct ProblemCounts {
     without_space: u64,
     /// Chunks that should have more replicas than there are live chunkservers.
     without_servers: u64,
+    /// Old versions and deleted files with fewer replicas than their directory asks for.
+    short_versions: u64,
+    short_deleted: u64,
 }
 
 impl ProblemCounts {
@@ -168,8 +173,14 @@ impl ProblemCounts {
     fn print_summary_and_fail_if_bad(&self, session: &Session) -> Result<()> {
         let Self { files, chunks, below_goal, away, waiting, lost, damaged, misplaced, .. } = *self;
         let json = json!({"files": files, "chunks": chunks, "below_goal": below_goal, "away": away,
-            "waiting": waiting, "lost": lost, "damaged": damaged, "misplaced": misplaced});
+            "waiting": waiting, "lost": lost, "damaged": damaged, "misplaced": misplaced, "short_versions": self.short_versions, "short_deleted": self.short_deleted});
         session.print(&json, || self.describe())?;
+        if self.short_deleted > 0 {
+            exit::print_to_stderr(&format!(
+                "gfs: the replication factor of {} in the trash is below that of their directories: {SET_AGAIN}",
+                count_of(self.short_deleted, "file")
+            ));
+        }
         let Some((step, code)) = self.advice() else { return Ok(()) };
         Err(error_with_advice(code, self.describe(), step))
     }
@@ -214,6 +225,13 @@ impl ProblemCounts {
             ),
             (.., 1..) => advice(
                 "missing replicas are copied to other servers without your help; `gfs df` shows which servers are down",
+                exit::UNAVAILABLE,
+            ),
+            (0, 0, 0, 0, 0) if self.short_versions > 0 => advice(
+                &format!(
+                    "the replication factor of {} is below that of their directories: {SET_AGAIN}",
+                    count_of(self.short_versions, "old version")
+                ),
                 exit::UNAVAILABLE,
             ),
             (0, 0, 0, 0, 0) => None,
@@ -300,6 +318,8 @@ impl Checker<'_> {
         self.tally.files += usage.files;
         loop {
             self.tally.chunks += page.checked;
+            self.tally.short_versions += page.short_versions;
+            self.tally.short_deleted += page.short_deleted;
             for SurveyedChunk { path, chunk, healthy, misplaced } in page.chunks {
                 let chunk = chunk.unwrap_or_default();
                 if misplaced {

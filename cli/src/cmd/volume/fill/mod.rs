@@ -71,7 +71,9 @@ pub(super) async fn run(session: &Session, args: &VolumeFill) -> Result<()> {
     let totals = FillTotals { seconds: started.elapsed().as_secs_f64(), ..filled.ok_or(Interrupted)?? };
     session.print(&totals, || {
         format!(
-            "{to} is equal to {from}: {} files, {} directories, {}. Remove {from} when you don't need it any more.",
+            "{to} is equal to {from}: {} files, {} directories, {}. Remove {from} when you don't need it any more.\n\
+             Mounts, watchers and confined tokens that began at the old directory still use it: start the mounts and watchers again, \
+             and make the tokens again with `gfs user add --replace`.",
             totals.files,
             totals.directories,
             show_bytes(totals.bytes)

@@ -17,10 +17,19 @@
 /// - 10: tags 87 to 92. While deletions are stopped, the commands that delete for good are refused
 /// - 11: tags 93 to 95. The end of a session that has locks changes their rows
 /// - 12: tags 96 to 100. Paths and ids that lead to another group are refused
-/// - 13: tags 101 to 119. Directories can have versions, object locks and events. Tokens can be confined, or only for backups
+/// - 13: tags 101 to 113. Directories can have versions, object locks and events. Tokens can be confined, or only for backups
 /// - 14: no new tags. Each new leader waits before its first commit
 /// - 15: no new tags. `NoteWrites` has new results for files of unknown length
-pub const LEVEL: u32 = 15;
+/// - 16: tags 114 to 117. Deletions record what undoing them needs. Old versions follow `chmod` and inner quotas. Each
+///   restore begins a new incarnation
+pub const LEVEL: u32 = 16;
+
+/// From this cluster version on, a removal can be undone with its versions and hard links, and nothing that is restored
+/// reaches more users than before.
+pub const UNDO_LEVEL: u32 = 16;
+
+/// From this cluster version on, restored masters complete their files before clients use them, and stop former masters.
+pub const INCARNATIONS_LEVEL: u32 = 16;
 /// From this cluster version on, a snapshot ignores reports from before it was made. Also, a report of data in a chunk
 /// whose point is unknown raises the file's change counter, even if the length stays the same.
 pub const LATE_REPORTS_LEVEL: u32 = 15;

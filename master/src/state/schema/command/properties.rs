@@ -5,8 +5,8 @@ use gfs_proto::id::ClientId;
 
 use super::{
     ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, CONFINEMENT_LEVEL, COPIES_LEVEL, Command,
-    EVENTS_LEVEL, GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL, VERSIONS_LEVEL,
-    VOLUMES_LEVEL,
+    EVENTS_LEVEL, GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL, UNDO_LEVEL,
+    VERSIONS_LEVEL, VOLUMES_LEVEL,
 };
 use crate::state::schema::access::AccessChange;
 use crate::state::schema::attributes::Condition;
@@ -42,6 +42,10 @@ impl Command {
             | Self::Delete { .. }
             | Self::Rename { .. }
             | Self::Undelete { .. }
+| Self::PutBack { .. }
+| Self::BeginRemoval { .. }
+| Self::BeginIncarnation { .. }
+| Self::EndRestore { .. }
             | Self::Expedite { .. }
             | Self::CollectTrash { .. }
             | Self::PrepareGrant { .. }
@@ -149,6 +153,12 @@ impl Command {
 
     /// The lowest cluster version at which the command may be proposed.
     pub fn required_level(&self) -> u32 {
+        if let Self::Move { changes, .. } | Self::MoveIf { changes, .. } | Self::Publish { changes, .. } =
+            self
+            && changes.inherits_rights()
+        {
+            return UNDO_LEVEL;
+        }
         if let Self::Make { changes, .. }
         | Self::Change { changes, .. }
         | Self::Move { changes, .. }
@@ -181,6 +191,7 @@ impl Command {
             96..=100 => VOLUMES_LEVEL,
             101..=105 => VERSIONS_LEVEL,
             110..=113 => EVENTS_LEVEL,
+            114..=119 => UNDO_LEVEL,
             _ => LEVEL,
         }
     }

@@ -33,6 +33,18 @@ impl fmt::Display for Command {
                 write!(f, "rename{} {source} {target}", if *replace { " -f" } else { "" })
             }
             Self::Undelete { entry, target } => write!(f, "undelete {entry} {target}"),
+            Self::PutBack { entry, target, as_old_version } => {
+                write!(
+                    f,
+                    "undelete {entry} {target}{}",
+                    if *as_old_version { " as an old version" } else { "" }
+                )
+            }
+            Self::BeginRemoval { directory, client } => write!(f, "{client} begins to remove {directory}"),
+            Self::BeginIncarnation { former } => {
+                write!(f, "begin an incarnation after {} masters", former.len())
+            }
+            Self::EndRestore {} => f.write_str("end the restore"),
             Self::Expedite { entry } => write!(f, "expedite {entry}"),
             Self::CollectTrash { limit } => write!(f, "collect trash in up to {limit} steps"),
             Self::AddChunk { file, expected_count, members, primary } => {

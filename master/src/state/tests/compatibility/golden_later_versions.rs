@@ -158,6 +158,7 @@ fn locks() -> Vec<Command> {
     .chain(volumes::golden::commands())
     .chain(versions::golden::commands())
     .chain(crate::state::tests::events::golden::commands())
+    .chain(commands_of_undo())
     .collect()
 }
 fn ranges() -> Vec<LockRange> {
@@ -295,6 +296,16 @@ fn rejected() -> Vec<Rejected> {
     .collect()
 }
 
+fn commands_of_undo() -> [Command; 4] {
+    let entry = EntryId::from_raw(4);
+    [
+        Command::PutBack { entry, target: path("/a/f"), as_old_version: true },
+        Command::BeginRemoval { directory: entry, client: ClientId::from_raw(6) },
+        Command::BeginIncarnation { former: vec![(MasterId::from_raw(2), "m:1".to_owned())] },
+        Command::EndRestore {},
+    ]
+}
+
 #[test]
 fn newer_commands_keep_their_golden_bytes() {
     let old = golden_version_1::commands().len();
@@ -352,6 +363,10 @@ fn newer_commands_keep_their_golden_bytes() {
         CloseQueue           016f040161
         NoteDelivery         017004016107ac020501016202
         TrimEvents           0171
+        PutBack              017204042f612f6601
+        BeginRemoval         01730406
+        BeginIncarnation     01740102036d3a31
+        EndRestore           0175
     "#]]
     .assert_eq(&encoded);
 }
@@ -381,7 +396,14 @@ fn replies_of_version_2_keep_their_golden_bytes() {
         Limit::WebhookQueues {},
     ];
     encoded += &golden_enum(&Limit::TAGS[8..], &limits, Limit::tag);
-    let quotas = [Quota::Entries {}, Quota::Bytes {}, Quota::EntriesWithTrash {}, Quota::BytesWithTrash {}];
+    let quotas = [
+        Quota::Entries {},
+        Quota::Bytes {},
+        Quota::EntriesWithTrash {},
+        Quota::BytesWithTrash {},
+        Quota::EntriesWithVersions {},
+        Quota::BytesWithVersions {},
+    ];
     encoded += &golden_enum(Quota::TAGS, &quotas, Quota::tag);
     encoded += &golden_enum(
         KindFilter::TAGS,
@@ -440,6 +462,8 @@ fn replies_of_version_2_keep_their_golden_bytes() {
         Bytes                0102
         EntriesWithTrash     0103
         BytesWithTrash       0104
+        EntriesWithVersions  0105
+        BytesWithVersions    0106
         Any                  0101
         Directory            0102
         File                 0103

@@ -213,7 +213,8 @@ fn retained_versions(view: &dyn View) -> BTreeMap<EntryId, Retained> {
 fn random_commands_never_change_a_version_under_compliance() {
     let (mut refusals, mut commands) = (Vec::new(), BTreeSet::new());
     for seed in 0..150 {
-        let mut world = world_at_cluster_version(VERSIONS_LEVEL.into());
+        let level = if seed % 2 == 0 { VERSIONS_LEVEL } else { crate::state::schema::command::LEVEL };
+        let mut world = world_at_cluster_version(level.into());
         let bytes = bytes_of_seed(seed);
         let (mut dice, mut generator) =
             (Dice::new(&bytes), Generator::new(Scope::AllCommands, versioned_trees()));

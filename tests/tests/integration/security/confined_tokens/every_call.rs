@@ -188,7 +188,12 @@ async fn no_call_reaches_a_file_outside() {
     for file in [it.file, it.deleted] {
         ask_by_id(it, file).await;
     }
-    let undelete = pb::UndeleteRequest { request: it.next(), id: it.deleted, target: "/k/own/f".into() };
+    let undelete = pb::UndeleteRequest {
+        request: it.next(),
+        id: it.deleted,
+        target: "/k/own/f".into(),
+        ..Default::default()
+    };
     it.call::<()>(Method::MasterUndelete, undelete).await.unwrap_err();
     let expedite = pb::ExpediteRequest { request: it.next(), id: it.deleted };
     it.call::<()>(Method::MasterExpedite, expedite).await.unwrap_err();

@@ -1,0 +1,178 @@
+//! `gfs undelete`
+
+use std::time::SystemTime;
+
+use anyhow::Result;
+use gfs_client::fs::{Cause, Error, Gfs, UndeleteOutcome, Undeleted, UndeletedPath, VersionId};
+use gfs_proto::text::{count_of, escape_controls, shell_quote};
+use serde_json::json;
+
+use super::trash::{find_in_trash, not_in_trash_error, trash_id};
+use crate::args::Undelete;
+use crate::connection::session::Session;
+use crate::exit::{self, error_with_advice, print_to_stderr};
+use crate::files::for_each_path::PathTally;
+use crate::files::remote_path::normalize_path;
+use crate::output::print_line;
+use crate::values::date::TimeArgument;
+
+pub(crate) async fn run(session: &Session, args: &Undelete) -> Result<()> {
+    let (fs, path) = (&session.fs, &*normalize_path(&args.path));
+    let target = &*args.to.as_deref().map_or(path.to_owned(), normalize_path);
+    let mut undelete = fs.undelete(path).to(target);
+    if let Some(id) = args.id {
+        // The SDK would take the id of any deleted entry.
+        if fs.file_version(path, id).await.is_err()
+            && find_in_trash(session, path, trash_id(path, Some(id))?).await?.is_none()
+        {
+            return Err(nothing_found(session, path, args.id).await?);
+        }
+        undelete = undelete.id(id);
+    }
+    let time_of =
+        |time: &Option<TimeArgument>| time.as_ref().and_then(|time| time.to_time(SystemTime::now()));
+    if let Some(time) = time_of(&args.since) {
+        undelete = undelete.since(time);
+    }
+    if let Some(time) = time_of(&args.as_of) {
+        undelete = undelete.as_of(time);
+    }
+    if args.dry_run {
+        undelete = undelete.dry_run();
+    }
+    match undelete.await {
+        Ok(undone) => report(session, args, (path, target), &undone),
+        Err(error) if is_not_in_trash(&error) => Err(nothing_found(session, path, args.id).await?),
+        Err(error) => {
+            let has_versions =
+                args.id.is_none() && fs.versions(path).await.is_ok_and(|versions| versions.len() > 1);
+            if has_versions && matches!(error.cause(), Some(Cause::AlreadyExists { .. })) && path == target {
+                let step = format!(
+                    "`gfs ls --versions {}` lists its versions, and --id restores one of them",
+                    shell_quote(path)
+                );
+                return Err(exit::with_advice(error, &step));
+            }
+            Err(explain(path, target, error))
+        }
+    }
+}
+
+/// Restores the version or the entry in the trash that has this id, and prints nothing.
+pub(crate) async fn restore_by_id(fs: &Gfs, path: &str, target: &str, id: VersionId) -> Result<()> {
+    let undone = fs.undelete(path).to(target).id(id).await.map_err(|error| explain(path, target, error))?;
+    undone.below.into_iter().try_for_each(|one| {
+        if let UndeleteOutcome::Failed(error) = one.outcome {
+            Err(explain(&one.path, &one.target, error))
+        } else {
+            Ok(())
+        }
+    })
+}
+
+async fn nothing_found(session: &Session, path: &str, id: Option<VersionId>) -> Result<anyhow::Error> {
+    if session.fs.directory_with_versions(path).await?.is_none() {
+        return not_in_trash_error(session, path, trash_id(path, id)?).await;
+    }
+    let what = format!("{path}: nothing to restore, neither a version nor in the trash");
+    Ok(error_with_advice(
+        exit::NOT_FOUND,
+        what,
+        "`gfs ls --versions` and `gfs trash list` show what can be restored",
+    ))
+}
+
+fn report(
+    session: &Session,
+    args: &Undelete,
+    (path, target): (&str, &str),
+    undone: &Undeleted,
+) -> Result<()> {
+    let mut tally = PathTally::default();
+    undone.named.iter().try_for_each(|named| report_path(session, args, named, &mut tally))?;
+    undone.below.iter().try_for_each(|one| report_path(session, args, one, &mut tally))?;
+    if undone.untried > 0 {
+        tally.mark_rest_skipped();
+    }
+    let count = |is: fn(&UndeleteOutcome) -> bool| undone.below.iter().filter(|one| is(&one.outcome)).count();
+    let restored = count(|it| matches!(it, UndeleteOutcome::Restored | UndeleteOutcome::WrittenSince));
+    let mut summary = format!(
+        "{restored} {} below {}",
+        if args.dry_run { "would be restored" } else { "restored" },
+        escape_controls(target)
+    );
+    if let hidden @ 1.. = count(|it| matches!(it, UndeleteOutcome::RestoredAsVersion)) {
+        summary += &format!("; {hidden} were deleted before, and are old versions again");
+    }
+    if let existing @ 1.. = count(|it| matches!(it, UndeleteOutcome::Exists)) {
+        summary += &format!("; {existing} exist already, and their deleted versions stay in the trash");
+    }
+    if !undone.below.is_empty() && !session.json {
+        print_line(&summary)?;
+    }
+    if undone.earlier > 0 && args.since.is_none() {
+        print_to_stderr(&format!(
+            "gfs: left out {} deleted earlier: `gfs undelete {} --dry-run` lists what else can be restored",
+            count_of(undone.earlier, "path"),
+            shell_quote(path)
+        ));
+    }
+    tally.into_result()
+}
+
+fn report_path(session: &Session, args: &Undelete, one: &UndeletedPath, tally: &mut PathTally) -> Result<()> {
+    let UndeletedPath { path, target, id, outcome, .. } = one;
+    let shown = escape_controls(path);
+    match outcome {
+        UndeleteOutcome::Restored => {}
+        UndeleteOutcome::WrittenSince => print_to_stderr(&format!(
+            "gfs: {shown} was written in place after that time, which leaves no version: the copy has these writes"
+        )),
+        UndeleteOutcome::Transient => {
+            print_to_stderr(&format!(
+                "gfs: skipped {shown}, a journal or lock file that programs would act on: `gfs undelete {}` restores it",
+                escape_controls(&shell_quote(path))
+            ));
+            return Ok(());
+        }
+        UndeleteOutcome::Failed(error) => {
+            tally.report_failure(path, &explain(path, target, error.clone()));
+            return Ok(());
+        }
+        UndeleteOutcome::Exists | UndeleteOutcome::RestoredAsVersion | _ => return Ok(()),
+    }
+    tally.count_success();
+    let json = json!({"path": path, "target": target, "id": id.map(|id| id.raw())});
+    session.print(&json, || if args.dry_run { escape_controls(target) } else { String::new() })
+}
+
+/// Checks the error's text, because a missing target directory gives `NotFound` too.
+fn is_not_in_trash(error: &Error) -> bool {
+    matches!(error.cause(), Some(Cause::NotFound { what }) if what.ends_with("in the trash"))
+}
+
+fn explain(path: &str, target: &str, error: Error) -> anyhow::Error {
+    let (what, step) = match error.cause().filter(|_| !error.is_timeout()) {
+        Some(_) if is_not_in_trash(&error) => {
+            (format!("{path}: no longer in the trash"), "`gfs trash list` shows what can be restored")
+        }
+        Some(Cause::NotFound { what }) if what.starts_with('/') => (
+            format!("{path} can't be restored to {target}: {what}: not found"),
+            "make the directory with `gfs mkdir -p`, or restore it elsewhere with --to PATH",
+        ),
+        Some(Cause::AlreadyExists { path: taken }) => (
+            format!("{path} can't be restored: {taken}: exists already"),
+            "restore it elsewhere with --to PATH, or move the existing one away with `gfs mv`",
+        ),
+        Some(Cause::CrossesVolumes { .. }) => (
+            format!("{path} can't be restored to {target}, which is in another volume"),
+            "restore it to a path in the volume where it was deleted; `gfs volume list` shows the volumes",
+        ),
+        Some(Cause::BadArgument { what }) if what.ends_with("its own path") => (
+            what.clone(),
+            "leave out --to, copy a directory with --as-of, or copy a file: gfs cat PATH --id ID | gfs put - TARGET",
+        ),
+        Some(_) | None => return error.into(),
+    };
+    error_with_advice(exit::code_of(&error.into()), what, step)
+}

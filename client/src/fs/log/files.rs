@@ -1,0 +1,92 @@
+//! Which files belong to a log, in which order, and what a new one takes from the one before it.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use gfs_types::Error as Cause;
+
+use super::bookmark::CreationOrder;
+use crate::fs::{ErrorKind, Gfs, Result};
+use crate::values::address::parse_path;
+use crate::values::attributes::Attributes;
+use crate::values::changes::Changes;
+
+/// The extended attribute with a file's place in its log: when it was made, in milliseconds. Copies keep it, but not their
+/// time of creation.
+pub(super) const ORDER: &str = "user.gfs.log-order";
+
+/// A file of a log.
+pub(super) struct LogFile {
+    pub(super) entry: Attributes,
+    pub(super) age: CreationOrder,
+    /// Whether it has the log's name. It is then the newest.
+    pub(super) is_current: bool,
+}
+
+/// The files whose names show that they belong to the log, oldest first.
+pub(super) async fn list_files(fs: &Gfs, path: &str) -> Result<Vec<LogFile>> {
+    let parsed = parse_path(path)?;
+    let Some((directory, name)) = parsed.split() else {
+        return Err(Cause::IsADirectory { path: path.to_owned() }.into());
+    };
+    let listed = match fs.list(directory.as_str()).prefix(name).extended(ORDER).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        listed => listed?,
+    };
+    let files = listed.into_iter().filter(|entry| entry.is_file() && belongs_to_log(&entry.name, name));
+    let mut files: Vec<_> =
+        files.map(|entry| LogFile { age: age_of(&entry), is_current: entry.name == name, entry }).collect();
+    files.sort_by_key(|file| (file.is_current, file.age));
+    if let [.., before, current] = &mut files[..]
+        && current.age <= before.age
+    {
+        current.age.created_ms = before.age.created_ms.saturating_add(1);
+    }
+    Ok(files)
+}
+
+/// Whether a file belongs to the log with this name: it has the name, or was rotated.
+pub(super) fn belongs_to_log(name: &str, log: &str) -> bool {
+    let Some(rest) = name.strip_prefix(log) else { return false };
+    let mut rest = rest.bytes();
+    match rest.next() {
+        None => true,
+        Some(b'.' | b'-' | b'_') => rest.next().is_some_and(|digit| digit.is_ascii_digit()),
+        Some(_) => false,
+    }
+}
+
+/// Other programs make files without the attribute. A copy of such a file keeps its modification time.
+fn age_of(entry: &Attributes) -> CreationOrder {
+    let stored = entry.extended.get(ORDER).and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
+    CreationOrder {
+        created_ms: stored.unwrap_or_else(|| to_ms(entry.created.min(entry.modified))),
+        id: entry.id,
+    }
+}
+
+pub(super) fn to_ms(time: SystemTime) -> u64 {
+    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// What the file that follows this one gets from it.
+pub(super) fn inherited_from(earlier: &Attributes) -> Changes {
+    let mut changes = Changes::new().mode(earlier.mode);
+    (changes.0.owner, changes.0.group, changes.0.replication) =
+        (earlier.owner, earlier.group, earlier.replication);
+    earlier.trash.into_iter().fold(changes, Changes::trash)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rotated_files_belong_to_the_log() {
+        for name in ["events", "events.1", "events-2026-12-24", "events_3.old"] {
+            assert!(belongs_to_log(name, "events"), "{name}");
+        }
+        for name in ["events-errors", "events2", "events.", "events.old", "event"] {
+            assert!(!belongs_to_log(name, "events"), "{name}");
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Undoes removals. The CLI, the web UI and both SDKs use this code.
+//!
+//! May use: `error`, `namespace`.
+
+mod as_of;
+mod deletions;
+mod one_path;
+mod removal;
+mod transient;
+mod tree;
+
+use std::time::SystemTime;
+
+use gfs_types::id::EntryId;
+use gfs_types::versions::VersionId;
+
+use crate::fs::{Error, Gfs, Result, impl_into_future};
+
+/// Maximum number of deletions or files that one call looks at. Their paths are kept in memory.
+const PATHS_MAX: usize = 1_000_000;
+/// Number of files that are restored at the same time.
+const AT_A_TIME: usize = 16;
+
+/// What [`Gfs::undelete`] has done with one path, or would do.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum UndeleteOutcome {
+    /// The entry has its name again.
+    Restored,
+    /// The file had been deleted before the removal. It is an old version again, behind a delete marker.
+    RestoredAsVersion,
+    /// With [`Undelete::as_of`]: the file is copied, but was written in place after that time, which leaves no version.
+    WrittenSince,
+    /// Another entry has the name, and stays.
+    Exists,
+    /// A journal or a lock file, which programs would act on. It is restored only by its own path.
+    Transient,
+    /// The entry could not be restored.
+    Failed(Error),
+}
+
+/// One path of an [`Undeleted`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct UndeletedPath {
+    /// The path that the entry had.
+    pub path: String,
+    /// The path that it gets.
+    pub target: String,
+    /// The id of the entry; `None` if a delete marker was removed.
+    pub id: Option<EntryId>,
+    /// What has become of it.
+    pub outcome: UndeleteOutcome,
+}
+
+/// The result of [`Gfs::undelete`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Undeleted {
+    /// The entry that was named, if that was deleted itself.
+    pub named: Option<UndeletedPath>,
+    /// The entries that were deleted one by one below it.
+    pub below: Vec<UndeletedPath>,
+    /// Number of paths that were deleted before the removal, and stay deleted.
+    pub earlier: u64,
+    /// Number of paths that were not tried, because the cluster stopped answering.
+    pub untried: u64,
+}
+
+/// [`Gfs::undelete`] with its options.
+#[derive(Clone, Debug)]
+#[must_use = "nothing happens until this is awaited"]
+pub struct Undelete {
+    fs: Gfs,
+    path: String,
+    target: String,
+    id: Option<VersionId>,
+    since: Option<SystemTime>,
+    as_of: Option<SystemTime>,
+    is_dry_run: bool,
+    /// Whether a directory that exists gets its deleted files back.
+    fills_existing: bool,
+}
+
+impl Undelete {
+    /// Restores to this path instead of the old one.
+    pub fn to(mut self, path: impl Into<String>) -> Self {
+        self.target = path.into();
+        self
+    }
+
+    /// Restores the version or the entry of the trash that has this id. A delete marker is removed.
+    pub fn id(mut self, id: VersionId) -> Self {
+        self.id = Some(id);
+        self
+    }
+
+    /// Restores what was deleted below the directory from this time on.
+    pub fn since(mut self, time: SystemTime) -> Self {
+        self.since = Some(time);
+        self
+    }
+
+    /// Copies a directory with versions as it was at this time. Needs [`Undelete::to`] with a path that does not exist.
+    pub fn as_of(mut self, time: SystemTime) -> Self {
+        self.as_of = Some(time);
+        self
+    }
+
+    /// Changes nothing, and tells what would be done.
+    pub fn dry_run(mut self) -> Self {
+        self.is_dry_run = true;
+        self
+    }
+
+    async fn run(self) -> Result<Undeleted> {
+        match self.as_of {
+            Some(time) => Box::pin(self.copy_as_of(time)).await,
+            None => Box::pin(self.undo()).await,
+        }
+    }
+
+    fn outcome_below(&self, key: &str, id: EntryId, outcome: UndeleteOutcome) -> UndeletedPath {
+        UndeletedPath { path: join(&self.path, key), target: join(&self.target, key), id: Some(id), outcome }
+    }
+}
+impl_into_future!(Undelete -> Undeleted);
+
+fn join(directory: &str, key: &str) -> String {
+    format!("{}/{key}", directory.trim_end_matches('/'))
+}
+
+/// The part of a path below a directory, without a slash in front.
+fn key_below<'a>(directory: &str, path: &'a str) -> Option<&'a str> {
+    path.strip_prefix(directory.trim_end_matches('/'))?.strip_prefix('/').filter(|key| !key.is_empty())
+}
+
+/// [`Gfs::restore`] with its options.
+#[derive(Clone, Debug)]
+#[must_use = "nothing happens until this is awaited"]
+pub struct Restore(Undelete);
+
+impl Restore {
+    /// Restores to this path instead of the old one.
+    pub fn to(self, path: impl Into<String>) -> Self {
+        Self(self.0.to(path))
+    }
+
+    /// Restores the deleted entry with this id, which [`Gfs::trash`] lists, instead of the one that was deleted last.
+    pub fn id(self, id: EntryId) -> Self {
+        Self(self.0.id(VersionId::File(id)))
+    }
+
+    async fn run(self) -> Result<()> {
+        for path in self.0.run().await?.below {
+            if let UndeleteOutcome::Failed(error) = path.outcome {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}
+impl_into_future!(Restore -> ());
+
+impl Gfs {
+    /// Undoes the last removal of this path. A directory comes back as it was just before, with its versions and hard links.
+    /// [`Gfs::undelete`] has more options, and tells what it has done.
+    ///
+    /// # Errors
+    /// [`NotFound`](crate::fs::ErrorKind::NotFound) if nothing can be restored, or its directory is in the trash;
+    /// [`AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if something else is there;
+    /// [`CrossesVolumes`](crate::fs::ErrorKind::CrossesVolumes).
+    pub fn restore(&self, path: impl Into<String>) -> Restore {
+        Restore(Undelete { fills_existing: false, ..self.undelete(path) })
+    }
+
+    /// Like [`Gfs::restore`]. A directory that still exists gets back all files that were deleted below it, except for journals
+    /// and lock files. Nothing is replaced, unless [`Undelete::id`] names a version.
+    ///
+    /// # Errors
+    /// As [`Gfs::restore`]. A failure below the directory does not stop the others, and is part of the result.
+    pub fn undelete(&self, path: impl Into<String>) -> Undelete {
+        let path = path.into();
+        Undelete {
+            fs: self.clone(),
+            target: path.clone(),
+            path,
+            id: None,
+            since: None,
+            as_of: None,
+            is_dry_run: false,
+            fills_existing: true,
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Restores the entries that were deleted one by one below a directory.
+
+use futures::stream::{self, StreamExt};
+use gfs_types::id::EntryId;
+use gfs_types::versions::VersionRule;
+
+use super::deletions::Remains;
+use super::one_path::if_present;
+use super::removal::{self, Choice, Choices, End, Span};
+use super::transient::{WRITE_AHEAD_LOG, database_of, is_lock_file};
+use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, join};
+use crate::fs::{At, Cause, ErrorKind, Result, run_change};
+use crate::namespace::trash::PutBack;
+use crate::tree::trash::TrashPaths;
+
+/// Where the deleted files of a directory are.
+pub(super) struct Sources {
+    pub(super) paths: TrashPaths,
+    pub(super) has_trash: bool,
+    pub(super) has_versions: bool,
+}
+
+struct Plan<'a> {
+    sources: &'a Sources,
+    choices: Choices,
+    /// Whether exactly these entries were there before the removal, so that a journal among them is a live one.
+    is_exact: bool,
+}
+
+impl Undelete {
+    pub(super) async fn restore_below(&self, sources: &Sources, span: Span<'_>) -> Result<Undeleted> {
+        let (all, before_since) = self.read_deletions(sources).await?;
+        let paths = all.len();
+        let (choices, is_exact) = match span {
+            Span::LastRemoval(directory) if self.since.is_none() => {
+                let end = directory.map(|it| End { directory: it.into(), began: it.removal_began });
+                (removal::choose_last_removal(all, end), end.is_some_and(|end| end.began > 0))
+            }
+            Span::LastRemoval(_) | Span::Everything => (removal::choose_all(&all), false),
+        };
+        if choices.values().any(|choice| choice.newest.remains == Remains::Marker) {
+            self.check_stays_at_path()?;
+        }
+        let mut undone =
+            Undeleted { earlier: before_since + (paths - choices.len()) as u64, ..Undeleted::default() };
+        let plan = &Plan { sources, choices, is_exact };
+
+        // A directory comes before its entries, and a file before its other names.
+        let turn_of = |(key, choice): &(&String, &Choice)| match choice.newest.remains {
+            Remains::Directory => key.matches('/').count(),
+            Remains::File | Remains::Version { .. } | Remains::Marker => usize::MAX - 1,
+            Remains::HardLink => usize::MAX,
+        };
+        let mut ordered: Vec<_> = plan.choices.iter().collect();
+        ordered.sort_by_key(turn_of);
+        let turns: Vec<_> = ordered.chunk_by(|one, other| turn_of(one) == turn_of(other)).collect();
+        'turns: for turn in turns {
+            let mut restores = stream::iter(0..turn.len())
+                .map(|at| self.restore_path(plan, turn[at].0, turn[at].1))
+                .buffered(AT_A_TIME)
+                .enumerate();
+            while let Some((at, outcome)) = restores.next().await {
+                let outcome = outcome.unwrap_or_else(UndeleteOutcome::Failed);
+                let is_given_up = self.is_cluster_gone(&outcome).await;
+                undone.below.push(self.outcome_below(turn[at].0, turn[at].1.newest.id, outcome));
+                if is_given_up {
+                    break 'turns;
+                }
+            }
+        }
+        undone.untried = (plan.choices.len() - undone.below.len()) as u64;
+        Ok(undone)
+    }
+
+    /// Whether the other paths would only wait for their timeouts, too.
+    pub(super) async fn is_cluster_gone(&self, outcome: &UndeleteOutcome) -> bool {
+        matches!(outcome, UndeleteOutcome::Failed(error) if error.kind() == ErrorKind::Unavailable)
+            && self.fs.exists(&self.target).await.is_err()
+    }
+
+    async fn restore_path(&self, plan: &Plan<'_>, key: &str, choice: &Choice) -> Result<UndeleteOutcome> {
+        let target = &join(&self.target, key);
+        let is_transient =
+            !plan.is_exact && !choice.is_hidden && self.is_transient(plan, key, choice).await?;
+        let done =
+            if choice.is_hidden { UndeleteOutcome::RestoredAsVersion } else { UndeleteOutcome::Restored };
+        if is_transient || self.is_dry_run || choice.is_hidden {
+            if if_present(self.fs.attributes(At::from(target).itself()).await)?.is_some() {
+                return Ok(UndeleteOutcome::Exists);
+            }
+            if is_transient {
+                return Ok(UndeleteOutcome::Transient);
+            }
+            if self.is_dry_run {
+                return Ok(done);
+            }
+        }
+        let restored = match choice.newest.remains {
+            Remains::Marker => self.fs.restore_version(target, None).await.map(drop),
+            Remains::Version { .. } if choice.is_hidden => {
+                self.put_back(choice.newest.id, key, PutBack::AsOldVersion).await
+            }
+            Remains::Directory | Remains::File | Remains::HardLink | Remains::Version { .. } => {
+                self.put_back_with_directories(plan, choice.newest.id, key).await
+            }
+        };
+        match restored {
+            Err(error) if matches!(error.cause(), Some(Cause::AlreadyExists { .. })) => {
+                return Ok(UndeleteOutcome::Exists);
+            }
+            restored => restored?,
+        }
+        for older in &choice.older {
+            match self.put_back(*older, key, PutBack::AsOldVersion).await {
+                // The target keeps no versions, so they stay in the trash.
+                Err(error) if error.version_rule() == Some(VersionRule::NoVersions) => break,
+                kept => kept?,
+            }
+        }
+        Ok(done)
+    }
+
+    async fn is_transient(&self, plan: &Plan<'_>, key: &str, choice: &Choice) -> Result<bool> {
+        // Some programs lock with a directory.
+        let Some(database) = database_of(key).filter(|_| choice.newest.remains != Remains::Directory) else {
+            return Ok(is_lock_file(key));
+        };
+        if if_present(self.fs.attributes(join(&self.target, database)).await)?
+            .is_some_and(|it| plan.choices.get(database).is_none_or(|chosen| chosen.newest.id != it.id))
+        {
+            return Ok(true);
+        }
+        // The last write-ahead log of a database that comes back has committed transactions, or repeats some.
+        let is_last_log = |database: &Choice| {
+            key.ends_with(WRITE_AHEAD_LOG) && database.newest.modified_ms <= choice.newest.deleted_ms
+        };
+        Ok(plan.choices.get(database).is_some_and(|database| !is_last_log(database)))
+    }
+
+    async fn put_back_with_directories(&self, plan: &Plan<'_>, id: EntryId, key: &str) -> Result<()> {
+        if plan.sources.paths.can_put_back {
+            return self.put_back(id, key, PutBack::WithDirectories).await;
+        }
+        let restored = self.put_back(id, key, PutBack::Plain).await;
+        if !restored.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            return restored;
+        }
+        self.fs.create_parents_of(&join(&self.target, key).into()).await?;
+        self.put_back(id, key, PutBack::Plain).await
+    }
+
+    async fn put_back(&self, id: EntryId, key: &str, how: PutBack) -> Result<()> {
+        let (path, target) = (join(&self.path, key), join(&self.target, key));
+        run_change(&target, self.fs.core().restore_in_tree(id, &path, &target, how)).await
+    }
+}

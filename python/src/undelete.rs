@@ -1,0 +1,60 @@
+//! The options and the result of `undelete`.
+
+use std::time::UNIX_EPOCH;
+
+use gfs_client::fs::{self, UndeleteOutcome};
+use pyo3::prelude::*;
+
+use crate::convert::{Path, parse_seconds};
+use crate::runtime::block_on;
+
+/// Times are seconds since 1970.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct UndeleteOptions {
+    to: Option<Path>,
+    since: Option<f64>,
+    as_of: Option<f64>,
+    dry_run: bool,
+}
+
+/// The fields of `gfs.Undeleted`, as a `dict`.
+#[derive(IntoPyObject)]
+pub(crate) struct UndeletedPath {
+    path: String,
+    target: String,
+    outcome: &'static str,
+    error: Option<String>,
+}
+
+impl From<fs::UndeletedPath> for UndeletedPath {
+    fn from(one: fs::UndeletedPath) -> Self {
+        let (outcome, error) = match one.outcome {
+            UndeleteOutcome::RestoredAsVersion => ("version", None),
+            UndeleteOutcome::WrittenSince => ("written_since", None),
+            UndeleteOutcome::Exists => ("exists", None),
+            UndeleteOutcome::Transient => ("skipped", None),
+            UndeleteOutcome::Failed(error) => ("failed", Some(error.to_string())),
+            UndeleteOutcome::Restored | _ => ("restored", None),
+        };
+        Self { path: one.path, target: one.target, outcome, error }
+    }
+}
+
+pub(crate) fn run(
+    py: Python<'_>,
+    mut undelete: fs::Undelete,
+    options: UndeleteOptions,
+) -> PyResult<Vec<UndeletedPath>> {
+    if let Some(to) = options.to {
+        undelete = undelete.to(to.0);
+    }
+    if let Some(seconds) = options.since {
+        undelete = undelete.since(UNIX_EPOCH + parse_seconds(seconds)?);
+    }
+    if let Some(seconds) = options.as_of {
+        undelete = undelete.as_of(UNIX_EPOCH + parse_seconds(seconds)?);
+    }
+    let undone = block_on(py, if options.dry_run { undelete.dry_run() } else { undelete })?;
+    Ok(undone.named.into_iter().chain(undone.below).map(Into::into).collect())
+}

@@ -1,0 +1,238 @@
+//! Undo, and what must hold for the data that is kept for it. `across_features` has the random cases.
+
+use std::time::{Duration, SystemTime};
+
+use gfs_client::fs::{Changes, ErrorKind, EventKind, Gfs, UndeleteOutcome, Versioning};
+use gfs_tests::{Cluster, Shape};
+
+use crate::s3::keys::{Gateway, Key};
+use crate::security::authentication::{Person, closed, json_of, operate};
+use crate::{complaint, printed};
+
+async fn start(shape: Shape) -> (Cluster, Gfs) {
+    let cluster = Cluster::start(shape).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    fs.create_dir("/plain").await.unwrap();
+    fs.create_dir("/versions").await.unwrap();
+    fs.set_versioning("/versions", Versioning::On).await.unwrap();
+    (cluster, fs)
+}
+
+async fn names(fs: &Gfs, directory: &str) -> Vec<String> {
+    fs.list(directory).await.unwrap().into_iter().map(|entry| entry.name).collect()
+}
+
+/// A time between the change before and the change after, by the masters' milliseconds too.
+async fn moment() -> SystemTime {
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    let now = SystemTime::now();
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    now
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn existing_directory_gets_no_journal_back_unless_it_is_named() {
+    let (cluster, fs) = start(Shape::default()).await;
+    for top in ["/plain", "/versions"] {
+        for name in ["db", "db-journal", "db-wal", "HEAD.lock", "Cargo.lock", "notes"] {
+            fs.write(format!("{top}/{name}"), name).await.unwrap();
+            if name != "db" {
+                fs.remove(format!("{top}/{name}")).await.unwrap();
+            }
+        }
+        let listed = operate(&cluster, &["undelete", top, "--dry-run"]);
+        assert!(
+            listed.contains(&format!("{top}/notes")) && listed.contains("2 would be restored"),
+            "{listed}"
+        );
+        assert_eq!(names(&fs, top).await, ["db"]);
+
+        let output = cluster.run_gfs(&["undelete", top]).unwrap();
+        assert!(
+            output.status.success() && complaint(&output).contains(&format!("skipped {top}/db-wal")),
+            "{output:?}"
+        );
+        assert_eq!(names(&fs, top).await, ["Cargo.lock", "db", "notes"]);
+        operate(&cluster, &["undelete", &format!("{top}/HEAD.lock")]);
+        assert_eq!(fs.read(format!("{top}/HEAD.lock")).await.unwrap(), "HEAD.lock");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn since_leaves_out_earlier_deletions() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    for top in ["/plain", "/versions"] {
+        for name in ["early", "late"] {
+            fs.write(format!("{top}/{name}"), name).await.unwrap();
+        }
+        fs.remove(format!("{top}/early")).await.unwrap();
+        let since = moment().await;
+        fs.remove(format!("{top}/late")).await.unwrap();
+        fs.undelete(top).since(since).await.unwrap();
+        assert_eq!(names(&fs, top).await, ["late"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directory_is_copied_as_of_a_time() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    for name in ["encrypted", "removed", "same", "below/patched", "gone-before"] {
+        fs.write(format!("/versions/{name}"), "good").parents().await.unwrap();
+    }
+    fs.remove("/versions/gone-before").await.unwrap();
+    let before = moment().await;
+    fs.write("/versions/encrypted", "bad").await.unwrap();
+    fs.write("/versions/ransom-note", "bad").await.unwrap();
+    fs.remove("/versions/removed").await.unwrap();
+    let patched = fs.open("/versions/below/patched").await.unwrap();
+    patched.write_at(4, "!").await.unwrap();
+    patched.flush().await.unwrap();
+
+    let copied = fs.undelete("/versions").as_of(before).to("/before").await.unwrap();
+    assert_eq!(names(&fs, "/before").await, ["below", "encrypted", "removed", "same"]);
+    for name in ["encrypted", "removed", "same"] {
+        assert_eq!(fs.read(format!("/before/{name}")).await.unwrap(), "good");
+    }
+    let written = copied.below.iter().filter(|it| matches!(it.outcome, UndeleteOutcome::WrittenSince));
+    assert_eq!(written.map(|it| it.target.as_str()).collect::<Vec<_>>(), ["/before/below/patched"]);
+    assert_eq!(fs.read("/versions/encrypted").await.unwrap(), "bad");
+    let again = fs.undelete("/versions").as_of(before).to("/before").await;
+    assert_eq!(again.unwrap_err().kind(), ErrorKind::AlreadyExists);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn file_with_a_link_outside_comes_back_with_its_version_id() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    let file = fs.write("/versions/d/file", "text").parents().await.unwrap();
+    fs.hard_link("/versions/d/file", "/plain/link").await.unwrap();
+    assert_eq!(fs.attributes("/versions/d/file").await.unwrap().version_id, file.version_id);
+    fs.remove("/versions/d").recursive().await.unwrap();
+    fs.restore("/versions/d").await.unwrap();
+    let back = fs.attributes("/versions/d/file").await.unwrap();
+    assert_eq!((back.id, back.links, back.version_id), (file.id, 2, file.version_id));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn private_file_stays_private_when_its_directory_has_changed() {
+    let (cluster, fs) = start(closed()).await;
+    let [ann, ben] = [("ann", "1001"), ("ben", "1002")]
+        .map(|(name, uid)| Person::with_token(&cluster, name, &["--uid", uid]));
+    let create_private = async |path: &str, owner| {
+        fs.create_dir(path).changes(Changes::new().owner(owner).mode(0o700)).await.unwrap();
+    };
+    for top in ["/plain", "/versions"] {
+        let (directory, file) = (format!("{top}/keys"), format!("{top}/keys/old"));
+        create_private(&directory, 1001).await;
+        printed(&ann.run_with_input(&["put", "-", &file], "secret"));
+        printed(&ann.run(&["rm", &file]));
+        fs.rename(&directory, format!("{top}/renamed")).await.unwrap();
+        if top == "/versions" {
+            create_private(&directory, 1002).await;
+        }
+        operate(&cluster, &["undelete", top]);
+        assert_eq!(fs.read(&file).await.unwrap(), "secret");
+        assert!(!ben.run(&["cat", &file]).status.success(), "{top}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn user_restores_what_an_administrator_stored_in_its_directory() {
+    let (cluster, fs) = start(closed()).await;
+    let ann = Person::with_token(&cluster, "ann", &["--uid", "1001"]);
+    fs.change("/plain", Changes::new().owner(1001)).await.unwrap();
+    fs.write("/plain/thesis", "text").await.unwrap();
+    printed(&ann.run(&["rm", "/plain/thesis"]));
+    printed(&ann.run(&["undelete", "/plain/thesis"]));
+    assert_eq!(printed(&ann.run(&["cat", "/plain/thesis"])), "text");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upload_keeps_a_chmod_that_was_made_meanwhile() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    fs.write("/plain/file", "old").mode(0o644).await.unwrap();
+    let (mut sender, receiver) = tokio::io::duplex(1024);
+    let upload = async { fs.upload("/plain/file", receiver).await.unwrap() };
+    let chmod = async {
+        // More than the upload holds back before it looks at the old file.
+        tokio::io::AsyncWriteExt::write_all(&mut sender, &vec![0; 8 << 20]).await.unwrap();
+        fs.change("/plain/file", Changes::new().mode(0o600)).await.unwrap();
+        drop(sender);
+    };
+    assert_eq!(tokio::join!(upload, chmod).0.mode, 0o600);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fsck_counts_kept_files_with_too_low_a_replication_factor() {
+    let (cluster, fs) = start(Shape::default()).await;
+    for top in ["/plain", "/versions"] {
+        fs.change(top, Changes::new().replication(1)).await.unwrap();
+        fs.write(format!("{top}/file"), "text").await.unwrap();
+        fs.remove(format!("{top}/file")).await.unwrap();
+        fs.change(top, Changes::new().replication(2)).await.unwrap();
+    }
+    let short = cluster.run_gfs(&["fsck"]).unwrap();
+    let told = complaint(&short);
+    assert!(
+        short.status.code() == Some(5) && told.contains("1 old version") && told.contains("in the trash"),
+        "{short:?}"
+    );
+    operate(&cluster, &["set", "-R", "/", "replication=2"]);
+    crate::until_printed(&cluster, "fsck --json", &[r#""short_versions":0"#, r#""short_deleted":0"#]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn list_of_versions_tells_when_each_became_current() {
+    let (cluster, fs) = start(Shape::default()).await;
+    let long_ago = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
+    fs.write("/versions/file", "text").changes(Changes::new().modified(long_ago)).await.unwrap();
+    let listed = Gateway::start(&cluster).await.ask(&Key::new(&cluster, &[]), "GET /versions?versions=", &[]);
+    assert!(listed.contains("<LastModified>20") && !listed.contains("<LastModified>2001"), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overwrite_counts_the_version_that_it_leaves() {
+    let (cluster, fs) = start(Shape::default()).await;
+    fs.change("/versions", Changes::new().bytes_max(5 << 20)).await.unwrap();
+    let body = cluster.directory().join("body");
+    std::fs::write(&body, vec![1; 4 << 20]).unwrap();
+    let (s3, key) = (Gateway::start(&cluster).await, Key::new(&cluster, &[]));
+    let put = || s3.ask(&key, "PUT /versions/file", &["--data-binary", &format!("@{}", body.display())]);
+    assert!(put().starts_with("HTTP/1.1 200"));
+    assert!(!put().starts_with("HTTP/1.1 200"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn change_of_replication_keeps_the_time_of_change() {
+    let (cluster, fs) = start(Shape::default()).await;
+    let before = fs.write("/plain/file", "text").await.unwrap().changed;
+    moment().await;
+    operate(&cluster, &["set", "-R", "/plain", "replication=2"]);
+    assert_eq!(json_of(&cluster, &["stat", "/plain/file"])["replication"], 2);
+    assert_eq!(fs.attributes("/plain/file").await.unwrap().changed, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_after_a_truncation_inside_a_record_are_read() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    let log = fs.log("/plain/log").await.unwrap();
+    log.append_all(&[vec![b'a'; 10], vec![b'b'; 5000]]).await.unwrap();
+    fs.open("/plain/log").await.unwrap().truncate(200).await.unwrap();
+    log.append("after").await.unwrap();
+    let mut records = log.read();
+    assert_eq!(records.next().await.unwrap().unwrap().payload, "aaaaaaaaaa");
+    assert_eq!(records.next().await.unwrap().unwrap().payload, "after");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn written_comes_only_when_the_writer_has_finished() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    let file = fs.create("/plain/scan").await.unwrap();
+    let mut events = fs.watch("/plain").await.unwrap();
+    file.write_at(0, "half").await.unwrap();
+    file.report_progress().await.unwrap();
+    assert_eq!(events.next().await.unwrap(), None);
+    file.write_at(4, "half").await.unwrap();
+    file.flush().await.unwrap();
+    let event = events.next().await.unwrap().unwrap();
+    assert_eq!((event.kind, event.length), (EventKind::Written, Some(8)));
+}
