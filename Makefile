@@ -13,7 +13,7 @@ export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 .PHONY: help setup setup-tests build build-kube python demo install optimised package check-package check-install docs
 .PHONY: test test-all test-secured test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
-.PHONY: model fuzz fuzz-corpus sim sim-faults doors page proof
+.PHONY: across-features model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
 Build and try
@@ -49,6 +49,7 @@ Check a release
   make jepsen           a real cluster under faults of processes, network, disks and members (an hour)
   make jepsen-volumes   only its runs with two metadata volumes (10 minutes)
   make acceptance       16 clients append 10,000 records each under faults; measures failover times (half an hour)
+  make across-features  random steps in many features at once, with restores, against a model (ten seeds from SEED on)
   make disk-errors      every file operation of real servers fails or hangs for a while, with 1 and 3 replicas; needs cc
   make faults           triggers every fail point under load; wrong clocks and slow disks (40 minutes)
   make bugs             shows that the workloads find five deliberate bugs; needs root and /dev/fuse
@@ -243,6 +244,7 @@ acceptance: setup-tests build
 	$(JEPSEN) measure chunkserver --rounds 3 --within 60s
 	$(JEPSEN) power
 	$(JEPSEN) restore
+	$(JEPSEN) lost-masters
 	$(JEPSEN) rot --corruptions 1000
 	$(JEPSEN) rot --corruptions 1000 --all-replicas
 	$(JEPSEN) run --workload locks --nemesis leader --time 60s
@@ -251,6 +253,9 @@ acceptance: setup-tests build
 	$(JEPSEN) run --workload locks --nemesis holder-freeze-60s --time 135s
 	PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-master state::tests
 	@tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
+
+across-features: setup-tests
+	@SEED=$(SEED) tests/run ignored long_run_across_features
 
 # Each kind of file operation with each error, on all servers at once, while they run and while they start.
 disk-errors: setup-tests build

@@ -40,6 +40,7 @@ pub use runs::runner::{Plan, check_file, run, run_at_least};
 pub use scenarios::bit_rot::{RotReport, RotSpread, rot, rot_with};
 pub use scenarios::disk_errors::{DiskErrorCase, DiskErrorPlan, DiskErrorReport, disk_errors};
 pub use scenarios::fail_point_sweep::{ACTIONS, Cell, Sweep, sweep};
+pub use scenarios::lost_masters::{LostMastersReport, lost_masters};
 pub use scenarios::power_cuts::{PowerReport, Promise, power};
 pub use scenarios::restore::{RestoreReport, restore};
 pub use workload::{Load, STANDING_VOLUMES_MAX, Scene, WORKLOADS, Workload, all_workloads};

@@ -11,8 +11,9 @@ use clap::{Parser, Subcommand, ValueEnum};
 use gfs_jepsen::{
     ACTIONS, DiskErrorPlan, Format, Ledger, Loss, Measured, Mixes, Needs, Placement, Plan, Promise,
     RepairPlan, RotSpread, STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict,
-    WaitLimits, all_workloads, cells, check_file, disk_errors, export, grow, measure, missing_prerequisites,
-    mixes, parse_time, power, repair, report, restore, rot_with, run, stop, sweep, tally,
+    WaitLimits, all_workloads, cells, check_file, disk_errors, export, grow, lost_masters, measure,
+    missing_prerequisites, mixes, parse_time, power, repair, report, restore, rot_with, run, stop, sweep,
+    tally,
 };
 use tokio::runtime::Runtime;
 
@@ -144,6 +145,9 @@ enum Command {
     /// Make the file operations of all servers fail or hang for a while. Check that nothing is lost, and that only a
     /// failed write or sync needs a restart. Needs cc.
     DiskErrors(DiskErrorPlan),
+    /// Replace the masters by `gfs restore` and by `gfs master recover`, under mounts, lock holders and appenders, and wake up
+    /// the former masters. Needs /dev/fuse.
+    LostMasters,
     /// Restore masters from an older copy. Check that files keep their content, and that new files are stored
     /// correctly or refused.
     Restore {
@@ -291,6 +295,7 @@ fn main() -> Result<ExitCode> {
             | Command::Power { .. }
             | Command::Rot { .. }
             | Command::DiskErrors { .. }
+            | Command::LostMasters
             | Command::Restore { .. }
             | Command::Repair { .. }
             | Command::Grow { .. }
@@ -364,6 +369,10 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
                 Promised::Replicated => Promise::Replicated,
             };
             run_power(rounds, promise, seed.unwrap_or_else(draw)).await
+        }
+        Command::LostMasters => {
+            let report = lost_masters(print_line).await?;
+            print_violations(&report.findings, report.kept.as_deref(), "lost masters")
         }
         Command::Restore { rounds, seed } => run_restore(rounds, seed.unwrap_or_else(draw)).await,
         Command::Rot { corruptions, all_replicas, seed } => {

@@ -5,5 +5,6 @@
 pub(crate) mod bit_rot;
 pub(crate) mod disk_errors;
 pub(crate) mod fail_point_sweep;
+pub(crate) mod lost_masters;
 pub(crate) mod power_cuts;
 pub(crate) mod restore;

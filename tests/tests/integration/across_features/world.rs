@@ -1,0 +1,94 @@
+//! The secured cluster, its users, and the record of the steps.
+
+use anyhow::Result;
+use gfs_client::fs::{Changes, ErrorKind, Gfs};
+use gfs_tests::{Cluster, Shape};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use crate::s3::keys::{Gateway, Key};
+use crate::security::authentication::{Person, closed, operate};
+
+pub(super) const VOLUME: &str = "/volume";
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
+const ANN: u32 = 1001;
+/// The group of Ann and Ben.
+pub(super) const TEAM: u32 = 500;
+const STEPS_SHOWN: usize = 60;
+
+pub(super) struct World {
+    pub(super) gateway: Gateway,
+    /// Ann's.
+    pub(super) key: Key,
+    pub(super) admin: Gfs,
+    /// Owns all directories.
+    pub(super) ann: Gfs,
+    pub(super) ben: Gfs,
+    pub(super) stranger: Gfs,
+    pub(super) cluster: Cluster,
+    pub(super) dice: SmallRng,
+    steps: Vec<String>,
+    last_number: u32,
+}
+
+impl World {
+    pub(super) async fn start(seed: u64) -> Self {
+        let mut cluster =
+            Cluster::start(Shape { chunk_bytes: CHUNK_BYTES as u64, ..closed() }).await.unwrap();
+        cluster.add_volume(VOLUME, 1).await.unwrap();
+        let connect = async |name, uid: u32, gid: u32| {
+            let person =
+                Person::with_token(&cluster, name, &["--uid", &uid.to_string(), "--gid", &gid.to_string()]);
+            cluster.connect().token_file(person.token_file()).await.unwrap()
+        };
+        Self {
+            ann: connect("ann", ANN, TEAM).await,
+            ben: connect("ben", 1002, TEAM).await,
+            stranger: connect("stranger", 1003, 1003).await,
+            admin: cluster.connect().await.unwrap(),
+            gateway: Gateway::start(&cluster).await,
+            key: Key::new(&cluster, &["--user", "ann"]),
+            cluster,
+            dice: SmallRng::seed_from_u64(seed),
+            steps: Vec::new(),
+            last_number: 0,
+        }
+    }
+
+    pub(super) fn note(&mut self, step: String) {
+        self.steps.push(step);
+    }
+
+    pub(super) fn last_steps(&self) -> String {
+        self.steps[self.steps.len().saturating_sub(STEPS_SHOWN)..].join("\n")
+    }
+
+    /// A name or a content that was never used, also not before a restore.
+    pub(super) fn unique(&mut self, beginning: &str) -> String {
+        self.last_number += 1;
+        format!("{beginning}{}", self.last_number)
+    }
+
+    pub(super) fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
+        let mut items: Vec<T> = items.into_iter().collect();
+        (!items.is_empty()).then(|| items.swap_remove(self.dice.random_range(0..items.len())))
+    }
+
+    pub(super) fn operate(&self, arguments: &[&str]) -> String {
+        operate(&self.cluster, arguments)
+    }
+
+    pub(super) async fn create_home(&self, path: &str, mode: u32) -> Result<()> {
+        self.admin.create_dir(path).parents().await?;
+        self.admin.change(path, Changes::new().owner(ANN).group(TEAM).mode(mode)).await?;
+        Ok(())
+    }
+}
+
+/// `None` if the user was refused, or told that there is no such thing.
+pub(super) fn unless_refused<T>(result: gfs_client::fs::Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if [ErrorKind::PermissionDenied, ErrorKind::NotFound].contains(&error.kind()) => Ok(None),
+        result => Ok(Some(result?)),
+    }
+}
