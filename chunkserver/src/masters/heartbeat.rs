@@ -500,9 +500,11 @@ impl MasterConnection {
         // The marks must be as new as the answer that validates this server.
         if known.fits(&marks, sent.lock_marks_changed) && fence.apply_heartbeat_answer(answer, server.now()) {
             known.update(marks);
-            let unknown = fence.take_denied_after_skip();
+            let has_skipped = fence.take_skip();
             drop((known, fence));
-            server.end_leases(&unknown);
+            if has_skipped {
+                server.end_all_leases();
+            }
         }
     }
 

@@ -130,15 +130,11 @@ impl Fence {
         true
     }
 
-    /// After an accepted answer: the chunks that it denies, if it is the first one of masters that have skipped ids. They may
-    /// have been restored, and then don't know the leases of these chunks.
-    pub(crate) fn take_denied_after_skip(&mut self) -> Vec<ChunkHandle> {
-        let Some(answer) = &self.answer else { return Vec::new() };
-        let has_skipped = self
-            .answered_term
-            .replace(answer.term)
-            .is_some_and(|before| answer.term.raw().saturating_sub(before.raw()) >= TERMS_SKIPPED_MIN);
-        if has_skipped { answer.denied.iter().copied().collect() } else { Vec::new() }
+    /// After an accepted answer: whether it is the first one of masters that have skipped ids. They may have been restored, and
+    /// then don't know which leases are running.
+    pub(crate) fn take_skip(&mut self) -> bool {
+        let before = self.answered_term.replace(self.term);
+        before.is_some_and(|before| self.term.raw().saturating_sub(before.raw()) >= TERMS_SKIPPED_MIN)
     }
 
     /// Whether the last answer of a leader is still valid.

@@ -30,6 +30,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(10);
 /// How long the server waits for the lock of a chunk whose disk has failed.
 const LOST_TIMEOUT: Duration = Duration::from_millis(10);
 
+/// Number of chunks that are listed at a time, while the list of all is locked.
+const PAGE_CHUNKS: usize = 2000;
+
 /// A chunk whose last mutation is not known to be committed.
 #[derive(Clone, Debug)]
 pub(crate) struct ChunkWithUnknownCommit {
@@ -153,10 +156,15 @@ impl Chunkserver {
         }
     }
 
-    /// Stops ordering the mutations of these chunks. A chunk whose disk hangs takes none anyway.
+    /// Stops ordering the mutations of all chunks. A chunk whose disk hangs takes none anyway.
     // Guard lease_outlives_restore: the writes would be acknowledged, and belong to no file.
-    pub(crate) fn end_leases(&self, handles: &[ChunkHandle]) {
-        for chunk in handles.iter().filter_map(|handle| self.find_chunk(*handle)) {
+    pub(crate) fn end_all_leases(&self) {
+        let page_after = |last: Option<ChunkHandle>| {
+            Some(self.chunks_after(last, PAGE_CHUNKS)).filter(|page| !page.is_empty())
+        };
+        for chunk in
+            std::iter::successors(page_after(None), |page| page_after(Some(page.last()?.handle))).flatten()
+        {
             if self.check_disk_responds(chunk.handle).is_ok() {
                 chunk.try_with_state(Duration::from_secs(1), |state| {
                     if let Some(replica) =

@@ -79,7 +79,7 @@ pub(super) async fn restore(
         let error = anyhow::Error::from(error);
         let what =
             format!("the backup of {path} is sound, but was not restored: {}", exit::message_of(&error));
-        let step = "the root group must run at --masters, the volume's former masters must be stopped, and a secured cluster \
+        let step = "the root group must run at --masters, and a secured cluster \
                     needs --invited with what `gfs invite master` prints";
         return Err(error_with_advice(exit::code_of(&error), what, step));
     }

@@ -38,12 +38,12 @@ pub(crate) async fn finish_restore(context: &Context, reign: &Reign) -> Result<(
     if !incarnation::is_restoring(&*context.log.view())? || !context.soft.has_all_reports()? {
         return Ok(());
     }
+    // Guard lock_after_restore: until a chunkserver has had an answer, it takes writes under leases and locks of the lost period.
+    tokio::time::sleep(FENCE).await;
     watch_chunks_that_have_grown(context, reign).await?;
     if !are_deletions_stopped(&*context.log.view()) {
         adopt_orphans(context, reign, true).await?;
     }
-    // Guard lock_after_restore: until then, a chunkserver may take the writes of a holder from the lost period.
-    tokio::time::sleep(FENCE.saturating_sub(context.clock.moment().since(reign.started))).await;
     context.log.propose(Command::EndRestore {}).await??;
     tracing::info!("the restored files have their latest chunks: serving clients");
     Ok(())

@@ -67,13 +67,18 @@ async fn run(seed: u64, rounds: u32, steps: u32) {
     }
     .await;
     if let Err(error) = outcome {
-        panic!("seed {seed}: {error:#}\nthe last steps:\n{}", world.last_steps());
+        let logs = world.cluster.keep();
+        panic!(
+            "seed {seed}: {error:#}\nthe logs are in {}; the last steps:\n{}",
+            logs.display(),
+            world.last_steps()
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_of_undo_and_restore_hold() {
-    Box::pin(run(1, 2, 200)).await;
+    Box::pin(run(1, 2, std::env::var("ST").map_or(200, |s| s.parse().unwrap()))).await;
 }
 
 /// `SEED` names the first of ten seeds.

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{EntryId, EventKind, File, Lock};
-use gfs_tests::TIMEOUT;
+use gfs_tests::{Role, TIMEOUT};
 use rand::Rng;
 
 use super::Model;
@@ -79,7 +79,9 @@ async fn replace_master(world: &mut World, group: &str, backup: Option<&String>)
         world.cluster.lose_group(group)?;
         let backup = if group == VOLUME { format!("{backup}.volume-1") } else { backup.clone() };
         let address = world.cluster.address_of(&name).context("no address")?;
-        world.operate(&["restore", &backup, "--data", &data, "--listen", &address]);
+        let invitation = world.cluster.invitation_file(Role::Master).display().to_string();
+        let invited = if group == VOLUME { &["--invited", &invitation][..] } else { &[] };
+        world.operate(&[&["restore", &backup, "--data", &data, "--listen", &address], invited].concat());
     } else {
         world.cluster.kill_group(group)?;
         world.operate(&["master", "recover", "--data", &data, "--give-up"]);
@@ -107,7 +109,7 @@ async fn check_leftovers(
     let offset = CHUNK_BYTES as u64 + 100;
     if growing.write_at(offset, "synced").await.is_ok() && growing.flush().await.is_ok() {
         let found = world.ben.open(format!("{home}/growing")).await?.read_at(offset, 6).await?;
-        ensure!(found == "synced", "a write that was synced after the restore is lost");
+        ensure!(found == "synced", "a write that was synced after the restore reads as {found:?}");
     }
     Ok(())
 }

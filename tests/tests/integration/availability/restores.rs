@@ -27,13 +27,12 @@ async fn former_masters_stop_when_they_wake_up() {
     cluster.restart("master-1").unwrap();
     assert_eq!(fs.read("/kept").await.unwrap(), "kept");
 
-    cluster.judge_elsewhere();
     for name in former {
         cluster.resume(name).unwrap();
     }
     for name in former {
-        let (code, told) = cluster.wait_for_end(name).await.unwrap();
-        assert!(code != Some(0) && told.contains(&address), "{told}");
+        let (_, told) = cluster.wait_for_end(name).await.unwrap();
+        assert!(told.contains("removed from the group"), "{told}");
     }
 }
 
