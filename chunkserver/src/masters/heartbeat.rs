@@ -3,8 +3,8 @@
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod report_progress;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,6 +25,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
+use self::report_progress::{Batch, Position, ReportProgress, Turn};
 use crate::masters::crash_reporter::{CrashReporter, Farewell};
 use crate::masters::master_list::{KnownMasters, MasterList, SilenceMonitor, SilenceNotice};
 use crate::masters::registration::RegistrationStatus;
@@ -45,9 +46,6 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replicas in one batch of a report.
 const BATCH: usize = 2000;
-/// Number of report batches that are remembered. The newest alone is not enough: a heartbeat answer refers to the
-/// last batch that the master had received when it answered, which may be an older one.
-const BATCHES_KEPT: usize = 64;
 /// Maximum number of lists of masters that wait to be applied.
 const MASTER_LISTS_MAX: usize = 16;
 /// Pause after a failed heartbeat to a removed volume, whose masters may be gone for good.
@@ -141,43 +139,6 @@ async fn run_connections(
         }
     }
     while tasks.join_next().await.is_some() {}
-}
-
-/// Which changes of replicas were reported to one master in the current epoch.
-#[derive(Debug, Default)]
-struct ReportProgress {
-    /// The epoch in which this server has registered at the master.
-    epoch: Option<Epoch>,
-    /// The number of the last report batch that the master answered.
-    reported: u64,
-    /// Recent report batches, each as its number and the last replica change that the master knew after it. The
-    /// change is `None` while a full report is incomplete, or if sending the batch failed.
-    batches: VecDeque<(u64, Option<ChangeNumber>)>,
-    /// The number of the last replica change that the master knows.
-    last_change: Option<ChangeNumber>,
-}
-
-impl ReportProgress {
-    /// Starts again with a full report. Batch numbers continue, because the master may still have batches of
-    /// an earlier registration in this epoch, and would mistake a reused number for a repeated batch.
-    fn restart(&mut self, epoch: Epoch) {
-        *self = Self { epoch: Some(epoch), reported: self.reported, ..Self::default() };
-    }
-
-    fn record_batch(&mut self, sequence: u64, reached: Option<ChangeNumber>) {
-        self.reported = sequence;
-        self.batches.push_back((sequence, reached));
-        while self.batches.len() > BATCHES_KEPT {
-            self.batches.pop_front();
-        }
-        self.last_change = reached;
-    }
-
-    /// The number of the last change that a master has, once it has received all batches up to `sequence`.
-    /// `None` if a full report is incomplete.
-    fn last_change_covered_by(&self, sequence: u64) -> Option<ChangeNumber> {
-        self.batches.iter().rev().find(|(known, _)| *known <= sequence).and_then(|(_, reached)| *reached)
-    }
 }
 
 /// What the answer to a heartbeat refers to.
@@ -342,7 +303,7 @@ impl MasterConnection {
     async fn register(&self) -> Result<()> {
         let server = &self.server;
         let epoch = server.fence.lock().epoch();
-        let is_registered = self.progress.lock().epoch == Some(epoch);
+        let is_registered = self.progress.lock().epoch() == Some(epoch);
         let stamped = server.shared.stamp_count.load(Ordering::Relaxed);
         let has_new_stamps = self.is_leader.load(Ordering::Relaxed)
             && self.accepted_stamp_count.load(Ordering::Relaxed) != stamped;
@@ -366,6 +327,7 @@ impl MasterConnection {
             boot: self.info.boot.to_vec().into(),
             directories: server.describe_directories(),
             release: self.info.release.clone(),
+            earlier_reports: self.progress.lock().begin_registration(epoch),
         };
         fault::try_reach("heartbeat::before_register").await?;
         let reply = match call_with_timeout(REGISTER_TIMEOUT, self.client.clone().register(request)).await {
@@ -401,7 +363,7 @@ impl MasterConnection {
         }
         self.server.store_or_check_registration(cluster, ServerId::from_raw(reply.server))?;
         self.try_share_master_list(MasterList::Partial(reply.masters));
-        self.progress.lock().restart(epoch);
+        self.progress.lock().note_registration(epoch, reply.continues_reports);
         self.report_wanted.notify_one();
         Ok(())
     }
@@ -419,10 +381,10 @@ impl MasterConnection {
         let epoch = server.fence.lock().epoch();
         let reported = {
             let progress = self.progress.lock();
-            if progress.epoch != Some(epoch) {
+            if progress.epoch() != Some(epoch) {
                 return Err(Error::unavailable("this master has not registered the server's new epoch yet"));
             }
-            progress.reported
+            progress.reported()
         };
         let request = server.build_heartbeat(epoch, sequence, reported)?;
         // Guard from_receipt: the answer's permission to serve reads is timed from now, not from its arrival.
@@ -471,10 +433,10 @@ impl MasterConnection {
             }
         }
         if reply.register_wanted {
-            self.progress.lock().epoch = None;
+            self.progress.lock().forget_registration();
         }
         if reply.full_report_wanted {
-            self.progress.lock().last_change = None;
+            self.progress.lock().ask_for_full_report();
             self.report_wanted.notify_one();
         }
         if reply.leader && !reply.masters.is_empty() {
@@ -508,7 +470,7 @@ impl MasterConnection {
         }
     }
 
-    /// Sends a full report after each registration, then the changes.
+    /// Sends a full report unless the master has one, then the changes.
     async fn run_reports(self: Arc<Self>, stop: CancellationToken) {
         let mut urgent = self.server.urgent.subscribe();
         let mut ticker = Ticker::new(HEARTBEAT_PERIOD);
@@ -532,87 +494,64 @@ impl MasterConnection {
     }
 
     async fn send_pending_reports(&self) -> Result<()> {
-        loop {
-            let (epoch, reached) = {
-                let progress = self.progress.lock();
-                let Some(epoch) = progress.epoch else { return Ok(()) };
-                (epoch, progress.last_change)
-            };
-            let changes =
-                reached.and_then(|reached| self.server.journal.lock().changes_since(reached, BATCH));
-            match changes {
-                None => self.send_full_report(epoch).await?,
-                Some((changes, _)) if changes.is_empty() => return Ok(()),
-                Some((changes, reached)) => {
-                    let (replicas, removed) = self.server.report_present_and_removed(&changes);
-                    let request = pb::ReportRequest { replicas, removed, ..Default::default() };
-                    self.send_report_batch(epoch, request, Some(reached)).await?;
-                }
-            }
-        }
-    }
-
-    async fn send_full_report(&self, epoch: Epoch) -> Result<()> {
-        let reached = self.server.journal.lock().last_change();
-        let mut after = None;
-        loop {
-            let chunks = self.server.chunks_after(after, BATCH);
-            let last = chunks.len() < BATCH;
-            let first = after.is_none();
-            after = chunks.last().map(|chunk| chunk.handle).or(after);
-            let changes: Vec<_> = chunks.iter().map(|chunk| (chunk.handle, Change::Changed)).collect();
-            let (replicas, _) = self.server.report_present_and_removed(&changes);
-            let request = pb::ReportRequest { full: true, first, last, replicas, ..Default::default() };
-            self.send_report_batch(epoch, request, last.then_some(reached)).await?;
-            if last {
-                return Ok(());
-            }
-        }
-    }
-
-    async fn send_report_batch(
-        &self,
-        epoch: Epoch,
-        mut request: pb::ReportRequest,
-        reached: Option<ChangeNumber>,
-    ) -> Result<()> {
         let (cluster, server) = self.server.identity()?;
-        let sequence = self.progress.lock().reported + 1;
-        request.cluster = cluster.to_string();
-        request.server = server.raw();
-        request.epoch = epoch.raw();
-        request.sequence = sequence;
-        fault::try_reach("report::before_send").await?;
-        let reply = call_with_timeout(REPORT_TIMEOUT, self.client.clone().report(request)).await;
-        fault::reach("report::answered").await;
-        self.handle_report_reply(epoch, sequence, reached, reply)
+        loop {
+            let epoch = self.server.fence.lock().epoch();
+            let Some(mut turn) = self.progress.lock().next_turn(epoch) else { return Ok(()) };
+            let Some(batch) = turn.unanswered.take().or_else(|| self.make_batch(&turn)) else {
+                return Ok(());
+            };
+            let Some(request) = self.progress.lock().begin_sending(&turn, batch) else { continue };
+            let request = pb::ReportRequest { cluster: cluster.to_string(), server: server.raw(), ..request };
+            fault::try_reach("report::before_send").await?;
+            let reply = call_with_timeout(REPORT_TIMEOUT, self.client.clone().report(request)).await;
+            fault::reach("report::answered").await;
+            self.progress.lock().note_answer(&turn, !reply?.full_report_wanted);
+            self.report_answered.notify_one();
+        }
     }
 
-    fn handle_report_reply(
-        &self,
-        epoch: Epoch,
-        sequence: u64,
-        reached: Option<ChangeNumber>,
-        reply: Result<pb::ReportReply>,
-    ) -> Result<()> {
-        let mut progress = self.progress.lock();
-        if progress.epoch != Some(epoch) {
-            return Err(Error::unavailable("the report belongs to an earlier epoch"));
-        }
-        match reply {
-            Ok(reply) => {
-                progress.record_batch(sequence, reached);
-                self.report_answered.notify_one();
-                if reply.full_report_wanted {
-                    progress.last_change = None;
-                }
-                Ok(())
+    /// `None` if the master knows everything.
+    fn make_batch(&self, turn: &Turn) -> Option<Batch> {
+        let changes = match turn.position {
+            Position::Listed { up_to, began } => {
+                return Some(self.make_part_of_full_report(Some(up_to), began));
             }
-            Err(error) => {
-                // Whether the batch arrived is unknown: report everything again under new numbers.
-                progress.record_batch(sequence, None);
-                Err(error)
-            }
+            Position::Change(seen) => self.server.journal.lock().changes_since(seen, BATCH),
+            Position::Nothing => None,
+        };
+        let Some((changes, reached)) = changes else {
+            tracing::debug!(master = self.address, "beginning a full report");
+            let began = self.server.journal.lock().last_change();
+            return Some(self.make_part_of_full_report(None, began));
+        };
+        (!changes.is_empty() || turn.is_behind).then(|| {
+            let (replicas, removed) = self.server.report_present_and_removed(&changes);
+            let request = pb::ReportRequest {
+                replicas,
+                removed,
+                catches_up: changes.len() < BATCH,
+                ..Default::default()
+            };
+            Batch { request, reaches: Position::Change(reached) }
+        })
+    }
+
+    fn make_part_of_full_report(&self, after: Option<ChunkHandle>, began: ChangeNumber) -> Batch {
+        let chunks = self.server.chunks_after(after, BATCH);
+        let up_to = chunks.last().filter(|_| chunks.len() == BATCH).map(|chunk| chunk.handle);
+        let changes: Vec<_> = chunks.iter().map(|chunk| (chunk.handle, Change::Changed)).collect();
+        let (replicas, _) = self.server.report_present_and_removed(&changes);
+        let request = pb::ReportRequest {
+            full: true,
+            first: after.is_none(),
+            last: up_to.is_none(),
+            replicas,
+            ..Default::default()
+        };
+        Batch {
+            request,
+            reaches: up_to.map_or(Position::Change(began), |up_to| Position::Listed { up_to, began }),
         }
     }
 }
@@ -625,23 +564,5 @@ async fn call_with_timeout<T>(
         Ok(Ok(reply)) => Ok(reply.into_inner()),
         Ok(Err(status)) => Err(status.into()),
         Err(_) => Err(Error::unavailable("no answer in time")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn batch_numbers_do_not_restart_at_a_registration() {
-        let mut progress = ReportProgress::default();
-        progress.restart(Epoch::from_raw(1));
-        progress.record_batch(1, Some(ChangeNumber(5)));
-        progress.restart(Epoch::from_raw(1));
-        assert_eq!(
-            (progress.reported, progress.last_change_covered_by(1)),
-            (1, None),
-            "nothing is covered before the next full report"
-        );
     }
 }

@@ -71,6 +71,31 @@ pub struct AffectedFile {
 }
 
 impl StopCheck {
+    /// Maximum number of files that are named.
+    pub(crate) const FILES_MAX: usize = 1000;
+
+    /// Adds the result for other chunks, which may belong to the same files.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.unreadable += other.unreadable;
+        self.below += other.below;
+        for file in other.files {
+            match self.files.iter_mut().find(|known| known.id == file.id) {
+                Some(known) => {
+                    (known.unreadable, known.below) = (
+                        known.unreadable.saturating_add(file.unreadable),
+                        known.below.saturating_add(file.below),
+                    )
+                }
+                None => self.files.push(file),
+            }
+        }
+        self.files.sort_by(|one, other| {
+            (one.unreadable == 0, &one.path).cmp(&(other.unreadable == 0, &other.path))
+        });
+        self.more |= other.more || self.files.len() > Self::FILES_MAX;
+        self.files.truncate(Self::FILES_MAX);
+    }
+
     /// Whether all files would keep the replicas that they need.
     pub fn is_ok(&self) -> bool {
         self.unreadable == 0 && self.below == 0
@@ -150,8 +175,22 @@ impl Core {
 
     #[gfs_transport::boxed]
     pub(crate) async fn check_stop(&self, servers: &[ServerId], enough: Option<u32>) -> Result<StopCheck> {
-        let servers = servers.iter().map(|server| server.raw()).collect();
-        let request = pb::CheckStopRequest { servers, enough: enough.unwrap_or(0) };
+        let servers: Vec<u64> = servers.iter().map(|server| server.raw()).collect();
+        let (mut all, mut next) = (StopCheck::default(), Some(0));
+        while let Some(from) = next {
+            let request = pb::CheckStopRequest {
+                servers: servers.clone(),
+                enough: enough.unwrap_or(0),
+                from: Some(from),
+            };
+            let page;
+            (page, next) = self.check_stop_page(request).await?;
+            all.add(page);
+        }
+        Ok(all)
+    }
+
+    async fn check_stop_page(&self, request: pb::CheckStopRequest) -> Result<(StopCheck, Option<u64>)> {
         let ask = |master: Master| {
             let request = request.clone();
             async move { master.servers().check_stop(request).await }
@@ -165,6 +204,9 @@ impl Core {
             below: file.below,
         };
         let files = reply.files.into_iter().map(file).collect();
-        Ok(StopCheck { unreadable: reply.unreadable, below: reply.below, files, more: reply.more })
+        Ok((
+            StopCheck { unreadable: reply.unreadable, below: reply.below, files, more: reply.more },
+            reply.next,
+        ))
     }
 }

@@ -15,6 +15,9 @@ const BLOCK_MAX: usize = 1024;
 /// A block with fewer entries joins the one before it, so that deletions free memory.
 const BLOCK_MIN: usize = 64;
 
+/// A search decodes at most this many entries of a block.
+const STRIDE: usize = 32;
+
 /// A value of a [`PackedMap`]: a kind that many values share, and a number that differs.
 pub(crate) trait Packable: Copy + PartialEq + Debug {
     type Kind: Copy + PartialEq + Debug;
@@ -157,7 +160,9 @@ impl<V: Packable> PackedMap<V> {
         let fixed = 2 * size_of::<(ChunkHandle, Block<V::Kind>)>();
         self.blocks
             .values()
-            .map(|block| fixed + size_of_val(&*block.words) + size_of_val(&*block.kinds))
+            .map(|block| {
+                fixed + size_of_val(&*block.words) + size_of_val(&*block.kinds) + size_of_val(&*block.marks)
+            })
             .sum()
     }
 }
@@ -172,6 +177,8 @@ struct Block<Kind> {
     /// The smallest number of any value in the block. The column `NUMBERS` stores each number minus this one.
     lowest: u64,
     kinds: Box<[Kind]>,
+    /// How far every [`STRIDE`]th entry is from the first one, as long as that fits. Empty if the handles have no gaps.
+    marks: Box<[u32]>,
     /// The three columns, one after the other.
     words: Box<[u64]>,
     count: u16,
@@ -186,7 +193,15 @@ const NUMBERS: usize = 2;
 
 impl<Kind: Copy + PartialEq> Block<Kind> {
     fn empty() -> Self {
-        Self { first: 0, lowest: 0, kinds: Box::default(), words: Box::default(), count: 0, widths: [0; 3] }
+        Self {
+            first: 0,
+            lowest: 0,
+            kinds: Box::default(),
+            marks: Box::default(),
+            words: Box::default(),
+            count: 0,
+            widths: [0; 3],
+        }
     }
     fn len(&self) -> usize {
         self.count.into()
@@ -226,7 +241,9 @@ impl<Kind: Copy + PartialEq> Block<Kind> {
         }
         assert!(rows.len() < BLOCK_MAX);
         let count = u16::try_from(rows.len()).unwrap_or(u16::MAX);
-        Self { first, lowest, kinds: kinds.into(), words: words.into(), count, widths }
+        let marked = entries.iter().step_by(STRIDE).skip(1).filter(|_| widths[GAPS] > 0);
+        let marks = marked.map_while(|(handle, _)| u32::try_from(handle.raw() - first).ok()).collect();
+        Self { first, lowest, kinds: kinds.into(), marks, words: words.into(), count, widths }
     }
 
     #[inline]
@@ -259,7 +276,14 @@ impl<Kind: Copy + PartialEq> Block<Kind> {
         let row = if self.widths[GAPS] == 0 {
             usize::try_from(handle.raw().checked_sub(self.first)?).ok().filter(|row| *row < self.len())?
         } else {
-            let (row, found) = self.handles().enumerate().find(|(_, found)| *found >= handle.raw())?;
+            let marked = |mark: u32| self.first + u64::from(mark);
+            let passed = self.marks.partition_point(|mark| marked(*mark) <= handle.raw());
+            let (mut row, mut found) =
+                (passed * STRIDE, passed.checked_sub(1).map_or(self.first, |at| marked(self.marks[at])));
+            while found < handle.raw() && row + 1 < self.len() {
+                row += 1;
+                found += 1 + self.cell(GAPS, row);
+            }
             (found == handle.raw()).then_some(row)?
         };
         Some(self.value(row))

@@ -11,6 +11,7 @@ mod duplicate_servers;
 mod fence;
 mod full_servers;
 mod handle_map;
+mod holders;
 mod orphans;
 mod reachability;
 mod replica_health;
@@ -36,7 +37,9 @@ pub(crate) use duplicate_servers::Admission;
 pub(crate) use fence::{FENCE, Reign, fence_end};
 pub(crate) use full_servers::Shortage;
 pub(crate) use replica_health::{KnownReplica, chunk_health};
-pub(crate) use server::{DiskSpace, Registration, Report, ReportPart, ReportedReplica, Server};
+pub(crate) use server::{
+    DiskSpace, EarlierReports, Registration, Report, ReportPart, ReportedReplica, Server,
+};
 pub(crate) use slow_servers::Pace;
 
 /// A server without a heartbeat for this long is silent.
@@ -65,6 +68,8 @@ const RECENT_HALVING: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
     servers: BTreeMap<ServerId, Server>,
+    /// Follows the `replicas` of all servers.
+    holders: holders::Holders,
     processes: BTreeMap<ServerId, duplicate_servers::ServerProcesses>,
     /// Chunks with fewer or more live current replicas than wanted.
     counted: weak_chunks::MiscountedChunks,
@@ -125,6 +130,34 @@ impl Cluster {
     pub(crate) fn server(&self, server: ServerId) -> Option<&Server> {
         self.servers.get(&server)
     }
+    /// The reported replicas of a chunk, in the order of their servers' ids.
+    fn replicas_of(&self, handle: ChunkHandle) -> impl Iterator<Item = (ServerId, &Server, ReportedReplica)> {
+        self.holders.of(handle).into_iter().filter_map(move |id| {
+            let server = self.servers.get(&id)?;
+            Some((id, server, server.replicas.get(handle)?))
+        })
+    }
+
+    /// The first chunks from a handle on that these servers hold, or may hold without having reported them yet.
+    pub(crate) fn chunks_on(
+        &self,
+        servers: &BTreeSet<ServerId>,
+        from: ChunkHandle,
+        limit: usize,
+    ) -> Vec<ChunkHandle> {
+        let mut found: Vec<_> =
+            self.weak_chunks().iter_from(from).take(limit).map(|(handle, _)| handle).collect();
+        for server in servers.iter().filter_map(|id| self.servers.get(id)) {
+            let last = found.get(limit - 1).copied();
+            let handles = server.replicas.iter_from(from).take(limit).map(|(handle, _)| handle);
+            found.extend(handles.take_while(|handle| last.is_none_or(|last| *handle < last)));
+            found.sort();
+            found.dedup();
+            found.truncate(limit);
+        }
+        found
+    }
+
     /// Whether a server has sent a message recently.
     pub(crate) fn is_alive(&self, server: ServerId, now: Moment) -> bool {
         self.servers.get(&server).is_some_and(|server| server.is_alive(now))
@@ -146,6 +179,22 @@ impl Cluster {
         }
     }
 
+    /// Like [`Cluster::register`], for a process whose validation has lapsed. Returns whether its earlier reports still count.
+    pub(crate) fn register_again(
+        &mut self,
+        id: ServerId,
+        registration: Registration,
+        earlier: EarlierReports,
+        now: Moment,
+    ) -> bool {
+        let Some(server) = self.servers.get_mut(&id).filter(|server| server.has_reports(earlier)) else {
+            self.register(id, registration, now);
+            return false;
+        };
+        server.register_keeping_reports(registration, earlier, now);
+        true
+    }
+
     pub(crate) fn set_release(&mut self, id: ServerId, release: String) {
         if let Some(server) = self.servers.get_mut(&id) {
             server.release = release;
@@ -155,8 +204,11 @@ impl Cluster {
     /// Adds one batch of a report. Returns false if a batch is missing and a full report is needed.
     pub(crate) fn add_report(&mut self, id: ServerId, report: &Report, view: &dyn View, now: Moment) -> bool {
         let Some(server) = self.servers.get_mut(&id) else { return false };
-        let Some(gone) = server.apply_report(report) else { return false };
+        let Some(gone) = server.apply_report(report, |handle| self.holders.insert(handle, id)) else {
+            return false;
+        };
         server.remember_lost_replicas(&gone, now);
+        gone.iter().for_each(|handle| self.holders.remove(*handle, id));
         let changed: Vec<ChunkHandle> = report.replicas.iter().map(|(handle, _)| *handle).collect();
         // `view` may miss a grant that was prepared just now. The next `SoftState::with` then refreshes that chunk.
         for handle in changed.into_iter().chain(gone) {
@@ -251,19 +303,27 @@ impl Cluster {
     /// Updates what is known of one chunk: which servers may serve it, and whether it lacks replicas. `chunk` is
     /// what the state says now.
     pub(crate) fn update_chunk(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>, now: Moment) {
-        let newest = chunk.map(|chunk| self.version_newer_than_state(chunk)).unwrap_or_default();
-        let mut live = 0;
-        let (mut is_damaged, mut is_leaving) = (false, false);
-        let mut is_restored = newest != ChunkVersion::NONE;
-        let mut racks: Vec<&str> = Vec::new();
-        for (id, server) in &mut self.servers {
-            let Some(replica) = server.replicas.get(handle) else { continue };
-            let is_newest = replica.version >= newest;
-            if is_newest && chunk.is_some_and(|chunk| fence::may_serve(chunk, *id, replica.version)) {
+        let held: Vec<_> = self.replicas_of(handle).map(|(id, _, replica)| (id, replica)).collect();
+        let newest = chunk
+            .map(|chunk| orphans::newest_beyond(chunk, held.iter().map(|(_, replica)| *replica)))
+            .unwrap_or_default();
+        for (id, replica) in &held {
+            let may_serve = replica.version >= newest
+                && chunk.is_some_and(|chunk| fence::may_serve(chunk, *id, replica.version));
+            let Some(server) = self.servers.get_mut(id) else { continue };
+            if may_serve {
                 server.denied.remove(&handle);
             } else {
                 server.denied.insert(handle);
             }
+        }
+        let mut live = 0;
+        let (mut is_damaged, mut is_leaving) = (false, false);
+        let mut is_restored = newest != ChunkVersion::NONE;
+        let mut racks: Vec<&str> = Vec::new();
+        for (id, replica) in &held {
+            let Some(server) = self.servers.get(id) else { continue };
+            let is_newest = replica.version >= newest;
             let current = is_newest && chunk.is_some_and(|chunk| replica.is_current(chunk, *id));
             is_restored |= chunk.is_some_and(|chunk| replica.is_current_but_from_older_copy(chunk, *id))
                 && server.is_alive(now);
@@ -451,6 +511,7 @@ impl Cluster {
                 replica = ReportedReplica { partial: false, restored: false, length, ..replica };
             }
             server.record_replica(handle, replica);
+            self.holders.insert(handle, *id);
         }
     }
 
@@ -466,6 +527,7 @@ impl Cluster {
             && server.replicas.get(handle).is_none_or(|replica| replica.version <= version)
         {
             server.drop_replica(handle);
+            self.holders.remove(handle, id);
         }
     }
 
@@ -481,13 +543,14 @@ impl Cluster {
             return Membership::NewerThanState;
         }
         let newest = self.version_newer_than_state(chunk);
-        let is_good = |(other, server): &(&ServerId, &Server)| {
-            // Trap T22: a server counts only after its full report.
-            let replica = server.replicas.get(chunk.handle).filter(|_| server.has_full_report());
-            let replica = replica.filter(|replica| replica.version >= newest);
-            server.is_alive(now) && replica.is_some_and(|replica| replica.is_whole(chunk, **other))
+        // Trap T22: a server counts only after its full report.
+        let is_good = |(other, server, replica): &(ServerId, &Server, ReportedReplica)| {
+            server.has_full_report()
+                && server.is_alive(now)
+                && replica.version >= newest
+                && replica.is_whole(chunk, *other)
         };
-        let good = self.servers.iter().filter(is_good).count();
+        let good = self.replicas_of(chunk.handle).filter(is_good).count();
         Membership::Outsider {
             pending: pending.is_some(),
             confirmed: chunk.confirmed != ChunkVersion::NONE,

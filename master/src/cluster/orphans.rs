@@ -5,18 +5,22 @@ use std::collections::BTreeSet;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 
-use super::Cluster;
+use super::{Cluster, ReportedReplica};
 use crate::state::lookup::read;
 use crate::state::{Chunk, Rejected, View};
+
+/// [`Cluster::version_newer_than_state`], from all replicas of the chunk.
+pub(super) fn newest_beyond(chunk: &Chunk, replicas: impl Iterator<Item = ReportedReplica>) -> ChunkVersion {
+    let whole = replicas.filter(|replica| replica.version > chunk.version && replica.has_content());
+    whole.map(|replica| replica.version).max().unwrap_or_default()
+}
 
 impl Cluster {
     /// The highest version of a whole replica, if it is newer than the chunk's version in the state;
     /// otherwise [`ChunkVersion::NONE`]. Replicas are newer than the state if the masters lost their latest
     /// state. Older replicas may then lack acknowledged data.
     pub(super) fn version_newer_than_state(&self, chunk: &Chunk) -> ChunkVersion {
-        let replica = self.servers.values().filter_map(|server| server.replicas.get(chunk.handle));
-        let whole = replica.filter(|replica| replica.version > chunk.version && replica.has_content());
-        whole.map(|replica| replica.version).max().unwrap_or_default()
+        newest_beyond(chunk, self.replicas_of(chunk.handle).map(|(.., replica)| replica))
     }
 
     /// Whether a whole replica has a newer version than the masters know, as after their restore from a backup. The
@@ -48,11 +52,9 @@ impl Cluster {
         }
         let holders = |handle: ChunkHandle| {
             let mut holders = Vec::new();
-            for (id, server) in &self.servers {
-                if let Some(replica) = server.replicas.get(handle)
-                    && read::is_orphaned(view, handle, replica.version)?
-                {
-                    holders.push(*id);
+            for (id, _, replica) in self.replicas_of(handle) {
+                if read::is_orphaned(view, handle, replica.version)? {
+                    holders.push(id);
                 }
             }
             Ok((handle, holders))

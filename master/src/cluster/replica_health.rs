@@ -6,7 +6,7 @@ use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 
-use super::{Cluster, Server};
+use super::{Cluster, ReportedReplica, Server};
 use crate::plan::health::{Health, ReplicaState, judge_damaged, judge_health};
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
@@ -34,22 +34,24 @@ impl Cluster {
         now: Moment,
     ) -> Vec<(ServerId, String)> {
         let newest = self.version_newer_than_state(chunk);
-        let is_whole = |(id, server): &(&ServerId, &Server)| {
-            let replica = server.replicas.get(chunk.handle).filter(|replica| replica.version >= newest);
+        let is_whole = |(id, server, replica): &(ServerId, &Server, ReportedReplica)| {
             server.is_usable(now)
                 && !avoid.contains(id)
                 && !chunk.members.contains(id)
-                && replica.is_some_and(|replica| replica.has_content())
+                && replica.version >= newest
+                && replica.has_content()
         };
-        self.servers.iter().filter(is_whole).map(|(id, server)| (*id, server.rack.clone())).collect()
+        self.replicas_of(chunk.handle)
+            .filter(is_whole)
+            .map(|(id, server, _)| (id, server.rack.clone()))
+            .collect()
     }
 
     /// The confirmed members of a chunk and all other servers that hold a replica of it, by id. A silent server that
     /// an operator has removed is listed without a replica, because its replicas won't come back.
     pub(crate) fn known_replicas(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> Vec<KnownReplica> {
         let is_forgotten = |id| read::server(view, id).ok().flatten().is_some_and(|row| row.is_forgotten());
-        let holds = |server: &Server| server.replicas.contains(chunk.handle);
-        let others = self.servers.iter().filter(|(_, server)| holds(server)).map(|(id, _)| *id);
+        let others = self.replicas_of(chunk.handle).map(|(id, ..)| id);
         let all: BTreeSet<ServerId> = chunk.members.iter().copied().chain(others).collect();
         let known = |id: ServerId| {
             let server = self.servers.get(&id);

@@ -118,6 +118,14 @@ pub(crate) struct Registration {
     pub(crate) epoch: Epoch,
 }
 
+/// What a process has reported in an epoch that has lapsed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct EarlierReports {
+    pub(crate) epoch: Epoch,
+    /// The number of the last batch that it has sent, answered or not.
+    pub(crate) last_sent: u64,
+}
+
 /// One batch of a report.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Report {
@@ -131,6 +139,8 @@ pub(crate) struct Report {
     pub(crate) bad_blocks: Vec<(ChunkHandle, BadBlocks)>,
     /// Replicas that the server no longer has.
     pub(crate) removed: Vec<ChunkHandle>,
+    /// Whether the server had no further changes when it made this batch in this epoch.
+    pub(crate) catches_up: bool,
 }
 
 /// Position of a batch in a full report.
@@ -194,6 +204,10 @@ struct ReportProgress {
     /// Number of the last batch that was taken.
     last_sequence: u64,
     full: FullReport,
+    /// The epoch that the server named when it was allowed to continue its reports.
+    continued_from: Option<Epoch>,
+    /// Whether changes from before the present epoch may still be missing.
+    is_behind: bool,
 }
 
 #[derive(Debug, Default)]
@@ -234,6 +248,25 @@ impl Server {
         }
     }
 
+    /// Whether this master has the reports of that epoch, and nothing that the process doesn't know of.
+    pub(super) fn has_reports(&self, earlier: EarlierReports) -> bool {
+        // The answer to the last registration may have been lost.
+        let is_same = self.epoch == earlier.epoch || self.reports.continued_from == Some(earlier.epoch);
+        // A process that was resumed from a snapshot of its machine would number new batches like old ones.
+        is_same && !self.has_left && self.reports.last_sequence <= earlier.last_sent
+    }
+
+    pub(super) fn register_keeping_reports(
+        &mut self,
+        registration: Registration,
+        earlier: EarlierReports,
+        now: Moment,
+    ) {
+        let reports = std::mem::take(&mut self.reports);
+        self.register(registration, now);
+        self.reports = ReportProgress { continued_from: Some(earlier.epoch), is_behind: true, ..reports };
+    }
+
     /// Whether the server has sent a message recently.
     pub(crate) fn is_alive(&self, now: Moment) -> bool {
         !self.has_left && now.since(self.last_heard) < SILENCE
@@ -243,9 +276,9 @@ impl Server {
     pub(crate) fn is_usable(&self, now: Moment) -> bool {
         self.is_alive(now) && !self.suspect
     }
-    /// Whether the server has listed all its replicas to this master since its current epoch began (trap T22).
+    /// Whether this master knows all replicas that the server had when its current epoch began (trap T22).
     pub(crate) fn has_full_report(&self) -> bool {
-        matches!(self.reports.full, FullReport::Done)
+        matches!(self.reports.full, FullReport::Done) && !self.reports.is_behind
     }
     /// Number of the last batch that was applied in the server's epoch.
     pub(crate) fn last_report_sequence(&self) -> u64 {
@@ -275,7 +308,11 @@ impl Server {
     }
 
     /// Adds a batch. Returns the replicas that are gone, or `None` if a batch is missing (trap T26).
-    pub(super) fn apply_report(&mut self, report: &Report) -> Option<Vec<ChunkHandle>> {
+    pub(super) fn apply_report(
+        &mut self,
+        report: &Report,
+        mut on_recorded: impl FnMut(ChunkHandle),
+    ) -> Option<Vec<ChunkHandle>> {
         if report.epoch != self.epoch {
             return None;
         }
@@ -300,6 +337,7 @@ impl Server {
         }
         for (handle, replica) in &report.replicas {
             self.record_replica(*handle, *replica);
+            on_recorded(*handle);
         }
         self.bad_blocks.extend(report.bad_blocks.iter().cloned());
         if let FullReport::Running(seen) = &mut self.reports.full {
@@ -316,6 +354,7 @@ impl Server {
         }
         gone.iter().for_each(|handle| self.drop_replica(*handle));
         self.reports.last_sequence = report.sequence;
+        self.reports.is_behind &= !report.catches_up;
         Some(gone)
     }
 

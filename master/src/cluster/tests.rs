@@ -58,6 +58,7 @@ fn report(
     removed: &[u64],
 ) -> Report {
     Report {
+        catches_up: false,
         epoch: Epoch::from_raw(EPOCH),
         sequence,
         full: full.map(|(first, last)| ReportPart { first, last }),
@@ -515,9 +516,12 @@ fn cluster_with_many_chunks(chunks: u64) -> Cluster {
             let first = usize::try_from(random.bits64() % 6).unwrap();
             (first..first + 3).for_each(|server| held_by[server % 6].push((raw, replica)));
         }
-        for (server, replicas) in cluster.servers.values_mut().zip(held_by) {
+        for ((id, server), replicas) in cluster.servers.iter_mut().zip(held_by) {
             let part = Some((batch == 0, batch + 1 == batches));
-            assert_eq!(server.apply_report(&report(batch + 1, part, &replicas, &[])), Some(Vec::new()));
+            let gone = server.apply_report(&report(batch + 1, part, &replicas, &[]), |handle| {
+                cluster.holders.insert(handle, *id)
+            });
+            assert_eq!(gone, Some(Vec::new()));
         }
     }
     cluster
@@ -562,4 +566,39 @@ fn lengths_are_kept_to_within_half_a_percent() {
             "{length}: {kept}"
         );
     }
+}
+
+#[test]
+fn reports_outlast_a_lapse_and_count_once_they_have_caught_up() {
+    let (server, view) = (ServerId::from_raw(1), MemoryState::default());
+    let again = |cluster: &mut Cluster, epoch, earlier, last_sent| {
+        let registration =
+            Registration { address: "s:1".into(), rack: String::new(), epoch: Epoch::from_raw(epoch) };
+        cluster.register_again(
+            server,
+            registration,
+            super::EarlierReports { epoch: Epoch::from_raw(earlier), last_sent },
+            at(0),
+        )
+    };
+    let mut cluster = Cluster::default();
+    assert!(!again(&mut cluster, 1, 0, 0), "this master has started since");
+    let whole = Some(ReportPart { first: true, last: true });
+    assert!(cluster.add_report(
+        server,
+        &Report { full: whole, ..report(1, None, &[(7, held(1))], &[]) },
+        &view,
+        at(0)
+    ));
+
+    // The answer to the first of these registrations is lost.
+    assert!(again(&mut cluster, 2, 1, 1) && again(&mut cluster, 3, 1, 1));
+    assert!(!cluster.servers[&server].has_full_report());
+    let rest =
+        Report { epoch: Epoch::from_raw(3), catches_up: true, ..report(2, None, &[(8, held(1))], &[7]) };
+    assert!(cluster.add_report(server, &rest, &view, at(0)) && cluster.servers[&server].has_full_report());
+    assert!(cluster.servers[&server].replicas.handles().eq([handle(8)]));
+
+    assert!(!again(&mut cluster, 4, 3, 1), "the process does not know its second batch");
+    assert!(!cluster.servers[&server].has_full_report());
 }

@@ -194,6 +194,7 @@ impl Stage {
         let server = self.register_without_report(raw);
         let (epoch, part) = (Epoch::from_raw(1), ReportPart { first: true, last: true });
         let report = Report {
+            catches_up: false,
             epoch,
             sequence: 1,
             full: Some(part),
@@ -325,6 +326,7 @@ impl Stage {
         sequence: u64,
     ) {
         let report = Report {
+            catches_up: false,
             epoch: Epoch::from_raw(1),
             sequence,
             full: None,

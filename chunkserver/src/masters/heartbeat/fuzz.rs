@@ -57,11 +57,15 @@ impl FakeMasterConnection {
     }
     /// Handles the master's answer to the next batch of a report, or the failure to send the batch.
     pub(crate) fn handle_report_reply(&self, reply: Result<pb::ReportReply>) {
-        let server = &self.master.server;
-        let (epoch, reached) = (server.fence.lock().epoch(), server.journal.lock().last_change());
-        let sequence = self.master.progress.lock().reported + 1;
-        drop(self.master.handle_report_reply(epoch, sequence, Some(reached), reply));
+        let epoch = self.master.server.fence.lock().epoch();
+        let Some(mut turn) = self.master.progress.lock().next_turn(epoch) else { return };
+        let Some(batch) = turn.unanswered.take().or_else(|| self.master.make_batch(&turn)) else { return };
+        let mut progress = self.master.progress.lock();
+        if let (Some(_), Ok(reply)) = (progress.begin_sending(&turn, batch), reply) {
+            progress.note_answer(&turn, !reply.full_report_wanted);
+        }
     }
+
     /// Applies the answer to a heartbeat, as if the heartbeat had just been sent.
     pub(crate) fn handle_heartbeat_reply(&self, reply: pb::HeartbeatReply) {
         let sent = super::SentHeartbeat { at: self.master.server.now(), lock_marks_changed: 0 };

@@ -11,9 +11,6 @@ use crate::admin::chunkservers::{Drain, ListedServer, StopCheck};
 use crate::admin::cluster_status::{ClusterDetails, VolumeDetails};
 use crate::state::core::Core;
 
-/// As many files as one group names in a [`StopCheck`].
-const FILES_MAX: usize = 1000;
-
 impl Scope {
     pub(crate) async fn disk_free(&self) -> Result<Vec<pb::ServerStatus>> {
         self.ask_first(|core| async move { core.disk_free().await }).await
@@ -82,7 +79,10 @@ impl Scope {
     #[gfs_transport::boxed]
     pub(crate) async fn check_stop(&self, servers: &[ServerId], enough: Option<u32>) -> Result<StopCheck> {
         let check = self
-            .ask_all(|core| async move { core.check_stop(servers, enough).await }, add_stop_check)
+            .ask_all(
+                |core| async move { core.check_stop(servers, enough).await },
+                |all: &mut StopCheck, _: &Volume, its| all.add(its),
+            )
             .await?;
         self.refuse_unlisted_volumes().await?;
         Ok(check)
@@ -195,16 +195,6 @@ fn describe_wait(volume: &str) -> String {
     format!("the volume {volume}, which is unavailable")
 }
 
-fn add_stop_check(all: &mut StopCheck, _: &Volume, its: StopCheck) {
-    all.unreadable += its.unreadable;
-    all.below += its.below;
-    all.files.extend(its.files);
-    all.files
-        .sort_by(|one, other| (one.unreadable == 0, &one.path).cmp(&(other.unreadable == 0, &other.path)));
-    all.more |= its.more || all.files.len() > FILES_MAX;
-    all.files.truncate(FILES_MAX);
-}
-
 fn name_faults(volume: &Volume, faults: Vec<String>) -> impl Iterator<Item = String> {
     faults.into_iter().map(move |fault| format!("volume {}: {fault}", volume.path))
 }
@@ -256,14 +246,18 @@ mod tests {
 
     #[test]
     fn unreadable_files_of_a_volume_stay_in_a_full_list() {
-        let mut all = StopCheck { files: vec![AffectedFile::default(); FILES_MAX], ..Default::default() };
+        let mut all = StopCheck {
+            files: (1..=1000)
+                .map(|id| AffectedFile { id: gfs_types::id::EntryId::from_raw(id), ..Default::default() })
+                .collect(),
+            ..Default::default()
+        };
         let file = AffectedFile { unreadable: 1, ..Default::default() };
-        add_stop_check(
-            &mut all,
-            &volume(),
-            StopCheck { unreadable: 1, files: vec![file.clone()], ..Default::default() },
+        all.add(StopCheck { unreadable: 1, files: vec![file.clone()], ..Default::default() });
+        assert_eq!(
+            (all.is_ok(), all.more, all.files.len(), &all.files[0]),
+            (false, true, StopCheck::FILES_MAX, &file)
         );
-        assert_eq!((all.is_ok(), all.more, all.files.len(), &all.files[0]), (false, true, FILES_MAX, &file));
     }
 
     #[test]

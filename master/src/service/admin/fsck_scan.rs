@@ -8,6 +8,7 @@ use gfs_proto::time::Moment;
 use gfs_proto::{Result, pb};
 
 use super::fsck::is_healthy_and_undamaged;
+use super::servers::PAGE_TIME;
 use crate::cluster::Cluster;
 use crate::service::Service;
 use crate::state::lookup::read;
@@ -17,8 +18,6 @@ use crate::state::{Chunk, Entry, Rejected, Table, View};
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 1024;
-/// Maximum number of steps in one call. Together they take less than a second.
-const STEPS_MAX: usize = 64;
 /// A call ends early when it has found this many chunks to report.
 const FOUND_MAX: usize = 1000;
 
@@ -185,11 +184,12 @@ impl Service {
             short_deleted: 0,
             found: Vec::new(),
         };
-        for _ in 0..STEPS_MAX {
-            if survey.from.is_none() || survey.found.len() >= FOUND_MAX {
+        let began = self.environment.clock.moment();
+        while survey.from.is_some() && survey.found.len() < FOUND_MAX {
+            self.soft.with(|cluster, view, now| survey.check_next_chunks(cluster, view, now))?;
+            if self.environment.clock.moment().since(began) >= PAGE_TIME {
                 break;
             }
-            self.soft.with(|cluster, view, now| survey.check_next_chunks(cluster, view, now))?;
             tokio::task::yield_now().await;
         }
         let cursor =

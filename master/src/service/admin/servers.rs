@@ -18,7 +18,11 @@ use crate::state::lookup::read;
 use crate::state::{Chunk, Command, Rejected, Server, View};
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
-const STEP_CHUNKS: usize = 2048;
+const STEP_CHUNKS: usize = 512;
+/// A page of a long command ends after this time, so that even a busy master answers before the client gives up.
+pub(super) const PAGE_TIME: Duration = Duration::from_millis(200);
+/// How long chunks are checked one by one before a drain begins.
+const DRAIN_CHECK_TIME: Duration = Duration::from_millis(700);
 /// Longest maintenance. If the server never returns, its chunks lack a replica until the maintenance ends.
 const MAINTENANCE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Shortest time after which a silent chunkserver may count as lost: a restart takes some seconds.
@@ -138,13 +142,17 @@ impl pb::servers_server::Servers for Service {
         }
         let enough = if request.enough == 0 { u32::MAX } else { request.enough };
         let mut affected = AffectedChunks::default();
-        self.for_each_confirmed_chunk(|cluster, chunk, now| {
+        let from = ChunkHandle::from_raw(request.from.unwrap_or(0));
+        let visit = |cluster: &Cluster, chunk: &Chunk, now| {
             affected.add_if_affected(cluster, chunk, &stopped, enough, now)
-        })
-        .await?;
+        };
+        let next = self
+            .visit_chunks_on(&stopped, from, request.from.map(|_| PAGE_TIME), visit)
+            .await?
+            .map(ChunkHandle::raw);
         let (files, rev) = self.read_state(None, |view| affected.files_with_paths(view)).await?;
         let AffectedChunks { unreadable, below, more, .. } = affected;
-        Ok(Response::new(pb::CheckStopReply { unreadable, below, files, more, rev }))
+        Ok(Response::new(pb::CheckStopReply { unreadable, below, files, more, rev, next }))
     }
 
     async fn survey(&self, request: Request<pb::SurveyRequest>) -> Answer<pb::SurveyReply> {
@@ -270,7 +278,7 @@ impl Service {
 
     /// Refuses to drain a server if the other servers have no room for its replicas.
     pub(super) async fn check_room_for_drain(&self, server: ServerId) -> Result<()> {
-        let (others, size, mut free_space) = self.soft.with(|cluster, view, now| {
+        let (others, size, excess, mut free_space) = self.soft.with(|cluster, view, now| {
             let Some(known) = cluster.server(server).filter(|known| known.is_alive(now)) else {
                 return Err(Error::bad_argument(format!(
                     "{server} is silent: start it, or remove it with `gfs server forget {server}`"
@@ -279,19 +287,27 @@ impl Service {
             let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
             let others = cluster.placement_candidates(chunk_bytes, &BTreeSet::from([server]), now);
             let size = known.replica_bytes().saturating_add(known.space.free_bytes);
-            Ok((others.len(), size, FreeSpace::new(&others, chunk_bytes)))
+            let excess = others
+                .iter()
+                .fold(known.replica_bytes(), |left, other| left.saturating_sub(other.free_bytes));
+            Ok((others.len(), size, excess, FreeSpace::new(&others, chunk_bytes)))
         })?;
         let mut wanted = 0;
-        self.for_each_confirmed_chunk(|cluster, chunk, _| {
-            if chunk.members.contains(&server) {
-                wanted = wanted.max(chunk.goal as usize);
-            }
-            // Replicas on other servers that are being drained also need room.
-            let leaving = chunk.members.iter().filter(|at| **at == server || cluster.is_draining(**at));
-            let bytes = leaving.clone().next().map_or(0, |_| cluster.chunk_length(chunk));
-            leaving.for_each(|_| free_space.place_replica(&chunk.members, bytes.into()));
-        })
-        .await?;
+        let mut drained: BTreeSet<_> =
+            self.soft.with(|cluster, _, _| cluster.drains().keys().copied().collect());
+        drained.insert(server);
+        // Chunks that there is no time for count only in the totals. The drain tells if one of them finds no room.
+        let rest = self
+            .visit_chunks_on(&drained, ChunkHandle::default(), Some(DRAIN_CHECK_TIME), |cluster, chunk, _| {
+                if chunk.members.contains(&server) {
+                    wanted = wanted.max(chunk.goal as usize);
+                }
+                // Replicas on other servers that are being drained also need room.
+                let leaving = chunk.members.iter().filter(|at| **at == server || cluster.is_draining(**at));
+                let bytes = leaving.clone().next().map_or(0, |_| cluster.chunk_length(chunk));
+                leaving.for_each(|_| free_space.place_replica(&chunk.members, bytes.into()));
+            })
+            .await?;
         let missing = |count: u64| match count {
             1 => "1 is missing".to_owned(),
             count => format!("{count} are missing"),
@@ -302,7 +318,7 @@ impl Service {
                 "{server} has chunks that want {wanted} replicas, and only {others} other chunkservers can take them: {missing}"
             )));
         }
-        let unplaced = free_space.unplaced_bytes();
+        let unplaced = free_space.unplaced_bytes().max(if rest.is_some() { excess } else { 0 });
         if unplaced > 0 {
             let mib = unplaced.div_ceil(1 << 20);
             let count = unplaced.div_ceil(size.max(1));
@@ -313,18 +329,35 @@ impl Service {
         Ok(())
     }
 
-    /// Calls `visit` for every confirmed chunk. Works in steps, so that heartbeats don't wait long.
-    async fn for_each_confirmed_chunk(&self, mut visit: impl FnMut(&Cluster, &Chunk, Moment)) -> Result<()> {
-        let mut from = ChunkHandle::default();
+    /// Calls `visit` for the confirmed chunks of some servers, and perhaps others. Works in steps, so that heartbeats don't
+    /// wait long. Returns where to go on, if the time limit was reached.
+    async fn visit_chunks_on(
+        &self,
+        servers: &BTreeSet<ServerId>,
+        mut from: ChunkHandle,
+        time_limit: Option<Duration>,
+        mut visit: impl FnMut(&Cluster, &Chunk, Moment),
+    ) -> Result<Option<ChunkHandle>> {
+        let began = self.environment.clock.moment();
         loop {
-            let page = self.soft.with(|cluster, view, now| {
-                let page = read::chunks(view, from, STEP_CHUNKS)?;
-                let confirmed = page.items.iter().filter(|chunk| chunk.confirmed != ChunkVersion::NONE);
-                confirmed.for_each(|chunk| visit(cluster, chunk, now));
-                Ok::<_, Error>(page)
+            let handles = self.soft.with(|cluster, view, now| {
+                let handles = cluster.chunks_on(servers, from, STEP_CHUNKS);
+                for handle in &handles {
+                    match read::chunk(view, *handle) {
+                        Ok(chunk) if chunk.confirmed != ChunkVersion::NONE => visit(cluster, &chunk, now),
+                        Ok(_) | Err(Rejected::NoSuchChunk { .. }) => {}
+                        Err(damaged) => return Err(Error::from(damaged)),
+                    }
+                }
+                Ok(handles)
             })?;
-            let Some(last) = page.items.last().filter(|_| page.more) else { return Ok(()) };
-            from = ChunkHandle::from_raw(last.handle.raw() + 1);
+            let Some(next) = handles.get(STEP_CHUNKS - 1).and_then(|last| last.raw().checked_add(1)) else {
+                return Ok(None);
+            };
+            from = ChunkHandle::from_raw(next);
+            if time_limit.is_some_and(|limit| self.environment.clock.moment().since(began) >= limit) {
+                return Ok(Some(from));
+            }
             tokio::task::yield_now().await;
         }
     }

@@ -9,7 +9,7 @@ use gfs_proto::{Error, Result, fault, pb};
 use tonic::{Request, Response};
 
 use super::data_directories;
-use crate::cluster::{Admission, HeartbeatRefusal, Registration};
+use crate::cluster::{Admission, EarlierReports, HeartbeatRefusal, Registration};
 use crate::leader::lease_extension_threshold;
 use crate::overview::traffic_meter::Source;
 use crate::raft::ReadView;
@@ -37,6 +37,7 @@ impl pb::registry_server::Registry for Service {
         crate::service::audit::note_change(format_args!("register {server} at {}", request.address));
         let outdated = self.find_outdated_or_record_dirs(server, &request).await?;
         fault::try_reach("registry::registered").await?;
+        let mut continues_reports = false;
         if outdated.is_empty() {
             let boot = convert::parse_boot_id(&request);
             let epoch = Epoch::from_raw(request.epoch);
@@ -49,7 +50,13 @@ impl pb::registry_server::Registry for Service {
                     let answered = cluster.server(server).and_then(|known| known.answered);
                     let knew_leader = answered.is_some_and(|(answered_in, _)| answered_in.raw() == term);
                     self.overview.crashes.lock().note_start(server, boot, knew_leader, date);
-                    cluster.register(server, registration, now);
+                    match request.earlier_reports {
+                        Some(pb::EarlierReports { epoch, last_sent }) => {
+                            let earlier = EarlierReports { epoch: Epoch::from_raw(epoch), last_sent };
+                            continues_reports = cluster.register_again(server, registration, earlier, now);
+                        }
+                        None => cluster.register(server, registration, now),
+                    }
                     cluster.set_release(server, convert::truncate_text(&request.release));
                 }
                 admission
@@ -64,6 +71,7 @@ impl pb::registry_server::Registry for Service {
             chunk_bytes,
             masters: self.master_addresses(),
             outdated,
+            continues_reports,
         }))
     }
 

@@ -124,6 +124,7 @@ pub(crate) fn parse_report(request: &pb::ReportRequest) -> Result<Report> {
         replicas: request.replicas.iter().map(parse_replica).collect(),
         bad_blocks: request.replicas.iter().filter_map(parse_bad_blocks).collect(),
         removed: request.removed.iter().copied().map(ChunkHandle::from_raw).collect(),
+        catches_up: request.catches_up,
     })
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod kills_under_load;
 pub(crate) mod maintenance;
 pub(crate) mod master_disks;
 pub(crate) mod masters;
+pub(crate) mod pauses;
 pub(crate) mod reboots;
 pub(crate) mod restarts;
 pub(crate) mod restores;
