@@ -215,6 +215,8 @@ version_rules! {
     21 LockedOrphans,
     /// The call takes a retention or a legal hold only for a file that it gives a name in a locked directory.
     22 NotANewFile,
+    /// The file of a removed hard link has become an old version under another of its names.
+    23 LinkToOldVersion,
 }
 
 impl VersionRule {
@@ -289,6 +291,9 @@ impl VersionRule {
             }
             Self::LockedOrphans => {
                 "orphans may be all that is left of locked files: add --even-locked to delete them nevertheless"
+            }
+            Self::LinkToOldVersion => {
+                "this was a hard link to a file that is an old version of another path now: `gfs ls --versions` finds its id, and `gfs undelete --id` restores it; then repeat this"
             }
             Self::NotANewFile => "only a new file takes its retention in this call: use `gfs retain`",
         };

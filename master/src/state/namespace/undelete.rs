@@ -98,7 +98,11 @@ fn linked_file(change: &mut Change<'_>, id: EntryId, target: &FilePath) -> Resul
             change.put_in_trash(&mut record, &trashed);
             quota::recount_deleted(change, &record)?;
         }
-        Place::Root {} | Place::Edition { .. } => return Err(Rejected::NoSuchEntry { entry: id }),
+        Place::Root {} => return Err(Rejected::NoSuchEntry { entry: id }),
+        // Taking it from there would leave a hole in the history of that path.
+        Place::Edition { .. } => {
+            return Err(refusal(VersionRule::LinkToOldVersion, format_args!("{target} ({id})")));
+        }
     }
     Ok(file)
 }

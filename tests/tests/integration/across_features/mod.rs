@@ -78,7 +78,7 @@ async fn run(seed: u64, rounds: u32, steps: u32) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_of_undo_and_restore_hold() {
-    Box::pin(run(1, 2, std::env::var("ST").map_or(200, |s| s.parse().unwrap()))).await;
+    Box::pin(run(1, 2, 200)).await;
 }
 
 /// `SEED` names the first of ten seeds.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
-use gfs_client::fs::{Changes, EntryId, VersionId, Versioning};
+use gfs_client::fs::{Changes, EntryId, VersionId, VersionRule, Versioning};
 use rand::Rng;
 
 use super::buckets;
@@ -31,6 +31,8 @@ struct Directory {
     names: BTreeMap<&'static str, EntryId>,
     /// The last deletion of each name.
     deleted: BTreeMap<&'static str, EntryId>,
+    /// The names whose last deletion left their file another name, in a tree with versions.
+    unlinked: BTreeSet<&'static str>,
     /// All files that were ever here.
     files: BTreeMap<EntryId, File>,
 }
@@ -112,7 +114,7 @@ impl Tree {
             (4, _) => directory.undelete_all(world, &named).await,
             (5, _) => directory.compare_snapshot(world, &self.path).await,
             (6..10, true) => directory.chmod_file(world, name).await,
-            (10..14, true) => directory.remove(world, name, self.is_bucket).await,
+            (10..14, true) => directory.remove(world, name, self.is_bucket, self.has_versions).await,
             (6..8, false) => directory.link(world, name).await,
             (8..11, false) if directory.deleted.contains_key(name) => {
                 directory.undelete(world, &named, name).await
@@ -176,6 +178,15 @@ impl Directory {
         format!("{}/{name}", self.path)
     }
 
+    fn has_a_name(&self, file: EntryId) -> bool {
+        self.names.values().any(|id| *id == file)
+    }
+
+    /// Whether a deleted name was a link to what is an old version now.
+    fn waits_for_its_file(&self, name: &str) -> bool {
+        self.unlinked.contains(name) && !self.has_a_name(self.deleted[name])
+    }
+
     async fn write(&mut self, world: &mut World, name: &'static str, is_bucket: bool) -> Result<()> {
         let (path, content) = (self.path_of(name), world.unique("content "));
         world.note(format!("write {path}: {content}"));
@@ -192,7 +203,13 @@ impl Directory {
         Ok(())
     }
 
-    async fn remove(&mut self, world: &mut World, name: &'static str, is_bucket: bool) -> Result<()> {
+    async fn remove(
+        &mut self,
+        world: &mut World,
+        name: &'static str,
+        is_bucket: bool,
+        has_versions: bool,
+    ) -> Result<()> {
         let path = self.path_of(name);
         world.note(format!("rm {path}"));
         if is_bucket {
@@ -201,6 +218,8 @@ impl Directory {
             world.ann.remove(&path).await?;
         }
         self.deleted.extend(self.names.remove_entry(name));
+        self.unlinked.remove(name);
+        self.unlinked.extend((has_versions && self.has_a_name(self.deleted[name])).then_some(name));
         Ok(())
     }
 
@@ -242,7 +261,13 @@ impl Directory {
 
     async fn undelete(&mut self, world: &mut World, named: &str, name: &'static str) -> Result<()> {
         world.note(format!("undelete {named}/{name}"));
-        world.ann.restore(format!("{named}/{name}")).await?;
+        let restored = world.ann.restore(format!("{named}/{name}")).await;
+        if self.waits_for_its_file(name) {
+            let rule = restored.err().and_then(|error| error.version_rule());
+            ensure!(rule == Some(VersionRule::LinkToOldVersion), "the refusal is {rule:?}");
+            return Ok(());
+        }
+        restored?;
         self.names.extend(self.deleted.remove_entry(name));
         Ok(())
     }
@@ -252,11 +277,16 @@ impl Directory {
         let missing = |name: &&str| {
             *name != JOURNAL && !self.names.contains_key(name) && self.deleted.contains_key(name)
         };
-        let missing: Vec<_> = NAMES.into_iter().filter(missing).collect();
+        let mut missing: Vec<_> = NAMES.into_iter().filter(missing).collect();
+        missing.sort_by_key(|name| self.unlinked.contains(name));
         if !missing.is_empty() {
             world.note(format!("undelete {named}, which exists"));
             world.ann.undelete(named).await?;
-            self.names.extend(missing.into_iter().filter_map(|name| self.deleted.remove_entry(name)));
+            for name in missing {
+                if !self.waits_for_its_file(name) {
+                    self.names.extend(self.deleted.remove_entry(name));
+                }
+            }
         }
         Ok(())
     }
@@ -316,7 +346,7 @@ impl Directory {
 
     async fn check_access(&self, world: &World, has_versions: bool) -> Result<()> {
         for (id, file) in &self.files {
-            let is_current = self.names.values().any(|current| current == id);
+            let is_current = self.has_a_name(*id);
             if self.is_public && file.is_public && (is_current || !file.is_closed_by_successor) {
                 continue;
             }

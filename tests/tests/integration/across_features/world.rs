@@ -14,7 +14,7 @@ pub(super) const CHUNK_BYTES: usize = 256 << 10;
 const ANN: u32 = 1001;
 /// The group of Ann and Ben.
 pub(super) const TEAM: u32 = 500;
-const STEPS_SHOWN: usize = 60;
+const STEPS_SHOWN: usize = 400;
 
 pub(super) struct World {
     pub(super) gateway: Gateway,
