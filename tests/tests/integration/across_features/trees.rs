@@ -10,8 +10,9 @@ use rand::Rng;
 use super::buckets;
 use super::world::{VOLUME, World, unless_refused};
 
-const JOURNAL: &str = "db-journal";
-const NAMES: [&str; 4] = ["a", "b", "c", JOURNAL];
+const DATABASE: &str = "a";
+const JOURNAL: &str = "a-journal";
+const NAMES: [&str; 4] = [DATABASE, JOURNAL, "b", "c"];
 const DIRECTORIES_MAX: usize = 2;
 
 #[derive(Clone, Debug)]
@@ -274,8 +275,11 @@ impl Directory {
 
     /// The directory exists, so a journal would meet live data.
     async fn undelete_all(&mut self, world: &mut World, named: &str) -> Result<()> {
+        let has_database = self.names.contains_key(DATABASE) || self.deleted.contains_key(DATABASE);
         let missing = |name: &&str| {
-            *name != JOURNAL && !self.names.contains_key(name) && self.deleted.contains_key(name)
+            !(*name == JOURNAL && has_database)
+                && !self.names.contains_key(name)
+                && self.deleted.contains_key(name)
         };
         let mut missing: Vec<_> = NAMES.into_iter().filter(missing).collect();
         missing.sort_by_key(|name| self.unlinked.contains(name));
