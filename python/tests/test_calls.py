@@ -218,6 +218,17 @@ def test_trash_has_what_was_removed_or_replaced(fs, home):
     assert [fs.read(f"{home}/{name}") for name in fs.listdir(home)] == [b"2", b"1"]
 
 
+def test_undelete_fills_a_directory_but_skips_lock_files(fs, home):
+    for name in ("HEAD.lock", "notes"):
+        fs.write(f"{home}/{name}", name)
+        fs.remove(f"{home}/{name}")
+    expected = [(f"{home}/HEAD.lock", "skipped"), (f"{home}/notes", "restored")]
+    assert [(one.path, one.outcome) for one in fs.undelete(home, dry_run=True)] == expected
+    assert fs.listdir(home) == []
+    assert [(one.path, one.outcome) for one in fs.undelete(home)] == expected
+    assert fs.listdir(home) == ["notes"]
+
+
 def test_errors_are_the_built_in_ones(fs, home):
     file = f"{home}/a"
     fs.write(file, "")

@@ -256,7 +256,7 @@ impl Filesystem for FuseHandler {
                     caller,
                     Order::BeforeLaterCalls,
                     reply,
-                    tree.change_names(caller, &[at.0], remove),
+                    Box::pin(tree.change_names(caller, &[at.0], remove)),
                     reply_empty,
                 )
                 .await;
@@ -273,7 +273,7 @@ impl Filesystem for FuseHandler {
                     caller,
                     Order::BeforeLaterCalls,
                     reply,
-                    tree.change_names(caller, &[at.0], remove),
+                    Box::pin(tree.change_names(caller, &[at.0], remove)),
                     reply_empty,
                 )
                 .await;
@@ -302,7 +302,7 @@ impl Filesystem for FuseHandler {
                     caller,
                     Order::BeforeLaterCalls,
                     reply,
-                    tree.change_names(caller, &[from, to], rename),
+                    Box::pin(tree.change_names(caller, &[from, to], rename)),
                     reply_empty,
                 )
                 .await;

@@ -207,7 +207,7 @@ class Undeleted:
     path: str
     target: str
     outcome: Literal["restored", "version", "written_since", "exists", "skipped", "failed"]
-    """`version`: an old version again. `written_since`: copied with later writes. `skipped`: a journal or lock file."""
+    """`version`: an old version again. `written_since`: has later writes. `skipped`: a journal or lock."""
     error: str | None
 
 

@@ -1,7 +1,7 @@
 //! `gfs snapshot`
 
 use anyhow::Result;
-use gfs_client::fs::{Error, Gfs, Versioning};
+use gfs_client::fs::{Cause, Error, Gfs, Versioning};
 use indicatif::ProgressBar;
 use serde_json::json;
 
@@ -50,6 +50,15 @@ fn explain_refusal(error: Error) -> anyhow::Error {
         return exit::with_advice(
             error,
             "choose a path in the same volume, or copy with `gfs get -a` and `gfs put -a`",
+        );
+    }
+    // The masters refuse this in the words of a move.
+    if let Some(Cause::BadRename { source_path, target_path, reason }) = error.cause() {
+        let what = format!("can't copy {source_path} to {target_path}: {reason}");
+        return exit::error_with_advice(
+            exit::code_of(&error.into()),
+            what,
+            "choose a path outside the source",
         );
     }
     if !failed_with!(error, AlreadyExists) {

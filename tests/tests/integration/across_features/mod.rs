@@ -83,11 +83,11 @@ async fn rules_of_undo_and_restore_hold() {
 
 /// `SEED` names the first of ten seeds.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute for each seed: make across-features"]
+#[ignore = "takes minutes for each seed; make across-features runs it"]
 async fn long_run_across_features() {
     let first = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(2);
     for seed in first..first + 10 {
         Box::pin(run(seed, 4, 400)).await;
-        println!("seed {seed} passed");
+        eprintln!("seed {seed} passed");
     }
 }

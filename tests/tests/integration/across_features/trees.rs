@@ -276,10 +276,9 @@ impl Directory {
     /// The directory exists, so a journal would meet live data.
     async fn undelete_all(&mut self, world: &mut World, named: &str) -> Result<()> {
         let has_database = self.names.contains_key(DATABASE) || self.deleted.contains_key(DATABASE);
-        let missing = |name: &&str| {
-            !(*name == JOURNAL && has_database)
-                && !self.names.contains_key(name)
-                && self.deleted.contains_key(name)
+        let is_skipped = |name| name == JOURNAL && has_database;
+        let missing = |name: &&'static str| {
+            !is_skipped(*name) && !self.names.contains_key(name) && self.deleted.contains_key(name)
         };
         let mut missing: Vec<_> = NAMES.into_iter().filter(missing).collect();
         missing.sort_by_key(|name| self.unlinked.contains(name));

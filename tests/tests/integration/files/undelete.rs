@@ -236,3 +236,23 @@ async fn written_comes_only_when_the_writer_has_finished() {
     let event = events.next().await.unwrap().unwrap();
     assert_eq!((event.kind, event.length), (EventKind::Written, Some(8)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directory_that_was_empty_comes_back_empty() {
+    let (cluster, fs) = start(Shape::default()).await;
+    for directory in ["/plain/d", "/versions/d"] {
+        fs.write(format!("{directory}/earlier"), "").parents().await.unwrap();
+        fs.remove(format!("{directory}/earlier")).await.unwrap();
+        operate(&cluster, &["rm", "-r", directory]);
+        let output = cluster.run_gfs(&["undelete", directory]).unwrap();
+        assert!(complaint(&output).contains("left out 1 path deleted earlier"), "{output:?}");
+        assert_eq!(names(&fs, directory).await, [""; 0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_into_its_source_is_refused_as_a_copy() {
+    let (cluster, _fs) = start(Shape::default()).await;
+    let refused = cluster.run_gfs(&["snapshot", "/plain", "/plain/copy"]).unwrap();
+    assert!(complaint(&refused).contains("can't copy /plain to /plain/copy"), "{refused:?}");
+}
