@@ -85,6 +85,7 @@ impl Tree {
             1 | 2 if !self.directories.is_empty() => self.expire_directory(world).await?,
             3 if self.is_bucket => buckets::remove_and_restore(world).await?,
             4 if self.is_bucket => buckets::empty_private_prefix(world).await?,
+            5 => self.undelete_below_renamed_directory(world).await?,
             _ => self.change_directory(world).await?,
         }
         self.check(world).await
@@ -122,6 +123,24 @@ impl Tree {
             }
             _ => directory.write(world, name, self.is_bucket).await,
         }
+    }
+
+    /// The private directory of a deleted file has another name by now, and a public one may have its former name.
+    async fn undelete_below_renamed_directory(&self, world: &mut World) -> Result<()> {
+        let home = format!("{}/{}", self.path, world.unique("home"));
+        let (private, file) = (format!("{home}/private"), format!("{home}/private/file"));
+        world.note(format!("rm {file}, rename its directory, and undelete {home}"));
+        world.ann.create_dir(&home).await?;
+        world.ann.create_dir(&private).mode(0o700).await?;
+        world.ann.write(&file, "secret").await?;
+        world.ann.remove(&file).await?;
+        world.ann.rename(&private, format!("{home}/renamed")).await?;
+        if world.dice.random() {
+            world.ann.create_dir(&private).await?;
+        }
+        world.ann.undelete(&home).await?;
+        ensure!(unless_refused(world.stranger.read(&file).await)?.is_none(), "a stranger reads {file}");
+        Ok(())
     }
 
     async fn expire_directory(&mut self, world: &mut World) -> Result<()> {
