@@ -105,7 +105,9 @@ fn report(
         summary += &format!("; {hidden} were deleted before, and are old versions again");
     }
     if let existing @ 1.. = count(|it| matches!(it, UndeleteOutcome::Exists)) {
-        summary += &format!("; {existing} exist already, and their deleted versions stay in the trash");
+        summary += &format!(
+            "; {existing} exist already, and their deleted versions stay in the trash (--dry-run names them)"
+        );
     }
     if !undone.below.is_empty() && !session.json {
         print_line(&summary)?;
@@ -126,7 +128,7 @@ fn report_path(session: &Session, args: &Undelete, one: &UndeletedPath, tally: &
     match outcome {
         UndeleteOutcome::Restored => {}
         UndeleteOutcome::WrittenSince => print_to_stderr(&format!(
-            "gfs: {shown} was written in place after that time, which leaves no version: the copy has these writes"
+            "gfs: {shown} was changed in place after that time, which leaves no version: the copy has these changes"
         )),
         UndeleteOutcome::Transient => {
             print_to_stderr(&format!(
@@ -137,6 +139,10 @@ fn report_path(session: &Session, args: &Undelete, one: &UndeletedPath, tally: &
         }
         UndeleteOutcome::Failed(error) => {
             tally.report_failure(path, &explain(path, target, error.clone()));
+            return Ok(());
+        }
+        UndeleteOutcome::Exists if args.dry_run => {
+            print_to_stderr(&format!("gfs: {shown} exists, so what was deleted there would stay deleted"));
             return Ok(());
         }
         UndeleteOutcome::Exists | UndeleteOutcome::RestoredAsVersion | _ => return Ok(()),
@@ -158,7 +164,7 @@ fn explain(path: &str, target: &str, error: Error) -> anyhow::Error {
         }
         Some(Cause::NotFound { what }) if what.starts_with('/') => (
             format!("{path} can't be restored to {target}: {what}: not found"),
-            "make the directory with `gfs mkdir -p`, or restore it elsewhere with --to PATH",
+            "restore that directory first, or make it with `gfs mkdir -p`, or restore elsewhere with --to PATH",
         ),
         Some(Cause::AlreadyExists { path: taken }) => (
             format!("{path} can't be restored: {taken}: exists already"),

@@ -6,8 +6,10 @@ use std::time::{Duration, SystemTime};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use gfs_types::versions::is_hidden_name;
 
+use super::deletions::{Deletion, Remains, to_ms};
 use super::one_path::if_present;
-use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, join, key_below};
+use super::tree::Sources;
+use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, UndeletedPath, join, key_below};
 use crate::fs::{Attributes, Cause, Changes, Error, ErrorKind, New, Result, run_read};
 use crate::tree::trash::TrashPaths;
 
@@ -91,10 +93,11 @@ impl Undelete {
             .filter_map(|(key, it)| Some((key.as_str(), it.entry.as_ref()?, it.present_key.as_deref())))
             .collect();
         if entries.is_empty() {
-            return Err(Cause::NotFound { what: format!("a file that was below {path} at that time") }.into());
+            return refuse("no file with a version was below it at that time");
         }
         let directories = self.make_directories(&past, &entries).await?;
         let mut undone = Undeleted::default();
+        let without_versions = self.find_without_versions(&past).await?;
         let copies = stream::iter(0..entries.len()).map(|at| self.copy_entry(entries[at], time));
         let mut copies = copies.buffered(AT_A_TIME).enumerate();
         while let Some((at, outcome)) = copies.next().await {
@@ -114,7 +117,30 @@ impl Undelete {
                 if self.is_reached_by_all(&source).await { source.mode } else { source.mode & PRIVATE };
             self.give_rights(&self.target, Changes::like(&source).mode(mode)).await?;
         }
+        undone.below.extend(without_versions);
         Ok(undone)
+    }
+
+    /// What was there at that time, but has gone to the trash: links, and files that were replaced while versions were suspended.
+    async fn find_without_versions(&self, past: &Past) -> Result<Vec<UndeletedPath>> {
+        let paths = run_read(&self.path, self.fs.core().trash_paths(&self.path, Duration::ZERO)).await?;
+        let (all, _) = self.read_deletions(&Sources { paths, has_trash: true, has_versions: false }).await?;
+        let time_ms = to_ms(past.time);
+        let was_there = |it: &&Deletion| {
+            matches!(it.remains, Remains::File | Remains::HardLink)
+                && (it.created_ms..it.deleted_ms).contains(&time_ms)
+        };
+        let is_missing = |key: &String| {
+            !key.split('/').any(is_hidden_name) && past.occupants.get(key).is_none_or(|it| it.entry.is_none())
+        };
+        let report = |(key, deletions): (&String, &Vec<Deletion>)| {
+            let id = deletions.iter().find(was_there)?.id;
+            let what = format!(
+                "it has left no version, and is in the trash: `gfs undelete` with --id {id} and --to restores it"
+            );
+            Some(self.outcome_below(key, id, UndeleteOutcome::Failed(Cause::bad_argument(what).into())))
+        };
+        Ok(all.iter().filter(|(key, _)| is_missing(key)).filter_map(report).collect())
     }
 
     async fn read_past(&self, time: SystemTime, exists: bool) -> Result<Past> {
@@ -185,7 +211,9 @@ impl Undelete {
         time: SystemTime,
     ) -> Result<UndeleteOutcome> {
         let (fs, target) = (&self.fs, &join(&self.target, key));
-        let outcome = if entry.modified.min(entry.changed) > time {
+        // A program can set the modification time back, but not the time of change. A move or a replacement renews that one too.
+        let is_in_place = present_key.is_some() && entry.current_since <= time;
+        let outcome = if entry.changed > time && (is_in_place || entry.modified > time) {
             UndeleteOutcome::WrittenSince
         } else {
             UndeleteOutcome::Restored

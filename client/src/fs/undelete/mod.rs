@@ -29,7 +29,7 @@ pub enum UndeleteOutcome {
     Restored,
     /// The file had been deleted before the removal. It is an old version again, behind a delete marker.
     RestoredAsVersion,
-    /// With [`Undelete::as_of`]: the file is copied, but was written in place after that time, which leaves no version.
+    /// With [`Undelete::as_of`]: the file is copied, but was changed in place after that time, which leaves no version.
     WrittenSince,
     /// Another entry has the name, and stays.
     Exists,

@@ -80,13 +80,16 @@ async fn directory_is_copied_as_of_a_time() {
         fs.write(format!("/versions/{name}"), "good").parents().await.unwrap();
     }
     fs.remove("/versions/gone-before").await.unwrap();
+    fs.symlink("same", "/versions/link").await.unwrap();
     let before = moment().await;
+    fs.remove("/versions/link").await.unwrap();
     fs.write("/versions/encrypted", "bad").await.unwrap();
     fs.write("/versions/ransom-note", "bad").await.unwrap();
     fs.remove("/versions/removed").await.unwrap();
     let patched = fs.open("/versions/below/patched").await.unwrap();
     patched.write_at(4, "!").await.unwrap();
     patched.flush().await.unwrap();
+    fs.change("/versions/below/patched", Changes::new().modified(SystemTime::UNIX_EPOCH)).await.unwrap();
 
     let copied = fs.undelete("/versions").as_of(before).to("/before").await.unwrap();
     assert_eq!(names(&fs, "/before").await, ["below", "encrypted", "removed", "same"]);
@@ -95,6 +98,8 @@ async fn directory_is_copied_as_of_a_time() {
     }
     let written = copied.below.iter().filter(|it| matches!(it.outcome, UndeleteOutcome::WrittenSince));
     assert_eq!(written.map(|it| it.target.as_str()).collect::<Vec<_>>(), ["/before/below/patched"]);
+    let failed = copied.below.iter().filter(|it| matches!(it.outcome, UndeleteOutcome::Failed(_)));
+    assert_eq!(failed.map(|it| it.path.as_str()).collect::<Vec<_>>(), ["/versions/link"]);
     assert_eq!(fs.read("/versions/encrypted").await.unwrap(), "bad");
     let again = fs.undelete("/versions").as_of(before).to("/before").await;
     assert_eq!(again.unwrap_err().kind(), ErrorKind::AlreadyExists);
