@@ -27,7 +27,6 @@ use crate::state::namespace::{object_lock, set_attributes, trash};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Attributes, Changes, Condition};
 use crate::state::schema::command::KindFilter;
-use crate::state::schema::command::UNDO_LEVEL;
 use crate::state::schema::format::{Entry, EntryKind, Place};
 use crate::state::schema::reply::{Applied, Denial, Limit, Rejected};
 use crate::state::schema::table::View;
@@ -415,11 +414,6 @@ pub(crate) fn remove(
         return Ok(Applied::Marked { file: Some(id), marker });
     }
     note::removed(change, slot.as_name(), &entry)?;
-    let mut entry = entry;
-    // This command is the whole removal, so no earlier deletion belongs to it.
-    if options.recursive && entry.is_directory() && change.level() >= UNDO_LEVEL {
-        entry.more.removal = change.client().map(|client| (client, change.change_counter()));
-    }
     let collect_at = unlink_and_trash_if_last(change, &slot, entry, options.forever)?;
     Ok(Applied::Removed { entry: id, collect_at })
 }

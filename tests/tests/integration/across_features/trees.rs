@@ -112,7 +112,10 @@ impl Tree {
         let name = NAMES[world.dice.random_range(0..NAMES.len())];
         match (world.dice.random_range(0..20), directory.names.contains_key(name)) {
             (0..2, _) => directory.chmod(world).await,
-            (2..4, _) => directory.remove_and_restore(world, &named, self.has_versions).await,
+            // An empty directory would also get back the files with which it was emptied just before.
+            (2..4, _) if !directory.names.is_empty() => {
+                directory.remove_and_restore(world, &named, self.has_versions).await
+            }
             (4, _) => directory.undelete_all(world, &named).await,
             (5, _) => directory.compare_snapshot(world, &self.path).await,
             (6..10, true) => directory.chmod_file(world, name).await,

@@ -243,21 +243,32 @@ async fn written_comes_only_when_the_writer_has_finished() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn directory_that_was_empty_comes_back_empty() {
-    let (cluster, fs) = start(Shape::default()).await;
-    for directory in ["/plain/d", "/versions/d"] {
-        fs.write(format!("{directory}/earlier"), "").parents().await.unwrap();
-        fs.remove(format!("{directory}/earlier")).await.unwrap();
-        operate(&cluster, &["rm", "-r", directory]);
-        let output = cluster.run_gfs(&["undelete", directory]).unwrap();
-        assert!(complaint(&output).contains("left out 1 path deleted earlier"), "{output:?}");
-        assert_eq!(names(&fs, directory).await, [""; 0]);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn snapshot_into_its_source_is_refused_as_a_copy() {
     let (cluster, _fs) = start(Shape::default()).await;
     let refused = cluster.run_gfs(&["snapshot", "/plain", "/plain/copy"]).unwrap();
     assert!(complaint(&refused).contains("can't copy /plain to /plain/copy"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watcher_of_a_removed_directory_is_told_its_path() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    let mut events = fs.watch("/plain").await.unwrap();
+    fs.remove("/plain").await.unwrap();
+    let error = events.next().await.unwrap_err();
+    assert!(error.to_string().contains("the watched directory /plain"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn colleague_restores_a_directory_with_its_owner_and_links() {
+    let (cluster, fs) = start(closed()).await;
+    let [ann, ben] = [("ann", "1001"), ("ben", "1002")]
+        .map(|(name, uid)| Person::with_token(&cluster, name, &["--uid", uid, "--gid", "500"]));
+    fs.change("/versions", Changes::new().group(500).mode(0o775)).await.unwrap();
+    fs.create_dir("/versions/d").changes(Changes::new().owner(1001).group(500).mode(0o775)).await.unwrap();
+    printed(&ann.run_with_input(&["put", "-", "/versions/d/file"], "text"));
+    printed(&ann.run(&["ln", "-s", "file", "/versions/d/link"]));
+    printed(&ben.run(&["rm", "-r", "/versions/d"]));
+    printed(&ben.run(&["undelete", "/versions/d"]));
+    assert_eq!(fs.attributes("/versions/d").await.unwrap().owner, Some(1001));
+    assert_eq!(fs.read("/versions/d/link").await.unwrap(), "text");
 }

@@ -134,3 +134,11 @@ async fn fill_makes_an_equal_tree_despite_kills_and_a_writer() {
     assert_fill_fails(&cluster, "/photos", "/old", 4, "is not empty");
     assert_eq!(describe(&fs, "/old").await, original);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fill_names_the_clients_that_stay_with_the_old_directory() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    cluster.connect().await.unwrap().create_dir("/old").await.unwrap();
+    cluster.add_volume("/photos", 1).await.unwrap();
+    crate::run_once(&cluster, &FILL.join(" "), &["Mounts, watchers and confined tokens"]);
+}
