@@ -311,7 +311,10 @@ async fn restored_root_group_does_not_go_back_to_replaced_masters() {
     cluster.restart(&successor).unwrap();
     store(&cluster.connect().await.unwrap(), "/data/photos/new", 3).await;
 
-    cluster.restart(&former).unwrap();
+    // Its successor tells it to stop.
+    cluster.restart_to_refuse(&former).unwrap();
+    cluster.wait_for_end(&former).await.unwrap();
+
     cluster.lose_group(ROOT_GROUP).unwrap();
     printed(&run(&cluster, &restore_line(&cluster, "all", "master-1")));
     cluster.restart_group(ROOT_GROUP).unwrap();
