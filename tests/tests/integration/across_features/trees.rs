@@ -297,6 +297,10 @@ impl Directory {
 
     /// The directory exists, so a journal would meet live data.
     async fn undelete_all(&mut self, world: &mut World, named: &str) -> Result<()> {
+        if self.names.contains_key(DATABASE) && !self.names.contains_key(JOURNAL) {
+            self.write(world, JOURNAL, false).await?;
+            self.remove(world, JOURNAL, false, false).await?;
+        }
         let has_database = self.names.contains_key(DATABASE) || self.deleted.contains_key(DATABASE);
         let is_skipped = |name| name == JOURNAL && has_database;
         let missing = |name: &&'static str| {
@@ -304,7 +308,7 @@ impl Directory {
         };
         let mut missing: Vec<_> = NAMES.into_iter().filter(missing).collect();
         missing.sort_by_key(|name| self.unlinked.contains(name));
-        if !missing.is_empty() {
+        if !missing.is_empty() || (self.deleted.contains_key(JOURNAL) && !self.names.contains_key(JOURNAL)) {
             world.note(format!("undelete {named}, which exists"));
             world.ann.undelete(named).await?;
             for name in missing {
