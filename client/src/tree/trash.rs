@@ -40,7 +40,7 @@ impl TrashPaths {
     }
 }
 
-/// What follows the directory in a path: nothing, or a slash and more.
+/// `path` without the prefix `directory`: empty, or beginning with a slash. `None` if it lies outside the directory.
 fn rest_below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
     path.strip_prefix(directory.trim_end_matches('/')).filter(|rest| rest.is_empty() || rest.starts_with('/'))
 }

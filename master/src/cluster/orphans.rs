@@ -9,7 +9,7 @@ use super::{Cluster, ReportedReplica};
 use crate::state::lookup::read;
 use crate::state::{Chunk, Rejected, View};
 
-/// [`Cluster::version_newer_than_state`], from all replicas of the chunk.
+/// Like [`Cluster::version_newer_than_state`], for a caller that has already looked up all replicas of the chunk.
 pub(super) fn newest_beyond(chunk: &Chunk, replicas: impl Iterator<Item = ReportedReplica>) -> ChunkVersion {
     let whole = replicas.filter(|replica| replica.version > chunk.version && replica.has_content());
     whole.map(|replica| replica.version).max().unwrap_or_default()

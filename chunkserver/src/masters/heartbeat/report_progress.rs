@@ -29,7 +29,7 @@ pub(super) struct Batch {
     pub(super) reaches: Position,
 }
 
-/// What to send next. It is void once the server has registered again.
+/// A copy of the progress, from which the next batch is made without the lock. A change of the registration outdates it.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Turn {
     registration: u64,
@@ -67,7 +67,7 @@ impl ReportProgress {
         self.reported + u64::from(self.unanswered.is_some())
     }
 
-    /// Ends the turns of a lapsed epoch, and returns what a registration in the new one offers to continue.
+    /// After a lapse: ignores answers that are still under way, and returns the reports that the master is asked to keep.
     pub(super) fn begin_registration(&mut self, epoch: Epoch) -> Option<pb::EarlierReports> {
         let earlier = self.epoch.filter(|earlier| *earlier != epoch)?;
         self.registrations += 1;
@@ -108,7 +108,7 @@ impl ReportProgress {
         })
     }
 
-    /// Gives the batch its epoch and number. `None` if the turn is void.
+    /// Gives the batch its epoch and number. `None` if the registration has changed since `turn` was taken.
     pub(super) fn begin_sending(&mut self, turn: &Turn, mut batch: Batch) -> Option<pb::ReportRequest> {
         let epoch = self.epoch.filter(|_| turn.registration == self.registrations)?;
         (batch.request.epoch, batch.request.sequence) = (epoch.raw(), self.reported + 1);

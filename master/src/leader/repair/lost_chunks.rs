@@ -161,7 +161,7 @@ async fn complete_file(
     let mut known = Vec::new();
     loop {
         let first = ChunkIndex::from_raw(u32::try_from(known.len()).unwrap_or(u32::MAX));
-        // The file may have been deleted.
+        // A file that was deleted meanwhile has no chunks, and the commands below are then refused.
         let page =
             read::file_chunks(&*context.log.view(), file, first, read::PAGE_ROWS_MAX).unwrap_or_default();
         known.extend(

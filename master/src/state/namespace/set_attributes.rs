@@ -74,7 +74,7 @@ fn apply_changes(change: &mut Change<'_>, entry: &mut Entry, changes: &Changes) 
     entry.apply_changes(changes, change.date())?;
     extended_attributes::put_attributes(change, entry, &changes.extended)?;
     if change.level() >= UNDO_LEVEL && entry.is_file() && changes.sets_only_replication() {
-        // Lifecycles count from the time of the last change.
+        // Keep the time of change: S3 lifecycles count from it, and would start over.
         entry.more.change = change.change_counter();
     } else {
         entry.mark_attributes_changed(change.date(), change.change_counter());

@@ -305,7 +305,7 @@ pub(crate) fn discard_file_version(
     trash::move_to_trash_from(change, file, (&slot, &file_version.directories), false).map(drop)
 }
 
-/// Lets a file that leaves the old versions remember its place among them.
+/// Records in a file its position among the old versions before it leaves them, so that an undelete can put it back there.
 pub(crate) fn remember_place(
     change: &Change<'_>,
     file: &mut Entry,

@@ -674,7 +674,7 @@ tagged! {
         114 PutBack {
             entry: EntryId,
             target: FilePath,
-            /// Whether a removed version becomes an old version again, instead of getting the name.
+            /// Restores a removed version as an old version of `target`, not as its current file.
             as_old_version: bool,
         }
         /// Notes that a session begins to remove a directory file by file.

@@ -19,7 +19,7 @@ const DIRECTORIES_MAX: usize = 2;
 struct File {
     content: String,
     is_public: bool,
-    /// The names that it has had.
+    /// All names that this file has had, those of hard links included.
     names: BTreeSet<&'static str>,
     /// Whether `chmod` has closed a later file of its name.
     is_closed_by_successor: bool,
