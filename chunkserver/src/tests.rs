@@ -363,7 +363,7 @@ impl Cluster {
             version,
             verify,
             allows_gaps,
-            copy_bytes_per_second: 0,
+            ..Default::default()
         };
         let reply = self.control(primary).await.reconcile(request).await?.into_inner();
         let request = pb::ActivateRequest { head, handle: CHUNK.raw(), version };

@@ -158,6 +158,7 @@ impl Stage {
                     version,
                     verify: dice.coin(),
                     allows_gaps: dice.coin(),
+                    lost_blocks: Default::default(),
                     copy_bytes_per_second: 0,
                 })
                 .await
@@ -168,7 +169,8 @@ impl Stage {
                 let other = pb::GarbageReplica { handle: number(dice, 4), version_max: version };
                 let more = dice.coin().then_some(other).into_iter().collect();
                 server
-                    .delete_replicas(&pb::DeleteReplicaRequest { head, handle, version_max: version, more })
+                    .delete_replicas(pb::DeleteReplicaRequest { head, handle, version_max: version, more })
+                    .await
                     .map(drop)
             }
             6 => {

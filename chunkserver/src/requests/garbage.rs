@@ -1,7 +1,12 @@
 //! Deletes the replicas that the leader calls garbage: many with one order, and one sync of each disk.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use gfs_proto::size::DELETIONS_MAX;
 use gfs_proto::{Error, Result, pb};
@@ -10,13 +15,52 @@ use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
 use crate::store::Deletions;
 
+/// How long the deletions on other disks wait for a slow disk before the order is answered. The leader waits longer.
+const SLOW_DISK_WAIT: Duration = Duration::from_secs(1);
+
 impl Chunkserver {
-    /// Deletes replicas, except those of which this server has stored a newer version in the meantime. Waits for the disks.
-    /// A bad disk doesn't keep the replicas on other disks: the order fails only if it has deleted nothing.
-    pub(crate) fn delete_replicas(
-        &self,
-        request: &pb::DeleteReplicaRequest,
+    /// All disks work at the same time, so that one that hangs delays no other. The order fails only if it has deleted nothing.
+    pub(crate) async fn delete_replicas(
+        self: &Arc<Self>,
+        request: pb::DeleteReplicaRequest,
     ) -> Result<pb::DeleteReplicaReply> {
+        let all = self.check_deletion_order(&request)?;
+        let mut by_disk: BTreeMap<usize, Vec<pb::GarbageReplica>> = BTreeMap::new();
+        let mut failure = None;
+        for garbage in &all {
+            let Some(disk) = self.store.disk_of(ChunkHandle::from_raw(garbage.handle)) else { continue };
+            // Each deletion that waits for a disk takes a thread.
+            if self.store.stuck_call(disk, SLOW_DISK_WAIT).is_some() {
+                failure = Some(Error::Busy { what: "a disk".to_owned() });
+            } else {
+                by_disk.entry(disk).or_default().push(*garbage);
+            }
+        }
+        let delete = |garbage: Vec<pb::GarbageReplica>| {
+            let server = self.clone();
+            async move { server.environment.workers.clone().run(move || server.delete_and_sync(&garbage)).await? }
+        };
+        let mut running: FuturesUnordered<_> = by_disk.into_values().map(delete).collect();
+        let mut deleted = BTreeSet::new();
+        let slow = tokio::time::sleep(SLOW_DISK_WAIT);
+        tokio::pin!(slow);
+        loop {
+            tokio::select! { biased;
+            done = running.next() => match done { Some(Ok(handles)) => deleted.extend(handles), Some(Err(error)) => failure = Some(error), None => break },
+            () = &mut slow, if !deleted.is_empty() => break, }
+        }
+        if let Some(error) = failure.filter(|_| deleted.is_empty()) {
+            return Err(error);
+        }
+        let mut outcomes = all.iter().map(|garbage| deleted.remove(&garbage.handle));
+        Ok(pb::DeleteReplicaReply {
+            deleted: outcomes.next().unwrap_or_default(),
+            more_deleted: outcomes.collect(),
+        })
+    }
+
+    /// Returns the replicas that the order names.
+    fn check_deletion_order(&self, request: &pb::DeleteReplicaRequest) -> Result<Vec<pb::GarbageReplica>> {
         self.check_order_and_note_term(request.head.clone())?;
         if request.more.len() >= DELETIONS_MAX {
             return Err(Error::bad_argument(format!("an order deletes at most {DELETIONS_MAX} replicas")));
@@ -24,21 +68,24 @@ impl Chunkserver {
         // Guard order_of_other_group: only the first handle has chosen this group.
         request.more.iter().try_for_each(|garbage| self.check_owns(ChunkHandle::from_raw(garbage.handle)))?;
         let first = pb::GarbageReplica { handle: request.handle, version_max: request.version_max };
+        Ok(std::iter::once(first).chain(request.more.iter().copied()).collect())
+    }
+
+    /// Deletes replicas, except those of which this server has stored a newer version in the meantime, and returns their handles.
+    /// Waits for the disk. Fails only if it has deleted nothing.
+    pub(crate) fn delete_and_sync(&self, all: &[pb::GarbageReplica]) -> Result<Vec<u64>> {
         let mut deletions = self.store.begin_deletions();
-        let mut failure = None;
-        let mut delete = |garbage: &pb::GarbageReplica| {
-            let deleted = self.delete_without_sync(&mut deletions, garbage);
-            deleted.unwrap_or_else(|error| {
-                failure = Some(error);
-                false
-            })
-        };
-        let deleted = delete(&first);
-        let more_deleted: Vec<bool> = request.more.iter().map(delete).collect();
+        let (mut deleted, mut failure) = (Vec::new(), None);
+        for garbage in all {
+            match self.delete_without_sync(&mut deletions, garbage) {
+                Ok(true) => deleted.push(garbage.handle),
+                Ok(false) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
         deletions.sync_and_free().map_err(|error| self.to_wire_error(&error))?;
-        let count = u64::from(deleted) + more_deleted.iter().copied().map(u64::from).sum::<u64>();
-        self.deleted_count.fetch_add(count, Ordering::Relaxed);
-        failure.filter(|_| count == 0).map_or(Ok(pb::DeleteReplicaReply { deleted, more_deleted }), Err)
+        self.deleted_count.fetch_add(deleted.len() as u64, Ordering::Relaxed);
+        failure.filter(|_| deleted.is_empty()).map_or(Ok(deleted), Err)
     }
 
     /// A crash before the sync may bring the replica back. The server then reports it, and it is garbage again.
@@ -84,8 +131,8 @@ mod tests {
         pb::DeleteReplicaRequest { head: Cluster::head(1), handle, version_max, more }
     }
 
-    #[test]
-    fn one_order_deletes_many_replicas_with_one_sync() {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn one_order_deletes_many_replicas_with_one_sync() {
         let (files, server) = server_on(&["/a"]);
         for handle in 1..=50 {
             lead(&server, handle);
@@ -94,7 +141,7 @@ mod tests {
         let newer = ChunkHandle::from_raw(7);
         server.store.store_version(newer, ChunkVersion::from_raw(2), Membership::Base).unwrap();
         let before = files.sync_count();
-        let reply = server.delete_replicas(&order(1..=51)).unwrap();
+        let reply = server.delete_replicas(order(1..=51)).await.unwrap();
         assert_eq!(files.sync_count() - before, 1);
         let expected: Vec<bool> = (2..=51).map(|handle| handle != 7 && handle != 51).collect();
         assert_eq!(reply, pb::DeleteReplicaReply { deleted: true, more_deleted: expected });
@@ -107,24 +154,37 @@ mod tests {
         assert_eq!(store.list().iter().map(|replica| replica.handle).collect::<Vec<_>>(), [newer]);
     }
 
-    #[test]
-    fn hanging_disk_does_not_keep_the_garbage_of_others() {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn hanging_disk_does_not_keep_the_garbage_of_others() {
         let (_files, server) = server_on(&["/a", "/b"]);
         (1..=2).for_each(|handle| lead(&server, handle));
         let hanging = server.store.disk_of(ChunkHandle::from_raw(1)).unwrap();
         server.store.set_hanging(hanging, true);
         lead(&server, 3);
-        let reply = server.delete_replicas(&order([1, 3].into_iter())).unwrap();
+        let reply = server.delete_replicas(order([1, 3].into_iter())).await.unwrap();
         assert_eq!((reply.deleted, reply.more_deleted), (false, vec![true]));
-        assert!(server.delete_replicas(&order(1..=1)).is_err());
+        assert!(server.delete_replicas(order(1..=1)).await.is_err());
     }
 
-    #[test]
-    fn order_with_too_many_replicas_deletes_none() {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn order_with_too_many_replicas_deletes_none() {
         let (_files, server) = server_on(&["/a"]);
         lead(&server, 1);
-        let refused = server.delete_replicas(&order((1..).take(DELETIONS_MAX + 1)));
+        let refused = server.delete_replicas(order((1..).take(DELETIONS_MAX + 1))).await;
         assert!(matches!(refused, Err(Error::BadArgument { .. })));
-        assert!(server.delete_replicas(&order((1..).take(DELETIONS_MAX))).unwrap().deleted);
+        assert!(server.delete_replicas(order((1..).take(DELETIONS_MAX))).await.unwrap().deleted);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn disk_that_begins_to_hang_delays_no_deletion_on_another() {
+        let (files, server) = server_on(&["/a", "/b"]);
+        lead(&server, 1);
+        let first = server.store.disk_of(ChunkHandle::from_raw(1)).unwrap();
+        server.store.set_hanging(first, true);
+        lead(&server, 2);
+        server.store.set_hanging(first, false);
+        let _hang = files.block_operation(gfs_memory_files::FileOperation::Sync, ["/a", "/b"][first]);
+        let reply = server.delete_replicas(order(1..=2)).await.unwrap();
+        assert_eq!((reply.deleted, reply.more_deleted), (false, vec![true]));
     }
 }

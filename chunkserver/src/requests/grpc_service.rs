@@ -45,9 +45,8 @@ impl Service for ControlService {
         &self,
         request: Request<pb::DeleteReplicaRequest>,
     ) -> Reply<pb::DeleteReplicaReply> {
-        let server = self.0.for_order(request.get_ref().handle)?.clone();
-        let delete = move || server.delete_replicas(&request.into_inner());
-        Ok(Response::new(self.0.root.environment.workers.run(delete).await??))
+        let request = request.into_inner();
+        Ok(Response::new(self.0.for_order(request.handle)?.delete_replicas(request).await?))
     }
 
     async fn copy_replica(&self, request: Request<pb::CopyReplicaRequest>) -> Reply<pb::CopyReplicaReply> {

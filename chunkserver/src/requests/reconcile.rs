@@ -94,12 +94,16 @@ impl Chunkserver {
         let version = ChunkVersion::from_raw(request.version);
         // Guard left_out_unverified. Verify this replica at each repetition of the order, even if the members have
         // adopted already: the leader may confirm the grant long after the first verification.
-        let is_damaged =
-            request.verify && !blocking(|| self.verify_replica(chunk.handle, ReadFrom::Cache))?.is_empty();
+        let lacks_blocks = request.verify
+            && first_needed_gap(
+                request,
+                blocking(|| self.verify_replica(chunk.handle, ReadFrom::Cache))?.iter(),
+            )
+            .is_some();
         let running = chunk.with_state_inline(|state| {
             let replica = state.replica(chunk.handle)?;
             let grant = match replica.grant_to_reconcile(version)? {
-                Step::Done if is_damaged && !request.allows_gaps => {
+                Step::Done if lacks_blocks => {
                     return Err(give_up_version(state, chunk.handle, version));
                 }
                 Step::Done => return Ok(Err(replica.summary().end)),
@@ -208,14 +212,13 @@ impl Chunkserver {
             }
             let sources = BlockSources::choose(grant, &collected).ok_or(Error::NoReplica { handle })?;
             let BlockSources { chosen, donors, gaps, is_gap_in_doubt } = &sources;
-            match gaps.iter().next() {
-                // Guard gap_left_out: a member that this grant leaves out may have the block.
-                Some(block) if !order.allows_gaps => return Err(Error::Corrupt { handle, block }),
-                // Guard gap_overwritten: a member with another content would replace its own bytes of the block.
-                Some(block) if *is_gap_in_doubt => {
-                    return Err(Error::Unreadable { handle, block, cause: "no other member has it".into() });
-                }
-                Some(_) | None => {}
+            // Guard gap_left_out: a member that this grant leaves out may have the block.
+            if let Some(block) = first_needed_gap(order, gaps.iter()) {
+                return Err(Error::Corrupt { handle, block });
+            }
+            // Guard gap_overwritten: a member with another content would replace its own bytes of the block.
+            if let Some(block) = gaps.iter().next().filter(|_| *is_gap_in_doubt) {
+                return Err(Error::Unreadable { handle, block, cause: "no other member has it".into() });
             }
             fault::try_reach("reconcile::agreed").await?;
             let agreed = ContentSource { adopted: chosen.held.adopted, serial: chosen.held.end.serial };
@@ -578,6 +581,12 @@ pub(crate) fn parse_collect_reply(version: ChunkVersion, reply: pb::CollectReply
         restored: reply.restored,
     };
     Some((held, content, reply.bad_blocks.as_ref().map(BadBlocks::from).unwrap_or_default()))
+}
+
+/// The first of these blocks that a member outside the grant may have.
+fn first_needed_gap(order: &pb::ReconcileRequest, mut gaps: impl Iterator<Item = u32>) -> Option<u32> {
+    let lost = BlockSet::from_bitmap(&order.lost_blocks);
+    gaps.find(|block| !order.allows_gaps && !lost.contains(*block))
 }
 
 /// Ends this server's role at a version, as a restart would. The leader then prepares a new grant with the same members.

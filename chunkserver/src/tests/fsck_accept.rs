@@ -46,7 +46,7 @@ impl Cluster {
             version,
             verify: true,
             allows_gaps: true,
-            copy_bytes_per_second: 0,
+            ..Default::default()
         };
         let reply = self.control(server).await.reconcile(reconcile).await?.into_inner();
         let activate = pb::ActivateRequest { head, handle, version };

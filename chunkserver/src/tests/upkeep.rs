@@ -72,11 +72,9 @@ pub(crate) fn append_to(server: &Chunkserver, handle: u64, serial: u64) -> crate
     server.store.apply(ChunkHandle::from_raw(handle), &append)?.wait()
 }
 
-/// Orders the server to delete a replica.
+/// Deletes a replica as the leader's order does, but on this thread.
 pub(crate) fn delete(server: &Chunkserver, handle: u64) -> gfs_proto::Result<bool> {
-    let head = Cluster::head(1);
-    let request = pb::DeleteReplicaRequest { head, handle, version_max: 9, more: Vec::new() };
-    Ok(server.delete_replicas(&request)?.deleted)
+    Ok(!server.delete_and_sync(&[pb::GarbageReplica { handle, version_max: 9 }])?.is_empty())
 }
 
 /// Reports the other member as failed.

@@ -9,9 +9,11 @@ use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::pb;
 use gfs_proto::time::Moment;
 
+use super::replica_health::{KnownReplica, corrupt_in_all};
 use super::{Cluster, Server};
 use crate::plan::health::{fewest_copies, lost_blocks};
 use crate::state::Chunk;
+use crate::state::schema::table::View;
 
 /// Unreadable blocks are repaired after this time. Until then their disk may recover.
 const UNREADABLE_GRACE: Duration = Duration::from_secs(10);
@@ -22,6 +24,8 @@ pub(super) struct ChunksOnBadDisks {
     repairable: BTreeMap<ChunkHandle, Moment>,
     /// Chunks with a member whose disk is being emptied, and since when.
     leaving: BTreeMap<ChunkHandle, Moment>,
+    /// Chunks with a block that no live member can supply.
+    with_gaps: BTreeSet<ChunkHandle>,
 }
 
 impl Server {
@@ -84,7 +88,12 @@ impl Cluster {
         let gaps = self.count_gaps(live, handle);
         let lacks_more = |bad: &BadBlocks| bad.iter().count() > gaps;
         let is_repairable = self.bad_blocks_of(live, handle).into_iter().flatten().any(lacks_more);
-        let ChunksOnBadDisks { repairable, leaving } = &mut self.on_bad_disks;
+        let ChunksOnBadDisks { repairable, leaving, with_gaps } = &mut self.on_bad_disks;
+        if gaps > 0 {
+            with_gaps.insert(handle);
+        } else {
+            with_gaps.remove(&handle);
+        }
         for (chunks, belongs) in [(repairable, is_repairable), (leaving, is_leaving)] {
             if belongs {
                 chunks.entry(handle).or_insert(now);
@@ -114,6 +123,22 @@ impl Cluster {
         let is_due = now.since(since) >= UNREADABLE_GRACE
             || chunk.members.iter().filter_map(bad).any(|bad| !bad.corrupt.is_empty());
         chunk.members.iter().copied().filter(|server| is_due && bad(server).is_some()).collect()
+    }
+
+    pub(crate) fn chunks_with_gaps(&self) -> &BTreeSet<ChunkHandle> {
+        &self.on_bad_disks.with_gaps
+    }
+
+    /// Whether the other blocks of a chunk with gaps lack a replica, or have to leave a disk. They wait while a gap may close.
+    pub(crate) fn has_to_copy_around_gaps(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> bool {
+        let mut replicas = self.known_replicas(chunk, view, now);
+        replicas.retain(KnownReplica::may_have_blocks);
+        let servers: Vec<ServerId> = replicas.iter().map(|replica| replica.server).collect();
+        let lost = corrupt_in_all(replicas.iter()).count() as usize;
+        let leaves = |server: &ServerId| self.is_draining(*server) || self.is_leaving(*server, chunk.handle);
+        lost > 0
+            && lost == self.count_gaps(&servers, chunk.handle)
+            && (servers.len() < chunk.goal as usize || servers.iter().any(leaves))
     }
 
     /// The chunks that have to move off a disk, and since when.

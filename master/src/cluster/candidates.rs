@@ -75,8 +75,11 @@ impl Cluster {
         if !server.is_usable(now) {
             return Err(Obstacle::Suspect);
         }
-        let candidate =
-            Candidate { slow: self.is_slow(id) || server.has_only_bad_disks(), ..server.to_candidate(id) };
+        let candidate = Candidate {
+            slow: self.is_slow(id),
+            failing: server.has_only_bad_disks(),
+            ..server.to_candidate(id)
+        };
         if !candidate.has_room(chunk_bytes) {
             let needed_bytes = Candidate::required_free_bytes(chunk_bytes);
             return Err(Obstacle::Full { free_bytes: candidate.free_bytes, needed_bytes });

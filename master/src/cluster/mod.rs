@@ -19,6 +19,7 @@ mod server;
 mod silent_servers;
 mod slow_servers;
 mod weak_chunks;
+pub(crate) use replica_health::corrupt_in_all;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use gfs_proto::blocks::BadBlocks;
+use gfs_proto::blocks::BlockSet;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 
@@ -22,6 +23,20 @@ pub(crate) struct KnownReplica {
     pub(crate) version: ChunkVersion,
     /// Set if the replica is current and serves its other blocks.
     pub(crate) bad_blocks: Option<BadBlocks>,
+}
+
+impl KnownReplica {
+    /// Whether this is a member that may be able to supply blocks, now or later.
+    pub(crate) fn may_have_blocks(&self) -> bool {
+        self.member
+            && !matches!(self.state, ReplicaState::Missing | ReplicaState::Stale | ReplicaState::Partial)
+    }
+}
+
+/// The blocks that are known to be corrupt in each of these replicas. One that is only unreadable may come back.
+pub(crate) fn corrupt_in_all<'a>(replicas: impl Iterator<Item = &'a KnownReplica>) -> BlockSet {
+    let corrupt = replicas.map(|replica| replica.bad_blocks.clone().unwrap_or_default().corrupt);
+    corrupt.reduce(|all, one| all.iter().filter(|block| one.contains(*block)).collect()).unwrap_or_default()
 }
 
 impl Cluster {

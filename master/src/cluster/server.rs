@@ -374,6 +374,7 @@ impl Server {
             recent: self.recent,
             busy: false,
             slow: false,
+            failing: false,
         }
     }
 }

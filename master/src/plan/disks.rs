@@ -12,7 +12,7 @@ pub(crate) fn none_is_in_service(disks: &[DiskReport]) -> bool {
     !disks.is_empty() && !disks.iter().any(is_in_service)
 }
 
-/// Like [`none_is_in_service`], but a failing disk counts: it gets new data if nothing else takes it.
+/// Like [`none_is_in_service`], but a failing disk counts: it gets new data if writes would otherwise be refused.
 pub(crate) fn none_takes_data(disks: &[DiskReport]) -> bool {
     let takes_data = |disk: &DiskReport| {
         disk.failure.is_empty() && disk.health.as_ref().is_none_or(|health| !health.draining)

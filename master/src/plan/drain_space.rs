@@ -56,6 +56,7 @@ mod tests {
             recent: 0,
             busy: false,
             slow: false,
+            failing: false,
         };
         let room = Candidate::required_free_bytes(1);
         let free_space =

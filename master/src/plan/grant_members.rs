@@ -85,7 +85,8 @@ pub(crate) fn choose_members(inputs: &GrantInputs<'_>) -> Result<ChosenMembers> 
     };
     let salt = inputs.handle.raw();
     if inputs.fresh {
-        let members = placement::pick_servers(inputs.candidates, &[], goal, Urgency::Now, salt);
+        let members =
+            placement::pick_for_new_chunk(inputs.candidates, placement::Wanted { goal, least }, salt);
         // Fewer members than the goal are enough to begin: repair adds the others (docs/develop/decisions/0009).
         let Some(primary) = members.first().copied().filter(|_| members.len() >= least) else {
             return Err(not_enough(members.len()));
@@ -117,7 +118,10 @@ pub(crate) fn choose_members(inputs: &GrantInputs<'_>) -> Result<ChosenMembers> 
         // A chunk with a single replica gets the next one at once. It doesn't wait for a busy server in a better rack.
         let urgency = if present > 1 { Urgency::Patient } else { Urgency::Now };
         let racks: Vec<&str> = stays.iter().map(|(_, rack)| rack.as_str()).collect();
-        placement::pick_servers(&others, &racks, missing, urgency, salt)
+        let mut joiners = placement::pick_servers(&others, &racks, missing, urgency, salt);
+        let lacking = least.saturating_sub(present + joiners.len()).min(missing - joiners.len());
+        joiners.extend(placement::pick_failing_servers(&others, lacking, salt));
+        joiners
     };
     // Members that are to leave stay if no server replaces them yet.
     leaving.truncate(goal.saturating_sub(base.len() + joiners.len()));
@@ -196,6 +200,7 @@ mod tests {
                 recent: 0,
                 busy: false,
                 slow: false,
+                failing: false,
             })
             .collect();
         choose_members(&GrantInputs {

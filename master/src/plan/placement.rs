@@ -28,8 +28,10 @@ pub(crate) struct Candidate {
     pub(crate) recent: u64,
     /// Whether the server is receiving as many copies as it may, and gets no further one now.
     pub(crate) busy: bool,
-    /// Whether the server is far slower than its peers, or its disks are failing: it gets replicas only if no other server can take them.
+    /// Whether the server is far slower than its peers: it gets replicas only if no other server can take them.
     pub(crate) slow: bool,
+    /// Whether all its disks are failing. Only [`pick_failing_servers`] picks it.
+    pub(crate) failing: bool,
 }
 
 impl Candidate {
@@ -81,7 +83,9 @@ pub(crate) fn pick_servers(
     while picked.len() < count {
         let in_rack = |candidate: &Candidate| racks.iter().filter(|rack| **rack == candidate.rack).count();
         let rank = |candidate: &Candidate| (candidate.slow, in_rack(candidate));
-        let left = || candidates.iter().filter(|candidate| !picked.contains(&candidate.server));
+        let left = || {
+            candidates.iter().filter(|candidate| !candidate.failing && !picked.contains(&candidate.server))
+        };
         let best = left().filter(|candidate| !candidate.busy).min_by_key(|candidate| {
             let cost = candidate.placement_cost(recent_total, candidates.len() as u64);
             (rank(candidate), cost, tie_break_hash(salt, candidate.server.raw()))
@@ -94,6 +98,33 @@ pub(crate) fn pick_servers(
         picked.push(best.server);
     }
     picked
+}
+
+/// Picks servers for a new chunk: `goal` of them if possible, and with failing disks only to reach `least`.
+pub(crate) fn pick_for_new_chunk(
+    candidates: &[Candidate],
+    Wanted { goal, least }: Wanted,
+    salt: u64,
+) -> Vec<ServerId> {
+    let mut members = pick_servers(candidates, &[], goal, Urgency::Now, salt);
+    members.extend(pick_failing_servers(candidates, least.saturating_sub(members.len()), salt));
+    members
+}
+
+/// Numbers of replicas.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    pub(crate) goal: usize,
+    /// With fewer, writes are refused.
+    pub(crate) least: usize,
+}
+
+/// For a chunk that would otherwise have too few replicas to be written. One fault can make all disks count as failing.
+pub(crate) fn pick_failing_servers(candidates: &[Candidate], count: usize, salt: u64) -> Vec<ServerId> {
+    let failing = candidates.iter().filter(|candidate| candidate.failing);
+    let failing: Vec<Candidate> =
+        failing.map(|candidate| Candidate { failing: false, ..candidate.clone() }).collect();
+    pick_servers(&failing, &[], count, Urgency::Now, salt)
 }
 
 /// Chooses a replica that moves to a rack without one. Returns the server that loses the replica and the
@@ -154,7 +185,7 @@ mod tests {
         let rack = rack.to_owned();
         let server = ServerId::from_raw(server);
         let (free_bytes, total_bytes) = (free_percent * 1000, 100_000);
-        Candidate { server, rack, free_bytes, total_bytes, recent, busy: false, slow: false }
+        Candidate { server, rack, free_bytes, total_bytes, recent, busy: false, slow: false, failing: false }
     }
     fn raw(picked: &[ServerId]) -> Vec<u64> {
         picked.iter().map(|server| server.raw()).collect()
@@ -269,5 +300,15 @@ mod tests {
             None,
             "no other rack"
         );
+    }
+
+    #[test]
+    fn failing_disks_get_replicas_only_if_a_write_would_be_refused() {
+        let failing = |raw| Candidate { failing: true, ..candidate(raw, "b", 90, 0) };
+        let wanted = Wanted { goal: 3, least: 2 };
+        let two_good = [failing(1), candidate(2, "a", 50, 0), candidate(3, "a", 10, 0)];
+        assert_eq!(raw(&pick_for_new_chunk(&two_good, wanted, 7)), [2, 3]);
+        let one_good = pick_for_new_chunk(&[failing(1), failing(2), candidate(3, "a", 10, 0)], wanted, 7);
+        assert_eq!((one_good.len(), one_good[0].raw()), (2, 3));
     }
 }

@@ -340,3 +340,30 @@ async fn web_ui_shows_drains_and_scrubs_disks() {
     ui.act("do=scrub", "").unwrap();
     assert!(ui.act("do=drain-disk&server=1&directory=--help", "").is_err());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn file_with_a_lost_block_leaves_a_drained_disk() {
+    let mut stage = Stage::start(Shape { chunkservers: 1, ..Shape::default() }, 1).await;
+    stage.cluster.expect_error("block");
+    stage.fs.upload("/file", &vec![7; 200_000][..]).replication(1).await.unwrap();
+    stage.cluster.stop_cleanly(SERVER).await.unwrap();
+    let (server, disk) = (stage.server.clone(), stage.disks[0].clone());
+    std::fs::File::options()
+        .write(true)
+        .open(last_chunk_file(&disk))
+        .unwrap()
+        .write_all_at(b"rot", 70_000)
+        .unwrap();
+    stage.cluster.restart(SERVER).unwrap();
+    stage.cluster.join(Role::Chunkserver).unwrap();
+    stage.cluster.wait_until_up().await.unwrap();
+    stage.until_listed("the scrubber finds the damage", |disks| disks[0]["damaged_replicas"] == 1).await;
+    until_printed(&stage.cluster, "disk list", &["chunkserver-2"]).await;
+    run_once(&stage.cluster, &format!("disk drain {server} {disk}"), &["drained: safe to remove"]);
+
+    stage.cluster.kill(SERVER).unwrap();
+    let local = stage.cluster.directory().join("salvaged");
+    let salvage = stage.cluster.run_gfs(&["get", "--salvage", "/file", local.to_str().unwrap()]).unwrap();
+    assert_eq!(salvage.status.code(), Some(6), "{salvage:?}");
+    assert!(std::fs::read(local).unwrap() == [vec![7; 65_536], vec![0; 65_536], vec![7; 68_928]].concat());
+}

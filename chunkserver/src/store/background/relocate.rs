@@ -6,7 +6,10 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::ChunkHandle;
+use gfs_proto::size::BLOCK_BYTES;
 
 use crate::store::disk::chunk::{Chunk, State};
 use crate::store::disk::free_space::INODES_RESERVED;
@@ -30,6 +33,7 @@ pub struct Relocation {
     chunk: Arc<Chunk>,
     /// The metadata of the replica when it was copied.
     meta: Meta,
+    bad: BadBlocks,
     copy: Replacement,
     is_used: bool,
 }
@@ -50,41 +54,63 @@ pub(crate) fn fullest_and_emptiest_if_uneven(disks: &[DiskSpaceReport]) -> Optio
     (free(emptiest) > free(fullest) + u128::from(1_000_000 / EVEN_PARTS)).then_some((from, to))
 }
 
-/// Whether a replica may move to another disk: it is whole, no grant is under way, and its file has all its data.
+/// Whether a replica may move to another disk: it has all mutations, no grant is under way, and its file has all its data.
 fn can_move(state: &State) -> bool {
-    let Meta { version, adopted, partial, corrupt, .. } = state.meta;
-    let is_whole = adopted == version && !partial && !corrupt && !state.restored;
+    let Meta { version, adopted, partial, .. } = state.meta;
+    let is_whole = adopted == version && !partial && !state.restored;
     let is_stored = state.created || state.meta.packed.is_some() || state.length() == 0;
     !state.removed && is_whole && is_stored && state.overlays.is_empty() && state.sync_waiters.is_empty()
 }
 
-/// Copies a replica to another disk, with every byte verified. `None` if it can't move now.
+/// Copies a replica to another disk. Corrupt blocks go along as they are, and all others are verified. `None` if it can't move
+/// now, as while a block is unreadable: that may come back.
 pub(crate) fn copy_to_disk(
     from: &Arc<Disk>,
     to: &Arc<Disk>,
     chunk: &Arc<Chunk>,
 ) -> Result<Option<Relocation>> {
+    let bad = from.damaged.of(chunk.handle);
     let meta = {
         let state = chunk.state.lock();
-        if !can_move(&state) || !from.damaged.of(chunk.handle).is_empty() {
+        if !can_move(&state) || !bad.unreadable.is_empty() {
             return Ok(None);
         }
         state.meta.clone()
     };
     let length = meta.content.length;
     let copy = Replacement::create(to, chunk.handle, length)?;
-    let mut relocation =
-        Relocation { from: from.clone(), to: to.clone(), chunk: chunk.clone(), meta, copy, is_used: false };
-    for at in (0..length).step_by(PIECE_BYTES as usize) {
-        let data = match read::read(from, chunk, at, PIECE_BYTES.min(length - at)) {
+    let piece_bytes = if bad.is_empty() { PIECE_BYTES } else { BLOCK_BYTES };
+    let mut relocation = Relocation {
+        from: from.clone(),
+        to: to.clone(),
+        chunk: chunk.clone(),
+        meta,
+        bad,
+        copy,
+        is_used: false,
+    };
+    for at in (0..length).step_by(piece_bytes as usize) {
+        let piece = piece_bytes.min(length - at);
+        let data = match read::read(from, chunk, at, piece) {
             // The replica was truncated or removed meanwhile.
             Err(Error::OutOfRange { .. } | Error::NoSuchChunk { .. }) => return Ok(None),
+            Err(Error::Corrupt { block, .. }) if relocation.bad.corrupt.contains(block) => {
+                read_unverified(from, chunk, at, piece)?
+            }
             read => read?.data,
         };
         relocation.copy.write(to, at, &data)?;
     }
     relocation.copy.sync(to)?;
     Ok(Some(relocation))
+}
+
+fn read_unverified(disk: &Disk, chunk: &Chunk, offset: u32, length: u32) -> Result<Bytes> {
+    let mut bytes = vec![0; length as usize];
+    let stored = disk.stored_bytes(chunk, &chunk.state.lock());
+    let read = stored.and_then(|stored| stored.map_or(Ok(0), |stored| stored.read_at(&mut bytes, offset)));
+    read.map_err(|error| disk.handle_error("reading a chunk", &error))?;
+    Ok(bytes.into())
 }
 
 impl Relocation {
@@ -105,7 +131,10 @@ impl Relocation {
                 (now.version, now.adopted, now.content.serial, now.content.length)
                     == (self.meta.version, self.meta.adopted, self.meta.content.serial, self.length())
             };
-            if !can_move(&state) || !is_same(&state.meta) {
+            if !can_move(&state)
+                || !is_same(&state.meta)
+                || self.from.damaged.of(self.chunk.handle) != self.bad
+            {
                 return Ok(false);
             }
             // The copy is durable with its record, so a power cut can't undo acknowledged mutations.
@@ -117,7 +146,8 @@ impl Relocation {
         let mut state = State { meta, ..State::default() };
         self.copy.install(&self.to, &mut state);
         let added = life_cycle::add_to_disk(&self.to, self.chunk.handle, state, bytes, options)?;
-        let Some((_, sequence)) = added else { return Ok(false) };
+        let Some((moved, sequence)) = added else { return Ok(false) };
+        self.to.set_bad_blocks(&moved, &mut moved.state.lock(), self.bad.clone());
         self.is_used = true;
         self.to.log.wait_durable(sequence)?;
         // Guard relocated_first: the old disk deletes its replica only after the copy on the new disk is durable.

@@ -66,7 +66,7 @@ pub(crate) struct RunningPass {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Intake {
     Open,
-    /// The disk is failing: a replica there is only better than none.
+    /// The disk is failing: it gets a replica only if the server has no other disk for it.
     LastResort,
     Closed,
 }

@@ -121,3 +121,17 @@ fn disks_are_uneven_if_one_is_much_fuller() {
     let few_inodes = DiskSpaceReport { free_inodes: Some(1), ..disk(90, 100, 1) };
     assert_eq!(uneven(&[few_inodes, disk(10, 100, 1)]), None);
 }
+
+#[test]
+fn replica_with_a_corrupt_block_moves_with_its_other_blocks() {
+    let (bytes, (memory, files)) = (pattern(200_000, 1), memory());
+    let (store, other) = one(&files, &bytes);
+    let path = memory.paths().into_iter().find(|path| path.parent().unwrap().ends_with("chunks")).unwrap();
+    memory.flip_bit(&path, 8 * 70_000);
+    assert_eq!(store.verify(handle(1)).unwrap(), [1]);
+    assert!(store.copy_to_disk(handle(1), other).unwrap().unwrap().finish().unwrap());
+    assert_eq!((on(&store)[other], on(&store)[1 - other]), (1, 0));
+    assert_eq!(store.condition(handle(1)).bad.corrupt.iter().collect::<Vec<_>>(), [1]);
+    assert!(matches!(whole(&store, handle(1)), Err(Error::Corrupt { block: 1, .. })));
+    assert_eq!(store.read(handle(1), 131_072, 1000).unwrap().data, bytes[131_072..132_072]);
+}

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_proto::blocks::BlockSet;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
@@ -16,6 +17,7 @@ use super::freeze::FreezeGates;
 use super::older_replicas::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
 use crate::cluster::Reign;
+use crate::cluster::corrupt_in_all;
 use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
 use crate::plan::grant_members::ChosenMembers;
@@ -67,6 +69,8 @@ struct EarlierAttempts {
 struct LeftOut {
     may_have_blocks: bool,
     is_any_alive: bool,
+    /// The blocks that are corrupt in all of them.
+    lost_blocks: BlockSet,
 }
 
 impl From<Error> for Setback {
@@ -394,7 +398,7 @@ impl GrantDriver {
         // Guard alone_unverified: if the base has only one member, that member must verify its checksums first, because
         // after the confirm the other replicas no longer count (docs/develop/decisions/0021).
         let alone = pending.base.len() == 1 && chunk.members.len() > 1;
-        let LeftOut { may_have_blocks, is_any_alive } = self.left_out_members(chunk, pending)?;
+        let LeftOut { may_have_blocks, is_any_alive, lost_blocks } = self.left_out_members(chunk, pending)?;
         let request = pb::ReconcileRequest {
             head: None,
             handle: chunk.handle.raw(),
@@ -402,6 +406,7 @@ impl GrantDriver {
             // Guard left_out_unverified: so must the primary, if a live member could still supply its bad blocks.
             verify: alone || is_any_alive,
             allows_gaps: !may_have_blocks,
+            lost_blocks: lost_blocks.bitmap().to_vec().into(),
             copy_bytes_per_second: self.copy_rate(pending)?,
         };
         let answer = tokio::select! {
@@ -432,12 +437,11 @@ impl GrantDriver {
             return Ok(LeftOut::default());
         }
         let replicas = self.context.soft.with(|cluster, view, now| cluster.known_replicas(chunk, view, now));
-        let states = || replicas.iter().filter(|it| it.member && is_left_out(&it.server)).map(|it| it.state);
-        let has_nothing =
-            |state| matches!(state, ReplicaState::Missing | ReplicaState::Stale | ReplicaState::Partial);
+        let with_blocks = || replicas.iter().filter(|it| it.may_have_blocks() && is_left_out(&it.server));
         Ok(LeftOut {
-            may_have_blocks: states().any(|state| !has_nothing(state)),
-            is_any_alive: states().any(|state| !has_nothing(state) && state != ReplicaState::Away),
+            may_have_blocks: with_blocks().next().is_some(),
+            is_any_alive: with_blocks().any(|it| it.state != ReplicaState::Away),
+            lost_blocks: corrupt_in_all(with_blocks()),
         })
     }
 

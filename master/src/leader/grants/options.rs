@@ -108,13 +108,7 @@ fn choose_wanted_members(
     let handle = chunk.handle;
     let has_gaps =
         cluster.count_gaps(&current.iter().map(|(server, _)| *server).collect::<Vec<_>>(), handle) > 0;
-    // No replica moves from one bad disk to another.
-    let is_off_a_disk =
-        wanted_members == WantedMembers::Spread && cluster.leaving_chunks().contains_key(&handle);
-    let may_join = |candidate: &&Candidate| {
-        let is_no_better = is_off_a_disk && cluster.has_only_bad_disks(candidate.server);
-        !is_no_better && !cluster.keeps_its_replica(candidate.server, handle, has_gaps)
-    };
+    let may_join = |candidate: &&Candidate| !cluster.keeps_its_replica(candidate.server, handle, has_gaps);
     let candidates: Vec<Candidate> = candidates.iter().filter(may_join).cloned().collect();
     let leaves = |server: ServerId| {
         cluster.is_draining(server) || cluster.is_leaving(server, handle) || options.leaves.contains(&server)

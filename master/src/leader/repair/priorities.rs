@@ -267,6 +267,26 @@ fn next_leaving_chunks(
     next_movable_chunks(cluster, view, now, wall, leaving.filter(|(handle, _)| is_eligible(*handle)))
 }
 
+/// The next chunks with lost blocks whose other blocks have to be copied.
+fn next_chunks_with_gaps(
+    cluster: &Cluster,
+    view: &dyn View,
+    now: Moment,
+    searched: &mut ChunkHandle,
+    is_eligible: impl Fn(ChunkHandle) -> bool,
+) -> Vec<ChunkHandle> {
+    let mut all = cluster.chunks_with_gaps().range(*searched..).copied();
+    let mut next: Vec<ChunkHandle> = all.by_ref().take(repair::LOOKED_AT_MAX).collect();
+    *searched = all.next().unwrap_or_default();
+    next.retain(|handle| {
+        is_eligible(*handle)
+            && !cluster.has_repairable_blocks(*handle)
+            && read::chunk(view, *handle)
+                .is_ok_and(|chunk| cluster.has_to_copy_around_gaps(&chunk, view, now))
+    });
+    next
+}
+
 fn next_misplaced_chunks(
     cluster: &Cluster,
     now: Moment,
@@ -410,7 +430,7 @@ impl Repairer {
         view: &dyn View,
         now: Moment,
     ) -> Result<Vec<(ChunkHandle, RepairJob)>> {
-        let Repairs { under_way, traffic, backoffs, searched, passed, balance, .. } = repairs;
+        let Repairs { under_way, traffic, backoffs, searched, searched_gaps, passed, balance, .. } = repairs;
         let wall = self.context.clock.wall();
         let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
         let candidates = cluster.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
@@ -459,6 +479,7 @@ impl Repairer {
         let mut moved = next_chunks_to_drain(cluster, view, now, wall, is_eligible);
         moved.extend(next_leaving_chunks(cluster, view, now, wall, is_eligible));
         moved.extend(next_misplaced_chunks(cluster, now, wall, is_eligible));
+        moved.extend(next_chunks_with_gaps(cluster, view, now, searched_gaps, is_eligible));
         let moves = under_way.values().filter(|job| job.purpose == RepairPurpose::Balance).count();
         let is_idle = planner.jobs.is_empty() && moves == under_way.len();
         let has_other_work = !is_idle || !surplus.is_empty() || !moved.is_empty();

@@ -35,6 +35,8 @@ pub(crate) struct Repairs {
     pub(crate) balance: Rebalancing,
     /// Where the next search for chunks without a current replica starts.
     pub(crate) searched: ChunkHandle,
+    /// The same for chunks with lost blocks.
+    pub(crate) searched_gaps: ChunkHandle,
     /// How many weak chunks the next search skips, because the last searches could repair none of them.
     pub(crate) passed: usize,
     finished: FinishedCounts,

@@ -14,7 +14,7 @@ use super::caller::open_session_command;
 use crate::cluster::Shortage;
 use crate::leader::{ChunkPosition, ClientLease, busy_error};
 use crate::plan;
-use crate::plan::placement::Urgency;
+use crate::plan::placement::Wanted;
 use crate::raft::ReadView;
 use crate::service::admin::fsck::read_chunk_page;
 use crate::service::messages::convert;
@@ -456,8 +456,9 @@ impl Service {
         let placed = self.soft.with(|cluster, view, now| {
             let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
             let candidates = cluster.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
-            let members = plan::placement::pick_servers(&candidates, &[], goal as usize, Urgency::Now, salt);
             let enough = goal.min(read::min_replicas(view)?);
+            let wanted = Wanted { goal: goal as usize, least: enough as usize };
+            let members = plan::placement::pick_for_new_chunk(&candidates, wanted, salt);
             match members.first().copied() {
                 Some(primary) if members.len() >= enough as usize => {
                     cluster.count_placements(&members);
