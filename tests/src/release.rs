@@ -43,9 +43,9 @@ impl Release {
         all
     };
 
-    /// The newest release.
+    /// The newest release of those that the usual tests have.
     pub fn previous() -> Self {
-        Self::ALL[0]
+        Self::ALL[Self::ALL.iter().take_while(|release| !release.is_tested_by_default()).count()]
     }
     /// The newest release with this cluster version.
     ///
@@ -259,7 +259,7 @@ mod tests {
             Some((number, cells.next()?.parse::<u32>().ok()?, cells.next()?))
         });
         // The release that is being made may be missing.
-        let is_new = |number| number == env!("CARGO_PKG_VERSION") && number != Release::previous().number();
+        let is_new = |number| number == env!("CARGO_PKG_VERSION") && number != Release::ALL[0].number();
         let rows: Vec<_> = rows.filter(|(number, ..)| !is_new(*number)).collect();
         let table =
             Release::ALL.map(|release| (release.number(), release.cluster_version(), release.commit()));

@@ -149,8 +149,7 @@ mod tests {
         files.cut_power(&SeededRandom::new(1));
         drop(server);
         let options = Options { segment_bytes: 1 << 20, headroom_bytes: 1 << 20, ..Options::default() };
-        let store =
-            Store::open(&["/a".into()], options, std::sync::Arc::new(files), &SeededRandom::new(2)).unwrap();
+        let store = Store::open(&["/a".into()], options, Arc::new(files), &SeededRandom::new(2)).unwrap();
         assert_eq!(store.list().iter().map(|replica| replica.handle).collect::<Vec<_>>(), [newer]);
     }
 

@@ -34,7 +34,7 @@ impl LowestGoal {
     pub(super) fn end_scan(&mut self) {
         self.of_last_scan = self.since.take();
     }
-    fn lowest(&self) -> Option<u32> {
+    pub(super) fn lowest(&self) -> Option<u32> {
         self.of_last_scan.into_iter().chain(self.since).min()
     }
 }

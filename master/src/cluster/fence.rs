@@ -140,6 +140,7 @@ mod tests {
             file: EntryId::from_raw(2),
             goal: 3,
             references: 1,
+            history: Default::default(),
             version: ChunkVersion::from_raw(5),
             confirmed: ChunkVersion::from_raw(5),
             members: ids(&[1, 2, 3]),

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::time::Moment;
 
 use super::{Cluster, ReportedReplica};
 use crate::state::lookup::read;
@@ -27,6 +28,21 @@ impl Cluster {
     /// chunk then needs a grant. Until that grant, servers may refuse readers, who ask for the masters' older version.
     pub(crate) fn has_version_newer_than_state(&self, chunk: &Chunk) -> bool {
         self.version_newer_than_state(chunk) != ChunkVersion::NONE
+    }
+
+    /// The silent servers, if they may have all replicas of a chunk of the lost period. Restored masters wait for them: the file of
+    /// such a chunk would be cut short, or have chunks of different times.
+    pub(crate) fn awaited_by_restore(&self, view: &dyn View, now: Moment) -> Result<Vec<ServerId>, Rejected> {
+        let rows = read::servers(view)?.into_iter().filter(|row| !row.is_forgotten());
+        let silent: Vec<ServerId> =
+            rows.map(|row| row.server).filter(|server| !self.is_alive(*server, now)).collect();
+        let lowest_goal = if self.has_scanned_all { self.lowest_goal.lowest() } else { Some(1) };
+        let fewest_replicas = lowest_goal.unwrap_or(u32::MAX).min(read::min_replicas(view)?);
+        Ok(if lowest_goal.is_some() && silent.len() >= fewest_replicas as usize {
+            silent
+        } else {
+            Vec::new()
+        })
     }
 
     /// The orphans at or after a given handle, at most `limit`, each with the servers that hold a replica.

@@ -9,6 +9,9 @@ use crate::service::Service;
 use crate::state::incarnation;
 use crate::state::lookup::read;
 
+/// Maximum number of silent chunkservers that an error names.
+const NAMED_MAX: usize = 8;
+
 fn needs_restored_files(method: Method) -> bool {
     use Method::*;
     matches!(
@@ -40,12 +43,27 @@ impl Service {
         }
         let view = self.node.view();
         if incarnation::is_restoring(&view)? {
-            return Err(Error::Busy {
-                what: "the cluster, whose masters complete the restored files,".to_owned(),
-            });
+            return Err(self.restoring_error()?);
         }
         // A running master never sees a restore begin, unless it is still waiting for its first state.
         self.is_restored.store(read::settings(&view).is_ok(), Ordering::Relaxed);
         Ok(())
+    }
+
+    fn restoring_error(&self) -> Result<Error> {
+        let awaited = self.soft.with(|cluster, view, now| cluster.awaited_by_restore(view, now))?;
+        let Some(first) = awaited.first().filter(|_| self.soft.servers_had_time_to_report()) else {
+            return Ok(Error::Busy {
+                what: "the cluster, whose masters complete the restored files,".to_owned(),
+            });
+        };
+        let named: Vec<String> = awaited.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+        let more = if awaited.len() > NAMED_MAX { " and others" } else { "" };
+        let what = format!(
+            "{}{more} may have the latest chunks of restored files: start each, or give it up as in `gfs server forget {first}`. \
+             Until then the cluster",
+            named.join(", ")
+        );
+        Ok(Error::Busy { what })
     }
 }

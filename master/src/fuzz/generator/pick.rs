@@ -234,6 +234,7 @@ impl Pick<'_, '_> {
             file: EntryId::default(),
             goal: 1,
             references: 1,
+            history: Default::default(),
             version: ChunkVersion::from_raw(1),
             confirmed: ChunkVersion::NONE,
             members: Vec::new(),

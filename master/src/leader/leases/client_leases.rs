@@ -142,7 +142,7 @@ impl Leases {
             // given the file a copy of the chunk. Then our chunk belongs only to the snapshot, and writes to it would
             // not appear in the file.
             let present = chunk_at(&*self.context.log, position)?;
-            if present.handle != own || present.references > 1 {
+            if present.handle != own || self.copies.needs_copy(&present)? {
                 return Err(Error::GrantPending { handle });
             }
             Ok(leased)

@@ -38,6 +38,9 @@ pub(crate) async fn finish_restore(context: &Context, reign: &Reign) -> Result<(
     if !incarnation::is_restoring(&*context.log.view())? || !context.soft.has_all_reports()? {
         return Ok(());
     }
+    if !context.soft.with(|cluster, view, now| cluster.awaited_by_restore(view, now))?.is_empty() {
+        return Ok(());
+    }
     // Guard lock_after_restore: until a chunkserver has had an answer, it takes writes under leases and locks of the lost period.
     tokio::time::sleep(FENCE).await;
     watch_chunks_that_have_grown(context, reign).await?;

@@ -62,6 +62,7 @@ pub(crate) fn add_chunk(
         file,
         goal: entry.replication,
         references: 1,
+        history: Default::default(),
         version,
         confirmed: ChunkVersion::NONE,
         members: Vec::new(),

@@ -13,6 +13,7 @@ use crate::state::chunks::lease;
 use crate::state::chunks::write_tracking;
 use crate::state::lookup::frozen;
 use crate::state::lookup::read;
+use crate::state::schema::command::ONCE_SHARED_LEVEL;
 use crate::state::schema::format::{Chunk, CopyOrigin, Entry};
 use crate::state::schema::reply::{Applied, GrantRule, Rejected};
 use crate::state::schema::table::View;
@@ -20,6 +21,20 @@ use crate::state::schema::table::View;
 /// Whether a chunk can't be written at the moment: it has no lease, no pending grant and no [`CopyOrigin`].
 pub(crate) fn is_read_only(view: &dyn View, chunk: &Chunk) -> Result<bool, Rejected> {
     Ok(chunk.lease.is_none() && chunk.pending.is_none() && read::copy_origin(view, chunk.handle)?.is_none())
+}
+
+/// Whether a file must get a copy of its chunk before it is written.
+pub(crate) fn is_shared(chunk: &Chunk) -> bool {
+    chunk.references > 1
+}
+
+/// Gives a chunk to one more file, a snapshot.
+pub(crate) fn share_chunk(change: &mut Change<'_>, handle: ChunkHandle) -> Result<(), Rejected> {
+    let mut chunk = read::chunk(change.view(), handle).map_err(|_| Rejected::Damaged {})?;
+    chunk.references = chunk.references.checked_add(1).ok_or(Rejected::Exhausted {})?;
+    chunk.history.was_shared |= change.level() >= ONCE_SHARED_LEVEL;
+    change.put_chunk_without_notifying(&chunk);
+    Ok(())
 }
 
 pub(crate) struct ChunkCopy<'a> {
@@ -48,7 +63,7 @@ pub(crate) fn copy_on_write(
     Ok(Applied::Done {})
 }
 
-/// Replaces a chunk of a file by a copy, if the chunk has at least `references_min` references.
+/// Replaces a chunk of a file by a copy. Unless `references_min` is 1, the chunk must be shared, or have been.
 pub(crate) fn replace_chunk_by_copy(
     change: &mut Change<'_>,
     entry: &Entry,
@@ -77,7 +92,8 @@ pub(crate) fn replace_chunk_by_copy(
     }
     let next = read::next_chunk_handle(change.view())?;
     let is_new = matches!(read::chunk(change.view(), copy), Err(Rejected::NoSuchChunk { .. }));
-    if shared.references < references_min || copy >= next || !is_new {
+    let needs_copy = references_min == 1 || shared.history.was_shared || is_shared(&shared);
+    if !needs_copy || copy >= next || !is_new {
         return Err(Rejected::BadGrant { rule: GrantRule::Copy {} });
     }
     lease::check_members(change.view(), members, |_| true)?;
@@ -92,6 +108,7 @@ pub(crate) fn replace_chunk_by_copy(
         file,
         goal: entry.replication,
         references: 1,
+        history: Default::default(),
         version: first,
         confirmed: first,
         members: members.to_vec(),

@@ -60,6 +60,7 @@ pub(crate) fn replace_lost_chunk(
         file,
         goal: old.replication,
         references: 1,
+        history: Default::default(),
         version,
         confirmed: version,
         members: members.to_vec(),

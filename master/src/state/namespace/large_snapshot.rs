@@ -13,7 +13,7 @@ use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
 use crate::state::change::Change;
-use crate::state::chunks::copy_on_write::is_read_only;
+use crate::state::chunks::copy_on_write::{self, is_read_only};
 use crate::state::chunks::write_tracking;
 use crate::state::events::note;
 use crate::state::lookup::permissions;
@@ -378,10 +378,7 @@ fn share_chunks(
     chunks: &[Chunk],
 ) -> Result<(), Rejected> {
     for chunk in chunks {
-        // Read the chunk again: if `chunks` has it twice, its number of references has changed.
-        let mut chunk = read::chunk(change.view(), chunk.handle).map_err(|_| Rejected::Damaged {})?;
-        chunk.references = chunk.references.checked_add(1).ok_or(Rejected::Exhausted {})?;
-        change.put_chunk_without_notifying(&chunk);
+        copy_on_write::share_chunk(change, chunk.handle)?;
         change.put_file_chunk(copy.id, ChunkIndex::from_raw(copy.chunk_count), chunk.handle);
         copy.chunk_count += 1;
     }

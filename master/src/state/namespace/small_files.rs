@@ -218,6 +218,7 @@ fn put_draft_as_chunk(
         file: file.id,
         goal: file.replication,
         references: 1,
+        history: Default::default(),
         version,
         confirmed: version,
         members: members.to_vec(),

@@ -7,7 +7,7 @@ use gfs_proto::id::{ChunkIndex, EntryId, RequestId};
 use gfs_proto::path::FilePath;
 
 use crate::state::change::Change;
-use crate::state::chunks::copy_on_write::is_read_only;
+use crate::state::chunks::copy_on_write::{self, is_read_only};
 use crate::state::chunks::write_tracking;
 use crate::state::events::note;
 use crate::state::lookup::frozen;
@@ -150,10 +150,7 @@ fn share_chunks(
         for index in (0..entry.chunk_count).map(ChunkIndex::from_raw) {
             let next = chunks.next_if(|(file, _)| file == old);
             let (_, chunk) = next.ok_or(Rejected::Damaged {})?;
-            // Read the chunk again: if two files of the tree share it, its number of references has changed.
-            let mut chunk = read::chunk(change.view(), chunk.handle).map_err(|_| Rejected::Damaged {})?;
-            chunk.references = chunk.references.checked_add(1).ok_or(Rejected::Exhausted {})?;
-            change.put_chunk_without_notifying(&chunk);
+            copy_on_write::share_chunk(change, chunk.handle)?;
             change.put_file_chunk(entry.id, index, chunk.handle);
         }
     }

@@ -216,6 +216,15 @@ record! {
         pending: Option<PendingGrant>,
         /// The lease of the primary, if the confirmed grant has one.
         lease: Option<Lease>,
+        /// Must be the last field.
+        history: ChunkHistory,
+    }
+}
+
+sparse! {
+    pub struct ChunkHistory {
+        /// Whether a snapshot has shared the chunk. A backup of the masters may still have that snapshot.
+        1 was_shared: bool,
     }
 }
 

@@ -3,10 +3,10 @@
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use gfs_tests::{Cluster, Shape, gfs_binary, workspace};
+use gfs_tests::{Cluster, Shape, TIMEOUT, eventually, gfs_binary, workspace};
 
-use crate::printed;
 use crate::security::authentication::operate;
+use crate::{complaint, printed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn former_masters_stop_when_they_wake_up() {
@@ -57,4 +57,67 @@ async fn expired_backups_go_before_a_new_one_is_tried_but_three_stay() {
     assert!(!failed.status.success());
     let left = printed(&Command::new("ls").arg(&backups).output().unwrap());
     assert!(left.lines().count() == 6 && left.starts_with("gfs-2020-01-03"), "{left}");
+}
+
+/// Stops all servers, and starts only the master, from this backup.
+fn restore_master_alone(cluster: &mut Cluster, backup: &str) {
+    for name in ["master-1", "chunkserver-1", "chunkserver-2", "chunkserver-3"] {
+        cluster.kill(name).unwrap();
+    }
+    cluster.empty_data("master-1", false).unwrap();
+    let (data, address) = (cluster.data_of("master-1"), cluster.address_of("master-1").unwrap());
+    operate(cluster, &["restore", backup, "--data", data.to_str().unwrap(), "--listen", &address]);
+    cluster.restart("master-1").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_files_wait_for_chunkservers_that_start_late() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    fs.write("/grown", vec![1; 100_000]).await.unwrap();
+    let backup = cluster.directory().join("backup").display().to_string();
+    operate(&cluster, &["backup", &backup, "--unencrypted"]);
+    let grown = vec![2; 3 << 20];
+    let file = fs.open("/grown").await.unwrap();
+    file.write_at(0, &grown).await.unwrap();
+    file.flush().await.unwrap();
+
+    restore_master_alone(&mut cluster, &backup);
+    let refused = cluster.run_gfs(&["--timeout", "14s", "cat", "/grown"]).unwrap();
+    assert!(complaint(&refused).contains("gfs server forget s1"), "{refused:?}");
+    // The advice works, and two servers have all chunks.
+    operate(&cluster, &["server", "forget", "s1"]);
+    (1..=3).for_each(|number| cluster.restart(&format!("chunkserver-{number}")).unwrap());
+    assert!(cluster.connect().await.unwrap().read("/grown").await.unwrap() == grown);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_snapshot_never_shows_later_writes() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let (old, new) = (vec![1; 100_000], vec![2; 100_000]);
+    fs.write("/source", old.clone()).await.unwrap();
+    fs.copy("/source", "/snapshot").await.unwrap();
+    let backup = cluster.directory().join("backup").display().to_string();
+    operate(&cluster, &["backup", &backup, "--unencrypted"]);
+    fs.remove("/snapshot").forever().await.unwrap();
+    let is_collected = async || {
+        anyhow::ensure!(fs.admin().cluster_status().await?.files == 1);
+        Ok(())
+    };
+    eventually("the snapshot is collected", TIMEOUT, is_collected).await.unwrap();
+    let file = fs.open("/source").await.unwrap();
+    file.write_at(0, &new).await.unwrap();
+    file.flush().await.unwrap();
+
+    restore_master_alone(&mut cluster, &backup);
+    (1..=3).for_each(|number| cluster.restart(&format!("chunkserver-{number}")).unwrap());
+    let source = cluster.connect().await.unwrap().read("/source").await.unwrap();
+    assert!(source == old || source == new);
+    let snapshot = cluster.run_gfs(&["--timeout", "3s", "cat", "/snapshot"]).unwrap();
+    if snapshot.status.success() {
+        assert!(snapshot.stdout == old, "the snapshot has changed");
+    } else {
+        assert!(printed(&cluster.run_gfs(&["fsck"]).unwrap()).contains("/snapshot"));
+    }
 }

@@ -380,6 +380,7 @@ fn chunk() -> Chunk {
         file: EntryId::from_raw(4),
         goal: 3,
         references: 1,
+        history: Default::default(),
         version: ChunkVersion::from_raw(2),
         confirmed: VERSION,
         members: servers(&[1, 2]),
