@@ -14,6 +14,7 @@ mod data;
 mod detach;
 mod disk_calls;
 mod disk_tasks;
+pub mod emulation;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod masters;
@@ -61,8 +62,6 @@ pub use config::{BUFFER_BYTES_DEFAULT, ChunkserverConfig, SCRUB_PERIOD_DEFAULT};
 pub use detach::detach_directory;
 pub use masters::crash_reporter::report_end_of_chunkserver;
 
-/// Maximum number of connections, data plane and gRPC together.
-const CONNECTIONS_MAX: usize = 4096;
 /// How long a new connection may take to send its first bytes, which identify the protocol.
 const SNIFF_TIMEOUT: Duration = Duration::from_secs(10);
 /// First bytes of a gRPC connection: the preface of HTTP/2.
@@ -163,6 +162,7 @@ async fn serve(
     let root_group = masters::heartbeat::run_root_connections(info, config.masters, stop.clone());
     tasks.spawn(async move { _ = join(root_group, volumes).await });
     tasks.spawn(run_cleanup(groups.clone(), data.clone(), stop.clone()));
+    tasks.spawn(run_unloading(groups.clone(), stop.clone()));
     tasks.spawn(run_commit_tracking(groups.clone(), stop.clone()));
     tasks.spawn(state::hanging_disks::watch_disks(server.clone(), stop.clone()));
     tasks.spawn(run_format_upgrade(server.clone(), stop.clone()));
@@ -172,7 +172,10 @@ async fn serve(
     disk_tasks::spawn_all(&mut tasks, &groups, &stop);
     tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
     tasks.spawn(masters::stamp_renewal::run_stamp_renewal(server.clone(), stop.clone()));
-    accept_connections(listener, &groups, &data, &stop).await;
+    let orders = ChunkserverServer::new(ControlService(groups.clone()))
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    accept_connections(listener, Routes::new(orders), &groups, &data, &stop).await;
     let ended = async { while tasks.join_next().await.is_some() {} };
     if tokio::time::timeout(END_TIMEOUT, ended).await.is_err() {
         tracing::warn!("a disk does not answer: stopping without waiting for it");
@@ -189,16 +192,14 @@ async fn serve(
 /// Accepts connections until `stop`, then waits up to [`STOP_TIMEOUT`] for requests in flight.
 async fn accept_connections(
     mut listener: Box<dyn Listener>,
+    orders: Routes,
     groups: &Arc<Groups>,
     data: &Arc<DataPlane<ReplicaHandler>>,
     stop: &CancellationToken,
 ) {
     let server = &groups.root;
     let (grpc, incoming) = mpsc::channel::<io::Result<Connection>>(ACCEPTED_MAX);
-    let service = ChunkserverServer::new(ControlService(groups.clone()))
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let services = Routes::new(service).add_service(ProcessService::for_server(groups.clone()));
+    let services = orders.add_service(ProcessService::for_server(groups.clone()));
     let services = with_monitoring_pages(services, server.environment.clock.clone(), groups.clone());
     let services = with_access_check(services, server.clone());
     let ended = stop.clone();
@@ -209,7 +210,7 @@ async fn accept_connections(
     );
     let control = tokio::spawn(control);
 
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let room = Arc::new(Semaphore::new(data::connections_max()));
     let mut connections = JoinSet::new();
     loop {
         let taken = tokio::select! {
@@ -289,6 +290,20 @@ async fn run_cleanup(groups: Arc<Groups>, data: Arc<DataPlane<ReplicaHandler>>, 
         if rounds % LOG_ROUNDS == 0 {
             groups.all().for_each(|server| server.log_deleted_count());
         }
+    }
+}
+
+async fn run_unloading(groups: Arc<Groups>, stop: CancellationToken) {
+    while sleep_unless_stopped(state::loaded_chunks::UNLOAD_PERIOD, &stop).await {
+        let unloading = groups.clone();
+        drop(
+            groups
+                .root
+                .environment
+                .workers
+                .run(move || unloading.all().for_each(|server| server.unload_idle_chunks()))
+                .await,
+        );
     }
 }
 

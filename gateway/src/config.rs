@@ -35,6 +35,8 @@ pub struct Config {
     pub abandoned: Duration,
     /// How many objects lifecycles remove in a second at most.
     pub expiry_rate: NonZeroU32,
+    /// Whether lifecycles go beyond that rate while they have a backlog.
+    pub expiry_follows_backlog: bool,
     pub connections: usize,
     /// Memory for the bodies of all requests, in bytes.
     pub memory: u64,
@@ -58,6 +60,7 @@ impl Config {
             domains: Vec::new(),
             abandoned: Duration::from_secs(7 * 86_400),
             expiry_rate: EXPIRY_RATE,
+            expiry_follows_backlog: false,
             connections: 1000,
             memory: 192 << 20,
             certificate: None,

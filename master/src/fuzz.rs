@@ -178,8 +178,7 @@ fn change_soft_state(dice: &mut Dice<'_>, cluster: &mut Cluster, view: &dyn View
         }
         5 => drop(cluster.record_answer_and_list_denied(
             server,
-            epoch,
-            dice.number(),
+            crate::cluster::HeartbeatHead { epoch, reported: dice.number(), takes_ranges: false },
             Term::from_raw(dice.number()),
             now,
         )),

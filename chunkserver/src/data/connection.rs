@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::authorization::{Guard, Newcomers, Standing};
+use super::connection_limit::{ConnectionLimit, OpenConnection, connections_max};
 use super::handler::Handler;
 use super::push::{self, Push};
 use super::push_buffer::PushBuffer;
@@ -38,8 +39,6 @@ use super::request::{
 use super::send::{self, Answer};
 use super::signs_of_life::{REQUESTS_MAX, RequestTracker, StallTimeoutReader};
 
-/// Maximum number of data connections to this server. One client opens up to nine.
-const CONNECTIONS_MAX: usize = 2048;
 /// Answers of one connection waiting to be sent.
 const ANSWERS_MAX: usize = REQUESTS_MAX;
 /// Requests of one connection that wait for a commit. Further ones are answered at once, so that others have room.
@@ -89,7 +88,7 @@ pub(crate) struct DataPlane<H> {
     newcomers: Newcomers,
     buffer: Arc<PushBuffer>,
     admission: PushAdmission,
-    connections: Arc<Semaphore>,
+    connections: ConnectionLimit,
     client_payloads: Arc<Semaphore>,
     member_payloads: Arc<Semaphore>,
     client_answers: Arc<Semaphore>,
@@ -128,7 +127,7 @@ impl<H: Handler> DataPlane<H> {
             newcomers: Newcomers::default(),
             buffer: PushBuffer::new(environment.clock.clone(), settings.buffer_bytes),
             admission: PushAdmission::new(),
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            connections: ConnectionLimit::new(connections_max()),
             client_payloads: bytes(CLIENT_PAYLOAD_BYTES),
             member_payloads: bytes(MEMBER_PAYLOAD_BYTES),
             client_answers: bytes(ANSWER_BYTES),
@@ -144,11 +143,6 @@ impl<H: Handler> DataPlane<H> {
     /// Serves one connection that began with [`frame::MAGIC`], until it closes or `stop` is cancelled.
     pub(crate) async fn serve(self: Arc<Self>, mut connection: Connection, stop: CancellationToken) {
         let peer = connection.peer();
-        let Ok(_one_of_many) = self.connections.try_acquire() else {
-            gfs_proto::monitor::count_refused_connection();
-            tracing::warn!(?peer, "too many data connections: closing a new one");
-            return;
-        };
         let (stop, standing) = (stop.child_token(), Standing::default());
         let newcomer = (self.handler.gate().mode() == Mode::Closed).then(|| self.newcomers.add(&stop));
         let challenge = Challenge(self.random.bits128());
@@ -168,6 +162,15 @@ impl<H: Handler> DataPlane<H> {
         }
         let is_member = hello.from != 0;
         let signs = RequestTracker::new(hello.signs_of_life);
+        let Some(_admitted) = self.connections.admit(OpenConnection {
+            is_member,
+            requests: signs.clone(),
+            close: stop.clone(),
+        }) else {
+            gfs_proto::monitor::count_refused_connection();
+            tracing::warn!(?peer, "too many busy data connections: closing a new one");
+            return;
+        };
         let (reader, writer) = connection.split();
         let (answers, ready) = mpsc::channel(ANSWERS_MAX);
         let answer_bytes = Arc::new(Semaphore::new(CONNECTION_ANSWER_BYTES / PAGE_BYTES));
@@ -209,6 +212,7 @@ impl<H: Handler> DataPlane<H> {
                 .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
             let Some(mut frame) = frame else { return Ok(()) };
             peer.signs.receiving.store(true, Ordering::Relaxed);
+            peer.signs.note_request();
             if let Some(logged) = &peer.logged {
                 logged.note_request(&frame);
             }

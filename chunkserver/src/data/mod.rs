@@ -18,6 +18,7 @@
 
 mod authorization;
 mod connection;
+mod connection_limit;
 mod handler;
 mod push;
 mod push_buffer;
@@ -30,6 +31,7 @@ mod signs_of_life;
 mod tests;
 
 pub(crate) use connection::{DataPlane, DataPlaneSettings};
+pub(crate) use connection_limit::connections_max;
 pub(crate) use handler::Handler;
 pub(crate) use read::ReadPlan;
 pub(crate) use request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};

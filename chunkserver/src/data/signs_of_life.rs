@@ -39,6 +39,8 @@ pub(super) struct RequestTracker {
     waiting: Mutex<BTreeMap<u64, PendingRequest>>,
     /// The request that the connection's reading task is carrying out. No frame is read meanwhile.
     blocking_request: AtomicU64,
+    /// When the last request came, or else the connection.
+    last_request: Mutex<tokio::time::Instant>,
 }
 
 /// The value of `RequestTracker::blocking_request` when no request blocks the reading task.
@@ -67,6 +69,7 @@ impl RequestTracker {
             receiving,
             waiting: Mutex::default(),
             blocking_request: held_by,
+            last_request: Mutex::new(tokio::time::Instant::now()),
         })
     }
 
@@ -113,8 +116,21 @@ impl RequestTracker {
     }
 
     pub(super) fn is_sign_of_life_due(&self) -> bool {
+        self.peer_wants_signs && self.is_busy()
+    }
+
+    fn is_busy(&self) -> bool {
         let in_progress = REQUESTS_MAX.saturating_sub(self.requests.available_permits());
-        self.peer_wants_signs && (in_progress > 1 || self.receiving.load(Ordering::Relaxed))
+        in_progress > 1 || self.receiving.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_request(&self) {
+        *self.last_request.lock() = tokio::time::Instant::now();
+    }
+
+    /// `None` while a request is in progress.
+    pub(super) fn idle_since(&self) -> Option<tokio::time::Instant> {
+        (!self.is_busy()).then(|| *self.last_request.lock())
     }
 }
 

@@ -341,8 +341,7 @@ impl Stage {
 
     /// Checks that the server and its store agree about every chunk.
     fn check(&self) {
-        let chunks = self.server.chunks_after(None, usize::MAX);
-        let held = chunks.iter().filter_map(|chunk| {
+        let held = self.server.loaded_chunks().filter_map(|chunk| {
             chunk.with_state_inline(|state| {
                 state.replica.as_ref().map(|replica| (chunk.handle, replica.summary()))
             })

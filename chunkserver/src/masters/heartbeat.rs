@@ -4,6 +4,7 @@
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod report_progress;
+mod thrift;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,12 +27,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use self::report_progress::{Batch, Position, ReportProgress, Turn};
+use self::thrift::Thrift;
 use crate::masters::crash_reporter::{CrashReporter, Farewell};
 use crate::masters::master_list::{KnownMasters, MasterList, SilenceMonitor, SilenceNotice};
 use crate::masters::registration::RegistrationStatus;
+use crate::replica::Denied;
 use crate::replica::{ChangeNumber, HeartbeatAnswer};
-use crate::state::change_journal::Change;
 use crate::state::groups::{Groups, StoredVolume};
+use crate::state::inventory::ReplicaPage;
 use crate::state::server::Chunkserver;
 
 /// How long an urgent heartbeat or report is delayed, so that one covers many events.
@@ -160,6 +163,7 @@ struct MasterConnection {
     master_lists: mpsc::Sender<MasterList>,
     /// Locked only briefly, because heartbeats and reports must not wait for each other (trap T47).
     progress: Mutex<ReportProgress>,
+    thrift: Mutex<Thrift>,
     report_wanted: tokio::sync::Notify,
     report_answered: tokio::sync::Notify,
     /// Whether the master was the leader when it last answered.
@@ -191,6 +195,7 @@ impl MasterConnection {
             client,
             master_lists,
             progress: Mutex::default(),
+            thrift: Mutex::default(),
             report_wanted: tokio::sync::Notify::new(),
             report_answered: tokio::sync::Notify::new(),
             is_leader: AtomicBool::new(false),
@@ -218,6 +223,8 @@ impl MasterConnection {
                 // Wait a moment, so that one heartbeat covers many chunks.
                 tokio::time::sleep(HURRY_PAUSE).await;
                 urgent.mark_unchanged();
+            } else if self.can_skip_heartbeat() {
+                continue;
             }
             sequence += 1;
             tokio::select! {
@@ -225,6 +232,12 @@ impl MasterConnection {
                 () = self.beat(sequence) => {}
             }
         }
+    }
+
+    fn can_skip_heartbeat(&self) -> bool {
+        let does_leader_answer =
+            self.server.fence.lock().has_answer_within(HEARTBEAT_PERIOD * 3 / 2, self.server.now());
+        !self.is_leader.load(Ordering::Relaxed) && self.thrift.lock().skips_follower(does_leader_answer)
     }
 
     async fn beat(&self, sequence: u64) {
@@ -386,13 +399,15 @@ impl MasterConnection {
             }
             progress.reported()
         };
-        let request = server.build_heartbeat(epoch, sequence, reported)?;
+        let mut request = server.build_heartbeat(epoch, sequence, reported)?;
+        self.thrift.lock().shorten(&mut request);
         // Guard from_receipt: the answer's permission to serve reads is timed from now, not from its arrival.
         let sent = SentHeartbeat { at: now, lock_marks_changed: request.lock_marks_changed };
         fault::try_reach("heartbeat::before_send").await?;
         let reply = call_with_timeout(HEARTBEAT_TIMEOUT, self.client.clone().heartbeat(request)).await;
         self.is_leader.store(reply.as_ref().is_ok_and(|reply| reply.leader), Ordering::Relaxed);
         let reply = reply?;
+        self.thrift.lock().note_answer(&reply);
         fault::try_reach("heartbeat::answered").await?;
         if let Some(crash_reporter) = self.info.crash_reporter.as_ref().filter(|_| reply.leader) {
             let (cluster, id) = server.identity()?;
@@ -415,6 +430,9 @@ impl MasterConnection {
         }
         if reply.allows_packs && server.store.lacks_packs() {
             server.shared.packs_allowed.notify_one();
+        }
+        if reply.allows_links && self.volume.is_none() {
+            server.store.allow_links();
         }
         let groups = &self.info.groups;
         if let Some(volume) = &self.volume {
@@ -454,7 +472,7 @@ impl MasterConnection {
             epoch: Epoch::from_raw(reply.epoch),
             sent: sent.at,
             reported,
-            denied: reply.denied.into_iter().map(ChunkHandle::from_raw).collect(),
+            denied: parse_denied(&reply.denied, &reply.denied_ranges),
         };
         server.start_new_epoch_if_expired();
         let (mut fence, marks) = (server.fence.lock(), reply.lock_marks.unwrap_or_default());
@@ -513,35 +531,38 @@ impl MasterConnection {
 
     /// `None` if the master knows everything.
     fn make_batch(&self, turn: &Turn) -> Option<Batch> {
+        let mut journal = self.server.journal.lock();
         let changes = match turn.position {
-            Position::Listed { up_to, began } => {
-                return Some(self.make_part_of_full_report(Some(up_to), began));
-            }
-            Position::Change(seen) => self.server.journal.lock().changes_since(seen, BATCH),
-            Position::Nothing => None,
+            Position::Change(seen) => journal.changes_since(seen, BATCH),
+            Position::Listed { .. } | Position::Nothing => None,
         };
+        let (listed, seen) = match turn.position {
+            Position::Listed { up_to, began } => (Some(up_to), began),
+            Position::Change(seen) if changes.is_some() => (None, seen),
+            Position::Change(_) | Position::Nothing => (None, journal.last_change()),
+        };
+        journal.note_reader(&self.address, seen, self.server.now());
+        drop(journal);
         let Some((changes, reached)) = changes else {
-            tracing::debug!(master = self.address, "beginning a full report");
-            let began = self.server.journal.lock().last_change();
-            return Some(self.make_part_of_full_report(None, began));
+            return Some(self.make_part_of_full_report(listed, seen));
         };
         (!changes.is_empty() || turn.is_behind).then(|| {
-            let (replicas, removed) = self.server.report_present_and_removed(&changes);
-            let request = pb::ReportRequest {
-                replicas,
-                removed,
-                catches_up: changes.len() < BATCH,
-                ..Default::default()
-            };
+            let mut request = pb::ReportRequest { catches_up: changes.len() < BATCH, ..Default::default() };
+            for (handle, _) in changes {
+                match self.server.inventory().describe(handle) {
+                    Some(replica) => request.replicas.push(replica),
+                    None => request.removed.push(handle.raw()),
+                }
+            }
             Batch { request, reaches: Position::Change(reached) }
         })
     }
 
     fn make_part_of_full_report(&self, after: Option<ChunkHandle>, began: ChangeNumber) -> Batch {
-        let chunks = self.server.chunks_after(after, BATCH);
-        let up_to = chunks.last().filter(|_| chunks.len() == BATCH).map(|chunk| chunk.handle);
-        let changes: Vec<_> = chunks.iter().map(|chunk| (chunk.handle, Change::Changed)).collect();
-        let (replicas, _) = self.server.report_present_and_removed(&changes);
+        if after.is_none() {
+            tracing::debug!(master = self.address, "beginning a full report");
+        }
+        let ReplicaPage { replicas, up_to } = self.server.inventory().page_after(after, BATCH);
         let request = pb::ReportRequest {
             full: true,
             first: after.is_none(),
@@ -554,6 +575,11 @@ impl MasterConnection {
             reaches: up_to.map_or(Position::Change(began), |up_to| Position::Listed { up_to, began }),
         }
     }
+}
+
+fn parse_denied(handles: &[u64], ranges: &[u64]) -> Denied {
+    let all = handles.iter().map(|handle| [*handle; 2]).chain(ranges.as_chunks().0.iter().copied());
+    Denied::new(all.map(|[first, last]| ChunkHandle::from_raw(first)..=ChunkHandle::from_raw(last)))
 }
 
 async fn call_with_timeout<T>(

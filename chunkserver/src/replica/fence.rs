@@ -1,6 +1,6 @@
 //! The fence: when this server may serve reads of each chunk, by its own monotonic clock (docs/develop/protocol.md, Fence).
 
-use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, Term};
@@ -27,7 +27,38 @@ pub(crate) struct HeartbeatAnswer {
     /// When the master answered, it had received all changes up to this one.
     pub(crate) reported: ChangeNumber,
     /// Reported chunks that this answer does not validate.
-    pub(crate) denied: BTreeSet<ChunkHandle>,
+    pub(crate) denied: Denied,
+}
+
+/// Ranges of handles, sorted and apart from each other.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Denied(Vec<RangeInclusive<ChunkHandle>>);
+
+impl Denied {
+    pub(crate) fn new(ranges: impl IntoIterator<Item = RangeInclusive<ChunkHandle>>) -> Self {
+        let mut ranges: Vec<_> = ranges.into_iter().filter(|range| !range.is_empty()).collect();
+        ranges.sort_by_key(|range| *range.start());
+        ranges.dedup_by(|next, range| {
+            let overlaps = next.start() <= range.end();
+            if overlaps {
+                *range = *range.start()..=*range.end().max(next.end());
+            }
+            overlaps
+        });
+        Self(ranges)
+    }
+
+    fn contains(&self, handle: ChunkHandle) -> bool {
+        self.0
+            .get(self.0.partition_point(|range| *range.end() < handle))
+            .is_some_and(|range| range.contains(&handle))
+    }
+}
+
+impl FromIterator<ChunkHandle> for Denied {
+    fn from_iter<T: IntoIterator<Item = ChunkHandle>>(handles: T) -> Self {
+        Self::new(handles.into_iter().map(|handle| handle..=handle))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -139,7 +170,19 @@ impl Fence {
 
     /// Whether the last answer of a leader is still valid.
     pub(crate) fn is_valid(&self, now: Moment) -> bool {
-        self.answer.as_ref().is_some_and(|answer| now < answer.sent.plus(VALIDITY))
+        self.has_answer_within(VALIDITY, now)
+    }
+
+    pub(crate) fn has_answer_within(&self, age: Duration, now: Moment) -> bool {
+        self.answer.as_ref().is_some_and(|answer| now < answer.sent.plus(age))
+    }
+
+    /// Whether the leader knows the replica, and has answered a heartbeat since it was made.
+    pub(crate) fn has_passed(&self, validation: &ChunkValidation) -> bool {
+        self.answer.as_ref().is_some_and(|answer| {
+            validation.first_change <= answer.reported
+                && validation.void_until.is_none_or(|void| answer.sent > void)
+        })
     }
 
     /// If the leader's last heartbeat answer has expired, begins a new epoch (at least `next`) and returns true.
@@ -176,7 +219,7 @@ impl Fence {
         now < answer.sent.plus(age)
             // Guard server_fence_only: the answer must cover this chunk and must not deny it.
             && validation.first_change <= answer.reported
-            && !answer.denied.contains(&handle)
+            && !answer.denied.contains(handle)
             // Guard exclusion_forgotten: answers to heartbeats sent before an exclusion don't validate this chunk.
             && validation.void_until.is_none_or(|void| answer.sent > void)
             // After an exclusion, no answer validates the chunk until a later grant has this server as a member.

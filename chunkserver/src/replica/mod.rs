@@ -24,7 +24,7 @@ use gfs_proto::pb::MutationKind;
 use gfs_proto::time::{Moment, VALIDITY};
 
 pub(crate) use commit_progress::{AppliedMutation, ChunkPosition, CommitProgress, CommitState};
-pub(crate) use fence::{ChangeNumber, ChunkValidation, Fence, HeartbeatAnswer};
+pub(crate) use fence::{ChangeNumber, ChunkValidation, Denied, Fence, HeartbeatAnswer};
 pub(crate) use grant::{Candidate, Grant, Participation, ReplicaSummary, Step, most_advanced_member};
 pub(crate) use primary::{
     Decision, FailedMember, OrderedMutation, Outcome, Primary, REQUESTS_MAX, Request, StoredRequest,
@@ -145,6 +145,18 @@ impl Replica {
     /// The grant of the version held, if it was received since the last restart.
     pub(crate) fn grant(&self) -> Option<&Grant> {
         self.grant.as_ref()
+    }
+
+    pub(crate) fn first_change(&self) -> ChangeNumber {
+        self.validation.first_change
+    }
+
+    /// Whether this replica may be replaced by `stored`, which was made from the disk. Like a restart, that ends its role.
+    pub(crate) fn can_be_replaced_by(&self, stored: &Self, fence: &Fence) -> bool {
+        let is_committed = self.progress.is_all_committed();
+        self.summary() == stored.summary() && is_committed == stored.progress.is_all_committed() && (is_committed || self.grant.is_none())
+// Guard exclusion_forgotten: `stored` knows of no exclusion, and of no answer that came too early.
+&& self.summary.version > self.validation.excluded && fence.has_passed(&self.validation)
     }
 
     /// How much is known to be committed.

@@ -6,7 +6,6 @@ mod fsck_accept;
 mod mutations;
 mod reading;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use expect_test::Expect;
@@ -143,7 +142,7 @@ impl Bench {
             epoch: Epoch::from_raw(find("epoch", 1)),
             sent: at(find("@", self.now)),
             reported: ChangeNumber(find("reported", 9)),
-            denied: denied.into_iter().collect::<BTreeSet<_>>(),
+            denied: denied.into_iter().collect(),
         };
         if self.fence.apply_heartbeat_answer(answer, at(self.now)) { "taken".into() } else { "void".into() }
     }

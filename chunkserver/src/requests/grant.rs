@@ -140,8 +140,10 @@ impl Chunkserver {
         }
         // Guard order_of_other_group: for the same reason, the copy must not have another group's handle.
         self.check_owns(copy)?;
+        // An earlier copy is loaded first, and stays loaded meanwhile.
+        let earlier = self.find_chunk(copy);
         let _only_one = CopyInProgress::begin(&self.copying, copy)?;
-        if let Some(chunk) = self.find_chunk(copy) {
+        if let Some(chunk) = &earlier {
             chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
         }
         let place = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
@@ -173,10 +175,8 @@ impl Chunkserver {
                 return Ok(());
             }
             self.store.delete(copy, version).map_err(|error| self.to_wire_error(&error))?;
-            if state.replica.is_some() {
-                state.mark_removed();
-                self.record_change(copy, Change::Removed);
-            }
+            state.mark_removed();
+            self.record_change(copy, Change::Removed);
             Ok(())
         });
         if let Err(error) = removed {

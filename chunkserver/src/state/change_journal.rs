@@ -1,23 +1,31 @@
 //! The journal of changed replicas. Each master is sent the changes that it lacks. Pure.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use gfs_proto::id::ChunkHandle;
+use gfs_proto::time::Moment;
 
 use crate::replica::ChangeNumber;
 
 /// Maximum number of removed replicas that are remembered. A master that lacks older removals gets a full report.
 const REMOVED_MAX: usize = 100_000;
+/// Changes are kept this long for a master that takes no reports. After that it may need a full report.
+const ABSENCE_MAX: Duration = Duration::from_secs(600);
+/// Maximum number of changes that one call forgets, while the journal is locked.
+const FORGOTTEN_MAX: usize = 20_000;
 
 /// The changed replicas, in the order of their last change.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeJournal {
     last: ChangeNumber,
-    /// Removals up to this change have been forgotten.
+    /// Changes up to this one may have been forgotten.
     floor: ChangeNumber,
     by_chunk: BTreeMap<ChunkHandle, ChangeNumber>,
     by_age: BTreeMap<ChangeNumber, (ChunkHandle, Change)>,
     removed: usize,
+    /// By the address of each master: the last change that it needs no more, and when that was noted.
+    readers: BTreeMap<String, (ChangeNumber, Moment)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +57,32 @@ impl ChangeJournal {
             self.floor = self.floor.max(number);
         }
         self.last
+    }
+
+    /// Keeps the changes after `seen` for this master.
+    pub(crate) fn note_reader(&mut self, master: &str, seen: ChangeNumber, now: Moment) {
+        self.readers.insert(master.to_owned(), (seen, now));
+    }
+
+    /// Forgets changes that all masters have. If none takes reports, all changes stay: the masters may only be cut off.
+    pub(crate) fn forget_reported(&mut self, now: Moment) {
+        let Some(newest) =
+            self.readers.values().map(|(_, at)| *at).max().filter(|at| now.since(*at) < ABSENCE_MAX)
+        else {
+            return;
+        };
+        self.readers.retain(|_, (_, at)| newest.since(*at) < ABSENCE_MAX);
+        let seen = self.readers.values().map(|(seen, _)| *seen).min().unwrap_or_default();
+        for _ in 0..FORGOTTEN_MAX {
+            let Some((&number, &(handle, _))) =
+                self.by_age.first_key_value().filter(|(number, _)| **number <= seen)
+            else {
+                break;
+            };
+            self.remove_change(number);
+            self.by_chunk.remove(&handle);
+            self.floor = self.floor.max(number);
+        }
     }
 
     fn remove_change(&mut self, number: ChangeNumber) {
@@ -116,5 +150,21 @@ mod tests {
         assert_eq!(journal.changes_since(ChangeNumber::default(), 1), None);
         assert!(journal.changes_since(ChangeNumber(1), 1).is_some());
         assert_eq!(journal.by_chunk.len(), REMOVED_MAX);
+    }
+
+    #[test]
+    fn changes_stay_until_all_present_masters_have_them() {
+        let (mut journal, start) = (ChangeJournal::default(), Moment::default());
+        let [first, second] = [1, 2].map(|raw| journal.record(chunk(raw), Change::Changed));
+        journal.note_reader("behind", first, start);
+        journal.note_reader("ahead", second, start);
+        journal.forget_reported(start);
+        assert_eq!((journal.by_age.len(), journal.changes_since(first, 9).unwrap().0.len()), (1, 1));
+        let later = start.plus(ABSENCE_MAX);
+        journal.forget_reported(later);
+        assert_eq!(journal.by_age.len(), 1, "all masters are away");
+        journal.note_reader("ahead", second, later);
+        journal.forget_reported(later);
+        assert!(journal.by_chunk.is_empty() && journal.changes_since(first, 9).is_none());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -38,6 +38,8 @@ pub(crate) struct Chunk {
     /// during disk I/O: the task that reads a connection must not wait for that. Locked for single operations
     /// only.
     members: Mutex<Option<Members>>,
+    /// How many looks for idle chunks have passed since the last use.
+    pub(super) idle_rounds: AtomicU32,
 }
 
 #[derive(Debug)]
@@ -71,7 +73,14 @@ impl Chunk {
         let last = Mutex::new(replica.as_ref().map(Replica::summary));
         let state = Mutex::new(State { replica, ..State::default() });
         let (is_abandoned, members) = (AtomicBool::new(false), Mutex::default());
-        Arc::new(Self { handle, state, last_summary: last, is_abandoned, members })
+        Arc::new(Self {
+            handle,
+            state,
+            last_summary: last,
+            is_abandoned,
+            members,
+            idle_rounds: AtomicU32::new(0),
+        })
     }
 
     /// Records the members of a grant, unless the members of a newer grant are known.

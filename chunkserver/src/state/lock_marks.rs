@@ -19,15 +19,19 @@ impl LockMarks {
         self.changed
     }
 
-    /// Whether an answer can be used. It lacks the list if that had not changed since `sent`, the time in the heartbeat.
+    /// Whether an answer can be used. Unless it has the whole list, it refers to that of `sent`, the time in the heartbeat.
     pub(crate) fn fits(&self, answer: &pb::LockMarks, sent: u64) -> bool {
-        answer.changed != sent || self.changed == sent
+        let is_complete = answer.changed != sent && answer.since == 0;
+        is_complete || self.changed == sent
     }
 
-    pub(crate) fn update(&mut self, answer: pb::LockMarks) {
+    pub(crate) fn update(&mut self, mut answer: pb::LockMarks) {
         if answer.changed != self.changed {
-            *self = Self { changed: answer.changed, marks: answer.marks };
-            self.marks.sort_unstable();
+            answer.removed.sort_unstable();
+            self.marks.retain(|mark| answer.since != 0 && answer.removed.binary_search(mark).is_err());
+            self.marks.append(&mut answer.marks);
+            self.marks.sort();
+            self.changed = answer.changed;
         }
     }
 
@@ -59,13 +63,13 @@ mod tests {
     fn only_listed_and_newer_marks_are_allowed() {
         let mut marks = LockMarks::default();
         assert!(marks.allows(3));
-        marks.update(pb::LockMarks { changed: 9, marks: vec![9, 3] });
-        marks.update(pb::LockMarks { changed: 9, marks: Vec::new() });
+        marks.update(pb::LockMarks { changed: 9, marks: vec![9, 3], ..Default::default() });
+        marks.update(pb::LockMarks { changed: 9, marks: Vec::new(), ..Default::default() });
         assert_eq!([3, 4, 9, 10].map(|mark| marks.allows(mark)), [true, false, true, true]);
-        marks.update(pb::LockMarks { changed: 12, marks: vec![9] });
+        marks.update(pb::LockMarks { changed: 12, marks: vec![9], ..Default::default() });
         assert_eq!([3, 9, 10, 13].map(|mark| marks.allows(mark)), [false, true, false, true]);
         assert!(
-            !marks.fits(&pb::LockMarks { changed: 9, marks: Vec::new() }, 9),
+            !marks.fits(&pb::LockMarks { changed: 9, marks: Vec::new(), ..Default::default() }, 9),
             "the list of that time is gone"
         );
     }
@@ -74,8 +78,8 @@ mod tests {
     fn answer_without_a_list_fits_only_the_list_that_it_means() {
         let mut marks = LockMarks::default();
         assert!(marks.fits(&pb::LockMarks::default(), 0), "no lock was ever taken");
-        let answer = |changed| pb::LockMarks { changed, marks: Vec::new() };
-        marks.update(pb::LockMarks { changed: 9, marks: vec![3] });
+        let answer = |changed| pb::LockMarks { changed, marks: Vec::new(), ..Default::default() };
+        marks.update(pb::LockMarks { changed: 9, marks: vec![3], ..Default::default() });
         assert_eq!(marks.changed(), 9);
         assert!(marks.fits(&answer(9), 9) && marks.fits(&answer(12), 9) && marks.fits(&answer(12), 5));
         assert!(!marks.fits(&answer(5), 5));

@@ -6,6 +6,8 @@ pub(crate) mod change_journal;
 pub(crate) mod chunk;
 pub(crate) mod groups;
 pub(crate) mod hanging_disks;
+pub(crate) mod inventory;
+pub(crate) mod loaded_chunks;
 pub(crate) mod lock_marks;
 pub(crate) mod member_timings;
 pub(crate) mod policy_inbox;

@@ -26,8 +26,10 @@ use tonic::transport::Channel;
 
 use crate::replica::{ChunkValidation, CommitState, Fence, Replica, ReplicaSummary};
 use crate::state::change_journal::{Change, ChangeJournal};
-use crate::state::chunk::{Chunk, State, summary_of};
+use crate::state::chunk::{Chunk, State};
 use crate::state::hanging_disks::DiskHangDetector;
+use crate::state::inventory::Inventory;
+use crate::state::loaded_chunks::LoadedChunks;
 use crate::state::lock_marks::LockMarks;
 use crate::state::member_timings::MemberTimings;
 use crate::state::repair_throttle::Throttle;
@@ -71,6 +73,8 @@ pub(crate) struct Shared {
     pub(crate) packs_allowed: tokio::sync::Notify,
     /// Set at the start.
     pub(crate) scrub_period: OnceLock<Duration>,
+    /// Takes the place of the store in reports and heartbeats.
+    pub(crate) emulated: OnceLock<Arc<dyn Inventory>>,
 }
 
 impl Shared {
@@ -102,8 +106,8 @@ pub(crate) struct Chunkserver {
     identity: RwLock<Option<(ClusterId, ServerId)>>,
     /// Decides which chunks may be read at this moment. Changed by each answer to a heartbeat.
     pub(crate) fence: Mutex<Fence>,
-    /// The group's chunks on this server. Locked only to look up, add or remove chunks.
-    chunks: Mutex<BTreeMap<ChunkHandle, Arc<Chunk>>>,
+    /// The group's chunks that are in use. Locked only to look up, add or remove chunks.
+    pub(super) chunks: Mutex<LoadedChunks>,
     /// Lock order: first a chunk, then the journal.
     pub(crate) journal: Mutex<ChangeJournal>,
     pub(crate) lease_uses: Mutex<BTreeMap<ChunkHandle, LeaseUse>>,
@@ -174,7 +178,7 @@ impl Chunkserver {
     fn load(group: Group, identity: Option<(ClusterId, ServerId)>, parts: ProcessParts) -> Arc<Self> {
         let ProcessParts { store, links, notebook, environment, gate, shared } = parts;
         let epoch = Epoch::from_raw(environment.clock.wall().raw().max(1));
-        let server = Self {
+        Arc::new(Self {
             group,
             shared,
             links,
@@ -200,35 +204,17 @@ impl Chunkserver {
             urgent: watch::Sender::new(0),
             store,
             environment,
-        };
-        server.load_replicas_from_store();
-        Arc::new(server)
-    }
-
-    fn load_replicas_from_store(&self) {
-        let us = self.own_id();
-        let mut chunks = self.chunks.lock();
-        // Guard foreign_replica_reported: a leader deletes the reported replicas that it doesn't know.
-        for state in
-            self.store.list_range(self.handles()).iter().filter(|state| self.owns(state.handle.raw()))
-        {
-            let first_change = self.journal.lock().record(state.handle, Change::Changed);
-            let validation = ChunkValidation { first_change, ..ChunkValidation::default() };
-            let commit =
-                CommitState::committed_if(state.commit_mark.is_some_and(|mark| mark >= state.serial));
-            let replica = Replica::from_disk(us, state.handle, summary_of(state), commit, validation);
-            chunks.insert(state.handle, Chunk::new(state.handle, Some(replica)));
-        }
+        })
     }
 
     /// Forgets the replicas outside the root group's range, which it may have before the first volume. They stay on the disks.
     fn drop_chunks_of_other_groups(&self) {
-        let last_own = ChunkHandle::from_raw(Group::ROOT.ids().end - 1);
-        let above = self.chunks_after(Some(last_own), usize::MAX);
-        for chunk in above.iter().filter(|chunk| !self.owns(chunk.handle.raw())) {
+        for chunk in self.loaded_chunks().filter(|chunk| !self.owns(chunk.handle.raw())) {
             chunk.with_state(State::mark_removed);
-            self.remove_chunk(chunk);
-            self.record_change(chunk.handle, Change::Removed);
+            self.remove_chunk(&chunk);
+        }
+        for replica in self.store.list_range(ChunkHandle::from_raw(Group::ROOT.ids().end)..) {
+            self.record_change(replica.handle, Change::Removed);
         }
     }
 
@@ -293,7 +279,7 @@ impl Chunkserver {
         }
         blocking(|| self.store.set_identity(cluster, server)).map_err(|error| error.to_wire(server))?;
         // These come from a detached directory.
-        for chunk in self.chunks_after(None, usize::MAX) {
+        for chunk in self.loaded_chunks() {
             chunk.with_state_inline(|state| {
                 state.replica.iter_mut().for_each(|replica| replica.set_own_id(server))
             });
@@ -337,7 +323,7 @@ impl Chunkserver {
 
     /// Looks up a chunk of this server, even if its disk does not answer.
     pub(crate) fn find_chunk(&self, handle: ChunkHandle) -> Option<Arc<Chunk>> {
-        self.chunks.lock().get(&handle).cloned()
+        self.find_or_load(&mut self.chunks.lock(), handle)
     }
 
     /// Refuses a request for a chunk whose disk does not answer. Each request that waits for a disk takes a
@@ -397,11 +383,13 @@ impl Chunkserver {
         let mut chunks = self.chunks.lock();
         // Checked under the lock, because the first volume may have come since the request was routed.
         self.check_owns(handle)?;
-        Ok(chunks.entry(handle).or_insert_with(|| Chunk::new(handle, None)).clone())
+        let found = self.find_or_load(&mut chunks, handle);
+        Ok(found
+            .unwrap_or_else(|| chunks.by_handle.entry(handle).or_insert(Chunk::new(handle, None)).clone()))
     }
 
     pub(crate) fn chunk_count(&self) -> u64 {
-        self.chunks.lock().len() as u64
+        self.store.count_replicas(self.has_volumes().then_some(self.group))
     }
 
     fn run_then_remove_if_empty<T>(
@@ -412,6 +400,11 @@ impl Chunkserver {
     ) -> Result<T> {
         let result = call(state);
         if state.replica.is_none() {
+            // A failed call may have left a replica in the store. It must not be served before the leader knows it.
+            if self.idle_replica(chunk.handle).is_some() {
+                let mut chunks = self.chunks.lock();
+                chunks.others_reported_by = self.journal.lock().record(chunk.handle, Change::Changed);
+            }
             state.mark_removed();
             self.remove_chunk(chunk);
         }
@@ -421,15 +414,9 @@ impl Chunkserver {
     /// Removes a chunk from `chunks`, unless another `Chunk` with the same handle has replaced it there.
     pub(crate) fn remove_chunk(&self, chunk: &Arc<Chunk>) {
         let mut chunks = self.chunks.lock();
-        if chunks.get(&chunk.handle).is_some_and(|known| Arc::ptr_eq(known, chunk)) {
-            chunks.remove(&chunk.handle);
+        if chunks.by_handle.get(&chunk.handle).is_some_and(|known| Arc::ptr_eq(known, chunk)) {
+            chunks.by_handle.remove(&chunk.handle);
         }
-    }
-
-    /// The next chunks after this handle, at most `limit`.
-    pub(crate) fn chunks_after(&self, after: Option<ChunkHandle>, limit: usize) -> Vec<Arc<Chunk>> {
-        let from = after.map_or(Unbounded, Excluded);
-        self.chunks.lock().range((from, Unbounded)).take(limit).map(|(_, chunk)| chunk.clone()).collect()
     }
 
     /// Records a changed replica for the next report. The caller holds the chunk's lock.
@@ -449,7 +436,7 @@ impl Chunkserver {
 
     /// Tells the masters at once of a replica's bad blocks, or of its disk's state.
     pub(crate) fn report_condition(&self, handle: ChunkHandle) {
-        if self.find_chunk(handle).is_some() {
+        if self.loaded_chunk(handle).is_some() || self.idle_replica(handle).is_some() {
             self.record_change(handle, Change::Changed);
             self.request_heartbeat();
         }

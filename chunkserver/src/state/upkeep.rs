@@ -10,7 +10,7 @@ use gfs_proto::link::Peer;
 use gfs_proto::size::HEARTBEAT_ENTRIES_MAX;
 use gfs_proto::{Result, pb};
 
-use crate::replica::{ChunkPosition, Grant, Replica};
+use crate::replica::{ChunkPosition, Grant};
 use crate::state::change_journal::Change;
 use crate::state::chunk::State;
 use crate::state::server::{Chunkserver, LeaseUse, MemberFailure};
@@ -25,13 +25,8 @@ const DOUBT_AGE: Duration = Duration::from_secs(2);
 const ASKED_MAX: usize = 32;
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a report waits for the lock of a chunk.
-const REPORT_TIMEOUT: Duration = Duration::from_millis(10);
 /// How long the server waits for the lock of a chunk whose disk has failed.
 const LOST_TIMEOUT: Duration = Duration::from_millis(10);
-
-/// Number of chunks that are listed at a time, while the list of all is locked.
-const PAGE_CHUNKS: usize = 2000;
 
 /// A chunk whose last mutation is not known to be committed.
 #[derive(Clone, Debug)]
@@ -159,12 +154,7 @@ impl Chunkserver {
     /// Stops ordering the mutations of all chunks. A chunk whose disk hangs takes none anyway.
     // Guard lease_outlives_restore: the writes would be acknowledged, and belong to no file.
     pub(crate) fn end_all_leases(&self) {
-        let page_after = |last: Option<ChunkHandle>| {
-            Some(self.chunks_after(last, PAGE_CHUNKS)).filter(|page| !page.is_empty())
-        };
-        for chunk in
-            std::iter::successors(page_after(None), |page| page_after(Some(page.last()?.handle))).flatten()
-        {
+        for chunk in self.loaded_chunks() {
             if self.check_disk_responds(chunk.handle).is_ok() {
                 chunk.try_with_state(Duration::from_secs(1), |state| {
                     if let Some(replica) =
@@ -190,7 +180,7 @@ impl Chunkserver {
         reported: u64,
     ) -> Result<pb::HeartbeatRequest> {
         let (cluster, server) = self.identity()?;
-        let disks: Vec<pb::DiskReport> = self.disk_reports().into_iter().map(disk_report).collect();
+        let disks = self.inventory().disks();
         let now = self.now();
         let uses = self.lease_uses.lock();
         let in_use = uses.iter().filter(|(_, used)| now.since(used.at) < USE_PERIOD);
@@ -244,6 +234,8 @@ impl Chunkserver {
             traffic: is_root.then(|| self.shared.traffic.totals()),
             lock_marks_changed: self.lock_marks.lock().changed(),
             volumes,
+            omits_disks: false,
+            takes_short_answers: true,
         })
     }
 
@@ -263,44 +255,6 @@ impl Chunkserver {
         self.find_chunk(handle)?.try_with_state(Duration::ZERO, committed).flatten()
     }
 
-    /// Describes these chunks for a report: existing replicas, and the handles of removed ones. If a chunk stays
-    /// locked, the report has its state from when it was last unlocked, and the chunk is reported again later.
-    pub(crate) fn report_present_and_removed(
-        &self,
-        changes: &[(ChunkHandle, Change)],
-    ) -> (Vec<pb::ReplicaReport>, Vec<u64>) {
-        let mut replicas = Vec::with_capacity(changes.len());
-        let mut removed = Vec::new();
-        for (handle, _) in changes {
-            let held = self.find_chunk(*handle).and_then(|chunk| {
-                let now = chunk
-                    .try_with_state(REPORT_TIMEOUT, |state| state.replica.as_ref().map(Replica::summary));
-                now.unwrap_or_else(|| {
-                    self.outdated_reports.lock().insert(*handle);
-                    chunk.last_summary()
-                })
-            });
-            let condition = self.store.condition(*handle);
-            match held {
-                Some(held) => replicas.push(pb::ReplicaReport {
-                    handle: handle.raw(),
-                    version: held.version.raw(),
-                    adopted: held.adopted.raw(),
-                    length: held.end.length,
-                    partial: held.partial,
-                    sealed: held.end.sealed,
-                    corrupt: !condition.bad.corrupt.is_empty(),
-                    restored: held.restored,
-                    bad_blocks: condition.bad.to_message(),
-                    hangs: condition.hangs,
-                    leaving: condition.is_leaving,
-                }),
-                None => removed.push(handle.raw()),
-            }
-        }
-        (replicas, removed)
-    }
-
     /// Removes the entries about leases in use and failed members that no heartbeat needs any more. Forgets
     /// the chunks of failed disks.
     pub(crate) fn prune_lists_and_lost_chunks(&self) {
@@ -310,6 +264,7 @@ impl Chunkserver {
         self.failed_reads.lock().retain(|_, (_, asked_at)| now.since(*asked_at) < DOUBT_AGE);
         self.drop_obsolete_failures();
         self.repeat_outdated_reports();
+        self.journal.lock().forget_reported(now);
         // Count only disks that have stopped. A disk whose free space can't be read still serves its chunks,
         // and may stop later.
         let failed = self.store.failed_disk_count();
@@ -359,8 +314,7 @@ impl Chunkserver {
 
     /// Forgets the chunks of a failed disk. The server goes on, and the masters make new replicas.
     fn drop_chunks_of_failed_disks(&self) {
-        let mut lost = 0;
-        for chunk in self.chunks_after(None, usize::MAX) {
+        for chunk in self.loaded_chunks() {
             let is_lost = || self.store.is_lost(chunk.handle);
             let gone = chunk.try_with_state(LOST_TIMEOUT, |state| {
                 let gone = state.replica.is_some() && is_lost();
@@ -379,10 +333,10 @@ impl Chunkserver {
             });
             if gone {
                 self.remove_chunk(&chunk);
-                self.record_change(chunk.handle, Change::Removed);
-                lost += 1;
             }
         }
+        let own = self.store.lost_replicas().filter(|handle| self.owns(handle.raw()));
+        let lost = own.inspect(|handle| self.record_change(*handle, Change::Removed)).count();
         tracing::warn!(lost, "dropped the chunks of a failed disk: the masters make new replicas");
         self.request_heartbeat();
     }
@@ -395,20 +349,6 @@ fn free_bytes_for_new_replicas(disks: &[pb::DiskReport]) -> u64 {
     let working = || disks.iter().filter(|disk| disk.failure.is_empty());
     let best = working().map(rank).min();
     working().filter(|disk| Some(rank(disk)) == best).map(|disk| disk.free_bytes).fold(0, u64::saturating_add)
-}
-
-fn disk_report((disk, health): (DiskSpaceReport, Option<pb::DiskHealth>)) -> pb::DiskReport {
-    let unused_bytes = disk.free_bytes.saturating_add(disk.reserved_bytes);
-    pb::DiskReport {
-        directory: disk.directory.display().to_string(),
-        total_bytes: disk.total_bytes,
-        free_bytes: disk.free_bytes,
-        reserved_bytes: disk.reserved_bytes,
-        used_bytes: disk.total_bytes.saturating_sub(unused_bytes),
-        chunks: disk.chunks,
-        failure: disk.failure.unwrap_or_default(),
-        health,
-    }
 }
 
 /// Returns at most `limit` entries. `sequence` is the number of the heartbeat or round: it decides which

@@ -19,6 +19,7 @@ use super::formats::records::{
 };
 use super::log::segment::{Replay, Segment, segment_path};
 use super::paths::{chunk_directory, chunk_file_name};
+use crate::store::disk::chunk_table::Slot;
 use image::{Image, images, repaired};
 
 /// Size of the simulated disk on which a damaged image is recovered.
@@ -174,6 +175,7 @@ pub(crate) fn disk(data: &[u8]) {
         segment_bytes: image::SEGMENT_BYTES,
         boot_id: if dice.below(4) > 0 { image.boot_id.clone() } else { "another boot".into() },
         single_threaded: true,
+        has_links: false,
         life: 99,
     };
     if let Ok(recovered) = opening.recover() {
@@ -217,8 +219,9 @@ fn damage(dice: &mut Dice<'_>, files: &mut BTreeMap<String, Vec<u8>>) {
 
 /// Checks that readers of the recovered chunks get only content that the chunks once had.
 fn examine(image: &Image, machine: &MemoryFiles, recovered: &RecoveredDisk, repaired: bool) {
-    for (handle, chunk) in &recovered.chunks {
-        let state = chunk.state.lock();
+    for (handle, slot) in recovered.chunks.range(..) {
+        let Slot::Idle(idle) = slot else { unreachable!("a recovery loads no chunk") };
+        let (handle, state) = (&handle, idle.unpack());
         let content = &state.meta.content;
         let blocks = content.length.div_ceil(BLOCK_BYTES);
         assert_eq!(

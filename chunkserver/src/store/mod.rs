@@ -12,6 +12,7 @@ pub(crate) mod files;
 mod formats;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod listing;
 mod log;
 mod parallel;
 mod paths;
@@ -23,11 +24,10 @@ mod upkeep;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::ops::Bound::{Excluded, Unbounded};
-use std::ops::RangeBounds;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -57,11 +57,11 @@ pub(crate) use types::request_ids::FIRST_RESERVED_CLIENT;
 pub use types::request_ids::Lineage;
 pub use types::request_ids::{Outcome, RequestStatus, Requests};
 pub use types::ticket::Ticket;
+pub(crate) use upkeep::Condition;
 
 use background::threads::DiskThreads;
 use disk::chunk::Chunk;
 use disk::health::Intake;
-use disk::state::ChunksByHandle;
 use disk::state::Disk;
 use formats::identity::IdentityFile;
 use replicas::life_cycle::EmptyReplicaKind;
@@ -86,6 +86,8 @@ pub struct Store {
 struct Inner {
     disks: Vec<Arc<Disk>>,
     any_hangs: AtomicBool,
+    /// Whether the cluster version allows replicas to share a file.
+    allows_links: AtomicBool,
     /// Directories that could not be opened, and why.
     lost: Vec<DiskSpaceReport>,
     identities: Mutex<Vec<(usize, IdentityFile)>>,
@@ -210,20 +212,10 @@ impl Store {
 
     /// How many reads and writes the disk of a chunk has completed. `None` if that is unknown.
     pub fn completed_io_count(&self, handle: ChunkHandle) -> Option<u64> {
-        let (disk, _) = self.find(handle).ok()?;
+        let disk = self.find_disk(handle)?;
         disk.files.completed_io_count(&disk.directory)
     }
 
-    /// All replicas in the order of their handles, without those on failed disks.
-    pub fn list(&self) -> Vec<ReplicaState> {
-        self.list_range(..)
-    }
-    /// Like [`Self::list`], for some handles.
-    pub fn list_range(&self, handles: impl RangeBounds<ChunkHandle> + Clone) -> Vec<ReplicaState> {
-        let chunks = self.healthy_disks().flat_map(|disk| disk.chunks_in(handles.clone()));
-        let chunks: ChunksByHandle = chunks.map(|chunk| (chunk.handle, chunk)).collect();
-        chunks.values().map(|chunk| chunk.replica_state()).collect()
-    }
     pub fn state(&self, handle: ChunkHandle) -> Result<ReplicaState> {
         Ok(self.find_on_working_disk(handle)?.1.replica_state())
     }
@@ -273,7 +265,7 @@ impl Store {
             let here = chunk.replica_state().version;
             return Err(Error::VersionMismatch { handle, asked, here });
         }
-        let disk = self.emptiest_disk()?;
+        let disk = self.disk_for_new_replica()?;
         disk.health.note_use();
         replicas::draft::create_with_content(disk, handle, data)
     }
@@ -396,23 +388,10 @@ impl Store {
         if !state.removed {
             state.meta.corrupt = true;
             disk.unlogged_marks.lock().insert(handle, chunk.clone());
-            let unverified = disk::damage::all_unreadable(&state);
+            let unverified = disk::damage::unreadable_up_to(state.length());
             disk.set_bad_blocks(&chunk, &mut state, unverified);
         }
         Ok(())
-    }
-    /// The `limit` lowest client ids above `after` that have requests in any of these chunks.
-    pub fn clients_with_requests(
-        &self,
-        handles: impl RangeBounds<ChunkHandle> + Clone,
-        after: ClientId,
-        limit: usize,
-    ) -> BTreeSet<ClientId> {
-        let mut clients = BTreeSet::new();
-        for chunk in self.responsive_disks().flat_map(|disk| disk.chunks_in(handles.clone())) {
-            chunk.state.lock().meta.content.requests.collect_clients(after, limit, &mut clients);
-        }
-        clients
     }
     /// Forgets the requests of expired sessions on all working disks. Returns the chunks that had such requests. If a
     /// disk fails, continues with the others and returns the first error.
@@ -453,11 +432,9 @@ impl Store {
         let Some((from, to)) = background::relocate::fullest_and_emptiest_if_uneven(&states) else {
             return Ok(None);
         };
-        let next: Vec<ChunkHandle> = {
-            let chunks = self.inner.disks[from].chunks.read();
-            let after = (Excluded(*self.inner.relocated.lock()), Unbounded);
-            chunks.range(after).chain(chunks.iter()).map(|(handle, _)| *handle).take(RELOCATE_TRIES).collect()
-        };
+        let after = *self.inner.relocated.lock();
+        let next: Vec<ChunkHandle> =
+            self.inner.disks[from].chunks.read().handles_around(after).take(RELOCATE_TRIES).collect();
         for handle in next {
             *self.inner.relocated.lock() = handle;
             match self.copy_to_disk(handle, to) {
@@ -481,26 +458,32 @@ impl Store {
         self.inner.disks.iter().filter(|disk| disk.check_not_failed().is_ok())
     }
 
-    fn find(&self, handle: ChunkHandle) -> Result<(&Arc<Disk>, Arc<Chunk>)> {
-        let found = self.inner.disks.iter().filter_map(|disk| Some((disk, disk.chunk(handle)?)));
+    fn find_disk(&self, handle: ChunkHandle) -> Option<&Arc<Disk>> {
         // Prefer a working disk: the chunk may have been made again after its first disk failed.
-        found.min_by_key(|(disk, _)| disk.check_not_failed().is_err()).ok_or(Error::NoSuchChunk { handle })
+        self.healthy_disks().chain(&self.inner.disks).find(|disk| disk.has_chunk(handle))
+    }
+
+    fn find(&self, handle: ChunkHandle) -> Result<(&Arc<Disk>, Arc<Chunk>)> {
+        let mut disks = self.healthy_disks().chain(&self.inner.disks);
+        disks.find_map(|disk| Some((disk, disk.chunk(handle)?))).ok_or(Error::NoSuchChunk { handle })
     }
 
     fn find_on_working_disk(&self, handle: ChunkHandle) -> Result<(&Arc<Disk>, Arc<Chunk>)> {
         self.find(handle).and_then(|(disk, chunk)| disk.check_not_failed().map(|()| (disk, chunk)))
     }
 
-    /// The disk for a new replica. One that is stuck in a call comes after those that are not, and is not asked for its space.
-    fn emptiest_disk(&self) -> Result<&Arc<Disk>> {
+    /// The disk for a new replica. Disks get shares by their free space: if a new one got all, it would also get all the load.
+    /// One that is stuck in a call comes after those that are not, and is not asked for its space.
+    fn disk_for_new_replica(&self) -> Result<&Arc<Disk>> {
         let has_choice = self.inner.disks.len() > 1;
         let rank = |disk: &&Arc<Disk>| {
             let is_stuck = has_choice && disk.calls.stuck_call(STUCK).is_some();
             let space = if has_choice && !is_stuck { disk.space_report() } else { disk.last_space_report() };
-            (space.free_bytes > 0, std::cmp::Reverse(disk.health.intake()), !is_stuck, space.free_bytes)
+            let claim = space.free_bytes / (1 + disk.recent_replicas.load(Ordering::Relaxed));
+            (space.free_bytes > 0, std::cmp::Reverse(disk.health.intake()), !is_stuck, claim)
         };
         let open = self.responsive_disks().filter(|disk| disk.health.intake() != Intake::Closed);
-        open.max_by_key(rank).ok_or_else(|| {
+        open.max_by_key(rank).inspect(|disk| self.count_new_replica(disk)).ok_or_else(|| {
             match self.healthy_disks().min_by_key(|disk| !disk.is_hanging()) {
                 Some(disk) if disk.is_hanging() => Error::DiskHangs { disk: disk.name() },
                 Some(disk) => Error::Io { disk: disk.name(), cause: "it is being drained".into() },
@@ -509,7 +492,13 @@ impl Store {
         })
     }
 
-    /// If a replica exists, calls `again` with it. Otherwise makes an empty one on the disk with the most free space.
+    fn count_new_replica(&self, disk: &Disk) {
+        if disk.recent_replicas.fetch_add(1, Ordering::Relaxed) >= RECENT_REPLICAS_MAX {
+            self.inner.disks.iter().for_each(|disk| disk.recent_replicas.store(0, Ordering::Relaxed));
+        }
+    }
+
+    /// If a replica exists, calls `again` with it. Otherwise makes an empty one.
     fn create_or_update_replica(
         &self,
         handle: ChunkHandle,
@@ -526,7 +515,7 @@ impl Store {
                 }
             }
             if let Some(made) =
-                replicas::life_cycle::create_empty(self.emptiest_disk()?, handle, version, empty)?
+                replicas::life_cycle::create_empty(self.disk_for_new_replica()?, handle, version, empty)?
             {
                 return Ok(made);
             }
@@ -537,6 +526,8 @@ impl Store {
 
 /// Maximum number of replicas that are checked to find one that can move to another disk.
 const RELOCATE_TRIES: usize = 100;
+/// The shares of the disks are counted anew when one has got this many replicas.
+const RECENT_REPLICAS_MAX: u64 = 64;
 /// New replicas avoid a disk while one of its calls has taken this long.
 const STUCK: Duration = Duration::from_millis(500);
 /// How many times creating a replica is tried, if other calls create and delete the same chunk meanwhile.

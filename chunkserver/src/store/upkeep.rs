@@ -1,7 +1,6 @@
 //! The store's calls about single disks: their health, their scrubbers and their drains. Each call waits only for the
 //! disks that it names, so a task for each disk keeps one that hangs from delaying the others.
 
-use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,6 +31,16 @@ pub(crate) struct Condition {
     pub(crate) is_leaving: bool,
 }
 
+impl Disk {
+    pub(super) fn condition_of(&self, handle: ChunkHandle) -> Condition {
+        Condition {
+            bad: self.damaged.of(handle),
+            hangs: self.is_hanging(),
+            is_leaving: self.health.hands_over.load(Ordering::SeqCst),
+        }
+    }
+}
+
 impl Store {
     /// The number of disks that were opened. The calls here take an index below it.
     pub(crate) fn disk_count(&self) -> usize {
@@ -40,14 +49,7 @@ impl Store {
 
     /// Waits for no lock of a chunk, and for no disk.
     pub(crate) fn condition(&self, handle: ChunkHandle) -> Condition {
-        self.find(handle).map_or_else(
-            |_| Condition::default(),
-            |(disk, _)| Condition {
-                bad: disk.damaged.of(handle),
-                hangs: disk.is_hanging(),
-                is_leaving: disk.health.hands_over.load(Ordering::SeqCst),
-            },
-        )
+        self.find_disk(handle).map(|disk| disk.condition_of(handle)).unwrap_or_default()
     }
 
     /// The replicas whose condition has changed since the last call.
@@ -56,7 +58,7 @@ impl Store {
         for disk in &self.inner.disks {
             changed.extend(disk.damaged.take_changed());
             if disk.health.has_changed_all.swap(false, Ordering::SeqCst) {
-                changed.extend(disk.chunks.read().keys());
+                changed.extend(disk.pages(|handle, _| handle).flatten());
             }
         }
         changed
@@ -114,12 +116,8 @@ impl Store {
         let to = to.max_by_key(|(_, space)| space.free_bytes).map(|(disk, _)| disk);
         from.health.set_hands_over(to.is_none());
         let (Some(to), Some(_)) = (to, self.disk_with_time(index)) else { return Ok(None) };
-        let next: Vec<_> = {
-            let chunks = from.chunks.read();
-            let all = chunks.range((Excluded(*after), Unbounded)).chain(chunks.range(..=*after));
-            all.map(|(_, chunk)| chunk.clone()).take(RELOCATE_TRIES).collect()
-        };
-        for chunk in next {
+        let next: Vec<_> = from.chunks.read().handles_around(*after).take(RELOCATE_TRIES).collect();
+        for chunk in next.into_iter().filter_map(|handle| from.chunk(handle)) {
             *after = chunk.handle;
             match relocate::copy_to_disk(from, to, &chunk) {
                 // Repair comes first.

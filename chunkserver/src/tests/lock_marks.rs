@@ -10,7 +10,8 @@ impl Cluster {
     /// One server with an empty chunk. The master lists these marks, which changed last at time 9.
     async fn with_marks(marks: &[u64]) -> Self {
         let cluster = Self::start(1).await;
-        cluster.master.0.lock().lock_marks = Some(pb::LockMarks { changed: 9, marks: marks.to_vec() });
+        cluster.master.0.lock().lock_marks =
+            Some(pb::LockMarks { changed: 9, marks: marks.to_vec(), ..Default::default() });
         cluster.grant(1, &[1], &[]).await.unwrap();
         cluster
     }
@@ -41,7 +42,8 @@ impl Cluster {
 async fn write_with_an_ended_mark_is_refused_unless_it_is_repeated() {
     let mut cluster = Cluster::with_marks(&[3, 7]).await;
     let landed = cluster.write_until(3, true).await;
-    cluster.master.0.lock().lock_marks = Some(pb::LockMarks { changed: 12, marks: vec![7] });
+    cluster.master.0.lock().lock_marks =
+        Some(pb::LockMarks { changed: 12, marks: vec![7], ..Default::default() });
     let late = cluster.write_until(3, false).await;
     // The mark 13 was given out after the last answer.
     cluster.write_until(13, true).await;

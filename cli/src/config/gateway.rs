@@ -96,6 +96,7 @@ pub(crate) fn gateway_settings(
     config.connections = flags.connections.or(file.connections).unwrap_or(config.connections);
     config.memory = flags.memory.or(file.memory).unwrap_or(config.memory);
     config.abandoned = flags.abandoned.or(file.abandoned).unwrap_or(config.abandoned);
+    config.expiry_follows_backlog = flags.expiry_rate.or(file.expiry_rate).is_none();
     config.expiry_rate = flags.expiry_rate.or(file.expiry_rate).unwrap_or(config.expiry_rate);
     let of_flags = CertificateSettings { chain: flags.tls_cert, key: flags.tls_key, names: flags.tls_names };
     let of_file = CertificateSettings { chain: file.tls_cert, key: file.tls_key, names: file.tls_names };

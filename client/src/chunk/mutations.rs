@@ -190,6 +190,10 @@ impl UnsyncedMutations {
             // A write at a far offset may add thousands of chunks first. That is progress, so extend the deadline.
             backoff.extend_deadline(core.now().since(began));
         }
+        if found.is_ok() && backoff.remaining().is_zero() {
+            // The masters were waited for beyond the deadline, because their work advanced.
+            backoff.restart_deadline();
+        }
         let mut lease = match found {
             // Report the whole waiting time, not only that of the last request.
             Err(error @ Error::DeadlineExceeded { .. }) => return Err(backoff.deadline_error(&error)),

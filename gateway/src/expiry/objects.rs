@@ -15,7 +15,7 @@ use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{DIRECTORY, DirectoryKind, TAGS, Tags, decode_record};
 
 /// Maximum number of calls at a time.
-pub(super) const CALLS: usize = 16;
+pub(super) const CALLS: usize = 50;
 /// A page ends after so many entries, also if none of them has expired.
 pub(super) const VISITS_MAX: usize = 1000;
 

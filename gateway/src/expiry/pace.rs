@@ -12,23 +12,28 @@ use crate::lifecycle::Calendar;
 const DAY_VARIABLE: &str = "GFS_TEST_DAY_SECONDS";
 /// Most removals between two checks of the rules.
 const PAGE_MAX: u32 = 100;
+/// With a backlog, a second allows this part of what was removed since the last pause. So the rate doubles every 40 s.
+const BACKLOG_PART: u32 = 60;
+const BACKLOG_PAUSE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Pace {
     pub(super) calendar: Calendar,
     /// Removals a second, of all buckets together.
     rate: NonZeroU32,
-    /// When the removals that were allowed so far have used up their time.
-    busy_until: Mutex<Instant>,
+    /// Whether `rate` is only where a run begins.
+    follows_backlog: bool,
+    /// When the removals that were allowed so far have used up their time, and their number since the last pause.
+    busy: Mutex<(Instant, u32)>,
 }
 
 impl Pace {
-    pub(crate) fn new(rate: NonZeroU32) -> Self {
+    pub(crate) fn new(rate: NonZeroU32, follows_backlog: bool) -> Self {
         let short_day = std::env::var(DAY_VARIABLE).ok().and_then(|seconds| seconds.parse().ok());
         if let Some(seconds) = short_day {
             tracing::warn!(seconds, "days of lifecycles are short, because {DAY_VARIABLE} is set");
         }
         let calendar = short_day.map_or(Calendar::UTC, Calendar::with_day_of);
-        Self { calendar, rate, busy_until: Mutex::new(Instant::now()) }
+        Self { calendar, rate, follows_backlog, busy: Mutex::new((Instant::now(), 0)) }
     }
 
     /// Pause between two searches for runs that are due. It is also how often a run stores its progress.
@@ -55,11 +60,15 @@ impl Pace {
         if removals == 0 {
             return;
         }
-        let needed = Duration::from_secs(removals as u64) / self.rate.get();
         let start = {
-            let mut busy_until = self.busy_until.lock();
+            let (busy_until, removed) = &mut *self.busy.lock();
+            if !self.follows_backlog || busy_until.elapsed() > BACKLOG_PAUSE {
+                *removed = 0;
+            }
+            let rate = self.rate.get().max(*removed / BACKLOG_PART);
             let start = Instant::now().max(*busy_until);
-            *busy_until = start + needed;
+            *busy_until = start + Duration::from_secs(removals as u64) / rate;
+            *removed = removed.saturating_add(removals.try_into().unwrap_or(u32::MAX));
             start
         };
         tokio::time::sleep_until(start).await;
@@ -72,12 +81,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn removals_keep_to_the_rate_also_after_a_pause() {
-        let pace = Pace::new(NonZeroU32::new(50).unwrap());
+        let pace = Pace::new(NonZeroU32::new(50).unwrap(), false);
         tokio::time::sleep(Duration::from_secs(3600)).await;
         let began = Instant::now();
         for _ in 0..11 {
             pace.wait_for(pace.page()).await;
         }
         assert_eq!(began.elapsed().as_secs(), 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rate_grows_with_a_backlog_and_falls_after_it() {
+        let pace = Pace::new(NonZeroU32::new(100).unwrap(), true);
+        for (pages, seconds) in [(10_000, 360..380), (11, 10..11)] {
+            tokio::time::sleep(2 * BACKLOG_PAUSE).await;
+            let began = Instant::now();
+            for _ in 0..pages {
+                pace.wait_for(100).await;
+            }
+            assert!(seconds.contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! Finds the buckets whose run is due, and gives each a turn.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -42,11 +41,11 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn new(own: Arc<Gateway>, users: Arc<UserConnections>, rate: NonZeroU32) -> Self {
+    pub(crate) fn new(own: Arc<Gateway>, users: Arc<UserConnections>, config: &crate::Config) -> Self {
         let shared = Shared {
             own,
             users,
-            pace: Pace::new(rate),
+            pace: Pace::new(config.expiry_rate, config.expiry_follows_backlog),
             clock: MastersClock::default(),
             ended: Mutex::default(),
             has_ended: Notify::new(),

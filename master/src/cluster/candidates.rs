@@ -43,6 +43,11 @@ impl Cluster {
             .collect()
     }
 
+    /// `None` if the server is not among the [`Self::placement_candidates`].
+    pub(crate) fn candidate(&self, id: ServerId, chunk_bytes: u32, now: Moment) -> Option<Candidate> {
+        self.candidate_or_obstacle(id, self.servers.get(&id)?, chunk_bytes, now).ok()
+    }
+
     /// Why a server is not among the [`Self::placement_candidates`]; `None` if it is.
     pub(crate) fn placement_obstacle(&self, id: ServerId, chunk_bytes: u32, now: Moment) -> Option<Obstacle> {
         let Some(server) = self.servers.get(&id) else { return Some(Obstacle::Unknown) };

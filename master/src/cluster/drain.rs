@@ -46,6 +46,11 @@ impl PlannedServers {
         self.drains.values_mut().for_each(|drain| drain.is_counted = false);
     }
 
+    pub(super) fn forget_chunks(&mut self) {
+        self.drains.values_mut().for_each(|drain| drain.chunks.clear());
+        self.restart_count();
+    }
+
     pub(super) fn mark_counted(&mut self) {
         self.drains.values_mut().for_each(|drain| drain.is_counted = true);
     }
@@ -71,8 +76,7 @@ impl Cluster {
         }
         if drains.len() > known {
             self.plans.restart_count();
-            self.scans_fast = true;
-            self.scan_position = ChunkHandle::default();
+            self.scan.add_all_rows();
         }
     }
 
@@ -157,7 +161,10 @@ impl Cluster {
     /// Counts the chunks that lack replicas and that no server can take.
     pub(crate) fn count_unplaceable_chunks(&self, chunk_bytes: u32, now: Moment) -> u64 {
         let takers = self.servers_that_take_replicas(chunk_bytes, now);
-        let weak = self.weak_chunks().iter().filter(|(_, weak)| weak.needs_repair()).take(COUNTED_MAX);
+        if takers.len() > gfs_proto::size::REPLICATION_MAX as usize {
+            return 0;
+        }
+        let weak = self.weak_chunks().iter().take(COUNTED_MAX).filter(|(_, weak)| weak.needs_repair());
         weak.filter(|(handle, weak)| !self.any_can_take_replica(*handle, weak.live, &takers)).count() as u64
     }
 

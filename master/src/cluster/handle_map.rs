@@ -76,11 +76,15 @@ impl<V: Packable> PackedMap<V> {
     /// The entries from this handle on, in order.
     pub(crate) fn iter_from(&self, from: ChunkHandle) -> impl Iterator<Item = (ChunkHandle, V)> {
         let first = self.blocks.range(..=from).next_back().map_or(from, |(key, _)| *key);
-        let entries = self.blocks.range(first..).flat_map(|(key, block)| {
-            self.open_entries(*key).into_iter().flatten().copied().chain(block.entries())
-        });
-        entries.skip_while(move |(handle, _)| *handle < from)
+        self.blocks.range(first..).flat_map(move |(key, block)| {
+            let open = self.open_entries(*key).map_or(&[][..], Vec::as_slice);
+            open[open.partition_point(|(handle, _)| *handle < from)..]
+                .iter()
+                .copied()
+                .chain(block.entries_from(from))
+        })
     }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ChunkHandle, V)> {
         self.iter_from(ChunkHandle::default())
     }
@@ -90,6 +94,16 @@ impl<V: Packable> PackedMap<V> {
 
     /// Sets or removes the value of a handle. Returns the value before.
     pub(crate) fn set(&mut self, handle: ChunkHandle, value: Option<V>) -> Option<V> {
+        // A report is in order, and so are new chunks.
+        if let (Some(value), Some((key, entries))) = (value, &mut self.open)
+            && entries.last().is_some_and(|(last, _)| *last < handle)
+            && self.blocks.last_key_value().is_some_and(|(last, _)| last == key)
+        {
+            entries.push((handle, value));
+            self.len += 1;
+            self.split_if_full();
+            return None;
+        }
         let before = self.get(handle);
         if before == value {
             return before;
@@ -260,36 +274,45 @@ impl<Kind: Copy + PartialEq> Block<Kind> {
         bits & (u64::MAX >> (64 - width))
     }
 
-    fn handles(&self) -> impl Iterator<Item = u64> {
-        (0..self.len()).scan(self.first, |next, row| {
-            let handle = *next + self.cell(GAPS, row);
-            *next = handle.wrapping_add(1);
-            Some(handle)
-        })
-    }
     fn value<V: Packable<Kind = Kind>>(&self, row: usize) -> V {
         let kind = self.kinds[usize::try_from(self.cell(KINDS, row)).unwrap_or_default()];
         V::join(kind, self.lowest + self.cell(NUMBERS, row))
     }
 
-    fn get<V: Packable<Kind = Kind>>(&self, handle: ChunkHandle) -> Option<V> {
-        let row = if self.widths[GAPS] == 0 {
-            usize::try_from(handle.raw().checked_sub(self.first)?).ok().filter(|row| *row < self.len())?
-        } else {
-            let marked = |mark: u32| self.first + u64::from(mark);
-            let passed = self.marks.partition_point(|mark| marked(*mark) <= handle.raw());
-            let (mut row, mut found) =
-                (passed * STRIDE, passed.checked_sub(1).map_or(self.first, |at| marked(self.marks[at])));
-            while found < handle.raw() && row + 1 < self.len() {
-                row += 1;
-                found += 1 + self.cell(GAPS, row);
-            }
-            (found == handle.raw()).then_some(row)?
-        };
-        Some(self.value(row))
+    /// The row and the handle of the first entry at or after `handle`.
+    fn seek(&self, handle: u64) -> Option<(usize, u64)> {
+        if self.widths[GAPS] == 0 {
+            let row =
+                usize::try_from(handle.saturating_sub(self.first)).ok().filter(|row| *row < self.len())?;
+            return Some((row, handle.max(self.first)));
+        }
+        let marked = |mark: u32| self.first + u64::from(mark);
+        let passed = self.marks.partition_point(|mark| marked(*mark) <= handle);
+        let mut at = (passed * STRIDE, passed.checked_sub(1).map_or(self.first, |at| marked(self.marks[at])));
+        while at.1 < handle {
+            at = self.after(at)?;
+        }
+        Some(at)
     }
+
+    fn after(&self, (row, handle): (usize, u64)) -> Option<(usize, u64)> {
+        (row + 1 < self.len()).then(|| (row + 1, handle + 1 + self.cell(GAPS, row + 1)))
+    }
+
+    fn get<V: Packable<Kind = Kind>>(&self, handle: ChunkHandle) -> Option<V> {
+        self.seek(handle.raw()).filter(|(_, found)| *found == handle.raw()).map(|(row, _)| self.value(row))
+    }
+
+    fn entries_from<V: Packable<Kind = Kind>>(
+        &self,
+        from: ChunkHandle,
+    ) -> impl Iterator<Item = (ChunkHandle, V)> {
+        std::iter::successors(self.seek(from.raw()), |at| self.after(*at))
+            .map(|(row, handle)| (ChunkHandle::from_raw(handle), self.value(row)))
+    }
+
     fn entries<V: Packable<Kind = Kind>>(&self) -> impl Iterator<Item = (ChunkHandle, V)> {
-        self.handles().enumerate().map(|(row, handle)| (ChunkHandle::from_raw(handle), self.value(row)))
+        self.entries_from(ChunkHandle::default())
     }
 }
 

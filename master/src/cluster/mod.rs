@@ -6,19 +6,24 @@
 mod bad_disks;
 mod candidates;
 mod chunk_faults;
+mod denied;
 mod drain;
 mod duplicate_servers;
 mod fence;
 mod full_servers;
 mod handle_map;
-mod holders;
+mod neighbours;
 mod orphans;
 mod reachability;
 mod replica_health;
+mod scan;
 mod server;
 mod silent_servers;
 mod slow_servers;
 mod weak_chunks;
+pub(crate) use denied::Denials;
+pub(crate) use drain::Drain;
+pub(crate) use neighbours::NewReplicas;
 pub(crate) use replica_health::corrupt_in_all;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,6 +67,8 @@ const _: () = assert!(DELETION_BACKLOG_LONG < DELETION_BACKLOG_MAX);
 /// If a server's deletions have failed for this long, its backlog no longer delays the removal of expired trash.
 /// An operator has to look at that server.
 pub(crate) const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
+/// With more chunkservers than this, the age of their figures matters less than the cost of their heartbeats.
+const CROWD: usize = 50;
 /// How often each server's count of recently placed replicas is halved, so that old placements fade.
 const RECENT_HALVING: Duration = Duration::from_secs(10);
 
@@ -69,8 +76,10 @@ const RECENT_HALVING: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
     servers: BTreeMap<ServerId, Server>,
-    /// Follows the `replicas` of all servers.
-    holders: holders::Holders,
+    /// The replicas on servers that are no confirmed members, and those that are about to be examined. With the members in a
+    /// chunk's row, these are all its replicas.
+    strays: BTreeSet<(ChunkHandle, ServerId)>,
+    rings: neighbours::Rings,
     processes: BTreeMap<ServerId, duplicate_servers::ServerProcesses>,
     /// Chunks with fewer or more live current replicas than wanted.
     counted: weak_chunks::MiscountedChunks,
@@ -81,15 +90,15 @@ pub(crate) struct Cluster {
     misplaced: BTreeMap<ChunkHandle, TooFewRacks>,
     /// The chunkservers that are being drained or are in maintenance.
     plans: drain::PlannedServers,
-    /// Racks with a live server that is neither slow nor being drained.
-    racks: BTreeSet<String>,
+    /// Number of racks with a live server that is neither slow nor being drained, up to the highest replication.
+    racks: usize,
     /// After a maintenance has begun or ended: the first weak chunk that was not examined again yet.
     recheck_weak_from: Option<ChunkHandle>,
-    /// Position of the slow scan over all chunks, and whether it has completed a round.
-    scan_position: ChunkHandle,
+    scan: scan::Scan,
+    /// Whether every chunk was examined at least once.
     has_scanned_all: bool,
-    /// Whether the scan over all chunks takes larger steps, because the racks or the drained servers have changed.
-    scans_fast: bool,
+    /// When a large rack was last heard, of which all servers are silent.
+    silent_rack_heard: Option<Moment>,
     lowest_goal: chunk_faults::LowestGoal,
     /// Which servers are far slower than their peers.
     paces: slow_servers::PaceTracker,
@@ -122,6 +131,17 @@ pub(crate) enum HeartbeatRefusal {
     /// The server holds more replicas that it may not serve than one answer can list. The sweep (garbage collection)
     /// finds these replicas in the server's reports and deletes them, so the server need not report again.
     DeniesTooMany,
+    /// The scan has not compared the server's replicas with the state yet.
+    NotExamined,
+}
+
+/// What the leader needs of a heartbeat to answer it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HeartbeatHead {
+    pub(crate) epoch: Epoch,
+    /// The number of the last batch of reports that the server got an answer to.
+    pub(crate) reported: u64,
+    pub(crate) takes_ranges: bool,
 }
 
 impl Cluster {
@@ -131,12 +151,38 @@ impl Cluster {
     pub(crate) fn server(&self, server: ServerId) -> Option<&Server> {
         self.servers.get(&server)
     }
-    /// The reported replicas of a chunk, in the order of their servers' ids.
-    fn replicas_of(&self, handle: ChunkHandle) -> impl Iterator<Item = (ServerId, &Server, ReportedReplica)> {
-        self.holders.of(handle).into_iter().filter_map(move |id| {
+    /// The reported replicas of a chunk with these confirmed members, in the order of their servers' ids.
+    fn replicas_with(
+        &self,
+        handle: ChunkHandle,
+        members: &[ServerId],
+    ) -> impl Iterator<Item = (ServerId, &Server, ReportedReplica)> + use<'_> {
+        let strays =
+            self.strays.range((handle, ServerId::default())..).take_while(|(other, _)| *other == handle);
+        let mut holders: Vec<ServerId> = members.iter().copied().chain(strays.map(|(_, id)| *id)).collect();
+        holders.sort_unstable();
+        holders.dedup();
+        holders.into_iter().filter_map(move |id| {
             let server = self.servers.get(&id)?;
             Some((id, server, server.replicas.get(handle)?))
         })
+    }
+
+    fn replicas_of(
+        &self,
+        chunk: &Chunk,
+    ) -> impl Iterator<Item = (ServerId, &Server, ReportedReplica)> + use<'_> {
+        self.replicas_with(chunk.handle, &chunk.members)
+    }
+
+    /// Makes the next look at a chunk include this server, which may not be among the members in its row.
+    pub(crate) fn note_possible_holder(&mut self, handle: ChunkHandle, server: ServerId) {
+        self.strays.insert((handle, server));
+    }
+
+    /// Whether heartbeats take so much of a master's time that servers should send fewer and shorter ones.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.servers.len() > CROWD
     }
 
     /// The first chunks from a handle on that these servers hold, or may hold without having reported them yet.
@@ -172,10 +218,12 @@ impl Cluster {
     }
     /// Records a registration. If it begins a new epoch, the server has to send a full report.
     pub(crate) fn register(&mut self, id: ServerId, registration: Registration, now: Moment) {
+        self.scan_if_back_or_moved(id, &registration, now);
         match self.servers.get_mut(&id) {
             Some(server) => server.register(registration, now),
             None => {
                 self.servers.insert(id, Server::new(registration, now));
+                self.rings.insert(id);
             }
         }
     }
@@ -188,12 +236,24 @@ impl Cluster {
         earlier: EarlierReports,
         now: Moment,
     ) -> bool {
+        self.scan_if_back_or_moved(id, &registration, now);
         let Some(server) = self.servers.get_mut(&id).filter(|server| server.has_reports(earlier)) else {
             self.register(id, registration, now);
             return false;
         };
         server.register_keeping_reports(registration, earlier, now);
         true
+    }
+
+    /// A server may come back before a tick has seen it silent.
+    fn scan_if_back_or_moved(&mut self, id: ServerId, registration: &Registration, now: Moment) {
+        if self
+            .servers
+            .get(&id)
+            .is_some_and(|server| !server.is_alive(now) || server.rack != registration.rack)
+        {
+            self.scan.add_server(id);
+        }
     }
 
     pub(crate) fn set_release(&mut self, id: ServerId, release: String) {
@@ -205,14 +265,15 @@ impl Cluster {
     /// Adds one batch of a report. Returns false if a batch is missing and a full report is needed.
     pub(crate) fn add_report(&mut self, id: ServerId, report: &Report, view: &dyn View, now: Moment) -> bool {
         let Some(server) = self.servers.get_mut(&id) else { return false };
-        let Some(gone) = server.apply_report(report, |handle| self.holders.insert(handle, id)) else {
-            return false;
-        };
+        let mut changed = Vec::new();
+        let Some(gone) = server.apply_report(report, |handle| changed.push(handle)) else { return false };
         server.remember_lost_replicas(&gone, now);
-        gone.iter().for_each(|handle| self.holders.remove(*handle, id));
-        let changed: Vec<ChunkHandle> = report.replicas.iter().map(|(handle, _)| *handle).collect();
+        if server.is_unexamined && report.full.is_some_and(|part| part.last) {
+            self.scan.add_server(id);
+        }
         // `view` may miss a grant that was prepared just now. The next `SoftState::with` then refreshes that chunk.
         for handle in changed.into_iter().chain(gone) {
+            self.note_possible_holder(handle, id);
             self.refresh_chunk(handle, view, now);
         }
         true
@@ -235,6 +296,12 @@ impl Cluster {
         true
     }
 
+    /// Takes the disks that a server has last described, for a heartbeat that leaves them out.
+    pub(crate) fn take_disks(&mut self, id: ServerId, epoch: Epoch) -> Vec<gfs_proto::pb::DiskReport> {
+        let server = self.servers.get_mut(&id).filter(|server| server.epoch == epoch);
+        server.map(|server| std::mem::take(&mut server.space.disks)).unwrap_or_default()
+    }
+
     /// Notes that a server is stopping and serves no reads any more. Returns false if `epoch` is no longer
     /// the server's current epoch.
     pub(crate) fn mark_left(&mut self, id: ServerId, epoch: Epoch) -> bool {
@@ -248,21 +315,22 @@ impl Cluster {
     pub(crate) fn record_answer_and_list_denied(
         &mut self,
         id: ServerId,
-        epoch: Epoch,
-        reported: u64,
+        HeartbeatHead { epoch, reported, takes_ranges }: HeartbeatHead,
         term: Term,
         now: Moment,
-    ) -> Result<Vec<u64>, HeartbeatRefusal> {
+    ) -> Result<Denials, HeartbeatRefusal> {
         let server = self.servers.get_mut(&id).ok_or(HeartbeatRefusal::ReportsMissing)?;
         // Guard no_epoch: a heartbeat of another epoch gets no answer.
         if server.epoch != epoch || reported > server.last_report_sequence() {
             return Err(HeartbeatRefusal::ReportsMissing);
         }
-        if server.denied.len() > DENIED_MAX {
-            return Err(HeartbeatRefusal::DeniesTooMany);
+        // Guard answered_unexamined: a stale replica that was only stored is not denied yet.
+        if server.is_unexamined {
+            return Err(HeartbeatRefusal::NotExamined);
         }
+        let denials = server.denials(takes_ranges, DENIED_MAX).ok_or(HeartbeatRefusal::DeniesTooMany)?;
         server.answered = Some((term, now));
-        Ok(server.denied.iter().map(|handle| handle.raw()).collect())
+        Ok(denials)
     }
 
     /// The backlog of the live servers. Ignores servers whose deletions have been failing for `DELETION_TIMEOUT`.
@@ -278,6 +346,15 @@ impl Cluster {
             waiting if waiting > DELETION_BACKLOG_LONG => DeletionBacklog::Long,
             _ => DeletionBacklog::Short,
         }
+    }
+
+    /// The others keep nothing that they may not serve.
+    pub(crate) fn servers_with_denied_replicas(&mut self) -> Vec<ServerId> {
+        self.servers
+            .values_mut()
+            .filter(|server| server.denied.is_empty())
+            .for_each(|server| server.kept = 0);
+        self.servers.iter().filter(|(_, server)| !server.denied.is_empty()).map(|(id, _)| *id).collect()
     }
 
     /// Records how many replicas a server may not serve, but has to keep. They are no part of its backlog.
@@ -304,7 +381,14 @@ impl Cluster {
     /// Updates what is known of one chunk: which servers may serve it, and whether it lacks replicas. `chunk` is
     /// what the state says now.
     pub(crate) fn update_chunk(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>, now: Moment) {
-        let held: Vec<_> = self.replicas_of(handle).map(|(id, _, replica)| (id, replica)).collect();
+        let confirmed = chunk.map_or(&[][..], |chunk| &chunk.members);
+        let held: Vec<_> =
+            self.replicas_with(handle, confirmed).map(|(id, _, replica)| (id, replica)).collect();
+        self.strays
+            .extract_if((handle, ServerId::default())..=(handle, ServerId::from_raw(u64::MAX)), |_| true)
+            .for_each(drop);
+        self.strays
+            .extend(held.iter().filter(|(id, _)| !confirmed.contains(id)).map(|(id, _)| (handle, *id)));
         let newest = chunk
             .map(|chunk| orphans::newest_beyond(chunk, held.iter().map(|(_, replica)| *replica)))
             .unwrap_or_default();
@@ -313,9 +397,9 @@ impl Cluster {
                 && chunk.is_some_and(|chunk| fence::may_serve(chunk, *id, replica.version));
             let Some(server) = self.servers.get_mut(id) else { continue };
             if may_serve {
-                server.denied.remove(&handle);
+                server.allow(handle);
             } else {
-                server.denied.insert(handle);
+                server.deny(handle);
             }
         }
         let mut live = 0;
@@ -368,7 +452,7 @@ impl Cluster {
         racks: usize,
         now: Moment,
     ) {
-        let could_be = self.racks.len().min(live as usize);
+        let could_be = self.racks.min(live as usize);
         match chunk {
             Some(chunk) if live > 0 && live >= chunk.goal && racks < could_be => {
                 let since = self.misplaced.get(&handle).map_or(now, |known| known.since);
@@ -512,7 +596,7 @@ impl Cluster {
                 replica = ReportedReplica { partial: false, restored: false, length, ..replica };
             }
             server.record_replica(handle, replica);
-            self.holders.insert(handle, *id);
+            self.strays.insert((handle, *id));
         }
     }
 
@@ -528,7 +612,7 @@ impl Cluster {
             && server.replicas.get(handle).is_none_or(|replica| replica.version <= version)
         {
             server.drop_replica(handle);
-            self.holders.remove(handle, id);
+            self.strays.remove(&(handle, id));
         }
     }
 
@@ -551,7 +635,7 @@ impl Cluster {
                 && replica.version >= newest
                 && replica.is_whole(chunk, *other)
         };
-        let good = self.replicas_of(chunk.handle).filter(is_good).count();
+        let good = self.replicas_of(chunk).filter(is_good).count();
         Membership::Outsider {
             pending: pending.is_some(),
             confirmed: chunk.confirmed != ChunkVersion::NONE,

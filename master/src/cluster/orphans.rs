@@ -21,7 +21,7 @@ impl Cluster {
     /// otherwise [`ChunkVersion::NONE`]. Replicas are newer than the state if the masters lost their latest
     /// state. Older replicas may then lack acknowledged data.
     pub(super) fn version_newer_than_state(&self, chunk: &Chunk) -> ChunkVersion {
-        newest_beyond(chunk, self.replicas_of(chunk.handle).map(|(.., replica)| replica))
+        newest_beyond(chunk, self.replicas_of(chunk).map(|(.., replica)| replica))
     }
 
     /// Whether a whole replica has a newer version than the masters know, as after their restore from a backup. The
@@ -54,21 +54,23 @@ impl Cluster {
     ) -> Result<Vec<(ChunkHandle, Vec<ServerId>)>, Rejected> {
         let mut found = BTreeSet::new();
         for server in self.servers.values() {
-            let mut count = 0;
             for handle in server.denied.range(from..) {
-                if count == limit {
+                if found.len() >= limit && found.last().is_none_or(|last| handle >= last) {
                     break;
                 }
                 let replica = server.replicas.get(*handle).map(|replica| replica.version);
-                if read::is_orphaned(view, *handle, replica.unwrap_or_default())? {
-                    found.insert(*handle);
-                    count += 1;
+                if read::is_orphaned(view, *handle, replica.unwrap_or_default())?
+                    && found.insert(*handle)
+                    && found.len() > limit
+                {
+                    found.pop_last();
                 }
             }
         }
         let holders = |handle: ChunkHandle| {
             let mut holders = Vec::new();
-            for (id, _, replica) in self.replicas_of(handle) {
+            let members = read::chunk(view, handle).map(|chunk| chunk.members).unwrap_or_default();
+            for (id, _, replica) in self.replicas_with(handle, &members) {
                 if read::is_orphaned(view, handle, replica.version)? {
                     holders.push(id);
                 }

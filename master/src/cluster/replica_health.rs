@@ -56,17 +56,14 @@ impl Cluster {
                 && replica.version >= newest
                 && replica.has_content()
         };
-        self.replicas_of(chunk.handle)
-            .filter(is_whole)
-            .map(|(id, server, _)| (id, server.rack.clone()))
-            .collect()
+        self.replicas_of(chunk).filter(is_whole).map(|(id, server, _)| (id, server.rack.clone())).collect()
     }
 
     /// The confirmed members of a chunk and all other servers that hold a replica of it, by id. A silent server that
     /// an operator has removed is listed without a replica, because its replicas won't come back.
     pub(crate) fn known_replicas(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> Vec<KnownReplica> {
         let is_forgotten = |id| read::server(view, id).ok().flatten().is_some_and(|row| row.is_forgotten());
-        let others = self.replicas_of(chunk.handle).map(|(id, ..)| id);
+        let others = self.replicas_of(chunk).map(|(id, ..)| id);
         let all: BTreeSet<ServerId> = chunk.members.iter().copied().chain(others).collect();
         let known = |id: ServerId| {
             let server = self.servers.get(&id);

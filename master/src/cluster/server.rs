@@ -176,8 +176,6 @@ pub(crate) struct Server {
     pub(super) deletions_failing_since: Option<Moment>,
     /// Whether the server was alive at the last check.
     pub(super) was_alive: bool,
-    /// After the server has come up or fallen silent: the first of its chunks that was not examined again yet.
-    pub(super) recheck_from: Option<ChunkHandle>,
     pub(crate) space: DiskSpace,
     /// Software release and commit; empty if the server is too old to report them (commit 5ff9131 or earlier).
     pub(crate) release: String,
@@ -193,6 +191,9 @@ pub(crate) struct Server {
     pub(super) lost: BTreeMap<ChunkHandle, Moment>,
     /// Chunks that the server holds and may not serve; kept up to date as reports come and the state changes.
     pub(crate) denied: BTreeSet<ChunkHandle>,
+    pub(super) denied_ranges: super::denied::DeniedRanges,
+    /// Whether `denied` may be incomplete, until the scan has compared the replicas with the state.
+    pub(super) is_unexamined: bool,
     /// How many of the `denied` replicas were no garbage in the sweep's last pass, such as orphans.
     pub(super) kept: usize,
     reports: ReportProgress,
@@ -214,8 +215,9 @@ struct ReportProgress {
 enum FullReport {
     #[default]
     None,
-    /// Some batches of the full report have arrived, with these chunks. Replicas that no batch contains are gone.
-    Running(PackedSet),
+    /// Some batches of the full report have arrived, with these chunks. Replicas that no batch contains are gone. `None` if no
+    /// replica was known before.
+    Running(Option<PackedSet>),
     Done,
 }
 
@@ -278,7 +280,11 @@ impl Server {
     }
     /// Whether this master knows all replicas that the server had when its current epoch began (trap T22).
     pub(crate) fn has_full_report(&self) -> bool {
-        matches!(self.reports.full, FullReport::Done) && !self.reports.is_behind
+        self.has_listed_all() && !self.reports.is_behind && !self.is_unexamined
+    }
+
+    pub(super) fn has_listed_all(&self) -> bool {
+        matches!(self.reports.full, FullReport::Done)
     }
     /// Number of the last batch that was applied in the server's epoch.
     pub(crate) fn last_report_sequence(&self) -> u64 {
@@ -290,28 +296,32 @@ impl Server {
         self.replica_bytes
     }
 
-    pub(super) fn record_replica(&mut self, handle: ChunkHandle, replica: ReportedReplica) {
+    /// Returns whether this may be news.
+    pub(super) fn record_replica(&mut self, handle: ChunkHandle, replica: ReportedReplica) -> bool {
         if !replica.damaged {
             self.bad_blocks.remove(&handle);
         }
         let (kind, number) = replica.split();
         let replica = ReportedReplica::join(kind, number);
-        let before = self.replicas.insert(handle, replica).map_or(0, |before| before.length);
+        let before = self.replicas.insert(handle, replica);
+        let bytes_before = before.map_or(0, |before| before.length);
         self.replica_bytes =
-            self.replica_bytes.saturating_add(replica.length.into()).saturating_sub(before.into());
+            self.replica_bytes.saturating_add(replica.length.into()).saturating_sub(bytes_before.into());
+        before != Some(replica) || replica.damaged
     }
     pub(super) fn drop_replica(&mut self, handle: ChunkHandle) {
         let before = self.replicas.remove(handle).map_or(0, |before| before.length);
         self.replica_bytes = self.replica_bytes.saturating_sub(before.into());
-        self.denied.remove(&handle);
+        self.forget_denial(handle);
         self.bad_blocks.remove(&handle);
     }
 
-    /// Adds a batch. Returns the replicas that are gone, or `None` if a batch is missing (trap T26).
+    /// Adds a batch, and passes on the replicas that have to be examined now. Returns those that are gone, or `None` if a batch is
+    /// missing (trap T26).
     pub(super) fn apply_report(
         &mut self,
         report: &Report,
-        mut on_recorded: impl FnMut(ChunkHandle),
+        mut examine: impl FnMut(ChunkHandle),
     ) -> Option<Vec<ChunkHandle>> {
         if report.epoch != self.epoch {
             return None;
@@ -329,28 +339,42 @@ impl Server {
         }
         let mut gone = report.removed.clone();
         match (&report.full, &mut self.reports.full) {
-            (Some(ReportPart { first: true, .. }), full) => *full = FullReport::Running(PackedSet::default()),
+            (Some(ReportPart { first: true, last }), full) => {
+                // A long report is compared with the state in one ordered scan, together with those of the other servers.
+                self.is_unexamined |= self.replicas.is_empty() && !last;
+                *full = FullReport::Running((!self.replicas.is_empty()).then(PackedSet::default));
+            }
             // A report of changes is useless before the full report. So is a part of a full report before the
             // first part.
             (None, FullReport::None) | (Some(_), FullReport::None | FullReport::Done) => return None,
             (None, _) | (Some(_), FullReport::Running(_)) => {}
         }
         for (handle, replica) in &report.replicas {
-            self.record_replica(*handle, *replica);
-            on_recorded(*handle);
+            let is_news = self.record_replica(*handle, *replica);
+            if report.full.is_none() || (is_news && !self.is_unexamined) {
+                examine(*handle);
+            }
         }
         self.bad_blocks.extend(report.bad_blocks.iter().cloned());
-        if let FullReport::Running(seen) = &mut self.reports.full {
+        let is_last = report.full.is_some_and(|part| part.last);
+        if let FullReport::Running(Some(seen)) = &mut self.reports.full {
             for (handle, _) in &report.replicas {
                 seen.insert(*handle, ());
             }
             for handle in &report.removed {
                 seen.remove(*handle);
             }
-            if report.full.is_some_and(|part| part.last) {
-                gone.extend(self.replicas.handles().filter(|handle| !seen.contains(*handle)));
-                self.reports.full = FullReport::Done;
+            if is_last {
+                let mut seen = seen.handles().peekable();
+                let is_gone = |handle: &ChunkHandle| {
+                    while seen.next_if(|seen| seen < handle).is_some() {}
+                    seen.peek() != Some(handle)
+                };
+                gone.extend(self.replicas.handles().filter(is_gone));
             }
+        }
+        if is_last {
+            self.reports.full = FullReport::Done;
         }
         gone.iter().for_each(|handle| self.drop_replica(*handle));
         self.reports.last_sequence = report.sequence;

@@ -1,5 +1,8 @@
 //! Tests of what the leader concludes from reports, heartbeats and the replicated state.
 
+use std::collections::BTreeMap;
+
+use crate::cluster::HeartbeatHead;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -94,12 +97,12 @@ fn denied(cluster: &mut Cluster, server: u64) -> Option<Vec<u64>> {
     cluster
         .record_answer_and_list_denied(
             ServerId::from_raw(server),
-            Epoch::from_raw(EPOCH),
-            1,
+            HeartbeatHead { epoch: Epoch::from_raw(EPOCH), reported: 1, takes_ranges: false },
             reign.0,
             reign.1,
         )
         .ok()
+        .map(|denied| denied.handles)
 }
 
 #[test]
@@ -112,6 +115,7 @@ fn heartbeat_answer_denies_chunks_to_servers_that_are_no_members() {
     assert_eq!(denied(&mut cluster, 1), Some(vec![]));
     assert_eq!(denied(&mut cluster, 3), Some(vec![7]));
     // If the state no longer has the chunk, heartbeat answers deny it to all servers.
+    chunk().members.iter().for_each(|former| cluster.note_possible_holder(handle(7), *former));
     cluster.update_chunk(handle(7), None, at(0));
     assert_eq!(denied(&mut cluster, 1), Some(vec![7]));
 }
@@ -196,17 +200,34 @@ fn heartbeat_answer_needs_current_epoch_and_all_reports() {
     let reign = (Term::from_raw(1), at(10));
     let missing = Err(HeartbeatRefusal::ReportsMissing);
     assert_eq!(
-        cluster.record_answer_and_list_denied(server, Epoch::from_raw(2), 1, reign.0, reign.1),
+        cluster.record_answer_and_list_denied(
+            server,
+            HeartbeatHead { epoch: Epoch::from_raw(2), reported: 1, takes_ranges: false },
+            reign.0,
+            reign.1
+        ),
         missing
     );
     assert_eq!(
-        cluster.record_answer_and_list_denied(server, Epoch::from_raw(EPOCH), 2, reign.0, reign.1),
+        cluster.record_answer_and_list_denied(
+            server,
+            HeartbeatHead { epoch: Epoch::from_raw(EPOCH), reported: 2, takes_ranges: false },
+            reign.0,
+            reign.1
+        ),
         missing,
         "the master has missed a batch"
     );
     assert_eq!(cluster.server(server).unwrap().answered, None);
     assert!(
-        cluster.record_answer_and_list_denied(server, Epoch::from_raw(EPOCH), 1, reign.0, reign.1).is_ok()
+        cluster
+            .record_answer_and_list_denied(
+                server,
+                HeartbeatHead { epoch: Epoch::from_raw(EPOCH), reported: 1, takes_ranges: false },
+                reign.0,
+                reign.1
+            )
+            .is_ok()
     );
     assert_eq!(cluster.server(server).unwrap().answered, Some(reign));
 }
@@ -216,7 +237,12 @@ fn too_much_garbage_leaves_a_heartbeat_unanswered() {
     let mut cluster = cluster();
     let server = ServerId::from_raw(1);
     let ask = |cluster: &mut Cluster| {
-        cluster.record_answer_and_list_denied(server, Epoch::from_raw(EPOCH), 1, Term::from_raw(1), at(10))
+        cluster.record_answer_and_list_denied(
+            server,
+            HeartbeatHead { epoch: Epoch::from_raw(EPOCH), reported: 1, takes_ranges: false },
+            Term::from_raw(1),
+            at(10),
+        )
     };
     let deny = |cluster: &mut Cluster, count: usize| {
         let denied = &mut cluster.servers.get_mut(&server).unwrap().denied;
@@ -517,11 +543,9 @@ fn cluster_with_many_chunks(chunks: u64) -> Cluster {
             let first = usize::try_from(random.bits64() % 6).unwrap();
             (first..first + 3).for_each(|server| held_by[server % 6].push((raw, replica)));
         }
-        for ((id, server), replicas) in cluster.servers.iter_mut().zip(held_by) {
+        for (server, replicas) in cluster.servers.values_mut().zip(held_by) {
             let part = Some((batch == 0, batch + 1 == batches));
-            let gone = server.apply_report(&report(batch + 1, part, &replicas, &[]), |handle| {
-                cluster.holders.insert(handle, *id)
-            });
+            let gone = server.apply_report(&report(batch + 1, part, &replicas, &[]), |_| ());
             assert_eq!(gone, Some(Vec::new()));
         }
     }
@@ -602,4 +626,68 @@ fn reports_outlast_a_lapse_and_count_once_they_have_caught_up() {
 
     assert!(!again(&mut cluster, 4, 3, 1), "the process does not know its second batch");
     assert!(!cluster.servers[&server].has_full_report());
+}
+
+/// Chunks 1 to 30,000 but every seventh, of version 5, each on three neighbours among 40 servers.
+fn many_rows() -> (MemoryState, Vec<Chunk>) {
+    let on = |raw: u64| (raw..raw + 3).map(|server| ServerId::from_raw(1 + server % 40)).collect();
+    let chunks: Vec<Chunk> = (1..=30_000)
+        .filter(|raw| raw % 7 > 0)
+        .map(|raw| Chunk { handle: handle(raw), members: on(raw), ..chunk() })
+        .collect();
+    let mut state = MemoryState::default();
+    let mut rows = crate::state::schema::table::Overlay::new(&state);
+    for chunk in &chunks {
+        rows.put(
+            crate::state::schema::table::Table::Chunk,
+            chunk.handle.raw().to_be_bytes().to_vec(),
+            crate::state::schema::codec::encode(chunk),
+        );
+    }
+    let writes = rows.into_writes();
+    state.write(writes);
+    (state, chunks)
+}
+
+/// Two batches. Chunk 700 has no row, chunk 701 is stale or on a server that is no member, and chunk 702 is missing.
+fn send_long_report(cluster: &mut Cluster, server: u64, (state, chunks): &(MemoryState, Vec<Chunk>)) {
+    register(cluster, server, EPOCH);
+    let own = chunks
+        .iter()
+        .filter(|chunk| chunk.members.contains(&ServerId::from_raw(server)))
+        .map(|chunk| chunk.handle.raw());
+    let mut replicas: BTreeMap<u64, ReportedReplica> =
+        own.filter(|raw| *raw != 702).map(|raw| (raw, held(5))).collect();
+    replicas.extend([(700, held(5)), (701, held(4))]);
+    let replicas: Vec<_> = replicas.into_iter().collect();
+    for (sequence, batch) in (1..).zip([&replicas[..100], &replicas[100..]]) {
+        assert!(cluster.add_report(
+            ServerId::from_raw(server),
+            &report(sequence, Some((sequence == 1, sequence == 2)), batch, &[]),
+            state,
+            at(0)
+        ));
+    }
+}
+
+#[test]
+fn long_reports_are_answered_only_after_the_scan_has_examined_them() {
+    let (mut cluster, rows) = (Cluster::default(), many_rows());
+    let scan = |cluster: &mut Cluster, steps: usize| {
+        (0..steps).take_while(|_| cluster.scan_if_due(&rows.0, at(0))).count()
+    };
+    // Servers join a scan of all rows, one of some servers, and an idle one.
+    for (servers, steps) in [(1..=20, 5), (21..=30, 14), (31..=39, 99), (40..=40, 99)] {
+        servers.clone().for_each(|server| send_long_report(&mut cluster, server, &rows));
+        assert_eq!(denied(&mut cluster, *servers.end()), None);
+        assert!(scan(&mut cluster, steps) < 30);
+    }
+    assert!((1..=40).all(|server| denied(&mut cluster, server) == Some(vec![700, 701])));
+    assert_eq!(cluster.weak_chunks().handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
+    assert_eq!(cluster.strays.len(), 40 + 37);
+
+    cluster.refresh_all_chunks(&MemoryState::default(), at(0));
+    assert_eq!(denied(&mut cluster, 1), None);
+    while cluster.scan_if_due(&MemoryState::default(), at(0)) {}
+    assert!(denied(&mut cluster, 1).unwrap().len() > 1900 && cluster.weak_chunks().is_empty());
 }

@@ -15,6 +15,11 @@ use crate::state::{Chunk, View};
 /// Chunks that become weak within this time share one `since`. Each further value costs some hundred bytes.
 const SINCE_STEP: Duration = Duration::from_secs(1);
 
+/// How long an ended lease of a weak chunk is remembered.
+const LEASE_MARGIN_MS: u64 = 3_600_000;
+/// The least time for which repair waits if a whole large rack is silent: a switch restarts sooner than a rack is copied.
+const RACK_LOST_AFTER: Duration = Duration::from_secs(120);
+
 /// A chunk's lack of replicas: how many it has, and how many are wanted (`goal`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Weakness {
@@ -70,9 +75,18 @@ pub(super) struct MiscountedChunks {
     surplus: BTreeSet<ChunkHandle>,
     /// The `since` of the chunk that became weak last.
     newest_since: Option<Moment>,
+    /// The weak chunks whose leases end after `leases_over_at`, by that end.
+    leased: BTreeSet<(UnixMs, ChunkHandle)>,
+    leases_over_at: UnixMs,
 }
 
 impl MiscountedChunks {
+    /// `clock` is that of the state. It may once have been ahead of the leases' clock, so it counts only with a margin.
+    pub(super) fn forget_ended_leases(&mut self, clock: UnixMs) {
+        self.leases_over_at = UnixMs::from_raw(clock.raw().saturating_sub(LEASE_MARGIN_MS));
+        self.leased = self.leased.split_off(&(self.leases_over_at, ChunkHandle::default()));
+    }
+
     /// Since when a chunk counts as weak that is weak now.
     fn weak_since(&mut self, handle: ChunkHandle, now: Moment) -> Moment {
         if let Some(weakness) = self.weak.get(handle) {
@@ -84,7 +98,17 @@ impl MiscountedChunks {
 
     fn set_weakness(&mut self, handle: ChunkHandle, weakness: Option<Weakness>) {
         let place = |weakness: Weakness| weakness.repair_rank().map(|rank| (rank, weakness.since));
-        let before = self.weak.set(handle, weakness).and_then(place);
+        let before = self.weak.set(handle, weakness);
+        if let Some(end) = before.and_then(|before| before.leased_until) {
+            self.leased.remove(&(end, handle));
+        }
+        self.leased.extend(
+            weakness
+                .and_then(|weak| weak.leased_until)
+                .filter(|end| *end > self.leases_over_at)
+                .map(|end| (end, handle)),
+        );
+        let before = before.and_then(place);
         self.unreadable.set(handle, weakness.is_some_and(|weakness| weakness.live == 0).then_some(()));
         let after = weakness.and_then(place);
         if before == after {
@@ -113,6 +137,11 @@ impl Cluster {
         &self.counted.weak
     }
 
+    /// The weak chunks that have a lease at this date, in no useful order.
+    pub(crate) fn leased_weak_chunks(&self, wall: UnixMs) -> impl Iterator<Item = ChunkHandle> {
+        self.counted.leased.range((wall, ChunkHandle::from_raw(u64::MAX))..).map(|(_, handle)| *handle)
+    }
+
     /// Whether no server has restarted or fallen silent within the last `lost_after`, and no disk hangs. Then no missing
     /// replica is about to come back (a disk was lost, or a file's replication was raised), and repair can start at once.
     fn expects_no_server_back(&self, lost_after: Duration, now: Moment) -> bool {
@@ -128,6 +157,8 @@ impl Cluster {
         lost_after: Duration,
         now: Moment,
     ) -> impl Fn(RepairRank) -> Duration + Copy + use<> {
+        let is_rack_awaited = self.silent_rack_heard.is_some_and(|heard| now.since(heard) < RACK_LOST_AFTER);
+        let lost_after = if is_rack_awaited { lost_after.max(RACK_LOST_AFTER) } else { lost_after };
         let lost_after =
             if self.expects_no_server_back(lost_after, now) { Duration::ZERO } else { lost_after };
         // A server that has just ended may be back in a moment. It gets as much time as one that falls silent.

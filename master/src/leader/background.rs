@@ -324,11 +324,12 @@ impl Duties {
         let wall = self.clock.wall();
         let mut positions = self.positions.lock();
         self.soft.with(|cluster, view, now| {
-            let in_use = cluster
-                .weak_chunks()
-                .iter_from(positions.weak)
-                .filter(|(_, weak)| weak.live > 0 && weak.leased_until.is_some_and(|end| end > wall));
-            let looked_at: Vec<ChunkHandle> = in_use.map(|(handle, _)| handle).take(SEARCH_BATCH).collect();
+            let mut in_use: Vec<ChunkHandle> =
+                cluster.leased_weak_chunks(wall).filter(|handle| *handle >= positions.weak).collect();
+            in_use.sort_unstable();
+            let has_replica = |handle: &ChunkHandle| !cluster.unreadable_chunks().contains(*handle);
+            let looked_at: Vec<ChunkHandle> =
+                in_use.into_iter().filter(has_replica).take(SEARCH_BATCH).collect();
             let last = looked_at.last().filter(|_| looked_at.len() == SEARCH_BATCH);
             let mut next = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));
             let is_silent = |handle: &ChunkHandle| {

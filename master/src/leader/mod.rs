@@ -41,6 +41,8 @@ pub(crate) use task_health::FAILING_AFTER;
 
 /// How often silent servers are looked for in the soft state.
 const WATCH_PERIOD: Duration = Duration::from_millis(250);
+/// The pause between two steps of the scan, in which heartbeats and lookups get the soft state. Timers round it up to a millisecond.
+const SCAN_PAUSE: Duration = Duration::from_micros(1);
 
 /// Runs the leader's work while this master leads, and keeps the soft state up to date at all times.
 pub(crate) struct Leader {
@@ -94,8 +96,19 @@ impl Leader {
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let soft = self.soft.clone();
         let watching = every("watch", WATCH_PERIOD, stop.clone(), move || {
-            soft.with(|cluster, view, now| cluster.tick(view, now));
-            std::future::ready(Ok::<_, Error>(()))
+            let soft = soft.clone();
+            async move {
+                let began = soft.with(|cluster, view, now| {
+                    cluster.tick(view, now);
+                    now
+                });
+                while soft.with(|cluster, view, now| {
+                    now.since(began) < WATCH_PERIOD && cluster.scan_if_due(view, now)
+                }) {
+                    tokio::time::sleep(SCAN_PAUSE).await;
+                }
+                Ok::<_, Error>(())
+            }
         });
         tokio::join!(watching, self.follow_leadership(&stop));
         self.parts.wait_for_tasks().await;

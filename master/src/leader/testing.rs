@@ -71,7 +71,11 @@ impl PlainLog {
             state::invariant::check(&state.0).unwrap();
         }
         // There may be no receiver.
-        drop(self.touched.send(ChangedChunks::Chunks(index, outcome.touched.clone())));
+        drop(self.touched.send(ChangedChunks::Chunks(
+            index,
+            outcome.touched.clone(),
+            outcome.former_members.clone(),
+        )));
         (outcome.decided_at, outcome.reply)
     }
 }
@@ -249,7 +253,14 @@ impl Stage {
         let space = DiskSpace { total_bytes: 1 << 40, free_bytes, used_bytes: 0, disks: Vec::new() };
         self.soft.with(|cluster, _, now| {
             cluster.record_heartbeat(server, epoch, space, now);
-            cluster.record_answer_and_list_denied(server, epoch, 1, self.reign.term, now).unwrap();
+            cluster
+                .record_answer_and_list_denied(
+                    server,
+                    crate::cluster::HeartbeatHead { epoch, reported: 1, takes_ranges: false },
+                    self.reign.term,
+                    now,
+                )
+                .unwrap();
         });
     }
 

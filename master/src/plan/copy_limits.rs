@@ -8,8 +8,11 @@ use gfs_proto::id::ServerId;
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 
-/// Number of slots for copies in the whole cluster. Each copy needs two commits of the masters.
+/// Number of slots for copies in the whole cluster: at least this many, and `SLOTS_PER_SERVER` for each server.
 const SLOTS_MAX: usize = 256;
+const SLOTS_PER_SERVER: usize = 8;
+/// Maximum number of copies in the whole cluster. Each needs a grant, and clients must get grants, too.
+const COPIES_MAX: usize = 3072;
 /// Number of slots for the copies that one server sends, and for those that it receives. There are many, because copies
 /// of small chunks mostly wait for syncs.
 const SLOTS_PER_SERVER_MAX: usize = 64;
@@ -38,9 +41,13 @@ pub(crate) struct PlannedCopy {
     pub(crate) bytes: u64,
 }
 
+pub(crate) fn slots_for(bytes: u64) -> usize {
+    if bytes <= BLOCK_BYTES.into() { 1 } else { LARGE_COPY_SLOTS }
+}
+
 impl PlannedCopy {
-    fn slots(&self) -> usize {
-        if self.bytes <= BLOCK_BYTES.into() { 1 } else { LARGE_COPY_SLOTS }
+    pub(crate) fn slots(&self) -> usize {
+        slots_for(self.bytes)
     }
 
     fn bytes_by_server(&self) -> impl Iterator<Item = (ServerId, Direction, u64)> {
@@ -54,6 +61,8 @@ impl PlannedCopy {
 pub(crate) struct CopyTraffic {
     lanes: BTreeMap<(ServerId, Direction), ServerTraffic>,
     slots: usize,
+    copies: usize,
+    servers: usize,
 }
 
 /// The copies that one server sends, or those that it receives.
@@ -68,7 +77,14 @@ struct ServerTraffic {
 impl CopyTraffic {
     /// Copies may begin while there are free slots.
     pub(crate) fn free_slots(&self) -> usize {
-        SLOTS_MAX.saturating_sub(self.slots)
+        SLOTS_MAX
+            .max(SLOTS_PER_SERVER * self.servers)
+            .saturating_sub(self.slots)
+            .min(COPIES_MAX.saturating_sub(self.copies))
+    }
+
+    pub(crate) fn set_server_count(&mut self, servers: usize) {
+        self.servers = servers;
     }
 
     /// Whether a server may begin another copy in this direction.
@@ -83,6 +99,7 @@ impl CopyTraffic {
     /// Records the start of a copy: its servers count as busy for as long as its bytes take at `bytes_per_second`.
     pub(crate) fn start_copy(&mut self, copy: &PlannedCopy, bytes_per_second: u64, now: Moment) {
         self.slots += copy.slots();
+        self.copies += 1;
         for (server, direction, bytes) in copy.bytes_by_server() {
             let lane = self.lanes.entry((server, direction)).or_default();
             lane.slots += copy.slots();
@@ -95,12 +112,15 @@ impl CopyTraffic {
 
     pub(crate) fn finish_copy(&mut self, copy: &PlannedCopy, now: Moment) {
         self.slots = self.slots.saturating_sub(copy.slots());
+        self.copies = self.copies.saturating_sub(1);
         for (server, direction, bytes) in copy.bytes_by_server() {
             let Some(lane) = self.lanes.get_mut(&(server, direction)) else { continue };
             lane.slots = lane.slots.saturating_sub(copy.slots());
             lane.bytes = lane.bytes.saturating_sub(bytes);
+            if lane.slots == 0 && lane.busy_until <= now {
+                self.lanes.remove(&(server, direction));
+            }
         }
-        self.lanes.retain(|_, lane| lane.slots > 0 || lane.busy_until > now);
     }
 }
 

@@ -1,8 +1,6 @@
 //! Decides which chunkservers give replicas to others (GFS §4.3). A server's share of all bytes depends on
 //! its size, so that all disks become equally full.
 
-use std::collections::BTreeSet;
-
 use gfs_proto::id::ServerId;
 
 /// A server's load may differ from its share by 1/`TOLERANCE_PARTS` of the share. If this holds for all
@@ -27,6 +25,7 @@ pub(crate) struct ServerLoad {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Imbalance {
     servers: Vec<ServerShare>,
+    has_left_out_receivers: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,7 +63,8 @@ impl Imbalance {
             let tolerance = (share / TOLERANCE_PARTS).max(TOLERANCE_CHUNKS * u64::from(chunk_bytes)) / factor;
             ServerShare { load, share, tolerance }
         };
-        let imbalance = Self { servers: loads.into_iter().map(entry).collect() };
+        let imbalance =
+            Self { servers: loads.into_iter().map(entry).collect(), has_left_out_receivers: false };
         (imbalance.bytes_to_move() > 0).then_some(imbalance)
     }
 
@@ -97,19 +97,31 @@ impl Imbalance {
         let excess =
             self.servers.iter().find(|entry| entry.load.server == from).map(ServerShare::excess_bytes);
         let excess = excess.filter(|excess| *excess > 0)?;
-        let count = |racks: &mut dyn Iterator<Item = &str>| racks.collect::<BTreeSet<_>>().len();
-        let before = count(&mut members.iter().map(|(_, rack)| rack.as_str()));
+        let stays_in = |rack: &str| members.iter().any(|(server, other)| *server != from && other == rack);
+        let keeps_its_rack = members.iter().all(|(server, rack)| *server != from || stays_in(rack));
         let fits = |entry: &&ServerShare| {
-            let is_member = members.iter().any(|(server, _)| *server == entry.load.server);
-            let stays = members.iter().filter(|(server, _)| *server != from).map(|(_, rack)| rack.as_str());
-            let after = count(&mut stays.chain([entry.load.rack.as_str()]));
-            !is_member
-                && entry.missing_bytes() > 0
+            entry.missing_bytes() > 0
                 && bytes < excess.saturating_add(entry.missing_bytes())
-                && after >= before
+                && members.iter().all(|(server, _)| *server != entry.load.server)
+                && (keeps_its_rack || !stays_in(&entry.load.rack))
         };
         let fitting = self.servers.iter().filter(fits);
         Some(fitting.max_by_key(|entry| (entry.missing_bytes(), entry.load.server))?.load.server)
+    }
+
+    /// Chooses none of these servers as a receiver any more.
+    pub(crate) fn leave_out_receivers(&mut self, is_busy: impl Fn(ServerId) -> bool) {
+        let before = self.servers.len();
+        self.servers.retain(|entry| entry.missing_bytes() == 0 || !is_busy(entry.load.server));
+        self.has_left_out_receivers |= self.servers.len() < before;
+    }
+
+    pub(crate) fn has_left_out_receivers(&self) -> bool {
+        self.has_left_out_receivers
+    }
+
+    pub(crate) fn has_receiver(&self) -> bool {
+        self.servers.iter().any(|entry| entry.missing_bytes() > 0)
     }
 
     /// Updates both servers' loads as if the move were finished. Called when the move is planned.

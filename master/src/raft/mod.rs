@@ -41,6 +41,8 @@ use gfs_proto::size::ChunkBytes;
 
 pub use crate::startup::config::VolumeStart;
 pub use admin::backup::{backup_read_error, volume_of_backup};
+#[doc(hidden)]
+pub use admin::generate::generate_files;
 pub use admin::new_group::{
     FoundedGroup, RestoredAccess, StoppedMaster, inspect_directory, recover_from_directory,
     restore_with_access,
@@ -191,8 +193,8 @@ pub struct Leadership {
 /// Chunks that log entries changed, in log order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChangedChunks {
-    /// One entry changed these chunks.
-    Chunks(LogIndex, Vec<ChunkHandle>),
+    /// One entry changed these chunks, which had these confirmed members before.
+    Chunks(LogIndex, Vec<ChunkHandle>, Vec<(ChunkHandle, gfs_proto::id::ServerId)>),
     /// A checkpoint replaced the state: any chunk may have changed.
     Everything(LogIndex),
 }

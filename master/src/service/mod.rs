@@ -115,6 +115,7 @@ pub(crate) struct Service {
     watchers: Arc<events::watchers::Watchers>,
     /// Set once the state is known not to be in the midst of a restore.
     is_restored: Arc<AtomicBool>,
+    report_admission: Arc<members::report_admission::ReportAdmission>,
     searched: Arc<SearchedDirectories>,
     notebook: Arc<Notebook>,
     told: Arc<Mutex<traces::Told>>,
@@ -148,6 +149,7 @@ impl Service {
             lock_queues: Arc::default(),
             watchers: Arc::default(),
             is_restored: Arc::default(),
+            report_admission: Arc::default(),
             searched: Arc::default(),
             overview: Arc::default(),
             volumes: Arc::default(),

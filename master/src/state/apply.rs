@@ -1,6 +1,7 @@
 //! Applies one command: finds the stored reply of a repeated request, checks the caller's rights, and calls the code
 //! of the command.
 
+use gfs_proto::id::ServerId;
 use gfs_proto::id::{ChunkHandle, LogIndex};
 use gfs_proto::time::UnixMs;
 
@@ -23,6 +24,8 @@ use super::{
     Address, Applied, Command, Condition, Master, Overlay, Proposal, Rejected, Reply, Settings, Table, View,
     Writes, id_skip, incarnation, locks,
 };
+use crate::state::Chunk;
+use crate::state::namespace::snapshot_cut;
 
 /// Result of a command: the changes to the state, and the answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,6 +37,8 @@ pub(crate) struct Outcome {
     pub(crate) reply: Result<Applied, Rejected>,
     /// Chunks that were added or removed, or whose members, version or lease changed.
     pub(crate) touched: Vec<ChunkHandle>,
+    /// The confirmed members that these chunks had before.
+    pub(crate) former_members: Vec<(ChunkHandle, ServerId)>,
 }
 
 impl Outcome {
@@ -56,6 +61,7 @@ pub(crate) fn apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Ou
         decided_at: index,
         reply: Err(rejected),
         touched: Vec::new(),
+        former_members: Vec::new(),
     })
 }
 
@@ -67,7 +73,13 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
     let actor = match proposal.request {
         Some(request) => match session::admit_or_find_stored_reply(&mut overlay, now, request, proposal)? {
             Admission::Answered(Reply { decided_at, result: reply }) => {
-                return Ok(Outcome { writes: overlay.into_writes(), decided_at, reply, touched: Vec::new() });
+                return Ok(Outcome {
+                    writes: overlay.into_writes(),
+                    decided_at,
+                    reply,
+                    touched: Vec::new(),
+                    former_members: Vec::new(),
+                });
             }
             Admission::New(actor) => actor,
         },
@@ -98,7 +110,10 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
         let reply = Reply { decided_at: index, result: reply.clone() };
         session::store_reply(&mut overlay, request, proposal.command.tag(), reply);
     }
-    Ok(Outcome { writes: overlay.into_writes(), decided_at: index, reply, touched })
+    snapshot_cut::save_old_rows(view, &mut overlay)?;
+    let members_of = |chunk: Chunk| chunk.members.into_iter().map(move |server| (chunk.handle, server));
+    let former_members = read::existing_chunks(view, &touched)?.into_iter().flat_map(members_of).collect();
+    Ok(Outcome { writes: overlay.into_writes(), decided_at: index, reply, touched, former_members })
 }
 
 /// The user whose rights apply to a command without a request id. The leader builds large snapshots with such
@@ -340,6 +355,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         }
         Command::BeginRemoval { directory, client } => undelete::begin_removal(change, *directory, *client),
         Command::EndRestore {} => incarnation::end_restore(change),
+        Command::DropSavedRows { limit } => snapshot_cut::drop_saved_rows(change, *limit),
         Command::TrimEvents {} => queues::trim(change),
         Command::SetVersions { at, versioning, lock } => {
             version_commands::configure(change, at, *versioning, *lock)

@@ -1,6 +1,8 @@
 //! The changes that one command makes. They are collected in memory on top of the state (an `Overlay`), and are
 //! written only if the command succeeds. So a refused command changes nothing.
 
+pub(crate) mod trash_index;
+
 use std::collections::BTreeSet;
 
 use gfs_proto::id::{
@@ -355,7 +357,9 @@ impl<'a> Change<'a> {
                 self.remove_name(*parent, name);
             }
             Place::Trash { collect_at } => {
-                self.overlay.remove(Table::Trash, format::trash_key(*collect_at, entry.id));
+                let key = format::trash_key(*collect_at, entry.id);
+                trash_index::remove(self, &key);
+                self.overlay.remove(Table::Trash, key);
             }
         }
     }
@@ -367,7 +371,10 @@ impl<'a> Change<'a> {
     }
     pub(crate) fn put_in_trash(&mut self, entry: &mut Entry, trashed: &TrashRecord) {
         entry.place = Place::Trash { collect_at: trashed.collect_at };
-        self.overlay.put(Table::Trash, format::trash_key(trashed.collect_at, trashed.entry), encode(trashed));
+        let key = format::trash_key(trashed.collect_at, trashed.entry);
+        trash_index::remove(self, &key);
+        self.overlay.put(Table::Trash, key, encode(trashed));
+        trash_index::add(self, entry, trashed);
         self.put_entry(entry);
     }
 

@@ -40,7 +40,11 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     check_entry_counts(&entries, &counters)?;
     let mut references = check_file_chunks(view, &entries)?;
     check_origins(view, &mut references)?;
+    for row in view.scan(Table::System, &[system::SAVED_CHUNKS], &[system::SAVED_CHUNKS + 1], usize::MAX) {
+        *references.entry(decode_row(&row)?).or_insert(0) += 1;
+    }
     check_build(view, &entries)?;
+    crate::state::lookup::trash_index::check(view)?;
     tree::check(view, &entries)?;
     file_versions::check(view, &entries)?;
     check_chunks(view, &references, &counters)?;
@@ -154,6 +158,11 @@ fn check_build(view: &dyn View, entries: &BTreeMap<u64, Entry>) -> Result<(), St
     let hidden: Vec<EntryId> = entries.values().filter(hidden).map(|entry| entry.id).collect();
     ensure(hidden == build.iter().map(|build| build.root).collect::<Vec<_>>(), || {
         format!("hidden entries: {hidden:?}, but the snapshot is {build:?}")
+    })?;
+    let has_saved_rows =
+        !view.scan(Table::System, &[system::SAVED_ROWS], &[system::SAVED_CHUNKS + 1], 1).is_empty();
+    ensure(!has_saved_rows || view.get(Table::System, &system::CUT).is_some(), || {
+        "rows are saved for no snapshot".to_owned()
     })?;
     let Some(build) = build else { return Ok(()) };
     let mut at = build.copy;

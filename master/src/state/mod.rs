@@ -13,6 +13,8 @@ mod change;
 pub(crate) mod chunks;
 pub(crate) mod comparison;
 pub(crate) mod events;
+#[doc(hidden)]
+pub mod generated_files;
 mod id_skip;
 pub(crate) mod incarnation;
 pub mod invariant;

@@ -160,6 +160,10 @@ impl File for MemoryFile {
         self.begin(FileOperation::Stat)?;
         Ok(self.node)
     }
+    fn link_count(&self) -> io::Result<u64> {
+        self.begin(FileOperation::Stat)?;
+        Ok(self.machine.lock().names.values().filter(|node| **node == self.node).count() as u64)
+    }
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
     }

@@ -323,7 +323,7 @@ impl Machine {
     }
     fn used_bytes(&self) -> u64 {
         let used = |node| self.nodes.get(node).map_or(0, |node: &Inode| node.now.len() as u64);
-        self.names.values().map(used).sum()
+        self.names.values().collect::<BTreeSet<_>>().into_iter().map(used).sum()
     }
     fn free_bytes(&self) -> u64 {
         self.capacity_bytes.saturating_sub(self.used_bytes())
@@ -374,6 +374,16 @@ impl Files for MemoryFiles {
         machine.change_name(from, None);
         Ok(())
     }
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.begin(FileOperation::Rename, to)?;
+        let mut machine = self.machine.lock();
+        let process = machine.process;
+        machine.count_change(process)?;
+        let node = machine.names.get(from).copied().ok_or(io::ErrorKind::NotFound)?;
+        machine.change_name(to, Some(node));
+        Ok(())
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.begin(FileOperation::Remove, path)?;
         let mut machine = self.machine.lock();

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use gfs_proto::work::Workers;
 
 use crate::store::disk::chunk::Chunk;
+use crate::store::disk::chunk_table::Slot;
 use crate::store::disk::state::{ChunksByHandle, Disk, put_back};
 use crate::store::formats::records::{TableEntry, TableHeader};
 use crate::store::formats::table::{TEMPORARY, TableWriter, Tables};
@@ -75,12 +76,26 @@ fn write_table(
 ) -> Result<u64> {
     let failed = |error: io::Error| disk.handle_write_error("writing a table", &error);
     let mut writer = TableWriter::create(&*disk.files, &disk.directory).map_err(failed)?;
-    let chunks = if checkpoint.full { disk.all_chunks() } else { dirty.values().cloned().collect() };
+    let chunks =
+        if checkpoint.full { disk.chunks.read().loaded() } else { dirty.values().cloned().collect() };
     presync_files_if_many(disk, &chunks);
-    for chunk in chunks {
-        let entry = sync_and_make_entry(disk, &chunk)?;
-        if entry.meta.is_some() || !checkpoint.full {
-            writer.put(&entry).map_err(failed)?;
+    if checkpoint.full {
+        let entry_if_idle = |handle, slot: Slot<'_>| match slot {
+            Slot::Loaded(chunk) => Err(chunk.clone()),
+            Slot::Idle(idle) => {
+                let state = idle.unpack();
+                Ok(TableEntry { handle, as_of: state.last_sequence, meta: Some(state.meta) })
+            }
+        };
+        for entry in disk.pages(entry_if_idle).flatten() {
+            let entry = entry.or_else(|loaded| sync_and_make_entry(disk, &loaded))?;
+            if entry.meta.is_some() {
+                writer.put(&entry).map_err(failed)?;
+            }
+        }
+    } else {
+        for chunk in chunks {
+            writer.put(&sync_and_make_entry(disk, &chunk)?).map_err(failed)?;
         }
     }
     // Guard pack_synced_early: sync after the last entry, whose replica may be younger than this checkpoint.

@@ -1,8 +1,6 @@
 //! The scrubber of one disk: verifies all its replicas from the device, pass after pass, and so finds damage in rarely
 //! read chunks (GFS §5.2). Its position is in the file `health`.
 
-use std::ops::Bound::{self, Excluded, Included, Unbounded};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -11,7 +9,8 @@ use gfs_proto::pb;
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::UnixMs;
 
-use crate::store::disk::chunk::Chunk;
+use crate::store::ReplicaState;
+use crate::store::disk::chunk_table::Slot;
 use crate::store::disk::health::{HealthState, RunningPass};
 use crate::store::disk::state::Disk;
 use crate::store::formats::checksums;
@@ -31,8 +30,6 @@ const IN_USE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How often the rest of a pass is measured again, because replicas come and go.
 const MEASURE_PERIOD: Duration = Duration::from_secs(60);
-/// Maximum number of chunks that are measured while the disk's list of them is locked.
-const MEASURED_AT_ONCE: usize = 1024;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ScrubReport {
@@ -92,16 +89,26 @@ fn rate(state: &HealthState, now: UnixMs, period: Duration) -> u64 {
 pub(crate) fn scrub(disk: &Disk, cost: u64, now: UnixMs, report: &mut ScrubReport) -> Result<bool> {
     while report.cost() < cost {
         let position = disk.health.state.lock().record.scrub;
-        let next = chunks_from(disk, Included(position.handle), 1).pop();
-        let Some(chunk) = next else {
+        let next = disk
+            .chunks
+            .read()
+            .range(position.handle..)
+            .next()
+            .map(|(handle, slot)| (handle, matches!(slot, Slot::Idle(_))));
+        let Some((handle, was_idle)) = next else {
             end_pass(disk, position, now);
             return Ok(true);
         };
+        let Some(chunk) = disk.chunk(handle) else { continue };
         let first = if chunk.handle == position.handle { checksums::block_of(position.offset) } else { 0 };
         let blocks = first..first + PIECE_BLOCKS;
         let bytes = verify_blocks(disk, &chunk, blocks.clone(), ReadFrom::Device)?;
-        let corrupt = disk.damaged.of(chunk.handle).corrupt;
-        report.corrupt.extend(blocks.clone().filter(|at| corrupt.contains(*at)).map(|at| (chunk.handle, at)));
+        drop(chunk);
+        if was_idle {
+            disk.chunks.write().unload(handle);
+        }
+        let corrupt = disk.damaged.of(handle).corrupt;
+        report.corrupt.extend(blocks.clone().filter(|at| corrupt.contains(*at)).map(|at| (handle, at)));
         metrics::counter!("gfs_scrubbed_bytes_total").increment(bytes.into());
         let has_more = bytes == PIECE_BLOCKS * BLOCK_BYTES;
         let (bytes, chunks) = (u64::from(bytes), u64::from(!has_more));
@@ -109,7 +116,7 @@ pub(crate) fn scrub(disk: &Disk, cost: u64, now: UnixMs, report: &mut ScrubRepor
         let HealthState { record, pass, .. } = &mut *disk.health.state.lock();
         // An operator may have started a new pass meanwhile.
         if record.scrub == position {
-            record.scrub.handle = ChunkHandle::from_raw(chunk.handle.raw().wrapping_add(chunks));
+            record.scrub.handle = ChunkHandle::from_raw(handle.raw().wrapping_add(chunks));
             record.scrub.offset = if has_more { checksums::start_of(blocks.end) } else { 0 };
             record.scrub.verified_bytes = position.verified_bytes.saturating_add(bytes);
             pass.bytes_left = pass.bytes_left.saturating_sub(bytes);
@@ -163,10 +170,6 @@ pub(crate) fn status(state: &HealthState, now: UnixMs, period: Duration) -> pb::
     }
 }
 
-fn chunks_from(disk: &Disk, from: Bound<ChunkHandle>, limit: usize) -> Vec<Arc<Chunk>> {
-    disk.chunks.read().range((from, Unbounded)).take(limit).map(|(_, chunk)| chunk.clone()).collect()
-}
-
 fn measure_if_due(disk: &Disk, now: UnixMs) {
     let position = {
         let HealthState { record, pass, .. } = &mut *disk.health.state.lock();
@@ -180,18 +183,13 @@ fn measure_if_due(disk: &Disk, now: UnixMs) {
         record.scrub
     };
     let (mut bytes_left, mut cost_left, mut cost_of_all) = (0, 0, 0);
-    let mut page = chunks_from(disk, Unbounded, MEASURED_AT_ONCE);
-    while let Some(last) = page.last().map(|last| last.handle) {
-        for chunk in page {
-            let length = chunk.state.lock().length();
-            cost_of_all += cost_of(length.into(), 1);
-            if chunk.handle >= position.handle {
-                let done = if chunk.handle == position.handle { position.offset } else { 0 };
-                let left = u64::from(length.saturating_sub(done));
-                (bytes_left, cost_left) = (bytes_left + left, cost_left + cost_of(left, 1));
-            }
+    for ReplicaState { handle, length, .. } in disk.replica_states() {
+        cost_of_all += cost_of(length.into(), 1);
+        if handle >= position.handle {
+            let done = if handle == position.handle { position.offset } else { 0 };
+            let left = u64::from(length.saturating_sub(done));
+            (bytes_left, cost_left) = (bytes_left + left, cost_left + cost_of(left, 1));
         }
-        page = chunks_from(disk, Excluded(last), MEASURED_AT_ONCE);
     }
     let HealthState { record, pass, .. } = &mut *disk.health.state.lock();
     if record.scrub == position {

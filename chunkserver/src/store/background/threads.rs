@@ -20,6 +20,39 @@ use crate::store::types::ticket::Completion;
 
 /// Number of files that are synced in parallel. More would not make a disk faster.
 const SYNC_THREADS: usize = 4;
+/// A checkpoint is written when this many chunks have changed. A start after a crash writes their small contents again.
+const CHANGED_CHUNKS_MAX: usize = 16_384;
+/// With this many, a checkpoint is written as soon as the disk is idle. Fewer are not worth a table.
+const CHANGED_CHUNKS_IDLE: usize = 256;
+/// After this many rounds of the keeper without use, a chunk or a disk counts as idle.
+const IDLE_ROUNDS: u64 = 5;
+
+/// Bounds the memory of loaded chunks, and the work of a start after a crash.
+#[derive(Default)]
+struct Tidying {
+    rounds: u64,
+    /// The next sequence of the log at the last look.
+    sequence: u64,
+}
+
+impl Tidying {
+    fn run_round(&mut self, disk: &Arc<Disk>) {
+        self.rounds += 1;
+        let is_look_due = self.rounds.is_multiple_of(IDLE_ROUNDS);
+        let sequence = disk.log.next_sequence();
+        let is_idle = is_look_due && std::mem::replace(&mut self.sequence, sequence) == sequence;
+        let changed = disk.dirty.lock().len();
+        if changed >= if is_idle { CHANGED_CHUNKS_IDLE } else { CHANGED_CHUNKS_MAX }
+            && let Err(error) = checkpoint::checkpoint(disk, checkpoint::CheckpointKind::Periodic)
+        {
+            tracing::debug!(disk = %disk.directory.display(), %error, "could not write a checkpoint");
+        }
+        if is_look_due {
+            disk.unload_unused_chunks();
+        }
+    }
+}
+
 /// The threads of a disk, or the tasks that replace them.
 pub(crate) enum DiskThreads {
     Running { keeper: JoinHandle<()>, syncing: Vec<JoinHandle<()>> },
@@ -86,11 +119,13 @@ async fn run_worker_task(disk: Weak<Disk>, work: Arc<WorkQueue>, pace: Pace) {
 
 /// Periodically writes checkpoints and commit marks. In simulations, this task replaces the keeper thread.
 async fn run_keeper_task(disk: Weak<Disk>) {
+    let mut tidying = Tidying::default();
     loop {
         tokio::time::sleep(LAZY_PERIOD).await;
         let Some(disk) = disk.upgrade() else { return };
         let room_wanted = false;
         checkpoint_and_log_marks(&disk, room_wanted);
+        tidying.run_round(&disk);
     }
 }
 
@@ -180,8 +215,10 @@ fn complete_waiters(waiters: Vec<Completion>, result: &Result<()>) {
 }
 
 fn run_keeper(disk: &Arc<Disk>) {
+    let mut tidying = Tidying::default();
     while let Some(room_wanted) = disk.work.wait_for_keeper_work() {
         checkpoint_and_log_marks(disk, room_wanted);
+        tidying.run_round(disk);
     }
 }
 

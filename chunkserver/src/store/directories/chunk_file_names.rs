@@ -54,7 +54,10 @@ impl ChunkFileNames {
         let mut next = 1;
         let mut used = BTreeSet::new();
         for (handle, generation) in chunks {
-            used.insert(chunk_file_name(handle, generation));
+            // Millions of packed replicas have no file.
+            if self.contains(handle, generation) {
+                used.insert(chunk_file_name(handle, generation));
+            }
             next = next.max(generation + 1);
         }
         for Name { text: name, .. } in &self.0 {

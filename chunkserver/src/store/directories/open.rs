@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
+use gfs_proto::id::ChunkHandle;
 use gfs_proto::id::{ChunkVersion, Uuid};
 use gfs_proto::random::Random;
 use gfs_proto::work::Workers;
@@ -18,16 +19,19 @@ use crate::disk_calls::AdaptiveDiskCalls;
 use crate::store::Inner;
 use crate::store::background::threads;
 use crate::store::disk::chunk::Chunk;
+use crate::store::disk::chunk_table::Slot;
 use crate::store::disk::damage::DamagedReplicas;
 use crate::store::disk::health::Health;
 use crate::store::disk::open_files::{OpenFileLimits, OpenFiles};
 use crate::store::disk::pack::{Occupant, Packs, Usage};
+use crate::store::disk::sharing::SharedFiles;
 use crate::store::disk::state::Disk;
 use crate::store::disk::watched_files::{DiskCalls, WatchedFiles};
 use crate::store::disk::work_queue::WorkQueue;
 use crate::store::files::{Files, Lock};
 use crate::store::formats::health::HealthRecord;
 use crate::store::formats::identity::IdentityFile;
+use crate::store::formats::records::Meta;
 use crate::store::formats::stamp_history::History;
 use crate::store::formats::table;
 use crate::store::log::{InlineHooks, Log, LogOptions};
@@ -126,14 +130,15 @@ pub(crate) fn open(
     let mut threads = Vec::new();
     let mut kept = Vec::new();
     let stamp = Uuid::from_bytes(random.bits128());
-    for (mut directory, identity, recovered, life) in all {
+    for (mut directory, identity, mut recovered, life) in all {
         let path = directory.path.clone();
         // Write the identity files only after every directory has its first checkpoint. A directory with an
         // identity but no checkpoint must then have been emptied; an interrupted first start can't leave it like
         // that.
         let is_saved = directory.identity.as_ref() == Some(&identity);
         let saved = if is_saved { Ok(()) } else { identity.save(&**files, &path) };
-        let saved = saved.and_then(|()| directory.mark_restored_and_add_stamp(&**files, &recovered, stamp));
+        let saved =
+            saved.and_then(|()| directory.mark_restored_and_add_stamp(&**files, &mut recovered, stamp));
         let started =
             saved.and_then(|()| start_disk(directory, options.clone(), files, recovered, open_files, life));
         match started {
@@ -149,6 +154,7 @@ pub(crate) fn open(
     let inner = Inner {
         disks,
         any_hangs: AtomicBool::new(false),
+        allows_links: AtomicBool::new(false),
         lost,
         identities: Mutex::new(kept),
         identity_writer: Mutex::default(),
@@ -179,6 +185,7 @@ fn recover_disks(
             boot_id: boot_id.to_owned(),
             life: found.life,
             single_threaded: alone,
+            has_links: found.identity.has_links,
         };
         found.recovered = opening.recover();
         Ok::<_, Infallible>(())
@@ -235,17 +242,19 @@ impl LockedDirectory {
     fn mark_restored_and_add_stamp(
         &mut self,
         files: &dyn Files,
-        recovered: &RecoveredDisk,
+        recovered: &mut RecoveredDisk,
         stamp: Uuid,
     ) -> Result<()> {
         let restored = self.history.restored_replicas();
         let mut left = Vec::new();
-        for (handle, chunk) in &recovered.chunks {
-            let mut state = chunk.state.lock();
-            state.restored = restored.get(handle) == Some(&state.meta.adopted);
-            if state.restored {
-                left.push((*handle, state.meta.adopted));
-            }
+        for (handle, adopted) in restored {
+            let Some(chunk) =
+                recovered.chunks.load(handle).filter(|chunk| chunk.replica_state().adopted == adopted)
+            else {
+                continue;
+            };
+            (chunk.state.lock().restored, chunk.settled.lock().restored) = (true, true);
+            left.push((handle, adopted));
         }
         self.history.set_restored_replicas(left);
         self.history.add_start_stamp(stamp);
@@ -293,17 +302,19 @@ fn check_or_create_identities(
     for directory in &*directories {
         let disk = || directory.path.display().to_string();
         let wrong = |reason: &str| Err(Error::WrongDirectory { disk: disk(), reason: reason.to_owned() });
-        let tables = table::load(files, &directory.path);
-        let identity = match (&directory.identity, &tables) {
-            (Some(_), Ok(None)) => {
+        let has_tables = files.list(&directory.path).map(|names| table::is_among(&names));
+        let has_chunks =
+            || matches!(table::load(files, &directory.path), Ok(Some(loaded)) if !loaded.chunks.is_empty());
+        let identity = match (&directory.identity, has_tables) {
+            (Some(_), Ok(false)) => {
                 return wrong("the directory was emptied: it has an identity and nothing else");
             }
             (Some(identity), _) if identity.is_detached() => identity.clone().detached(uuid),
             (Some(identity), _) => identity.clone(),
-            (None, Ok(Some(loaded))) if !loaded.chunks.is_empty() => {
+            (None, _) if has_chunks() => {
                 return wrong("it has chunks, but its file `identity` is missing");
             }
-            (None, Ok(None)) if known.is_some() && !add_directories => {
+            (None, Ok(false)) if known.is_some() && !add_directories => {
                 return wrong(
                     "the directory is empty, but others of this server have data: mount its disk, or start once with \
                      --add-disks if the disk is new",
@@ -376,14 +387,22 @@ fn start_disk(
     let path = directory.path.clone();
     let table_bytes = recovered.tables.full_bytes;
     let allows_packs = directory.identity.as_ref().is_some_and(|identity| identity.allows_packs);
-    let places = recovered.chunks.values().filter_map(|chunk| {
-        let state = chunk.state.lock();
-        Some((state.meta.packed?, Occupant { handle: chunk.handle, length: state.length() }))
+    let place_of =
+        |handle, meta: &Meta| Some((meta.packed?, Occupant { handle, length: meta.content.length }));
+    let places = recovered.chunks.range(..).filter_map(|(handle, slot)| match slot {
+        Slot::Idle(idle) => place_of(handle, &idle.head().meta),
+        Slot::Loaded(chunk) => place_of(handle, &chunk.state.lock().meta),
     });
     let packs = Packs::new(allows_packs, Usage::recovered(places));
     let disk = Arc::new(Disk {
         health: Health::new(HealthRecord::load(&**files, &path), files.clone()),
-        damaged: DamagedReplicas::after_start(&recovered.chunks),
+        damaged: DamagedReplicas::after_start(
+            recovered.chunks.range(..).map(|(handle, slot)| slot.settled_state(handle)),
+        ),
+        shared_files: SharedFiles::new(
+            directory.identity.as_ref().is_some_and(|identity| identity.has_links),
+        ),
+        recent_replicas: AtomicU64::new(0),
         last_space: Mutex::new(files.space(&path).map_err(|error| error.to_string())),
         directory: directory.path,
         options,
@@ -426,7 +445,12 @@ fn remove_duplicate_replicas(disks: &[Arc<Disk>]) {
         for other in &disks[index + 1..] {
             let duplicates: Vec<_> = {
                 let (ours, theirs) = (disk.chunks.read(), other.chunks.read());
-                ours.keys().filter(|handle| theirs.contains_key(handle)).copied().collect()
+                let mut theirs = theirs.handles().peekable();
+                let is_theirs = |handle: &ChunkHandle| {
+                    while theirs.next_if(|other| other < handle).is_some() {}
+                    theirs.peek() == Some(handle)
+                };
+                ours.handles().filter(is_theirs).collect()
             };
             for handle in duplicates {
                 let (Some(ours), Some(theirs)) = (disk.chunk(handle), other.chunk(handle)) else { continue };

@@ -15,14 +15,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gfs_proto::fault;
+use gfs_proto::id::ClientId;
 use gfs_proto::id::{ChunkHandle, Serial};
 use gfs_proto::size::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 
 use super::chunk_file_names::ChunkFileNames;
-use crate::store::disk::chunk::{Chunk, State};
+use crate::store::disk::chunk::State;
+use crate::store::disk::chunk_table::{ChunkTable, PAGE_CHUNKS, Slot};
+use crate::store::disk::idle_chunk::IdleChunk;
 use crate::store::disk::pack::list_packs;
 use crate::store::files::{File, Files, Open};
 use crate::store::formats::checksums;
+use crate::store::formats::records::PackPlace;
 use crate::store::formats::records::{Change, Meta, Record, TableEntry, TableHeader};
 use crate::store::formats::table::{self, LoadedTables, TableWriter, Tables};
 use crate::store::log::segment::{Replay, Segment, segment_path};
@@ -38,7 +42,7 @@ const ATTEMPTS: usize = 3;
 
 /// A recovered disk, before its threads start.
 pub(crate) struct RecoveredDisk {
-    pub(crate) chunks: BTreeMap<ChunkHandle, Arc<Chunk>>,
+    pub(crate) chunks: ChunkTable,
     pub(crate) segments: Vec<Arc<Segment>>,
     pub(crate) tables: Tables,
     pub(crate) next_sequence: u64,
@@ -54,6 +58,8 @@ pub(crate) struct Recovery<'a> {
     pub(crate) life: u64,
     /// Use only this thread, and go through the chunks in order.
     pub(crate) single_threaded: bool,
+    /// Whether replicas may share files.
+    pub(crate) has_links: bool,
 }
 
 /// Which data is known to have survived the end of the previous process.
@@ -90,10 +96,9 @@ impl Recovery<'_> {
         let all: Vec<_> = found.iter().map(|(segment, _)| segment.clone()).collect();
         let header = loaded.as_ref().map(|loaded| loaded.header.clone());
         let mut replay = None;
-        let mut chunks = BTreeMap::new();
+        let mut chunks = ReplayedChunks::default();
         if let Some(LoadedTables { header, chunks: known }) = loaded {
-            let replayed = |(handle, (as_of, meta))| (handle, ReplayedChunk::new(meta, as_of));
-            chunks = known.into_iter().map(replayed).collect();
+            chunks.unchanged = known;
             if !header.clean {
                 replay = Some(self.replay_log(all, &header, &mut chunks)?);
             }
@@ -104,9 +109,11 @@ impl Recovery<'_> {
             header.as_ref().is_none_or(|header| header.clean || header.boot_id == self.boot_id);
         let names = ChunkFileNames::list(self.files, self.directory).map_err(failed)?;
         let generation = self
-            .restore_and_prune_chunk_files(&mut chunks, replay.as_mut(), &names, page_cache_survived)
+            .remove_unused_files(&chunks, &names)
             .map_err(failed)?
             .max(header.as_ref().map_or(1, |header| header.generation));
+        let chunks =
+            self.restore_chunk_files(chunks, replay.as_mut(), &names, page_cache_survived).map_err(failed)?;
         let beyond = replay.as_ref().map_or(1, |replay| replay.next_unused_sequence);
         let next_sequence = beyond.max(header.as_ref().map_or(1, |header| header.log_from)) + 1;
         let number = header.map_or(0, |header| header.number) + 1;
@@ -125,11 +132,7 @@ impl Recovery<'_> {
         let segments = self.reuse_or_replace_segments(found).map_err(failed)?;
         let tables =
             Tables { number, life: self.life, boot_id: self.boot_id.clone(), full_bytes, changes_bytes: 0 };
-        let chunks = chunks.into_iter().map(|(handle, replayed)| {
-            let state = State { meta: replayed.meta, created: replayed.created, ..State::default() };
-            (handle, Chunk::new(handle, state))
-        });
-        Ok(RecoveredDisk { chunks: chunks.collect(), segments, tables, next_sequence, generation })
+        Ok(RecoveredDisk { chunks, segments, tables, next_sequence, generation })
     }
 
     fn recovery_error(&self, error: &io::Error) -> Error {
@@ -166,7 +169,7 @@ impl Recovery<'_> {
         &self,
         segments: Vec<Arc<Segment>>,
         header: &TableHeader,
-        chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
+        chunks: &mut ReplayedChunks,
     ) -> Result<Replay> {
         let damaged =
             || Error::Damaged { disk: self.directory.display().to_string(), what: "the log".into() };
@@ -179,75 +182,89 @@ impl Recovery<'_> {
         replay.make_durable()?;
         while let Some((sequence, bytes)) = replay.next_record().map_err(failed)? {
             let record = Record::decode(&mut &bytes[..]).ok_or_else(damaged)?;
-            replay_record(chunks, sequence, record).ok_or_else(damaged)?;
+            chunks.replay(sequence, record).ok_or_else(damaged)?;
         }
         Ok(replay)
     }
 
-    /// Applies the log to the chunk files, and removes unused ones. Returns the next unused generation: the number
-    /// in the name of a new chunk file.
-    fn restore_and_prune_chunk_files(
-        &self,
-        chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
-        replay: Option<&mut Replay>,
-        names: &ChunkFileNames,
-        page_cache_survived: bool,
-    ) -> io::Result<u64> {
-        // Remove unused files before writing to others: there may be no other free space (trap T34).
-        let used = chunks.iter().map(|(handle, chunk)| (*handle, chunk.meta.generation));
+    /// Returns the next unused generation: the number in the name of a new chunk file. Unused files go before others are written,
+    /// because there may be no other free space (trap T34).
+    fn remove_unused_files(&self, chunks: &ReplayedChunks, names: &ChunkFileNames) -> io::Result<u64> {
+        let mut packs = BTreeSet::new();
+        let used = chunks.storage().map(|(handle, generation, place)| {
+            packs.extend(place.map(|place| place.pack));
+            (handle, generation)
+        });
         let generation = names.remove_unused(used, self.files, self.directory)?;
-        let packs: BTreeSet<u64> =
-            chunks.values().filter_map(|chunk| Some(chunk.meta.packed?.pack)).collect();
         for unused in list_packs(self.files, self.directory)?.into_iter().filter(|pack| !packs.contains(pack))
         {
             self.files.remove(&pack_path(self.directory, unused))?;
         }
-        let generation = generation.max(packs.last().map_or(0, |last| last + 1));
+        Ok(generation.max(packs.last().map_or(0, |last| last + 1)))
+    }
+
+    /// Applies the log to the chunk files, and checks their lengths.
+    fn restore_chunk_files(
+        &self,
+        mut chunks: ReplayedChunks,
+        replay: Option<&mut Replay>,
+        names: &ChunkFileNames,
+        page_cache_survived: bool,
+    ) -> io::Result<ChunkTable> {
         let mut survived = SurvivedData { page_cache: page_cache_survived, log: true };
         if let Some(replay) = replay {
             survived.log = replay.ends_clean;
-            self.write_logged_data(chunks, replay)?;
+            self.write_logged_data(&mut chunks.changed, replay)?;
         }
         if !survived.log {
             tracing::info!(disk = %self.directory.display(), "the log ends with an unfinished or damaged record");
         }
-        self.sync_and_check_packs(&packs, chunks)?;
-        for (handle, chunk) in chunks.iter_mut().filter(|(_, chunk)| chunk.meta.packed.is_none()) {
-            chunk.created = chunk.touched || names.contains(*handle, chunk.meta.generation);
+        self.sync_touched_packs(&chunks.changed)?;
+        let (mut table, mut pack_lengths) = (ChunkTable::default(), BTreeMap::new());
+        while let Some(mut page) = chunks.take_page() {
+            for (handle, chunk) in &mut page {
+                match chunk.meta.packed {
+                    None => chunk.created = chunk.touched || names.contains(*handle, chunk.meta.generation),
+                    Some(place) => {
+                        let end = u64::from(place.offset) + u64::from(chunk.meta.content.length);
+                        chunk.unreadable |= self
+                            .pack_length(&mut pack_lengths, place.pack)?
+                            .is_none_or(|length| length < end);
+                    }
+                }
+            }
+            // Syncing thousands of files one by one takes a rotating disk minutes, during which the server is down.
+            let with_files = page.iter().filter(|(_, chunk)| chunk.created).count();
+            let threads = if self.single_threaded || with_files < SYNCS * SYNCS { 1 } else { SYNCS };
+            for_each_in_parallel(page.iter_mut(), threads, |(handle, chunk)| {
+                self.recover_chunk_file(*handle, chunk, survived)
+            })?;
+            for (handle, ReplayedChunk { meta, created, .. }) in page {
+                table.insert_idle(handle, &State { meta, created, ..State::default() });
+            }
         }
-        // Syncing thousands of files one by one takes a rotating disk minutes, during which the server is down.
-        let threads = if self.single_threaded || chunks.len() < SYNCS * SYNCS { 1 } else { SYNCS };
-        for_each_in_parallel(chunks.iter_mut(), threads, |(handle, chunk)| {
-            self.recover_chunk_file(*handle, chunk, survived)
-        })?;
         self.files.sync_directory(&chunk_directory(self.directory))?;
-        Ok(generation)
+        Ok(table)
     }
 
-    /// Syncs the packs that the log has written to. Marks the replicas whose pack is missing or too short.
-    fn sync_and_check_packs(
-        &self,
-        packs: &BTreeSet<u64>,
-        chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
-    ) -> io::Result<()> {
+    /// Syncs the packs that the log has written to.
+    fn sync_touched_packs(&self, chunks: &BTreeMap<ChunkHandle, ReplayedChunk>) -> io::Result<()> {
         let touched = chunks.values().filter(|chunk| chunk.touched);
         let touched: BTreeSet<u64> = touched.filter_map(|chunk| Some(chunk.meta.packed?.pack)).collect();
-        let mut lengths = BTreeMap::new();
-        for pack in packs {
-            let path = pack_path(self.directory, *pack);
-            if touched.contains(pack) {
-                self.open_needed_file(&path, Open::Existing)?.sync_all()?;
-            }
-            let length = self.open_chunk_file(&path)?.and_then(|file| file.len().ok());
-            lengths.extend(length.map(|length| (*pack, length)));
-        }
-        for chunk in chunks.values_mut() {
-            if let Some(place) = chunk.meta.packed {
-                let end = u64::from(place.offset) + u64::from(chunk.meta.content.length);
-                chunk.unreadable |= lengths.get(&place.pack).is_none_or(|length| *length < end);
-            }
+        for pack in &touched {
+            self.open_needed_file(&pack_path(self.directory, *pack), Open::Existing)?.sync_all()?;
         }
         if touched.is_empty() { Ok(()) } else { self.files.sync_directory(&pack_directory(self.directory)) }
+    }
+
+    /// `None` if the pack is missing.
+    fn pack_length(&self, known: &mut BTreeMap<u64, Option<u64>>, pack: u64) -> io::Result<Option<u64>> {
+        if let Some(length) = known.get(&pack) {
+            return Ok(*length);
+        }
+        let length = self.open_chunk_file(&pack_path(self.directory, pack))?.and_then(|file| file.len().ok());
+        known.insert(pack, length);
+        Ok(length)
     }
 
     fn recover_chunk_file(
@@ -256,17 +273,17 @@ impl Recovery<'_> {
         chunk: &mut ReplayedChunk,
         survived: SurvivedData,
     ) -> io::Result<()> {
-        let name = chunk_file_name(handle, chunk.meta.generation);
-        let path = chunk_directory(self.directory).join(name);
+        let generation = chunk.meta.generation;
+        let path = || chunk_directory(self.directory).join(chunk_file_name(handle, generation));
         let file = match (chunk.created, chunk.touched || !chunk.pending.is_empty()) {
             (false, _) => None,
-            (true, true) => Some(self.open_needed_file(&path, Open::Existing)?),
-            (true, false) => self.open_chunk_file(&path)?,
+            (true, true) => Some(self.open_needed_file(&path(), Open::Existing)?),
+            (true, false) => self.open_chunk_file(&path())?,
         };
         chunk.unreadable |= chunk.created && file.is_none();
-        chunk
-            .keep_valid_changes_and_sync(handle, file.as_deref(), survived)
-            .map_err(|error| needed_file_error(&path, error))
+        let kept = chunk.keep_valid_changes(handle, file.as_deref(), survived);
+        kept.and_then(|()| chunk.cut_and_sync(file.as_deref(), self.has_links))
+            .map_err(|error| needed_file_error(&path(), error))
     }
 
     /// Writes data from the log into the chunk files, in log order.
@@ -326,15 +343,14 @@ impl Recovery<'_> {
         }
     }
 
-    fn write_full_table(
-        &self,
-        header: TableHeader,
-        chunks: &BTreeMap<ChunkHandle, ReplayedChunk>,
-    ) -> io::Result<u64> {
+    fn write_full_table(&self, header: TableHeader, chunks: &ChunkTable) -> io::Result<u64> {
         let mut writer = TableWriter::create(self.files, self.directory)?;
-        for (handle, chunk) in chunks {
-            let meta = Some(chunk.meta.clone());
-            writer.put(&TableEntry { handle: *handle, as_of: header.log_from - 1, meta })?;
+        for (handle, slot) in chunks.range(..) {
+            let meta = match slot {
+                Slot::Idle(idle) => idle.unpack().meta,
+                Slot::Loaded(chunk) => chunk.state.lock().meta.clone(),
+            };
+            writer.put(&TableEntry { handle, as_of: header.log_from - 1, meta: Some(meta) })?;
         }
         writer.finish(header)
     }
@@ -409,20 +425,79 @@ fn replay_record(
         }
         Record::Forget { clients } if clients.is_empty() => {}
         Record::Forget { clients } => {
-            for chunk in chunks.values_mut().filter(is_behind) {
-                chunk.meta.content.requests.forget_clients(&clients);
-                for change in &mut chunk.pending {
-                    change.request = change.request.filter(|request| !clients.contains(&request.client));
-                }
-            }
+            chunks.values_mut().filter(is_behind).for_each(|chunk| chunk.forget_clients(&clients))
         }
     }
     Some(())
 }
 
+/// The chunks of a disk. Only those that the log names are unpacked all at once.
+#[derive(Default)]
+struct ReplayedChunks {
+    changed: BTreeMap<ChunkHandle, ReplayedChunk>,
+    unchanged: BTreeMap<ChunkHandle, IdleChunk>,
+    /// The clients whose requests were forgotten, each with the sequence of the last such record.
+    forgotten: BTreeMap<ClientId, u64>,
+}
+
+impl ReplayedChunks {
+    fn replay(&mut self, sequence: u64, record: Record) -> Option<()> {
+        match &record {
+            Record::Forget { clients } => {
+                self.forgotten.extend(clients.iter().map(|client| (*client, sequence)))
+            }
+            Record::Full { handle, .. }
+            | Record::Version { handle, .. }
+            | Record::Change(Change { handle, .. })
+            | Record::Synced { handle, .. }
+            | Record::Mark { handle, .. }
+            | Record::Delete { handle } => {
+                if let Some(idle) = self.unchanged.remove(handle) {
+                    self.changed.insert(*handle, self.unpack(&idle));
+                }
+            }
+        }
+        replay_record(&mut self.changed, sequence, record)
+    }
+
+    fn unpack(&self, idle: &IdleChunk) -> ReplayedChunk {
+        let State { meta, last_sequence, .. } = idle.unpack();
+        let mut clients = BTreeSet::new();
+        meta.content.requests.collect_clients(ClientId::default(), usize::MAX, &mut clients);
+        let is_forgotten =
+            |client: &ClientId| self.forgotten.get(client).is_some_and(|sequence| last_sequence < *sequence);
+        let mut chunk = ReplayedChunk::new(meta, last_sequence);
+        chunk.forget_clients(&clients.into_iter().filter(is_forgotten).collect::<Vec<_>>());
+        chunk
+    }
+
+    /// The generation and the place in a pack of each chunk.
+    fn storage(&self) -> impl Iterator<Item = (ChunkHandle, u64, Option<PackPlace>)> {
+        let of = |handle: &ChunkHandle, meta: &Meta| (*handle, meta.generation, meta.packed);
+        let unchanged = self.unchanged.iter().map(move |(handle, idle)| of(handle, &idle.head().meta));
+        self.changed.iter().map(move |(handle, chunk)| of(handle, &chunk.meta)).chain(unchanged)
+    }
+
+    fn take_page(&mut self) -> Option<Vec<(ChunkHandle, ReplayedChunk)>> {
+        let next = || {
+            self.changed
+                .pop_first()
+                .or_else(|| self.unchanged.pop_first().map(|(handle, idle)| (handle, self.unpack(&idle))))
+        };
+        Some(std::iter::from_fn(next).take(PAGE_CHUNKS).collect::<Vec<_>>()).filter(|page| !page.is_empty())
+    }
+}
+
 impl ReplayedChunk {
     fn new(meta: Meta, as_of: u64) -> Self {
         Self { has_unsynced_acks: meta.has_unsynced_acks, meta, as_of, ..Self::default() }
+    }
+
+    fn forget_clients(&mut self, clients: &[ClientId]) {
+        self.meta.content.requests.forget_clients(clients);
+        for change in &mut self.pending {
+            change.request = change.request.filter(|request| !clients.contains(&request.client));
+        }
     }
 
     fn replay_change(&mut self, sequence: u64, change: Change) -> Option<()> {
@@ -453,8 +528,8 @@ impl ReplayedChunk {
     }
 
     /// Keeps the changes that may not have been synced, up to the first one whose checksums don't match the file,
-    /// and drops the rest. Then cuts the file to the content's length, and syncs it.
-    fn keep_valid_changes_and_sync(
+    /// and drops the rest.
+    fn keep_valid_changes(
         &mut self,
         handle: ChunkHandle,
         file: Option<&dyn File>,
@@ -465,7 +540,7 @@ impl ReplayedChunk {
         let mut lost = 0;
         let mut kept = self.meta.clone();
         pending.iter().for_each(|change| kept.apply(change));
-        if Self::verify_and_rewrite_blocks(&kept, &pending, file)? {
+        if pending.is_empty() || Self::verify_and_rewrite_blocks(&kept, &pending, file)? {
             self.meta = kept;
         } else {
             // Check the changes one by one, each on a copy of the chunk's metadata. The copy leaves out the request
@@ -495,11 +570,17 @@ impl ReplayedChunk {
         // mutation may be missing without a trace. Then the commit mark proves nothing.
         let complete = survived.page_cache && survived.log && lost == 0;
         self.meta.commit_mark = self.meta.commit_mark.filter(|mark| complete && *mark <= content.serial);
-        let length = u64::from(content.length);
+        Ok(())
+    }
+
+    /// Cuts the file to the content's length, and syncs it.
+    fn cut_and_sync(&mut self, file: Option<&dyn File>, has_links: bool) -> io::Result<()> {
+        let length = u64::from(self.meta.content.length);
         match file {
             Some(file) => {
                 let found = with_retries(|| file.len())?;
-                if found > length {
+                // Guard shared_file_cut: the further bytes may be those of another replica.
+                if found > length && !(has_links && with_retries(|| file.link_count())? > 1) {
                     file.set_len(length)?;
                     self.touched = true;
                 }

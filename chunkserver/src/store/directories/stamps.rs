@@ -1,6 +1,7 @@
 //! Reports and renews the stamps of the data directories: ids by which the masters recognise an older copy of a
 //! directory (`formats/stamp_history.rs`). Marks the replicas in such a copy as restored.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -52,7 +53,7 @@ impl Store {
             if disk.stamped_at.load(Ordering::Relaxed) == next {
                 continue;
             }
-            disk.change_and_save_history(History::renew_newest_stamp)?;
+            disk.change_and_save_history(&[], History::renew_newest_stamp)?;
             disk.stamped_at.store(next, Ordering::Relaxed);
             any = true;
         }
@@ -73,24 +74,30 @@ impl Store {
             cause: "no data directory has this id".into(),
         };
         let disk = self.inner.disks.get(index.unwrap_or(usize::MAX)).ok_or_else(unknown)?;
-        let chunks = disk.all_chunks();
-        for chunk in &chunks {
+        let handles: Vec<ChunkHandle> = disk.pages(|handle, _| handle).flatten().collect();
+        for chunk in handles.iter().filter_map(|handle| disk.chunk(*handle)) {
             let mut state = chunk.state.lock();
             state.restored = !state.removed;
+            chunk.settled.lock().restored = state.restored;
         }
-        disk.change_and_save_history(|history| history.insert_missing_stamp(stamp))?;
-        Ok(chunks.iter().map(|chunk| chunk.handle).collect())
+        disk.change_and_save_history(&handles, |history| history.insert_missing_stamp(stamp))?;
+        Ok(handles)
     }
 }
 
 impl Disk {
     /// Applies `change` to the directory's stamps. Saves them, along with the list of replicas marked as restored.
-    fn change_and_save_history(&self, change: impl FnOnce(&mut History)) -> Result<()> {
+    fn change_and_save_history(
+        &self,
+        newly_restored: &[ChunkHandle],
+        change: impl FnOnce(&mut History),
+    ) -> Result<()> {
         let mut history = self.history.lock();
-        let restored = self
-            .all_chunks()
+        let handles: BTreeSet<ChunkHandle> =
+            history.restored_replicas().keys().chain(newly_restored).copied().collect();
+        let restored = handles
             .into_iter()
-            .map(|chunk| chunk.replica_state())
+            .filter_map(|handle| Some(self.chunk(handle)?.replica_state()))
             .filter(|replica| replica.restored);
         history.set_restored_replicas(restored.map(|replica| (replica.handle, replica.adopted)).collect());
         change(&mut history);

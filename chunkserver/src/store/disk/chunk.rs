@@ -12,6 +12,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::net::blocking;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::store::disk::sharing::Sharing;
 use crate::store::files::{File, Files};
 use crate::store::formats::checksums;
 use crate::store::formats::records::{Change, Meta};
@@ -32,6 +33,9 @@ pub(crate) struct Chunk {
     /// parallel sync could succeed although bytes are lost, because the kernel reports a write error only once
     /// (trap T32). Never wait for `state` while holding this lock.
     pub(crate) syncing: Mutex<()>,
+    /// The replica's state when the chunk was loaded, or at the last [`Store::settle`](crate::store::Store::settle).
+    pub(crate) settled: Mutex<ReplicaState>,
+    pub(crate) was_used: AtomicBool,
 }
 
 /// Bytes of an overwrite that are in the log, or in its queue, but not in the file yet. They are written to the file
@@ -71,6 +75,7 @@ pub(crate) struct State {
     pub(crate) name_change: u64,
     pub(crate) overlays: VecDeque<Overlay>,
     pub(crate) lent_blocks: LentBlocks,
+    pub(crate) sharing: Sharing,
     /// The log has mutations whose data is only in the file, which has not been synced since.
     pub(crate) unsynced: bool,
     /// Number of writes to the file, and how many of them were synced.
@@ -91,7 +96,15 @@ pub(crate) struct State {
 impl Chunk {
     pub(crate) fn new(handle: ChunkHandle, state: State) -> Arc<Self> {
         let write_back_queued = AtomicBool::new(false);
-        Arc::new(Self { handle, state: Mutex::new(state), write_back_queued, syncing: Mutex::default() })
+        let (settled, was_used) = (Mutex::new(state.replica_state(handle)), AtomicBool::new(true));
+        Arc::new(Self {
+            handle,
+            state: Mutex::new(state),
+            write_back_queued,
+            syncing: Mutex::default(),
+            settled,
+            was_used,
+        })
     }
     /// Locks the chunk. If the lock is not free soon, first moves this thread's other async tasks to another thread.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
@@ -147,6 +160,13 @@ impl State {
             restored,
         }
     }
+    /// Whether the file has all changes durably, and nobody waits for the chunk.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let is_written =
+            self.overlays.is_empty() && !self.needs_truncation && self.writes == self.writes_synced;
+        is_written && self.sync_waiters.is_empty() && !self.sync_queued && !self.meta.has_unsynced_acks
+    }
+
     pub(crate) fn length(&self) -> u32 {
         self.meta.content.length
     }

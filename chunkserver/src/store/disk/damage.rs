@@ -12,7 +12,8 @@ use gfs_proto::size::BLOCK_BYTES;
 use parking_lot::Mutex;
 
 use super::chunk::{Chunk, State};
-use super::state::{ChunksByHandle, Disk};
+use super::state::Disk;
+use crate::store::ReplicaState;
 
 /// The longest pause between two checks of a bad block, in rounds. Each attempt can take a disk seconds.
 const PAUSE_ROUNDS_MAX: u64 = 16;
@@ -53,14 +54,12 @@ pub(crate) struct Recheck {
 
 impl DamagedReplicas {
     /// The blocks of a flagged replica count as unreadable until they are verified.
-    pub(crate) fn after_start(chunks: &ChunksByHandle) -> Self {
-        let mut replicas = BTreeMap::new();
-        for (handle, chunk) in chunks {
-            let state = chunk.state.lock();
-            if state.meta.corrupt && state.length() > 0 {
-                replicas.insert(*handle, Damage { bad: all_unreadable(&state), ..Damage::default() });
-            }
-        }
+    pub(crate) fn after_start(flagged: impl Iterator<Item = ReplicaState>) -> Self {
+        let damage = |replica: ReplicaState| {
+            (replica.handle, Damage { bad: unreadable_up_to(replica.length), ..Damage::default() })
+        };
+        let replicas: BTreeMap<_, _> =
+            flagged.filter(|replica| replica.corrupt && replica.length > 0).map(damage).collect();
         Self { count: replicas.len().into(), known: Mutex::new(Known { replicas, ..Known::default() }) }
     }
 
@@ -132,8 +131,8 @@ impl DamagedReplicas {
     }
 }
 
-pub(crate) fn all_unreadable(state: &State) -> BadBlocks {
-    BadBlocks { unreadable: (0..state.length().div_ceil(BLOCK_BYTES)).collect(), ..BadBlocks::default() }
+pub(crate) fn unreadable_up_to(length: u32) -> BadBlocks {
+    BadBlocks { unreadable: (0..length.div_ceil(BLOCK_BYTES)).collect(), ..BadBlocks::default() }
 }
 
 impl Disk {

@@ -14,7 +14,7 @@ use crate::store::types::error::{Error, Result};
 impl Store {
     /// The index of the disk with a replica of this chunk.
     pub(crate) fn disk_of(&self, handle: ChunkHandle) -> Option<usize> {
-        let (disk, _) = self.find(handle).ok()?;
+        let disk = self.find_disk(handle)?;
         self.inner.disks.iter().position(|other| Arc::ptr_eq(disk, other))
     }
 
@@ -56,12 +56,12 @@ impl Store {
         if !self.inner.any_hangs.load(Ordering::Relaxed) {
             return Ok(());
         }
-        self.find(handle).map_or(Ok(()), |(disk, _)| disk.check_responds())
+        self.find_disk(handle).map_or(Ok(()), |disk| disk.check_responds())
     }
 
     /// Whether a chunk has no replica on a working disk. Doesn't wait for the disk.
     pub(crate) fn is_lost(&self, handle: ChunkHandle) -> bool {
-        self.find(handle).map_or(true, |(disk, _)| disk.check_not_failed().is_err())
+        self.find_disk(handle).is_none_or(|disk| disk.check_not_failed().is_err())
     }
 
     /// The disks that work and answer.

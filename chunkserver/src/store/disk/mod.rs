@@ -3,12 +3,15 @@
 //! May use: `files`, `formats`, `log`, `paths`, `types`.
 
 pub(crate) mod chunk;
+pub(crate) mod chunk_table;
 pub(crate) mod damage;
 pub(crate) mod free_space;
 pub(crate) mod hanging;
 pub(crate) mod health;
+pub(crate) mod idle_chunk;
 pub(crate) mod open_files;
 pub(crate) mod pack;
+pub(crate) mod sharing;
 pub(crate) mod state;
 pub(crate) mod watched_files;
 pub(crate) mod work_queue;

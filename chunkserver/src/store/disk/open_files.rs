@@ -285,6 +285,9 @@ impl File for TrackedFile {
     fn inode_number(&self) -> io::Result<u64> {
         self.file.inode_number()
     }
+    fn link_count(&self) -> io::Result<u64> {
+        self.file.link_count()
+    }
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         self.file.descriptor()
     }

@@ -20,6 +20,8 @@ use super::pack::Packs;
 use super::watched_files::DiskCalls;
 use super::work_queue::WorkQueue;
 use crate::disk_calls::AdaptiveDiskCalls;
+use crate::store::disk::chunk_table::ChunkTable;
+use crate::store::disk::sharing::{SharedFiles, Sharing};
 use crate::store::files::{File, Files, Lock, Open, Space};
 use crate::store::formats::checksums;
 use crate::store::formats::records::{PackPlace, Record};
@@ -71,7 +73,7 @@ pub(crate) struct Disk {
     pub(crate) log: Log,
     pub(crate) work: Arc<WorkQueue>,
     /// The chunks by handle. Never wait for a chunk's lock while this is locked.
-    pub(crate) chunks: RwLock<ChunksByHandle>,
+    pub(crate) chunks: RwLock<ChunkTable>,
     /// Chunks that changed since the last checkpoint.
     pub(crate) dirty: Mutex<ChunksByHandle>,
     /// Chunks whose commit mark or `corrupt` flag is not in the log yet.
@@ -81,6 +83,9 @@ pub(crate) struct Disk {
     pub(crate) generation: AtomicU64,
     pub(crate) open_files: OpenFiles,
     pub(crate) packs: Packs,
+    pub(crate) shared_files: SharedFiles,
+    /// How many of the latest new replicas this disk has got.
+    pub(crate) recent_replicas: AtomicU64,
     /// Number of names added to the directory of chunks, and how many of them are durable.
     pub(crate) name_changes: AtomicU64,
     pub(crate) names_synced: Mutex<u64>,
@@ -148,18 +153,6 @@ impl Disk {
             return Error::DiskFull { disk: self.name() };
         }
         self.handle_error(doing, cause)
-    }
-
-    pub(crate) fn chunk(&self, handle: ChunkHandle) -> Option<Arc<Chunk>> {
-        self.chunks.read().get(&handle).cloned()
-    }
-
-    pub(crate) fn all_chunks(&self) -> Vec<Arc<Chunk>> {
-        self.chunks.read().values().cloned().collect()
-    }
-
-    pub(crate) fn chunks_in(&self, handles: impl std::ops::RangeBounds<ChunkHandle>) -> Vec<Arc<Chunk>> {
-        self.chunks.read().range(handles).map(|(_, chunk)| chunk.clone()).collect()
     }
 
     /// Counts a newly created or renamed chunk file. Pass the result to [`Self::sync_chunk_directory`] to make the
@@ -352,6 +345,7 @@ impl Disk {
         if !state.created {
             self.check_inodes(Reservation::Replica)?;
         }
+        let _tail = self.make_writable(chunk, state, offset)?;
         let failed = |error: io::Error| self.handle_write_error("writing a chunk", &error);
         let file =
             fault::try_at("store::file::before_write").and_then(|()| self.open_or_create_file(chunk, state));
@@ -367,6 +361,11 @@ impl Disk {
             // fail.
             self.truncate_file(chunk, &*file, state.length())?;
         }
+        if written.is_ok() && state.sharing == Sharing::Unknown {
+            state.sharing = Sharing::OwnsTail;
+        } else if written.is_err() && state.sharing == Sharing::OwnsTail {
+            state.sharing = Sharing::Unknown;
+        }
         written
     }
 
@@ -377,9 +376,16 @@ impl Disk {
             return Ok(());
         }
         state.needs_truncation = true;
-        let file = match self.open_chunk_file(chunk, state) {
+        let opened =
+            self.open_chunk_file(chunk, state).and_then(|file| Ok((self.is_shared(&*file, state)?, file)));
+        let file = match opened {
             Err(Error::Io { .. }) => return Ok(()),
-            file => file?,
+            // Guard shared_file_cut: the bytes may be those of another replica.
+            Ok((true, _)) => {
+                (state.needs_truncation, state.sharing) = (false, Sharing::Unknown);
+                return Ok(());
+            }
+            opened => opened?.1,
         };
         state.writes += 1;
         self.truncate_file(chunk, &*file, state.length())?;

@@ -118,6 +118,9 @@ impl Files for WatchedFiles {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.calls.run(|| self.files.rename(from, to))
     }
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.calls.run(|| self.files.link(from, to))
+    }
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.calls.run(|| self.files.remove(path))
     }
@@ -182,6 +185,9 @@ impl File for WatchedFile {
     }
     fn inode_number(&self) -> io::Result<u64> {
         self.file.inode_number()
+    }
+    fn link_count(&self) -> io::Result<u64> {
+        self.calls.run(|| self.file.link_count())
     }
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         self.file.descriptor()

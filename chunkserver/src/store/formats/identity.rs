@@ -6,7 +6,7 @@
 //! cluster that is started with it.
 //!
 //! Format 4 adds `volumes`. An older release must not open such a directory: it would report the replicas of the
-//! volumes to the root group.
+//! volumes to the root group. Nor one of format 5, whose replicas may share files: it would cut these to the shorter replica.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +18,7 @@ use gfs_proto::pb;
 use gfs_proto::volume::Volume;
 use serde::{Deserialize, Serialize};
 
-use super::records::{FORMAT, FORMAT_WITHOUT_PACKS, FORMAT_WITHOUT_VOLUMES};
+use super::records::{FORMAT, FORMAT_WITHOUT_LINKS, FORMAT_WITHOUT_PACKS, FORMAT_WITHOUT_VOLUMES};
 use crate::store::files::{File, Files, open_if_listed};
 use crate::store::types::error::{Error, Result};
 
@@ -49,6 +49,9 @@ pub(crate) struct IdentityFile {
     /// Whether the directory has format 3 or higher. The format is in the first line.
     #[serde(skip)]
     pub(crate) allows_packs: bool,
+    /// Whether it has format 5 or higher.
+    #[serde(skip)]
+    pub(crate) has_links: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -82,7 +85,16 @@ fn read_volumes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec
 impl IdentityFile {
     pub(crate) fn new(uuid: Uuid, directory: Uuid, registered: Option<(ClusterId, ServerId)>) -> Self {
         let (cluster, server) = registered.unzip();
-        Self { uuid, directory, cluster, server, number: 0, volumes: Vec::new(), allows_packs: false }
+        Self {
+            uuid,
+            directory,
+            cluster,
+            server,
+            number: 0,
+            volumes: Vec::new(),
+            allows_packs: false,
+            has_links: false,
+        }
     }
     pub(crate) fn with_registration(self, registered: Option<(ClusterId, ServerId)>) -> Self {
         let (cluster, server) = registered.unzip();
@@ -124,17 +136,19 @@ impl IdentityFile {
             return Err(damaged());
         }
         let identity: Self = serde_json::from_str(body).map_err(|_| damaged())?;
-        if identity.volumes.is_empty() == (found > FORMAT_WITHOUT_VOLUMES) {
+        let has_links = found > FORMAT_WITHOUT_LINKS;
+        if !has_links && identity.volumes.is_empty() == (found > FORMAT_WITHOUT_VOLUMES) {
             return Err(damaged());
         }
-        Ok(Self { allows_packs: found > FORMAT_WITHOUT_PACKS, ..identity })
+        Ok(Self { allows_packs: found > FORMAT_WITHOUT_PACKS, has_links, ..identity })
     }
 
     /// The content of the file.
     pub(crate) fn encode(&self) -> serde_json::Result<String> {
         // Guard format_raised_early: a server without volumes can go back to an older release.
         let format = match (self.volumes.is_empty(), self.allows_packs) {
-            (false, _) => FORMAT,
+            _ if self.has_links => FORMAT,
+            (false, _) => FORMAT_WITHOUT_LINKS,
             (true, true) => FORMAT_WITHOUT_VOLUMES,
             (true, false) => FORMAT_WITHOUT_PACKS,
         };

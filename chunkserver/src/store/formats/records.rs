@@ -33,9 +33,10 @@ pub(crate) use part::{PartHead, parse_part, parse_part_with_life, part_bytes, pu
 
 /// The format of a data directory; a higher one is refused. Format 1 does not store the request number below which
 /// a client repeats nothing (`first_unacked`, `first_kept`). It can be read, and is rewritten as format 2.
-/// Format 3 may have packs, and format 4 also replicas of volumes. Only the file `identity` says so, which older
-/// releases read first.
-pub(crate) const FORMAT: u32 = 4;
+/// Format 3 may have packs, format 4 also replicas of volumes, and format 5 also replicas that share a file. Only the file
+/// `identity` says so, which older releases read first.
+pub(crate) const FORMAT: u32 = 5;
+pub(crate) const FORMAT_WITHOUT_LINKS: u32 = 4;
 pub(crate) const FORMAT_WITHOUT_VOLUMES: u32 = 3;
 pub(crate) const FORMAT_WITHOUT_PACKS: u32 = 2;
 /// Bytes before the payload of a log record's part.
@@ -467,6 +468,11 @@ impl TableEntry {
         let crc = crc32fast::hash(body);
         out[start..start + 4].copy_from_slice(&length.to_le_bytes());
         out[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
+    }
+
+    /// Whether `bytes` reach to the end of their first entry.
+    pub(crate) fn is_complete(mut bytes: &[u8]) -> bool {
+        bytes.try_get_u32_le().is_ok_and(|length| bytes.len() >= 4 + length as usize)
     }
 
     /// Takes an entry from the front of `bytes`, if its checksum matches.

@@ -13,11 +13,13 @@ use gfs_proto::fault;
 use gfs_proto::files::create_temporary;
 use gfs_proto::id::ChunkHandle;
 
-use super::records::{Meta, TABLE_HEADER_BYTES, TableEntry, TableHeader};
-use crate::store::files::{File, Files, Open, read_all};
+use super::records::{TABLE_HEADER_BYTES, TableEntry, TableHeader};
+use crate::store::disk::chunk::State;
+use crate::store::disk::idle_chunk::IdleChunk;
+use crate::store::files::{File, Files, Open};
 use crate::store::types::error::{Error, Result};
 
-/// Entries are collected to about this size before they are written.
+/// Entries are written and read in pieces of about this size.
 const WRITE_BYTES: usize = 1 << 20;
 /// File name of a table that is being written.
 pub(crate) const TEMPORARY: &str = "table.new";
@@ -33,8 +35,8 @@ pub(crate) struct Tables {
 
 pub(crate) struct LoadedTables {
     pub(crate) header: TableHeader,
-    /// The chunks, each with the sequence of the last log record that its metadata includes.
-    pub(crate) chunks: BTreeMap<ChunkHandle, (u64, Meta)>,
+    /// The `last_sequence` of each is that of the last log record that its metadata includes.
+    pub(crate) chunks: BTreeMap<ChunkHandle, IdleChunk>,
 }
 
 fn table_name(number: u64) -> String {
@@ -111,15 +113,15 @@ pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<LoadedT
     let mut tables = Vec::new();
     for number in numbers.into_iter().rev() {
         let path = directory.join(table_name(number));
-        let (header, bytes) = read_table(files, &path)?;
-        let expected = tables.last().is_none_or(|(newer, _): &(TableHeader, _)| newer.number == number + 1);
+        let header = read_header(files, &path)?;
+        let expected = tables.last().is_none_or(|newer: &TableHeader| newer.number == number + 1);
         if header.number != number || !expected {
             return Err(damaged_table_error(&path));
         }
         let full = header.full;
-        tables.push((header, bytes));
+        tables.push(header);
         if full {
-            return merge_tables(directory, tables).map(Some);
+            return merge_tables(files, directory, tables).map(Some);
         }
     }
     if tables.is_empty() { Ok(None) } else { Err(damaged_table_error(&directory.join("the full table"))) }
@@ -130,38 +132,70 @@ pub(crate) fn is_among(names: &[String]) -> bool {
     names.iter().any(|name| table_number(name).is_some())
 }
 
-fn read_table(files: &dyn Files, path: &Path) -> Result<(TableHeader, Vec<u8>)> {
-    let bytes = files.open(path, Open::Existing).and_then(|file| read_all(&*file));
-    let bytes = bytes.map_err(|error| Error::failed(path, "reading a table", &error))?;
-    let header = TableHeader::decode(&bytes).map_err(|found| match found {
+fn read_header(files: &dyn Files, path: &Path) -> Result<TableHeader> {
+    let mut bytes = vec![0; TABLE_HEADER_BYTES];
+    let read = files.open(path, Open::Existing).and_then(|file| file.read_at(&mut bytes, 0));
+    let read = read.map_err(|error| Error::failed(path, "reading a table", &error))?;
+    TableHeader::decode(&bytes[..read]).map_err(|found| match found {
         Some(found) => {
             Error::NewerFormat { disk: path.display().to_string(), found, known: super::records::FORMAT }
         }
         None => damaged_table_error(path),
-    })?;
-    Ok((header, bytes))
+    })
+}
+
+/// Passes on the `count` entries of a table. A full table can take a gigabyte, so it is never in memory as a whole.
+fn read_entries(
+    files: &dyn Files,
+    path: &Path,
+    mut count: u64,
+    mut take: impl FnMut(TableEntry),
+) -> Result<()> {
+    let failed = |error| Error::failed(path, "reading a table", &error);
+    let file = files.open(path, Open::Existing).map_err(failed)?;
+    let (mut at, mut buffer) = (TABLE_HEADER_BYTES as u64, Vec::new());
+    loop {
+        let kept = buffer.len();
+        buffer.resize(kept + WRITE_BYTES, 0);
+        let read = file.read_at(&mut buffer[kept..], at).map_err(failed)?;
+        buffer.truncate(kept + read);
+        at += read as u64;
+        let mut rest = &buffer[..];
+        while count > 0 && TableEntry::is_complete(rest) {
+            take(TableEntry::decode(&mut rest).ok_or_else(|| damaged_table_error(path))?);
+            count -= 1;
+        }
+        if read < WRITE_BYTES {
+            return if count == 0 && rest.is_empty() { Ok(()) } else { Err(damaged_table_error(path)) };
+        }
+        buffer.drain(..buffer.len() - rest.len());
+    }
 }
 
 /// Merges the tables, given newest first.
-fn merge_tables(directory: &Path, tables: Vec<(TableHeader, Vec<u8>)>) -> Result<LoadedTables> {
+fn merge_tables(files: &dyn Files, directory: &Path, tables: Vec<TableHeader>) -> Result<LoadedTables> {
     let mut chunks = BTreeMap::new();
-    let mut newest = None;
-    for (header, bytes) in tables.into_iter().rev() {
-        let mut rest = &bytes[TABLE_HEADER_BYTES..];
-        for _ in 0..header.entries {
-            let entry = TableEntry::decode(&mut rest)
-                .ok_or_else(|| damaged_table_error(&directory.join(table_name(header.number))))?;
-            match entry.meta {
-                Some(meta) => chunks.insert(entry.handle, (entry.as_of, meta)),
-                None => chunks.remove(&entry.handle),
-            };
-        }
-        if !rest.is_empty() {
-            return Err(damaged_table_error(&directory.join(table_name(header.number))));
-        }
-        newest = Some(header);
+    for header in tables.iter().rev() {
+        read_entries(
+            files,
+            &directory.join(table_name(header.number)),
+            header.entries,
+            |TableEntry { handle, as_of, meta }| {
+                match meta {
+                    Some(meta) => chunks.insert(
+                        handle,
+                        IdleChunk::pack(&State { meta, last_sequence: as_of, ..State::default() }),
+                    ),
+                    None => chunks.remove(&handle),
+                };
+            },
+        )?;
     }
-    newest.map(|header| LoadedTables { header, chunks }).ok_or_else(|| damaged_table_error(directory))
+    tables
+        .into_iter()
+        .next()
+        .map(|header| LoadedTables { header, chunks })
+        .ok_or_else(|| damaged_table_error(directory))
 }
 
 fn damaged_table_error(path: &Path) -> Error {

@@ -287,6 +287,8 @@ fn apply_overwrite(
     // Checkpoints fail while the file lacks a logged change, so take none that could not be written there.
     if state.created {
         disk.quick.run(|| disk.open_chunk_file(chunk, state))?;
+        // A recovery writes logged bytes straight to the file.
+        drop(disk.make_writable(chunk, state, change.offset)?);
     }
     change.first_block = checksums::block_of(change.offset);
     change.crcs = crcs_after_overwrite(disk, chunk, state, &change, &mutation.data)?;

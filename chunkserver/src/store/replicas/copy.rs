@@ -30,7 +30,7 @@ pub struct CopyOptions {
     pub place: Option<(EntryId, ChunkIndex)>,
 }
 
-/// Copies a replica that is not being written. Every byte is verified, and the copy keeps the checksums of
+/// Copies a replica that is not being written. Every copied byte is verified, and the copy keeps the checksums of
 /// the source, so that damage never gets new checksums (trap T20).
 pub(crate) fn copy(
     store: &Store,
@@ -40,11 +40,14 @@ pub(crate) fn copy(
 ) -> Result<ReplicaState> {
     let VersionedChunk { handle, version } = source;
     check_copy_source(store, handle, version)?;
-    let made = store.store_version(target.handle, target.version, Membership::Joiner)?;
-    if made.adopted == target.version {
-        return Ok(made);
+    if let Some(made) = store
+        .state(target.handle)
+        .ok()
+        .filter(|made| (made.version, made.adopted) == (target.version, target.version))
+    {
+        // This waits until the earlier copy is durable.
+        return store.store_version(made.handle, made.version, Membership::Joiner);
     }
-    fault::at("store::copy::begin");
     let content = store.content(handle)?;
     let mut kept = match options.length {
         Some(length) => resized_content(store, handle, &content, length)?,
@@ -59,6 +62,13 @@ pub(crate) fn copy(
         options.place.map(|(file, index)| Lineage { file, index, supersedes_below }),
         REQUESTS_MAX,
     );
+    if options.length.is_none()
+        && let Some(made) = store.link(source, target, &kept)?
+    {
+        return Ok(made);
+    }
+    store.store_version(target.handle, target.version, Membership::Joiner)?;
+    fault::at("store::copy::begin");
     let mut adoption = store.begin_adoption(target.handle, target.version, kept, Origin::Unknown)?;
     for range in adoption.missing_ranges() {
         for at in range.clone().step_by(PIECE_BYTES as usize) {

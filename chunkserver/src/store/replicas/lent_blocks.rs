@@ -20,6 +20,15 @@ impl Disk {
     /// Replaces the file of a locked chunk by a copy. The chunk stays locked: a mutation written to the old
     /// file meanwhile would be missing in the new one.
     pub(crate) fn replace_file_by_copy(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
+        self.copy_in_place(chunk, state, LENT_MAX)
+    }
+
+    /// Like [`Self::replace_file_by_copy`], for a file that other replicas share. It never gives up the copy.
+    pub(crate) fn unshare_file(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
+        self.copy_in_place(chunk, state, Duration::MAX)
+    }
+
+    fn copy_in_place(&self, chunk: &Chunk, state: &mut State, gives_up_after: Duration) -> Result<()> {
         let path = self.path_of(chunk.handle, state.meta.generation);
         let beside = self.path_of(chunk.handle, self.next_generation());
         // Copy one file at a time, so that the space for one copy is enough.
@@ -32,11 +41,16 @@ impl Disk {
         if self.space()?.free_bytes < u64::from(state.length()) {
             return Err(Error::DiskFull { disk: self.name() });
         }
-        let renewed = self.copy_file(&*file, &beside).and_then(|()| self.open_files.rename(&beside, &path));
+        let renewed = self.copy_file(&*file, &beside).and_then(|()| {
+            let mut replaced = self.shared_files.turn.lock();
+            self.open_files.rename(&beside, &path)?;
+            *replaced = self.count_name_change();
+            Ok(())
+        });
         if let Err(error) = renewed {
             self.remove_file(&beside)?;
-            turn.retain(|handle, _| self.chunk(*handle).is_some());
-            if turn.entry(chunk.handle).or_insert_with(Instant::now).elapsed() < LENT_MAX {
+            turn.retain(|handle, _| self.has_chunk(*handle));
+            if turn.entry(chunk.handle).or_insert_with(Instant::now).elapsed() < gives_up_after {
                 return Err(self.handle_write_error("copying a chunk", &error));
             }
         }
@@ -47,7 +61,7 @@ impl Disk {
         state.name_change = self.count_name_change();
         self.sync_chunk_directory(state.name_change)?;
         state.lent_blocks = LentBlocks::Over(0..0);
-        tracing::debug!(handle = %chunk.handle, "copied a chunk file before a change, because readers may still be receiving it");
+        tracing::debug!(handle = %chunk.handle, "copied a chunk file before a change, because readers or other replicas still use it");
         Ok(())
     }
 

@@ -70,10 +70,10 @@ pub(crate) fn add_to_disk(
     let record = Record::Full { handle, meta: state.meta.clone() };
     let chunk = Chunk::new(handle, state);
     let mut chunks = disk.chunks.write();
-    if chunks.contains_key(&handle) {
+    if chunks.get(handle).is_some() {
         return Ok(None);
     }
-    chunks.insert(handle, chunk.clone());
+    chunks.insert(chunk.clone());
     // This lock is free: no other thread knows the chunk yet.
     let sequence = disk.log_record(&chunk, &mut chunk.state.lock(), &mut permit, &record, options);
     Ok(Some((chunk, sequence)))
@@ -250,6 +250,6 @@ pub(crate) fn log_deletion(
     let record = Record::Delete { handle };
     let sequence = disk.log_record(chunk, &mut state, &mut permit, &record, options);
     // Remove the chunk from the list while it is locked, so that no lookup finds a chunk that is being removed.
-    disk.chunks.write().remove(&handle);
+    disk.chunks.write().remove(handle);
     Ok(Some(OldFileCleanup { sequence, old, waiters }))
 }

@@ -12,5 +12,6 @@ pub(crate) mod lent_blocks;
 pub(crate) mod life_cycle;
 pub(crate) mod read;
 pub(crate) mod replacement;
+pub(crate) mod shared_files;
 mod unpack;
 pub(crate) mod verify;

@@ -11,7 +11,7 @@ use gfs_proto::page_cache::is_probably_cached;
 use gfs_proto::size::{BLOCK_BYTES, block_pieces};
 
 use crate::store::disk::chunk::{Chunk, LentBlocks, ReadSnapshot, State, StoredBytes};
-use crate::store::disk::damage::all_unreadable;
+use crate::store::disk::damage::unreadable_up_to;
 use crate::store::disk::state::Disk;
 use crate::store::files::File;
 use crate::store::formats::checksums;
@@ -238,7 +238,7 @@ fn open_or_mark_unreadable(
     }
     disk.stored_bytes(chunk, state).map_err(|cause| {
         Error::busy_if_too_many_files(&cause).unwrap_or_else(|| {
-            let (known, mut bad) = (disk.damaged.of(chunk.handle), all_unreadable(state));
+            let (known, mut bad) = (disk.damaged.of(chunk.handle), unreadable_up_to(state.length()));
             if !known.contains(block) {
                 count_read_error(disk, chunk, &cause, known.is_empty());
             }

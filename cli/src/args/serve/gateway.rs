@@ -67,7 +67,7 @@ pub(crate) struct Gateway {
     /// Remove uploads that have not changed for this long [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
     pub(crate) abandoned: Option<Duration>,
-    /// Most objects that lifecycles remove in a second [default: 100]
+    /// Most objects that lifecycles remove in a second [default: 100, and more while there is a backlog]
     #[arg(long, value_name = "N", value_parser = parse_rate)]
     pub(crate) expiry_rate: Option<NonZeroU32>,
     /// Format of the log: text or json [default: text]

@@ -8,11 +8,13 @@ use gfs_client::fs::{At, Attributes, Changes, Error, ErrorKind, Found};
 use crate::connection::session::Session;
 use crate::exit::{failed_with, usage_error, with_advice};
 use crate::files::entry_json::print_if_json;
-use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
+use crate::files::for_each_path::PathTally;
 use crate::files::remote_path::full_path;
 
 /// Maximum number of directories that wait for their turn, because all of them are kept in memory.
 const WAITING_MAX: usize = 1_000_000;
+/// The masters commit the changes that wait at the same time together.
+const CHANGES_AT_A_TIME: usize = 128;
 
 pub(crate) struct EntryChange {
     pub(crate) changes: Changes,
@@ -115,7 +117,7 @@ impl TreeChange<'_> {
             };
             Ok((full_path(top, &path), step))
         });
-        let mut steps = std::pin::pin!(steps.try_buffered(REQUESTS_AT_A_TIME));
+        let mut steps = std::pin::pin!(steps.try_buffered(CHANGES_AT_A_TIME));
         while !self.outcome.is_given_up() {
             match steps.try_next().await {
                 Ok(Some((path, step))) => self.record(path, step).await?,

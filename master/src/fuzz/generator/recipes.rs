@@ -197,6 +197,7 @@ const OTHERS: &[Recipe] = &[
             }
         },
     ),
+    (1, |_| Command::DropSavedRows { limit: 2 }),
     (1, volumes::change_list),
     (1, volumes::change_volume),
 ];

@@ -19,9 +19,10 @@ use crate::leader::grants::start::{Grants, REVOKE_TIMEOUT};
 use crate::leader::leases::writers::{LeaseBlock, Writers};
 use crate::leader::shared::context::Context;
 use crate::state::chunks::copy_on_write::is_read_only;
-use crate::state::lookup::read;
+use crate::state::lookup::{cut, read};
 use crate::state::namespace::large_snapshot::{BUILD_ROWS_MAX, writable_chunks_ahead};
 use crate::state::namespace::snapshot::list_snapshot_content;
+use crate::state::namespace::snapshot_cut::{self, DROPPED_ROWS_MAX};
 use crate::state::{Applied, Command, Rejected, SnapshotBuild};
 
 /// Maximum time that one tick spends on a snapshot.
@@ -29,6 +30,13 @@ const TURN: Duration = Duration::from_secs(1);
 /// A snapshot is abandoned if it makes no progress for this long, because a chunk's lease can't be revoked or the
 /// masters' disks are nearly full. This is long enough for the leader to replace a lost chunkserver meanwhile.
 pub(crate) const STUCK_MAX: Duration = Duration::from_secs(60);
+
+/// How long writers wait for the cut of a large snapshot. If that is too short to revoke their leases, they go on for as long,
+/// and the next attempt gets twice the time.
+const CUT_WAIT: Duration = Duration::from_millis(700);
+const CUT_ATTEMPTS: u32 = 5;
+/// With more leases in the source than this, they are revoked once while writers go on. Most of them are idle.
+const CUT_LEASES_MAX: usize = 128;
 
 /// Prepares snapshots, and builds the large ones.
 pub(crate) struct Snapshots {
@@ -79,21 +87,73 @@ impl Snapshots {
     pub(crate) async fn continue_large_snapshot(&self, reign: &Reign) -> Result<()> {
         let begun = self.context.clock.moment();
         while !reign.over.is_cancelled() && self.context.clock.moment().since(begun) < TURN {
-            let Some(build) = read::running_snapshot(&*self.context.log.view())? else { return Ok(()) };
-            if !self.build_next_step(reign, &build).await? {
+            let (build, cut) = {
+                let view = self.context.log.view();
+                (read::running_snapshot(&*view)?, cut::current(&*view)?)
+            };
+            let goes_on = match (build, cut) {
+                (None, None) => false,
+                (None, Some(_)) => self
+                    .context
+                    .log
+                    .propose(Command::DropSavedRows { limit: DROPPED_ROWS_MAX })
+                    .await?
+                    .is_ok(),
+                (Some(build), _) if self.context.log.check_room_to_grow().is_err() => {
+                    // Fail early: don't revoke leases for a step that would be refused.
+                    tracing::debug!("snapshot waits for room on the masters' disks");
+                    self.abandon_if_stuck(&build, ChunkHandle::default()).await?
+                }
+                (Some(build), Some(cut)) if !cut.is_made => self.make_cut(reign, &build).await?,
+                (Some(build), _) => self.build_next_step(reign, &build).await?,
+            };
+            if !goes_on {
                 return Ok(());
             }
         }
         Ok(())
     }
 
+    /// Returns whether another step may follow.
+    async fn make_cut(&self, reign: &Reign, build: &SnapshotBuild) -> Result<bool> {
+        let leased =
+            || snapshot_cut::leased_chunks(&*self.context.log.view(), build.source).map(BTreeSet::from_iter);
+        let revoke_and_cut = async || loop {
+            if let Err((handle, _)) = self.grants.revoke_leases(reign, leased()?).await {
+                return Ok::<_, Error>(Some(handle));
+            }
+            let applied =
+                self.context.log.propose(Command::BuildSnapshot { root: build.root, limit: 1 }).await?;
+            // A lease that was on its way may have come meanwhile.
+            if !matches!(applied, Ok(Applied::Built { still_writable: Some(_), .. })) {
+                return Ok(None);
+            }
+        };
+        for wait in (0..CUT_ATTEMPTS).map(|attempt| CUT_WAIT * (1 << attempt)) {
+            let many = Some(leased()?).filter(|leased| leased.len() > CUT_LEASES_MAX).unwrap_or_default();
+            if let Err((handle, _)) = self.grants.revoke_leases(reign, many).await {
+                return self.abandon_if_stuck(build, handle).await;
+            }
+            let block = self.writers.block_tree(build.source);
+            let outcome = tokio::time::timeout(wait, revoke_and_cut()).await;
+            drop(block);
+            match outcome.ok().transpose()? {
+                Some(None) => {
+                    *self.stuck.lock() = None;
+                    return Ok(true);
+                }
+                Some(Some(handle)) => {
+                    tokio::time::sleep(wait).await;
+                    return self.abandon_if_stuck(build, handle).await;
+                }
+                None => tokio::time::sleep(wait).await,
+            }
+        }
+        self.abandon_if_stuck(build, leased()?.pop_first().unwrap_or_default()).await
+    }
+
     /// Takes one step of a snapshot. Returns whether another step may follow.
     async fn build_next_step(&self, reign: &Reign, build: &SnapshotBuild) -> Result<bool> {
-        if let Err(error) = self.context.log.check_room_to_grow() {
-            // Fail early: don't revoke leases for a step that would be refused.
-            tracing::debug!(%error, "snapshot waits for room on the masters' disks");
-            return self.abandon_if_stuck(build, ChunkHandle::default()).await;
-        }
         let ahead = writable_chunks_ahead(&*self.context.log.view(), build)?;
         let (files, chunks) = ahead.iter().copied().unzip();
         // Guard snapshot_under_lease: clients get no lease on these files until this step of the snapshot is done.

@@ -103,7 +103,7 @@ impl Sweeper {
         let mut steps: Vec<ServerStep> = self.context.soft.with(|cluster, _, now| {
             let step =
                 |server: &ServerId| ServerStep { server: *server, ends: now.plus(SWEEP_PERIOD), deleted: 0 };
-            cluster.servers().keys().map(step).collect()
+            cluster.servers_with_denied_replicas().iter().map(step).collect()
         });
         let sweeping = steps.iter_mut().map(|step| self.sweep_server(reign, step, check_state, clearance));
         let swept = futures::future::try_join_all(sweeping).await.map(drop);

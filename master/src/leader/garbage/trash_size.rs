@@ -1,5 +1,5 @@
-//! The size of the trash, for operators: how much `gfs trash empty` would free. The leader adds it up in steps, because
-//! there can be millions of deleted files.
+//! The size of the trash, for operators: how much `gfs trash empty` would free. The leader adds up a small trash,
+//! whose files may still get their final lengths. A large one has a total, or else is added up in steps.
 
 use gfs_proto::Result;
 use gfs_proto::id::EntryId;
@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::leader::shared::context::Context;
 use crate::state::lookup::read;
+use crate::state::lookup::trash_index;
 use crate::state::schema::command::ATTRIBUTES_LEVEL;
 
 /// Maximum number of deleted entries that one step adds up.
@@ -45,6 +46,12 @@ impl TrashSize {
         let after = self.0.lock().next;
         let now = context.clock.wall();
         let page = read::restorable_entries(&*view, now, &FilePath::root(), after, STEP_ENTRIES)?;
+        if page.next.is_some()
+            && let Some(total) = trash_index::total_bytes(&*view, now)?
+        {
+            *self.0.lock() = TrashSums { bytes: Some(total), ..TrashSums::default() };
+            return Ok(());
+        }
         let mut bytes: u64 = 0;
         for (_, entry) in &page.items {
             let below =

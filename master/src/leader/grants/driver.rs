@@ -16,6 +16,7 @@ use super::fence::wait_for_exclusions;
 use super::freeze::FreezeGates;
 use super::older_replicas::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
+use crate::cluster::NewReplicas;
 use crate::cluster::Reign;
 use crate::cluster::corrupt_in_all;
 use crate::leader::shared::cluster_version::check_cluster_version;
@@ -211,11 +212,14 @@ impl GrantDriver {
         let fresh = chunk.confirmed == ChunkVersion::NONE;
         let writer = options.writer && older.is_empty();
         let choice = self.context.soft.with(|cluster, view, now| {
-            let mut candidates =
-                cluster.placement_candidates(read::settings(view)?.chunk_bytes.raw(), avoid, now);
-            if let Some(joiners) = &options.joiners {
-                candidates.retain(|candidate| joiners.contains(&candidate.server));
-            }
+            let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
+            let candidates = match &options.joiners {
+                Some(joiners) => joiners
+                    .difference(avoid)
+                    .filter_map(|id| cluster.candidate(*id, chunk_bytes, now))
+                    .collect(),
+                None => cluster.nearby_candidates(NewReplicas::of(chunk, chunk_bytes), avoid, now),
+            };
             let servers = AvailableServers { avoid, older, candidates: &candidates };
             let choice = plan_grant(cluster, chunk, options, &servers, read::min_replicas(view)?, now)?;
             cluster.count_placements(&choice.joiners());

@@ -18,6 +18,7 @@ use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::{GRANTS_MAX, Grants, wait_for_grant};
 use crate::leader::shared::context::Context;
 use crate::state::chunks::write_tracking;
+use crate::state::lookup::frozen;
 use crate::state::lookup::read;
 use crate::state::schema::command::ATTRIBUTES_LEVEL;
 use crate::state::{Applied, Chunk, Command, View};
@@ -142,7 +143,7 @@ impl Leases {
             // given the file a copy of the chunk. Then our chunk belongs only to the snapshot, and writes to it would
             // not appear in the file.
             let present = chunk_at(&*self.context.log, position)?;
-            if present.handle != own || self.copies.needs_copy(&present)? {
+            if present.handle != own || self.copies.needs_copy(&present, position.file)? {
                 return Err(Error::GrantPending { handle });
             }
             Ok(leased)
@@ -157,8 +158,16 @@ impl Leases {
         if self.writers.is_blocked(file) {
             return Err(Error::GrantPending { handle });
         }
+        // Read this first: the view must not be older than a cut that has ended its block.
+        let blocked_tree = self.writers.blocked_tree();
         // Guard T17: no write to a deleted file is acknowledged.
         let view = self.context.log.view();
+        if let Some(tree) = blocked_tree
+            && read::entry(&*view, file).is_ok()
+            && frozen::is_or_has_name_below(&*view, file, tree)?
+        {
+            return Err(Error::GrantPending { handle });
+        }
         Ok(read::check_is_writable(&*view, &read::entry(&*view, file)?)?)
     }
 

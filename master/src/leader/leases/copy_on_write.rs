@@ -124,7 +124,7 @@ impl Copies {
         // Don't trust `handle`: if the client has repeated a request, the handle comes from the saved first reply. The
         // chunk may have been copied on write since, and the old handle may now belong only to the snapshot.
         let present = chunk_at(&*self.context.log, position)?;
-        if !self.needs_copy(&present)? {
+        if !self.needs_copy(&present, position.file)? {
             return Ok(present.handle);
         }
         // Fail early: check that the state would accept the copy.
@@ -136,16 +136,20 @@ impl Copies {
         wait_for_outcome(self.start_copy(reign, position)?).await?;
         let chunk = chunk_at(&*self.context.log, position)?;
         // By now, another snapshot may share the new chunk.
-        if self.needs_copy(&chunk)? { Err(Error::GrantPending { handle }) } else { Ok(chunk.handle) }
+        if self.needs_copy(&chunk, position.file)? {
+            Err(Error::GrantPending { handle })
+        } else {
+            Ok(chunk.handle)
+        }
     }
 
     /// Whether a chunk must not be written in place.
-    pub(crate) fn needs_copy(&self, chunk: &Chunk) -> Result<bool> {
+    pub(crate) fn needs_copy(&self, chunk: &Chunk, file: EntryId) -> Result<bool> {
         // Guard backup_has_snapshot: restored masters would show the later writes in the snapshot. But a chunk with a lost block
         // can't be copied, and only a write can heal it.
         let has_gaps =
             || self.context.soft.with(|cluster, _, _| cluster.chunks_with_gaps().contains(&chunk.handle));
-        Ok(is_shared(chunk) || (chunk.history.was_shared && !has_gaps()))
+        Ok(is_shared(&*self.context.log.view(), chunk, file)? || (chunk.history.was_shared && !has_gaps()))
     }
 
     fn start_copy(self: &Arc<Self>, reign: &Reign, position: ChunkPosition) -> Result<OutcomeReceiver<()>> {
@@ -165,7 +169,7 @@ impl Copies {
     /// Copies a shared chunk locally on each of its servers. In the file, the copy replaces the shared chunk.
     async fn copy_on_write(&self, reign: &Reign, position: ChunkPosition) -> Result<()> {
         let mut shared = chunk_at(&*self.context.log, position)?;
-        if !self.needs_copy(&shared)? {
+        if !self.needs_copy(&shared, position.file)? {
             return Ok(());
         }
         // This also waits for other grants of the chunk, such as those of a repair or of another file's copy on write.

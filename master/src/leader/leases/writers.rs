@@ -69,18 +69,35 @@ impl Drop for LeaseBlock {
     }
 }
 
+/// A tree that gets no new leases until this is dropped.
+pub(crate) struct TreeBlock<'a>(&'a Writers);
+
+impl Drop for TreeBlock<'_> {
+    fn drop(&mut self) {
+        *self.0.blocked_tree.lock() = None;
+    }
+}
+
 /// Which files get no new leases, and when clients last got one.
 pub(crate) struct Writers {
     clock: Arc<dyn Clock>,
     grants: Arc<Grants>,
     /// Files that get no new leases, each with the number of its [`LeaseBlock`]s.
     blocked: Mutex<BTreeMap<EntryId, usize>>,
+    /// The files below this entry get no new leases either.
+    blocked_tree: Mutex<Option<EntryId>>,
     lease_times: Mutex<LeaseTimes>,
 }
 
 impl Writers {
     pub(crate) fn new(clock: Arc<dyn Clock>, grants: Arc<Grants>) -> Self {
-        Self { clock, grants, blocked: Mutex::default(), lease_times: Mutex::default() }
+        Self {
+            clock,
+            grants,
+            blocked: Mutex::default(),
+            blocked_tree: Mutex::default(),
+            lease_times: Mutex::default(),
+        }
     }
 
     /// Stops new leases on these files until the returned `LeaseBlock` is dropped.
@@ -91,6 +108,16 @@ impl Writers {
         }
         drop(blocked);
         LeaseBlock { writers: self.clone(), files }
+    }
+
+    /// There is only one at a time, for the running snapshot.
+    pub(crate) fn block_tree(&self, top: EntryId) -> TreeBlock<'_> {
+        *self.blocked_tree.lock() = Some(top);
+        TreeBlock(self)
+    }
+
+    pub(crate) fn blocked_tree(&self) -> Option<EntryId> {
+        *self.blocked_tree.lock()
     }
 
     pub(crate) fn is_blocked(&self, file: EntryId) -> bool {

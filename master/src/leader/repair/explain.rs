@@ -101,8 +101,7 @@ impl Repairer {
                     now,
                 );
                 let takers = candidates.iter().map(|candidate| candidate.server).collect();
-                let planner =
-                    RepairPlanner::new(cluster, view, now, self.context.clock.wall(), candidates, traffic)?;
+                let planner = RepairPlanner::new(cluster, view, now, self.context.clock.wall(), traffic)?;
                 let lost_after = Duration::from_millis(read::lost_after_ms(view)?);
                 let mut inquiry =
                     Inquiry { repairer: self, planner, under_way, backoffs, takers, lost_after };

@@ -11,6 +11,7 @@ use gfs_proto::time::{Moment, UnixMs};
 
 use super::repairer::{RepairJob, RepairPurpose, Repairer, Repairs};
 use crate::cluster::Cluster;
+use crate::cluster::{Drain, NewReplicas};
 use crate::leader::grants::older_replicas::heirs_of_members;
 use crate::leader::grants::options::{AvailableServers, GrantOptions, plan_grant};
 use crate::plan::copy_limits::{CopyTraffic, Direction, PlannedCopy};
@@ -41,8 +42,7 @@ pub(crate) struct RepairPlanner<'a> {
     pub(crate) view: &'a dyn View,
     pub(crate) now: Moment,
     pub(crate) wall: UnixMs,
-    /// Servers that can take replicas.
-    candidates: Vec<Candidate>,
+    chunk_bytes: u32,
     traffic: &'a mut CopyTraffic,
     bytes_per_second: u64,
     /// Number of replicas that a write needs.
@@ -79,16 +79,16 @@ impl<'a> RepairPlanner<'a> {
         view: &'a dyn View,
         now: Moment,
         wall: UnixMs,
-        candidates: Vec<Candidate>,
         traffic: &'a mut CopyTraffic,
     ) -> Result<Self> {
         let (bytes_per_second, min_replicas) = (read::repair_rate(view)?, read::min_replicas(view)?);
+        traffic.set_server_count(cluster.servers().len());
         Ok(Self {
             cluster,
             view,
             now,
             wall,
-            candidates,
+            chunk_bytes: read::settings(view)?.chunk_bytes.raw(),
             traffic,
             bytes_per_second,
             min_replicas,
@@ -118,7 +118,14 @@ impl<'a> RepairPlanner<'a> {
             return Err(PlanOutcome::Later);
         }
         let chunk = self.chunk_unless_deleted(handle).ok_or(PlanOutcome::Later)?;
-        for candidate in &mut self.candidates {
+        let mut candidates = self.cluster.nearby_candidates(
+            NewReplicas::of(&chunk, self.chunk_bytes),
+            &BTreeSet::new(),
+            self.now,
+        );
+        let far = joins.filter(|joins| candidates.iter().all(|candidate| candidate.server != *joins));
+        candidates.extend(far.and_then(|far| self.cluster.candidate(far, self.chunk_bytes, self.now)));
+        for candidate in &mut candidates {
             let is_meant = joins.is_none_or(|joins| joins == candidate.server);
             candidate.busy =
                 !is_meant || !self.traffic.can_start_copy(candidate.server, Direction::In, self.now);
@@ -126,12 +133,12 @@ impl<'a> RepairPlanner<'a> {
         // The same members are chosen whether or not the grant allows writes, so plan a grant without writes.
         let mut options =
             GrantOptions { wanted_members: purpose.wanted_members(), leaves, ..GrantOptions::read_only() };
-        let servers = AvailableServers { avoid: &BTreeSet::new(), older: &[], candidates: &self.candidates };
+        let servers = AvailableServers { avoid: &BTreeSet::new(), older: &[], candidates: &candidates };
         let choose = |options: &GrantOptions| {
             plan_grant(self.cluster, &chunk, options, &servers, self.min_replicas, self.now)
         };
         let Ok(mut choice) = choose(&options) else {
-            let is_any_busy = self.candidates.iter().any(|candidate| candidate.busy);
+            let is_any_busy = candidates.iter().any(|candidate| candidate.busy);
             return Err(if is_any_busy { PlanOutcome::Later } else { PlanOutcome::Impossible });
         };
         let can_send = |choice: &ChosenMembers| {
@@ -155,6 +162,10 @@ impl<'a> RepairPlanner<'a> {
         };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
         Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, began: self.now })
+    }
+
+    pub(super) fn can_start_copy(&self, server: ServerId, direction: Direction) -> bool {
+        self.traffic.can_start_copy(server, direction, self.now)
     }
 
     /// The soft state may not know yet that a chunk was deleted. The step must go on nevertheless: the repairs that it
@@ -184,8 +195,9 @@ fn next_weak_chunks_marking_trash(
     let mut failed = Vec::new();
     let mut deleted = Vec::new();
     let mut looked_at = 0;
+    let fresh_max = repair::LOOKED_AT_MAX.max(cluster.servers().len() / 3);
     for (rank, handle) in cluster.chunks_due_for_repair(lost_after, now).skip(*passed).take(SEARCHED_MAX) {
-        if fresh.len() == repair::LOOKED_AT_MAX || deleted.len() == DELETED_MAX {
+        if fresh.len() == fresh_max || deleted.len() == DELETED_MAX {
             break;
         }
         looked_at += 1;
@@ -226,14 +238,17 @@ fn next_chunks_to_drain(
     wall: UnixMs,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let chunks = cluster.drains().values().flat_map(|drain| drain.chunks.iter().map(|at| (*at, drain.since)));
-    next_movable_chunks(
-        cluster,
-        view,
-        now,
-        wall,
-        chunks.take(SEARCHED_MAX).filter(|(handle, _)| is_eligible(*handle)),
-    )
+    let drains = cluster.drains().values().filter(|drain| !drain.chunks.is_empty());
+    let count = drains.clone().count().max(1);
+    // All drains go on at the same time.
+    let next_of = |drain: &Drain| {
+        let chunks =
+            drain.chunks.iter().take(SEARCHED_MAX.div_ceil(count)).filter(|handle| is_eligible(**handle));
+        next_movable_chunks(cluster, view, now, wall, chunks.map(|handle| (*handle, drain.since)))
+            .into_iter()
+            .take(repair::LOOKED_AT_MAX.div_ceil(count))
+    };
+    drains.flat_map(next_of).collect()
 }
 
 /// Those of these chunks that may move now. Each comes with the time since which it has to.
@@ -325,7 +340,7 @@ pub(super) fn is_restorable(cluster: &Cluster, view: &dyn View, handle: ChunkHan
 fn surplus_members(
     cluster: &Cluster,
     chunk: &Chunk,
-    candidates: &[Candidate],
+    chunk_bytes: u32,
     now: Moment,
     wall: UnixMs,
 ) -> BTreeSet<ServerId> {
@@ -333,8 +348,9 @@ fn surplus_members(
     current.retain(|(server, _)| cluster.has_whole_replica(chunk, *server, now));
     let lease = chunk.lease.as_ref().filter(|lease| lease.expires_at > wall);
     let primary = lease.map(|lease| lease.primary);
-    let stays = |candidate: &&Candidate| !cluster.is_leaving(candidate.server, chunk.handle);
-    let candidates: Vec<Candidate> = candidates.iter().filter(stays).cloned().collect();
+    let stays = chunk.members.iter().filter(|server| !cluster.is_leaving(**server, chunk.handle));
+    let candidates: Vec<Candidate> =
+        stays.filter_map(|server| cluster.candidate(*server, chunk_bytes, now)).collect();
     placement::choose_surplus_members(&current, &candidates, chunk.goal, primary, chunk.handle.raw())
 }
 
@@ -392,7 +408,7 @@ impl RepairPlanner<'_> {
     fn plan_surplus_removals(&mut self, chunks: Vec<ChunkHandle>, backoffs: &mut RepairBackoffs) {
         for handle in chunks {
             let Some(chunk) = self.chunk_unless_deleted(handle) else { continue };
-            let leaves = surplus_members(self.cluster, &chunk, &self.candidates, self.now, self.wall);
+            let leaves = surplus_members(self.cluster, &chunk, self.chunk_bytes, self.now, self.wall);
             let wanted = RepairRequest { leaves, ..RepairPurpose::Trim.into() };
             if wanted.leaves.is_empty() || self.plan_repair(handle, wanted) == PlanOutcome::Impossible {
                 backoffs.record_failure(handle, self.now);
@@ -447,7 +463,7 @@ impl Repairer {
         };
         let weak = next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, repair_failures);
         let cluster = &*cluster;
-        let mut planner = RepairPlanner::new(cluster, view, now, wall, candidates, traffic)?;
+        let mut planner = RepairPlanner::new(cluster, view, now, wall, traffic)?;
         // Chunks without a current replica come first: servers that are no longer members may still have the
         // whole content.
         for handle in next_unreadable_chunks(cluster, searched) {
@@ -485,7 +501,8 @@ impl Repairer {
         let has_other_work = !is_idle || !surplus.is_empty() || !moved.is_empty();
         let imbalance = balance.measure_imbalance(cluster, under_way, chunk_bytes, now);
         if !has_other_work {
-            planner.plan_moves(imbalance, balance, moves, chunk_bytes, is_eligible);
+            let moving = under_way.values().map(|job| job.copy.slots()).sum();
+            planner.plan_moves(imbalance, balance, moving, chunk_bytes, is_eligible);
         }
         planner.plan_surplus_removals(surplus, backoffs);
         for handle in moved {

@@ -10,12 +10,14 @@ use gfs_proto::time::{Moment, UnixMs};
 use super::priorities::{PlanOutcome, RepairPlanner, RepairRequest};
 use super::repairer::{RepairJob, RepairPurpose};
 use crate::cluster::{Cluster, Server};
+use crate::plan::copy_limits::{Direction, slots_for};
 use crate::plan::rebalance::{Imbalance, ServerLoad};
 use crate::state::Chunk;
 use crate::state::lookup::read;
 
-/// Maximum number of moves at one time.
-const MOVES_MAX: usize = 8;
+/// Number of slots for moves: at least this many, and `MOVE_SLOTS_PER_SERVER` for each server. A large chunk takes four.
+const MOVE_SLOTS: usize = 32;
+const MOVE_SLOTS_PER_SERVER: usize = 4;
 /// Maximum number of replicas that one step looks at.
 const SEARCHED_MAX: usize = 1000;
 /// How long to ignore a server if none of its replicas can move without leaving a chunk in fewer racks.
@@ -149,16 +151,22 @@ impl RepairPlanner<'_> {
         &mut self,
         imbalance: Option<Imbalance>,
         balance: &mut Rebalancing,
-        under_way: usize,
+        used_slots: usize,
         chunk_bytes_max: u32,
         is_open: impl Fn(ChunkHandle) -> bool,
     ) {
         let Some(mut imbalance) = imbalance else { return };
         let Self { cluster, view, .. } = *self;
-        let mut free_slots = MOVES_MAX.saturating_sub(under_way);
+        let mut free_slots =
+            MOVE_SLOTS.max(MOVE_SLOTS_PER_SERVER * cluster.servers().len()).saturating_sub(used_slots);
         let mut searches = SEARCHED_MAX;
+        // A busy receiver must not hold up the others.
+        imbalance.leave_out_receivers(|server| !self.can_start_copy(server, Direction::In));
         for from in imbalance.overfull_servers() {
             let Some(server) = cluster.server(from) else { continue };
+            if !imbalance.has_receiver() {
+                return;
+            }
             let mut search = balance.searched.remove(&from).unwrap_or_default();
             let begin = ChunkHandle::from_raw(search.last.map_or(0, |last| last.raw().saturating_add(1)));
             for (handle, replica) in server.replicas.iter_from(begin) {
@@ -186,7 +194,13 @@ impl RepairPlanner<'_> {
                 };
                 if self.plan_repair(handle, wanted) == PlanOutcome::Planned {
                     imbalance.record_move(from, to, replica.length.into());
-                    free_slots -= 1;
+                    free_slots = free_slots.saturating_sub(slots_for(replica.length.into()));
+                    if !self.can_start_copy(to, Direction::In) {
+                        imbalance.leave_out_receivers(|server| server == to);
+                    }
+                    if !imbalance.has_receiver() {
+                        free_slots = 0;
+                    }
                 } else {
                     // The servers are busy with other copies, so no further move begins in this step.
                     free_slots = 0;
@@ -196,7 +210,7 @@ impl RepairPlanner<'_> {
                 balance.searched.insert(from, search);
                 break;
             }
-            if !search.found {
+            if !search.found && !imbalance.has_left_out_receivers() {
                 balance.resting.insert(from, self.now);
             }
         }

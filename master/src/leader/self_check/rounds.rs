@@ -29,6 +29,8 @@ const COMPARISONS_PER_ROUND: u64 = 720;
 const ROWS_MIN: u64 = 5000;
 /// A step asks no further question after this time, because masters keep a compared state only for 15 seconds.
 const STEP_TIME: Duration = Duration::from_secs(2);
+/// How often a step is repeated before a master counts as silent. One that has just joined may still be catching up.
+const REPEATS_MAX: u32 = 4;
 /// Maximum number of faults that the answer to an operator names.
 const SHOWN_FAULTS_MAX: usize = 32;
 /// How often a leader that differs from the others tries to hand over.
@@ -60,6 +62,8 @@ struct AskedRound {
     /// `None` when the round is over.
     next: Option<RowPosition>,
     found: RoundResults,
+    /// How often the next step was made in vain.
+    repeats: u32,
 }
 
 /// What one or more steps have found.
@@ -169,7 +173,13 @@ impl Rounds {
     }
 
     async fn continue_asked_round(&self, node: &Node, mut asked: AskedRound) -> Result<()> {
-        asked.next = self.step(node, &asked.next.unwrap_or_default(), u64::MAX, &mut asked.found).await?;
+        let mut found = asked.found.clone();
+        let next = self.step(node, &asked.next.clone().unwrap_or_default(), u64::MAX, &mut found).await?;
+        if found.silent != asked.found.silent && asked.repeats < REPEATS_MAX {
+            asked.repeats += 1;
+        } else {
+            (asked.next, asked.found, asked.repeats) = (next, found, 0);
+        }
         if asked.next.is_none() && asked.found.silent.is_empty() {
             self.note_end_of_round(node, &asked.found).await?;
         }

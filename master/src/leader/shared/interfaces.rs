@@ -179,7 +179,7 @@ impl SoftState {
     pub(crate) fn with<T>(&self, call: impl FnOnce(&mut Cluster, &dyn View, Moment) -> T) -> T {
         let mut inner = self.inner.lock();
         let TrackedCluster { cluster, touched } = &mut *inner;
-        let changed = take_changed_chunks(touched);
+        let changed = take_changed_chunks(touched, cluster);
         // Read the state after the list of changed chunks, so that the state contains all of these changes.
         let view = self.log.view();
         let now = self.clock.moment();
@@ -203,20 +203,29 @@ impl SoftState {
 
     /// A server's id, address and rack, in the message that members and clients get.
     pub(crate) fn describe_server(&self, server: ServerId) -> pb::Replica {
-        let ServerAddress { address, .. } = self.address_of(server);
-        let rack = self.with(|cluster, _, _| cluster.server(server).map(|known| known.rack.clone()));
-        pb::Replica { server: server.raw(), address, rack: rack.unwrap_or_default() }
+        let known = self.with(|cluster, _, _| {
+            cluster.server(server).map(|known| (known.address.clone(), known.rack.clone()))
+        });
+        let (address, rack) = known.unwrap_or_else(|| (self.address_of(server).address, String::new()));
+        pb::Replica { server: server.raw(), address, rack }
     }
 }
 
 /// The chunks that have changed; `None` if all chunks may have changed.
-fn take_changed_chunks(touched: &mut broadcast::Receiver<ChangedChunks>) -> Option<BTreeSet<ChunkHandle>> {
+fn take_changed_chunks(
+    touched: &mut broadcast::Receiver<ChangedChunks>,
+    cluster: &mut Cluster,
+) -> Option<BTreeSet<ChunkHandle>> {
     let mut changed = Some(BTreeSet::new());
     loop {
         match touched.try_recv() {
-            Ok(ChangedChunks::Chunks(_, handles)) => {
+            Ok(ChangedChunks::Chunks(_, handles, former_members)) => {
                 if let Some(changed) = &mut changed {
                     changed.extend(handles);
+                    // Guard former_member_unseen: the new row no longer leads to their replicas, which may have to be denied.
+                    former_members
+                        .into_iter()
+                        .for_each(|(handle, server)| cluster.note_possible_holder(handle, server));
                 }
             }
             Ok(ChangedChunks::Everything(_)) | Err(TryRecvError::Lagged(_)) => changed = None,

@@ -4,5 +4,6 @@
 
 pub(crate) mod backup;
 mod examine;
+pub(crate) mod generate;
 pub(crate) mod group_changes;
 pub(crate) mod new_group;

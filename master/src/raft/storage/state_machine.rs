@@ -128,7 +128,11 @@ impl StateMachine {
                         compares_cache = Some(with_cache);
                     }
                     if !outcome.touched.is_empty() {
-                        touched.push(ChangedChunks::Chunks(index, outcome.touched.clone()));
+                        touched.push(ChangedChunks::Chunks(
+                            index,
+                            outcome.touched.clone(),
+                            outcome.former_members.clone(),
+                        ));
                     }
                     ApplyResult { state: Some(outcome.into_reply()) }
                 }

@@ -1,7 +1,7 @@
 //! Checks the chunks of all files, or of those below a directory, for `gfs fsck`. Scans the chunks, not the
-//! names, so that a million empty files cost nothing.
+//! names, so that a million empty files cost nothing. Only the files of a small directory are listed first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::time::Moment;
@@ -11,7 +11,7 @@ use super::fsck::is_healthy_and_undamaged;
 use super::servers::PAGE_TIME;
 use crate::cluster::Cluster;
 use crate::service::Service;
-use crate::state::lookup::read;
+use crate::state::lookup::{read, small_trees};
 use crate::state::metadata::directory_sums::{directories_down_to, inherited_replication};
 use crate::state::schema::file_versions::{Edition, EditionKey};
 use crate::state::{Chunk, Entry, Rejected, Table, View};
@@ -89,6 +89,8 @@ struct Finding {
 struct Survey {
     scope: SurveyScope,
     from: Option<(EntryId, ChunkIndex)>,
+    /// No other file can be in the scope. `None` if there are many.
+    files: Option<BTreeSet<EntryId>>,
     /// The file of the chunk that was examined last, and the file's name if the file is checked.
     file: Option<(EntryId, Option<FileName>)>,
     checked: u64,
@@ -132,7 +134,10 @@ impl Survey {
         let Some(from) = self.from else { return Ok(()) };
         // Since the last step, the file may have been moved and its former directory deleted.
         self.file = None;
-        let rows = read::chunks_of_files(view, from, STEP_CHUNKS)?;
+        let rows = match &self.files {
+            Some(files) => small_trees::chunks_of(view, files, from, STEP_CHUNKS)?,
+            None => read::chunks_of_files(view, from, STEP_CHUNKS)?,
+        };
         let last = rows.last().filter(|_| rows.len() == STEP_CHUNKS);
         self.from = last.map(|((file, index), _)| (*file, ChunkIndex::from_raw(index.raw() + 1)));
         for ((file, index), handle) in rows {
@@ -175,8 +180,11 @@ impl Service {
         let after = request.after.unwrap_or_default();
         let from = (EntryId::from_raw(after.file), ChunkIndex::from_raw(after.index));
         let scope = SurveyScope { top: top.filter(|top| *top != EntryId::ROOT), known: BTreeMap::new() };
+        let files =
+            scope.top.map(|top| small_trees::files_ever_below(&self.node.view(), top)).transpose()?.flatten();
         let mut survey = Survey {
             scope,
+            files,
             from: Some(from),
             file: None,
             checked: 0,

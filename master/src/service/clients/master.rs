@@ -11,6 +11,7 @@ use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
 use super::caller::open_session_command;
+use crate::cluster::NewReplicas;
 use crate::cluster::Shortage;
 use crate::leader::{ChunkPosition, ClientLease, busy_error};
 use crate::plan;
@@ -455,7 +456,11 @@ impl Service {
         let salt = self.environment.random.bits64();
         let placed = self.soft.with(|cluster, view, now| {
             let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
-            let candidates = cluster.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
+            let candidates = cluster.nearby_candidates(
+                NewReplicas { members: &[], goal, chunk_bytes, salt },
+                &BTreeSet::new(),
+                now,
+            );
             let enough = goal.min(read::min_replicas(view)?);
             let wanted = Wanted { goal: goal as usize, least: enough as usize };
             let members = plan::placement::pick_for_new_chunk(&candidates, wanted, salt);

@@ -4,6 +4,7 @@
 //! May use: `audit`, `messages`.
 
 mod list;
+mod mark_history;
 pub(super) mod queues;
 mod take;
 
@@ -118,13 +119,13 @@ impl Service {
     }
 
     /// The marks whose writes chunkservers may take. The list is left out for a server that has it.
-    pub(super) fn lock_marks(&self, known: u64) -> Result<Option<pb::LockMarks>> {
+    pub(super) fn lock_marks(&self, known: u64, takes_changes: bool) -> Result<Option<pb::LockMarks>> {
         let view = self.node.view();
         let all = locks::summary(&view)?;
-        let mut marks = pb::LockMarks { changed: all.marks_changed, marks: Vec::new() };
+        let mut marks = pb::LockMarks { changed: all.marks_changed, ..Default::default() };
         if known != marks.changed {
             let mut latest = self.lock_queues.latest_marks.lock();
-            if latest.changed != marks.changed {
+            if latest.changed() != marks.changed {
                 let mut ended = all.ended;
                 ended.sort_unstable();
                 let open = locks::holders(&view)?
@@ -132,9 +133,12 @@ impl Service {
                     .filter(|(client, _)| ended.binary_search(client).is_err());
                 let found = open.map(|(_, holder)| holder.mark).collect();
                 view.check()?;
-                *latest = pb::LockMarks { changed: marks.changed, marks: found };
+                latest.replace(marks.changed, found);
             }
-            marks = latest.clone();
+            marks = takes_changes
+                .then(|| latest.changes_since(known))
+                .flatten()
+                .unwrap_or_else(|| latest.whole_list());
         }
         view.check()?;
         Ok((marks.changed > 0).then_some(marks))

@@ -51,7 +51,7 @@ impl Wait {
 pub(crate) struct LockQueues {
     state: Mutex<Queues>,
     /// What the last heartbeat answer with a list of marks had.
-    pub(super) latest_marks: Mutex<pb::LockMarks>,
+    pub(super) latest_marks: Mutex<super::mark_history::MarkHistory>,
 }
 
 #[derive(Debug, Default)]

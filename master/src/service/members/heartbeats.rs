@@ -10,6 +10,7 @@ use tonic::{Request, Response};
 
 use super::data_directories;
 use crate::cluster::{Admission, EarlierReports, HeartbeatRefusal, Registration};
+use crate::cluster::{Denials, HeartbeatHead};
 use crate::leader::lease_extension_threshold;
 use crate::overview::traffic_meter::Source;
 use crate::raft::ReadView;
@@ -17,6 +18,7 @@ use crate::raft::reports::cluster_version::BEFORE_FILES;
 use crate::service::messages::convert;
 use crate::service::{Answer, Service, to_millis};
 use crate::state::lookup::{read, volumes};
+use crate::state::schema::command::SHARED_FILES_LEVEL;
 use crate::state::schema::command::{GROUPS_LEVEL, WriteReport};
 use crate::state::{Applied, Command, Point, Rejected, Server};
 
@@ -85,7 +87,10 @@ impl pb::registry_server::Registry for Service {
         }
         let server = ServerId::from_raw(request.server);
         self.check_caller_is_server(server)?;
+        drop(request);
+        let turn = self.report_admission.admit(server, &report).await?;
         let taken = self.soft.with(|cluster, view, now| cluster.add_report(server, &report, view, now));
+        drop(turn);
         fault::try_reach("registry::before_report_reply").await?;
         Ok(Response::new(pb::ReportReply { term: self.current_term(), full_report_wanted: !taken }))
     }
@@ -96,15 +101,18 @@ impl pb::registry_server::Registry for Service {
         let server = ServerId::from_raw(request.server);
         let epoch = Epoch::from_raw(request.epoch);
         let has_certificate = self.check_caller_is_server(server)?;
-        let space = convert::parse_disk_space(&request);
+        let mut space = convert::parse_disk_space(&request);
         fault::try_reach("registry::heartbeat_received").await?;
         self.note_reported_volumes(&request.volumes);
-        let known = self.soft.with(|cluster, _, now| {
+        let (known, is_crowded) = self.soft.with(|cluster, _, now| {
+            if request.omits_disks {
+                space.disks = cluster.take_disks(server, epoch);
+            }
             let known = cluster.record_heartbeat(server, epoch, space, now);
             if known {
                 cluster.add_pace_report(server, request.pace_period, &convert::parse_paces(&request));
             }
-            known
+            (known, cluster.is_crowded())
         });
         if let Some(totals) = request.traffic.filter(|_| known) {
             self.overview.traffic.lock().record(
@@ -119,6 +127,7 @@ impl pb::registry_server::Registry for Service {
             sequence: request.sequence,
             reported: request.reported,
             register_wanted: !known,
+            is_crowded,
             masters: self.master_addresses(),
             ..pb::HeartbeatReply::default()
         };
@@ -370,10 +379,14 @@ impl Service {
             return Err(self.leader.not_leader_error());
         }
         self.node.until_applied(confirmed.index).await?;
-        let epoch = Epoch::from_raw(request.epoch);
-        let denied = self.soft.with(|cluster, _, now| {
-            cluster.record_answer_and_list_denied(server, epoch, request.reported, reign.term, now)
-        });
+        let head = HeartbeatHead {
+            epoch: Epoch::from_raw(request.epoch),
+            reported: request.reported,
+            takes_ranges: request.takes_short_answers,
+        };
+        let denied = self
+            .soft
+            .with(|cluster, _, now| cluster.record_answer_and_list_denied(server, head, reign.term, now));
         // If the state could not be read, `denied` is not valid.
         self.node.view().check()?;
         let denied = match denied {
@@ -382,15 +395,17 @@ impl Service {
                 reply.full_report_wanted = true;
                 return Ok(());
             }
+            Err(HeartbeatRefusal::NotExamined) => return Ok(()),
             Err(HeartbeatRefusal::DeniesTooMany) => {
                 tracing::warn!(%server, "too many replicas to delete: the chunkserver can't serve reads until some are deleted");
                 return Ok(());
             }
         };
         self.take_lease_and_failure_reports(server, request, reply);
-        reply.denied = denied;
-        reply.lock_marks = self.lock_marks(request.lock_marks_changed)?;
-        reply.allows_packs = read::cluster_level(&self.node.view())? >= GROUPS_LEVEL;
+        Denials { handles: reply.denied, ranges: reply.denied_ranges } = denied;
+        reply.lock_marks = self.lock_marks(request.lock_marks_changed, request.takes_short_answers)?;
+        let level = read::cluster_level(&self.node.view())?;
+        (reply.allows_packs, reply.allows_links) = (level >= GROUPS_LEVEL, level >= SHARED_FILES_LEVEL);
         reply.term = reign.term.raw();
         reply.leader = true;
         Ok(())

@@ -5,3 +5,4 @@
 pub(crate) mod data_directories;
 pub(crate) mod heartbeats;
 pub(crate) mod peer;
+pub(crate) mod report_admission;

@@ -113,7 +113,8 @@ async fn outdated_handle_yields_the_current_chunk() {
     let of = |file| pb::FindLeaseRequest { file, index: 0, handle: old, ..Default::default() };
     let own = find(&stage, of(file)).await.unwrap().handle;
     assert_ne!(own, old, "the old chunk belongs to the snapshot");
-    assert_eq!(find(&stage, of(copy)).await.unwrap().handle, old);
+    let other = find(&stage, of(copy)).await.unwrap().handle;
+    assert!(other != old && other != own, "a backup of the masters may still share the old chunk");
 
     let request = pb::DeleteRequest { request: id(client, 5), path: "/s".into(), recursive: false };
     let delete = async |mut master: MasterClient<Channel>| master.delete(request.clone()).await;

@@ -4,10 +4,12 @@
 use gfs_proto::id::EntryId;
 
 use crate::state::change::Change;
+use crate::state::change::trash_index;
 use crate::state::chunks::write_tracking;
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::schema::codec::decode;
+use crate::state::schema::command::TRASH_INDEX_LEVEL;
 use crate::state::schema::command::{ATTRIBUTES_LEVEL, UNDO_LEVEL};
 use crate::state::schema::file_versions::{OriginsStart, order_of_file};
 use crate::state::schema::format::{self, Entry, UncountedEntries, system};
@@ -29,6 +31,9 @@ pub(crate) fn raise_cluster_version(change: &mut Change<'_>, level: u32) -> Resu
         let entry = read::counters(change.view())?.next_entry;
         let start = OriginsStart { order: order_of_file(change.change_counter()), entry };
         change.put_system_row(system::ORIGINS_START.to_vec(), &start);
+    }
+    if change.level() < TRASH_INDEX_LEVEL && level >= TRASH_INDEX_LEVEL {
+        trash_index::note_older_entries(change)?;
     }
     Ok(Applied::Done {})
 }

@@ -11,10 +11,11 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use crate::state::change::Change;
 use crate::state::chunks::lease;
 use crate::state::chunks::write_tracking;
+use crate::state::lookup::cut;
 use crate::state::lookup::frozen;
 use crate::state::lookup::read;
 use crate::state::schema::command::ONCE_SHARED_LEVEL;
-use crate::state::schema::format::{Chunk, CopyOrigin, Entry};
+use crate::state::schema::format::{self, Chunk, CopyOrigin, Entry, system};
 use crate::state::schema::reply::{Applied, GrantRule, Rejected};
 use crate::state::schema::table::View;
 
@@ -24,8 +25,8 @@ pub(crate) fn is_read_only(view: &dyn View, chunk: &Chunk) -> Result<bool, Rejec
 }
 
 /// Whether a file must get a copy of its chunk before it is written.
-pub(crate) fn is_shared(chunk: &Chunk) -> bool {
-    chunk.references > 1
+pub(crate) fn is_shared(view: &dyn View, chunk: &Chunk, file: EntryId) -> Result<bool, Rejected> {
+    Ok(chunk.references > 1 || cut::needs_chunk(view, chunk, file)?)
 }
 
 /// Gives a chunk to one more file, a snapshot.
@@ -92,7 +93,8 @@ pub(crate) fn replace_chunk_by_copy(
     }
     let next = read::next_chunk_handle(change.view())?;
     let is_new = matches!(read::chunk(change.view(), copy), Err(Rejected::NoSuchChunk { .. }));
-    let needs_copy = references_min == 1 || shared.history.was_shared || is_shared(&shared);
+    let needs_copy =
+        references_min == 1 || shared.history.was_shared || is_shared(change.view(), &shared, file)?;
     if !needs_copy || copy >= next || !is_new {
         return Err(Rejected::BadGrant { rule: GrantRule::Copy {} });
     }
@@ -162,6 +164,9 @@ pub(crate) fn unreference_and_remove_if_last(
             change.put_chunk_without_notifying(&chunk);
             continue;
         }
+        if keep_for_snapshot(change, handle)? {
+            break;
+        }
         if let Some(origin) = read::copy_origin(change.view(), handle)? {
             change.remove_copy_origin(handle);
             next = Some(origin.handle);
@@ -169,4 +174,13 @@ pub(crate) fn unreference_and_remove_if_last(
         change.remove_chunk(handle)?;
     }
     Ok(())
+}
+
+/// Takes over the last reference to a chunk, if the running snapshot may need it. Returns whether it has.
+fn keep_for_snapshot(change: &mut Change<'_>, handle: ChunkHandle) -> Result<bool, Rejected> {
+    let keeps = cut::active(change.view())?.is_some_and(|cut| handle < cut.next_chunk);
+    if keeps {
+        change.put_system_row([vec![system::SAVED_CHUNKS], format::chunk_key(handle)].concat(), &handle);
+    }
+    Ok(keeps)
 }

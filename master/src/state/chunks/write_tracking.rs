@@ -313,20 +313,27 @@ pub(crate) fn watch_if_length_unknown(change: &mut Change<'_>, file: &Entry) -> 
     }
 }
 
-/// Sets the length of a file's snapshot, `copy`; the caller stores it. If the original's last chunk is watched,
-/// its length may be outdated, so the snapshot's length is unknown until a replica reports it.
+/// The length of a file for its snapshot. If its last chunk is watched, the length may be outdated, so that of the snapshot is
+/// unknown until a replica reports it.
+pub(crate) fn final_length(view: &dyn View, file: &Entry) -> Result<Option<u64>, Rejected> {
+    let Some(last) = file.chunk_count.checked_sub(1) else { return Ok(None) };
+    let handle = read::file_chunk(view, file.id, ChunkIndex::from_raw(last))?;
+    Ok(file
+        .more
+        .length
+        .filter(|_| view.get(Table::System, &system::watched_chunk_key(handle, file.id)).is_none()))
+}
+
+/// Gives a snapshot with all its chunks the [`final_length`] of its original. The caller stores it.
 pub(crate) fn set_length_of_copy(
     change: &mut Change<'_>,
-    original: &Entry,
+    length: Option<u64>,
     copy: &mut Entry,
 ) -> Result<(), Rejected> {
-    let Some(last) = original.chunk_count.checked_sub(1).filter(|_| change.cluster_has_attributes()) else {
+    if copy.chunk_count == 0 || !change.cluster_has_attributes() {
         return Ok(());
-    };
-    let handle = read::file_chunk(change.view(), original.id, ChunkIndex::from_raw(last))?;
-    let has_final_length =
-        change.view().get(Table::System, &system::watched_chunk_key(handle, original.id)).is_none();
-    copy.more.length = original.more.length.filter(|_| has_final_length);
+    }
+    copy.more.length = length;
     watch_if_length_unknown(change, copy)
 }
 

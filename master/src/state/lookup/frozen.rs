@@ -1,16 +1,22 @@
 //! Which entries can't change, because a large snapshot of them is being built (`namespace/large_snapshot.rs`).
+//! Only a snapshot that began before cluster version 17 freezes its source.
 
 use gfs_proto::id::EntryId;
 
 use crate::state::lookup::{file_versions, read};
+use crate::state::schema::format::system;
 use crate::state::schema::format::{Entry, Place};
 use crate::state::schema::reply::Rejected;
+use crate::state::schema::table::Table;
 use crate::state::schema::table::View;
 
 /// Refuses to change the names in a directory, or the chunk list of a file, that a running snapshot has frozen.
 pub(crate) fn check_not_frozen(view: &dyn View, entry: EntryId) -> Result<(), Rejected> {
     match read::running_snapshot(view)? {
-        Some(build) if is_or_has_name_below(view, entry, build.source)? => {
+        Some(build)
+            if view.get(Table::System, &system::CUT).is_none()
+                && is_or_has_name_below(view, entry, build.source)? =>
+        {
             Err(Rejected::Frozen { entry: build.source })
         }
         Some(_) | None => Ok(()),
@@ -18,7 +24,11 @@ pub(crate) fn check_not_frozen(view: &dyn View, entry: EntryId) -> Result<(), Re
 }
 
 /// Whether `entry` is `above`, or has a name below the directory `above`.
-fn is_or_has_name_below(view: &dyn View, entry: EntryId, above: EntryId) -> Result<bool, Rejected> {
+pub(crate) fn is_or_has_name_below(
+    view: &dyn View,
+    entry: EntryId,
+    above: EntryId,
+) -> Result<bool, Rejected> {
     let found = read::entry(view, entry).map_err(|_| Rejected::Damaged {})?;
     if found.more.further_names == 0 {
         return is_at_or_below(view, entry, above);

@@ -4,6 +4,7 @@
 
 pub(crate) mod checksum;
 pub(crate) mod confinement;
+pub(crate) mod cut;
 pub(crate) mod deleted_chunks;
 pub(crate) mod events;
 pub(crate) mod file_version_list;
@@ -16,4 +17,6 @@ pub(crate) mod path_permissions;
 pub(crate) mod path_walk;
 pub(crate) mod permissions;
 pub mod read;
+pub(crate) mod small_trees;
+pub(crate) mod trash_index;
 pub mod volumes;

@@ -481,6 +481,24 @@ pub fn chunks(view: &dyn View, from: ChunkHandle, limit: usize) -> Result<Page<C
     )
 }
 
+/// The chunks from `first` to `last`. The caller limits the distance.
+pub(crate) fn chunks_between(
+    view: &dyn View,
+    first: ChunkHandle,
+    last: ChunkHandle,
+) -> Result<Vec<Chunk>, Rejected> {
+    let until = [format::chunk_key(last), vec![0]].concat();
+    view.scan(Table::Chunk, &format::chunk_key(first), &until, usize::MAX)
+        .iter()
+        .map(|(_, chunk)| decode_value(chunk))
+        .collect()
+}
+
+pub(crate) fn existing_chunks(view: &dyn View, handles: &[ChunkHandle]) -> Result<Vec<Chunk>, Rejected> {
+    let keys: Vec<_> = handles.iter().copied().map(format::chunk_key).collect();
+    view.values(Table::Chunk, &keys).iter().flatten().map(|chunk| decode_value(chunk)).collect()
+}
+
 /// At most `limit` chunks with a pending grant, by handle, from `from` on. A new leader resumes these grants.
 pub fn pending_grants(
     view: &dyn View,
@@ -596,7 +614,13 @@ pub fn restorable_entries(
         behind.push(0);
         from = from.max(behind);
     }
-    let rows = view.scan(Table::Trash, &from, &format::END, PAGE_ROWS_MAX);
+    let rows = match super::trash_index::keys_below(view, below, now)? {
+        None => view.scan(Table::Trash, &from, &format::END, PAGE_ROWS_MAX),
+        Some(keys) => {
+            let next = keys.into_iter().filter(|key| *key >= from).take(PAGE_ROWS_MAX);
+            next.filter_map(|key| view.get(Table::Trash, &key).map(|row| (key, row))).collect()
+        }
+    };
     let is_full = rows.len() == PAGE_ROWS_MAX;
     let mut page = RestorablePage { items: Vec::new(), next: None };
     let mut last = None;

@@ -157,15 +157,32 @@ pub(crate) fn copy_attributes(
     original: &Entry,
     copy: &mut Entry,
 ) -> Result<(), Rejected> {
+    let attributes = attributes_to_copy(change.view(), original)?;
+    put_copied_attributes(change, original, attributes, copy);
+    Ok(())
+}
+
+pub(crate) fn attributes_to_copy(
+    view: &dyn View,
+    original: &Entry,
+) -> Result<Vec<(String, Vec<u8>)>, Rejected> {
+    if original.more.extended == 0 { Ok(Vec::new()) } else { list(view, original.id) }
+}
+
+pub(crate) fn put_copied_attributes(
+    change: &mut Change<'_>,
+    original: &Entry,
+    attributes: Vec<(String, Vec<u8>)>,
+    copy: &mut Entry,
+) {
     if original.more.extended == 0 {
-        return Ok(());
+        return;
     }
-    for (name, value) in list(change.view(), original.id)? {
+    for (name, value) in attributes {
         change.put_or_remove_extended(copy.id, &name, Some(&value));
     }
     copy.more.extended = original.more.extended;
     copy.more.extended_bytes = original.more.extended_bytes;
-    Ok(())
 }
 
 /// Cost of copying the attributes of an entry, as a number of rows.

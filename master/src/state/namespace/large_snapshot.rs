@@ -1,11 +1,11 @@
 //! Snapshots of large trees. Many small commands build a hidden copy, and the last one makes it visible
 //! (docs/develop/decisions/0014).
 //!
-//! After [`begin_snapshot`], the names and chunk lists below the source are frozen: commands that would change them
-//! are refused, and retried later.
+//! The first step makes the cut: the moment that the copy shows (`snapshot_cut.rs`). Before cluster version 17 there is none.
+//! Instead the names and chunk lists below the source are frozen, and a chunk can be written until it is copied, so that the
+//! finished copy equals the source at the last step.
 //!
-//! A chunk can still be written until it is copied. From then on, source and copy share the chunk, and it
-//! can't change. So the finished copy equals the source at the last step. The copy is built in the trash,
+//! The copy is built in the trash,
 //! where clients can't see it. If the build is cancelled, the copy is collected like other trash.
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, RequestId};
@@ -16,16 +16,19 @@ use crate::state::change::Change;
 use crate::state::chunks::copy_on_write::{self, is_read_only};
 use crate::state::chunks::write_tracking;
 use crate::state::events::note;
+use crate::state::lookup::cut::{self, AtCut};
 use crate::state::lookup::permissions;
 use crate::state::lookup::{read, volumes};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::entries::NameSlot;
+use crate::state::namespace::snapshot_cut;
 use crate::state::namespace::versions::{self, Arrival};
 use crate::state::schema::actor::Ownership;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::Attributes;
+use crate::state::schema::command::CUT_LEVEL;
 use crate::state::schema::command::Command;
 use crate::state::schema::format::{self, Chunk, Entry, Place, SnapshotBuild, TrashRecord};
 use crate::state::schema::reply::{Applied, Rejected};
@@ -53,6 +56,37 @@ pub(crate) fn begin_snapshot(
         let is_this = build.request == request;
         return if is_this { Ok(Applied::Done {}) } else { Err(Rejected::Frozen { entry: build.source }) };
     }
+    if let Some(last) = cut::current(change.view())? {
+        return Err(Rejected::Frozen { entry: last.source });
+    }
+    let (original, root) = make_root(change, (source, target), None)?;
+    let owner = Ownership { actor: change.view().actor().cloned(), ..Ownership::default() };
+    let build = SnapshotBuild {
+        root,
+        source: original,
+        source_path: source.clone(),
+        target: target.clone(),
+        request,
+        began_at: change.date(),
+        original,
+        copy: root,
+        after: String::new(),
+        rows: 0,
+        owner,
+    };
+    change.put_snapshot_build(&build);
+    if change.level() >= CUT_LEVEL {
+        snapshot_cut::put(change, &build, false)?;
+    }
+    Ok(Applied::Done {})
+}
+
+/// Copies the source itself, to a new entry or over `root`. Returns the ids of the source and of its copy.
+fn make_root(
+    change: &mut Change<'_>,
+    (source, target): (&FilePath, &FilePath),
+    root: Option<EntryId>,
+) -> Result<(EntryId, EntryId), Rejected> {
     let original = read::stat(change.view(), source)?;
     volumes::check_has_no_volume_below(change.view(), &original)?;
     if target.is_within(source) && target != source && !original.is_file() {
@@ -65,7 +99,7 @@ pub(crate) fn begin_snapshot(
     permissions::check_copy(change.view(), &original, source)?;
     permissions::check_add(change.view(), slot.directory()?, target)?;
     let now = change.date();
-    let root = change.allocate_entry_id(&original.kind)?;
+    let root = root.map_or_else(|| change.allocate_entry_id(&original.kind), Ok)?;
     // The copy is built in the trash. With this date it never expires, and the empty path hides it in listings.
     let date = UnixMs::from_raw(u64::MAX);
     let trashed = TrashRecord { entry: root, path: String::new(), deleted_at: now, collect_at: date };
@@ -74,21 +108,29 @@ pub(crate) fn begin_snapshot(
     versions::check_arrival(change, (&slot.ancestors, &slot.name), &copy, Arrival::Brought)?;
     extended_attributes::copy_attributes(change, &original, &mut copy)?;
     change.put_in_trash(&mut copy, &trashed);
-    let owner = Ownership { actor: change.view().actor().cloned(), ..Ownership::default() };
-    change.put_snapshot_build(&SnapshotBuild {
-        root,
-        source: original.id,
-        source_path: source.clone(),
-        target: target.clone(),
-        request,
-        began_at: now,
-        original: original.id,
-        copy: root,
-        after: String::new(),
-        rows: 0,
-        owner,
+    Ok((original.id, root))
+}
+
+/// Makes the cut, unless a client may still write below the source.
+fn make_cut(change: &mut Change<'_>, build: SnapshotBuild) -> Result<Applied, Rejected> {
+    // Guard snapshot_under_lease: a write after the cut would show in the copy.
+    if let Some(handle) = snapshot_cut::leased_chunks(change.view(), build.source)?.first() {
+        return Ok(Applied::Built { rows: 0, more: true, still_writable: Some(*handle) });
+    }
+    // The source itself may have changed since the beginning.
+    let renewed = change.try_part(|change| {
+        let root = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
+        for (name, _) in extended_attributes::attributes_to_copy(change.view(), &root)? {
+            change.put_or_remove_extended(root.id, &name, None);
+        }
+        make_root(change, (&build.source_path, &build.target), Some(root.id))
     });
-    Ok(Applied::Done {})
+    match renewed {
+        Ok(_) => snapshot_cut::put(change, &build, true)?,
+        Err(Rejected::Damaged {}) => return Err(Rejected::Damaged {}),
+        Err(rejected) => return end_build(change, build, Err(rejected)),
+    }
+    Ok(Applied::Built { rows: 0, more: true, still_writable: None })
 }
 
 /// Copies an entry without its children and chunks. The copy's length is set when its last chunk is copied.
@@ -121,10 +163,14 @@ pub(crate) fn continue_snapshot(
     limit: u32,
 ) -> Result<Applied, Rejected> {
     let mut build = running_build(change.view(), root)?;
-    // If the source or a directory above it was deleted or moved, the snapshot fails.
-    if !is_source_unmoved(change.view(), &build)? {
+    let is_cut = cut::current(change.view())?.map(|cut| cut.is_made);
+    // If the source or a directory above it was deleted or moved before the cut, the snapshot fails.
+    if is_cut != Some(true) && !is_source_unmoved(change.view(), &build)? {
         let path = build.source_path.clone();
         return end_build(change, build, Err(Rejected::NotFound { path }));
+    }
+    if is_cut == Some(false) {
+        return make_cut(change, build);
     }
     let limit = limit.clamp(1, BUILD_ROWS_MAX);
     let mut taken = 0;
@@ -209,6 +255,7 @@ fn end_build(
     answer: Result<Applied, Rejected>,
 ) -> Result<Applied, Rejected> {
     change.remove_snapshot_build();
+    snapshot_cut::drop_saved_rows(change, BUILD_ROWS_MAX)?;
     if answer.is_err() {
         let mut entry = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
         change.detach_entry(&entry);
@@ -233,7 +280,8 @@ fn copy_rows(
     limit: u32,
     copy_anyway: &mut dyn FnMut(EntryId, ChunkHandle) -> bool,
 ) -> Result<Progress, Rejected> {
-    let original = read::entry(change.view(), build.original).map_err(|_| Rejected::Damaged {})?;
+    let original =
+        read::entry(&AtCut::new(change.view())?, build.original).map_err(|_| Rejected::Damaged {})?;
     if original.is_file() {
         copy_chunks(change, build, &original, limit, copy_anyway)
     } else {
@@ -253,19 +301,21 @@ fn copy_names(
         "" => format::name_key(original.id, ""),
         name => format::key_after_name(original.id, name),
     };
-    let names = change.view().scan(Table::Name, &from, &format::names_end_key(original.id), batch);
+    let names =
+        AtCut::new(change.view())?.scan(Table::Name, &from, &format::names_end_key(original.id), batch);
     let mut rows = 0;
     for row in &names {
-        let old = read::entry_of_name_row(change.view(), original.id, row)?;
+        let source = AtCut::new(change.view())?;
+        let old = read::entry_of_name_row(&source, original.id, row)?;
+        let attributes = extended_attributes::attributes_to_copy(&source, &old)?;
         let is_small = old.is_file() && old.chunk_count <= INLINE_CHUNKS_MAX;
-        let chunks =
-            if is_small { read_chunk_range(change.view(), &old, 0, old.chunk_count)? } else { Vec::new() };
+        let chunks = if is_small { read_chunk_range(&source, &old, 0, old.chunk_count)? } else { Vec::new() };
         if let Some(handle) = first_writable_chunk(change.view(), old.id, &chunks, copy_anyway)? {
             return Ok(if rows == 0 { Progress::WaitsForLease(handle) } else { Progress::Copied(rows) });
         }
         let id = change.allocate_entry_id(&old.kind)?;
         let mut copy = empty_copy_of(change, id, build.began_at, &old);
-        extended_attributes::copy_attributes(change, &old, &mut copy)?;
+        extended_attributes::put_copied_attributes(change, &old, attributes, &mut copy);
         if is_small {
             share_chunks(change, &mut copy, &old, &chunks)?;
         }
@@ -282,7 +332,7 @@ fn copy_names(
         }
     }
     if names.len() < batch {
-        move_build_to_parent(build, original, rows, change.view())
+        move_build_to_parent(build, original, rows, &AtCut::new(change.view())?)
     } else {
         Ok(Progress::Copied(rows))
     }
@@ -296,7 +346,7 @@ fn copy_chunks(
     copy_anyway: &mut dyn FnMut(EntryId, ChunkHandle) -> bool,
 ) -> Result<Progress, Rejected> {
     let mut copy = read::entry(change.view(), build.copy).map_err(|_| Rejected::Damaged {})?;
-    let mut chunks = read_chunk_range(change.view(), original, copy.chunk_count, limit)?;
+    let mut chunks = read_chunk_range(&AtCut::new(change.view())?, original, copy.chunk_count, limit)?;
     if let Some(handle) = first_writable_chunk(change.view(), original.id, &chunks, copy_anyway)? {
         let at = chunks.iter().position(|chunk| chunk.handle == handle).unwrap_or(0);
         if at == 0 {
@@ -312,7 +362,7 @@ fn copy_chunks(
     if copy.chunk_count < original.chunk_count {
         return Ok(Progress::Copied(rows));
     }
-    move_build_to_parent(build, original, rows, change.view())
+    move_build_to_parent(build, original, rows, &AtCut::new(change.view())?)
 }
 
 /// Continues in the parent directory, after a directory or large file is completely copied.
@@ -338,8 +388,8 @@ fn move_build_to_parent(
     Ok(Progress::Copied(rows + 1))
 }
 
-/// Finds the source directory that a directory of the copy was made from. Names in the source are frozen, so
-/// the source directory and its copy have the same path.
+/// Finds the source directory that a directory of the copy was made from. The source directory and its
+/// copy have the same path.
 fn original_directory_of(view: &dyn View, build: &SnapshotBuild, copy: EntryId) -> Result<EntryId, Rejected> {
     let mut at = build.source;
     for copied in directory_sums::directories_down_to(view, copy)?.iter().skip(1) {
@@ -385,7 +435,8 @@ fn share_chunks(
     if copy.chunk_count < original.chunk_count {
         return Ok(());
     }
-    write_tracking::set_length_of_copy(change, original, copy)
+    let length = write_tracking::final_length(&AtCut::new(change.view())?, original)?;
+    write_tracking::set_length_of_copy(change, length, copy)
 }
 
 /// The chunks that the next step can't copy yet, because clients may still write them; each with its file.
@@ -395,7 +446,11 @@ pub(crate) fn writable_chunks_ahead(
     build: &SnapshotBuild,
 ) -> Result<Vec<(EntryId, ChunkHandle)>, Rejected> {
     let mut found = Vec::new();
-    if !is_source_unmoved(view, build)? {
+    let can_copy = match cut::current(view)? {
+        Some(cut) => cut.is_made,
+        None => is_source_unmoved(view, build)?,
+    };
+    if !can_copy {
         return Ok(found);
     }
     let overlay = Overlay::new(view);

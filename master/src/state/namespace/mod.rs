@@ -13,6 +13,7 @@ pub(crate) mod returning;
 pub(crate) mod set_attributes;
 pub(crate) mod small_files;
 pub(crate) mod snapshot;
+pub(crate) mod snapshot_cut;
 pub(crate) mod trash;
 pub(crate) mod undelete;
 pub(crate) mod version_commands;

@@ -131,7 +131,8 @@ pub(crate) fn make_snapshot(
     }
     share_chunks(change, &content, &made)?;
     for (original, (_, copy)) in content.entries.iter().zip(&mut made) {
-        write_tracking::set_length_of_copy(change, original, copy)?;
+        let length = write_tracking::final_length(change.view(), original)?;
+        write_tracking::set_length_of_copy(change, length, copy)?;
     }
     directory_sums::check_quotas_and_sum_copied_tree(change, &slot.ancestors, &mut made)?;
     let (_, entry) = made.into_iter().next().ok_or(Rejected::Damaged {})?;

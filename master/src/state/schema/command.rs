@@ -690,6 +690,10 @@ tagged! {
         }
         /// The files have the chunks that they got in the lost period.
         117 EndRestore {}
+        /// Drops rows that were saved for a large snapshot which has ended.
+        120 DropSavedRows {
+            limit: u32,
+        }
     }
 }
 

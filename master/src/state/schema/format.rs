@@ -221,6 +221,20 @@ record! {
     }
 }
 
+record! {
+    /// The moment that a large snapshot shows. The row exists from the snapshot's beginning until its saved rows are dropped.
+    pub struct SnapshotCut {
+        /// False until the leases in the source are revoked.
+        is_made: bool,
+        /// The root of the copy.
+        root: EntryId,
+        source: EntryId,
+        /// Entries and chunks from these on are younger.
+        next_entry: EntryId,
+        next_chunk: ChunkHandle,
+    }
+}
+
 sparse! {
     pub struct ChunkHistory {
         /// Whether a snapshot has shared the chunk. A backup of the masters may still have that snapshot.
@@ -492,6 +506,18 @@ pub(crate) mod system {
     pub(crate) const BACKUPS: [u8; 1] = [0x0f];
     pub(crate) const ORIGINS_START: [u8; 1] = [0x2e];
     pub(crate) const INCARNATION: [u8; 1] = [0x2f];
+    /// A [`SnapshotCut`](super::SnapshotCut). This and the following rows begin with cluster version 17.
+    pub(crate) const CUT: [u8; 1] = [0x44];
+    /// Followed by a table's number and a key: that row at the cut, as an `Option`.
+    pub(crate) const SAVED_ROWS: u8 = 0x45;
+    /// Followed by a handle: the running snapshot has the last reference to this chunk.
+    pub(crate) const SAVED_CHUNKS: u8 = 0x46;
+    /// The bytes of all entries in `TRASH_PATHS`.
+    pub(crate) const TRASH_BYTES: [u8; 1] = [0x47];
+    /// The date until which the trash may have entries that `TRASH_PATHS` lacks.
+    pub(crate) const UNINDEXED_TRASH: [u8; 2] = [0x47, 0x01];
+    /// Followed by a path, a zero, and a key of the trash: the bytes of that entry when it was deleted.
+    pub(crate) const TRASH_PATHS: u8 = 0x48;
     pub(crate) const DIRECTORY_EPOCH: [u8; 1] = [0x35];
     pub(crate) const VOLUMES: [u8; 1] = [0x3a];
     pub(crate) const OWN_VOLUME: [u8; 1] = [0x3b];

@@ -259,7 +259,7 @@ impl Model {
 | Command::PutBack { .. }
 | Command::BeginRemoval { .. }
 | Command::BeginIncarnation { .. }
-| Command::EndRestore { .. }
+| Command::EndRestore { .. } | Command::DropSavedRows { .. }
             | Command::ChangeAccess { .. }
             | Command::RegisterMaster { .. } => panic!("the model has no {command}"),
         }

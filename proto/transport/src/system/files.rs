@@ -50,6 +50,10 @@ pub trait Files: Send + Sync {
     }
     /// Renames a file, replacing any other file at the new path.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Gives a file a further name, a hard link.
+    fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Removes a file. Processes that have the file open can still read it.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// The names in a directory.
@@ -179,6 +183,10 @@ pub trait File: Send + Sync {
     /// Frees the space of a range, which then reads as zeros. Fails on filesystems without holes.
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()>;
     fn inode_number(&self) -> io::Result<u64>;
+    /// The number of its names.
+    fn link_count(&self) -> io::Result<u64> {
+        Ok(1)
+    }
     /// The descriptor, for `sendfile`. `None` for files in memory.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
 }
@@ -205,6 +213,9 @@ impl Files for RealFiles {
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
+    }
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::hard_link(from, to)
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
@@ -333,6 +344,9 @@ impl File for RealFile {
     }
     fn inode_number(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.ino())
+    }
+    fn link_count(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.nlink())
     }
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.as_fd())

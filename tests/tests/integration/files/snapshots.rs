@@ -64,3 +64,64 @@ async fn snapshot_and_original_change_separately() {
     let fetched = Tree::read(&copy).unwrap();
     assert_eq!(stored.differences(&fetched), Vec::<String>::new());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_snapshot_shows_one_moment_and_stops_no_writer() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    for directory in ["/tree/a-first", "/tree/many"] {
+        client.create_dir(directory).parents().await.unwrap();
+    }
+    let many = (0..4000).map(|number| client.create(format!("/tree/many/{number}")).into_future());
+    futures::future::try_join_all(many).await.unwrap();
+    let log = client.create("/tree/z-last").await.unwrap();
+    // The snapshot comes to the files first, and to their count last.
+    let write = async |number: u64| {
+        client.create(format!("/tree/a-first/{number}")).await.unwrap();
+        log.append_padded("x").await.unwrap();
+    };
+    write(0).await;
+    let other = cluster.connect().await.unwrap();
+    let snapshot = tokio::spawn(async move { other.copy("/tree", "/snap").await.unwrap() });
+    let mut written = 1;
+    while client.attributes("/snap").await.is_err() {
+        assert!(written < 100_000, "the snapshot does not end");
+        write(written).await;
+        written += 1;
+    }
+    snapshot.await.unwrap();
+
+    let counted = client.read("/snap/z-last").await.unwrap().len() as u64;
+    let has = async |number: u64| client.attributes(format!("/snap/a-first/{number}")).await.is_ok();
+    assert!(has(counted - 1).await && !has(counted + 1).await, "the copy mixes two moments");
+    assert!(written > counted + 1, "of {written} writes, {counted} came before the cut");
+    assert_eq!(client.read("/tree/z-last").await.unwrap().len() as u64, written);
+}
+
+fn count_shared_files(directory: &std::path::Path) -> usize {
+    let count = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => count_shared_files(&entry.path()),
+        metadata => usize::from(metadata.is_ok_and(|it| std::os::unix::fs::MetadataExt::nlink(&it) > 1)),
+    };
+    std::fs::read_dir(directory).unwrap().flatten().map(count).sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn append_after_a_snapshot_copies_no_chunk_and_survives_kills() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let start = vec![7; 200_000];
+    let file = client.create("/log").await.unwrap();
+    file.append_padded(start.clone()).await.unwrap();
+    client.copy("/log", "/snap").await.unwrap();
+    file.append_padded("new").await.unwrap();
+    assert_eq!(count_shared_files(&cluster.data_of("chunkserver-1")), 2);
+
+    cluster.kill_all().unwrap();
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
+    client.open("/snap").await.unwrap().append_padded("other").await.unwrap();
+    file.write_at(0, vec![8]).await.unwrap();
+    assert!(client.read("/snap").await.unwrap() == [&start[..], b"other"].concat());
+    assert!(client.read("/log").await.unwrap() == [&[8], &start[1..], b"new"].concat());
+}

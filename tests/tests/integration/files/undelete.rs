@@ -181,6 +181,9 @@ async fn fsck_counts_kept_files_with_too_low_a_replication_factor() {
         short.status.code() == Some(5) && told.contains("1 old version") && told.contains("in the trash"),
         "{short:?}"
     );
+    for (top, kind) in [("/plain", "in the trash"), ("/versions", "1 old version")] {
+        assert!(complaint(&cluster.run_gfs(&["fsck", top]).unwrap()).contains(kind), "{top}");
+    }
     operate(&cluster, &["set", "-R", "/", "replication=2"]);
     crate::until_printed(&cluster, "fsck --json", &[r#""short_versions":0"#, r#""short_deleted":0"#]).await;
 }

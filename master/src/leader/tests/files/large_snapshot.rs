@@ -123,7 +123,7 @@ async fn large_snapshot_without_room_revokes_no_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copy_on_write_waits_for_the_end_of_a_snapshot() {
+async fn copy_on_write_does_not_wait_for_the_end_of_a_snapshot() {
     let stage = Stage::new(4);
     let handle = stage.leased_chunk().await;
     let hold = stage.parts.snapshots.revoke_and_block_leases_below(&stage.reign, &path("/f")).await.unwrap();
@@ -132,12 +132,9 @@ async fn copy_on_write_waits_for_the_end_of_a_snapshot() {
     stage.servers.trace();
     begin(&stage);
     let position = ChunkPosition { file: stage.file, index: ChunkIndex::from_raw(0) };
-    let refused =
-        stage.parts.leases.unshare_and_lease_chunk(&stage.reign, position, handle, None).await.unwrap_err();
-    assert_eq!(refused.retry(), gfs_proto::Retry::Later, "{refused}");
-    check(&stage, &expect![""]);
-    stage.parts.snapshots.continue_large_snapshot(&stage.reign).await.unwrap();
     let leased =
         stage.parts.leases.unshare_and_lease_chunk(&stage.reign, position, handle, None).await.unwrap();
     assert_ne!(leased.handle, handle);
+    stage.parts.snapshots.continue_large_snapshot(&stage.reign).await.unwrap();
+    assert!(root_of(&stage, "/s").is_some());
 }

@@ -22,12 +22,21 @@
 /// - 15: no new tags. `NoteWrites` has new results for files of unknown length
 /// - 16: tags 114 to 117. Deletions record what undoing them needs. Old versions follow `chmod` and inner quotas. Each
 ///   restore begins a new incarnation
-/// - 17: tags 120 to 123. Chunks remember that they were shared. Large snapshots freeze nothing. The trash has an index of
+/// - 17: tag 120. Chunks remember that they were shared. Large snapshots freeze nothing. The trash has an index of
 ///   paths
 pub const LEVEL: u32 = 17;
 
 /// From this cluster version on, a chunk that a snapshot has shared is copied before it is written, also when the snapshot is gone.
 pub const ONCE_SHARED_LEVEL: u32 = 17;
+
+/// From this cluster version on, a large snapshot shows its source as it was at one moment, and freezes nothing.
+pub const CUT_LEVEL: u32 = 17;
+
+/// From this cluster version on, chunkservers let a copy on write share the file of its source.
+pub const SHARED_FILES_LEVEL: u32 = 17;
+
+/// From this cluster version on, the trash has an index of paths, and a total size.
+pub const TRASH_INDEX_LEVEL: u32 = 17;
 
 /// From this cluster version on, a removal can be undone with its versions and hard links, and nothing that is restored
 /// reaches more users than before.

@@ -45,7 +45,7 @@ impl Command {
 | Self::PutBack { .. }
 | Self::BeginRemoval { .. }
 | Self::BeginIncarnation { .. }
-| Self::EndRestore { .. }
+| Self::EndRestore { .. } | Self::DropSavedRows { .. }
             | Self::Expedite { .. }
             | Self::CollectTrash { .. }
             | Self::PrepareGrant { .. }
@@ -192,6 +192,7 @@ impl Command {
             101..=105 => VERSIONS_LEVEL,
             110..=113 => EVENTS_LEVEL,
             114..=119 => UNDO_LEVEL,
+            120..=129 => super::CUT_LEVEL,
             _ => LEVEL,
         }
     }

@@ -45,6 +45,7 @@ impl fmt::Display for Command {
                 write!(f, "begin an incarnation after {} masters", former.len())
             }
             Self::EndRestore {} => f.write_str("end the restore"),
+            Self::DropSavedRows { limit } => write!(f, "drop up to {limit} saved rows"),
             Self::Expedite { entry } => write!(f, "expedite {entry}"),
             Self::CollectTrash { limit } => write!(f, "collect trash in up to {limit} steps"),
             Self::AddChunk { file, expected_count, members, primary } => {

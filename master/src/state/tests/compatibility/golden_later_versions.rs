@@ -296,13 +296,14 @@ fn rejected() -> Vec<Rejected> {
     .collect()
 }
 
-fn commands_of_undo() -> [Command; 4] {
+fn commands_of_undo() -> [Command; 5] {
     let entry = EntryId::from_raw(4);
     [
         Command::PutBack { entry, target: path("/a/f"), as_old_version: true },
         Command::BeginRemoval { directory: entry, client: ClientId::from_raw(6) },
         Command::BeginIncarnation { former: vec![(MasterId::from_raw(2), "m:1".to_owned())] },
         Command::EndRestore {},
+        Command::DropSavedRows { limit: 9 },
     ]
 }
 
@@ -367,6 +368,7 @@ fn newer_commands_keep_their_golden_bytes() {
         BeginRemoval         01730406
         BeginIncarnation     01740102036d3a31
         EndRestore           0175
+        DropSavedRows        017809
     "#]]
     .assert_eq(&encoded);
 }

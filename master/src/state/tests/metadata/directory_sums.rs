@@ -344,5 +344,5 @@ fn making_a_deep_file_takes_few_reads_and_writes() {
         assert!(outcome.reply.is_ok());
         (view.rows.get(), outcome.writes.len())
     };
-    assert_eq!((cost(World::with_servers()), cost(World::with_attributes())), ((16, 3), (24, 9)));
+    assert_eq!((cost(World::with_servers()), cost(World::with_attributes())), ((17, 3), (25, 9)));
 }

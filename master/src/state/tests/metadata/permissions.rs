@@ -207,6 +207,8 @@ fn copies_keep_their_owners_and_lose_set_id_bits() {
             let request = users.next_request(actor);
             users.admin(Command::BeginSnapshot { source: path(source), target: path(target), request })?;
             let root = read::running_snapshot(&users.world.memory).unwrap().unwrap().root;
+            // The first step only makes the cut.
+            users.admin(Command::BuildSnapshot { root, limit: 100 })?;
             users.admin(Command::BuildSnapshot { root, limit: 100 })
         };
         assert_eq!(denial(copy(&bob, "/alice/d", "/bob/d")), Some(Denial::Tree {}));

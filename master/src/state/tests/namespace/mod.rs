@@ -11,4 +11,5 @@ pub(crate) mod restorable;
 pub(crate) mod search;
 pub(crate) mod small_files;
 pub(crate) mod snapshot;
+mod snapshot_cut;
 pub(crate) mod trash;

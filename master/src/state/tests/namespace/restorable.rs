@@ -4,7 +4,8 @@ use gfs_proto::id::{EntryId, LogIndex};
 use gfs_proto::time::UnixMs;
 
 use crate::state::lookup::read::{PAGE_ROWS_MAX, count_restorable, restorable_entries};
-use crate::state::tests::script::{TRASH_MS, World, path};
+use crate::state::lookup::small_trees;
+use crate::state::tests::script::{Counting, TRASH_MS, World, path};
 use crate::state::{Command, Proposal, apply};
 
 /// Reads all pages of at most `limit` entries. Returns the path and id of each entry, and the number of
@@ -103,4 +104,19 @@ fn trash_page_reads_a_bounded_number_of_rows() {
     assert!(page.items.is_empty() && page.next.is_some());
     let id = EntryId::from_raw(PAGE_ROWS_MAX as u64 + 2);
     assert_eq!(all(&world, 0, &last, 5), (vec![format!("{last} {id}")], 2));
+}
+
+#[test]
+fn one_path_and_one_small_directory_are_found_without_reading_the_others() {
+    let mut world = World::with_attributes();
+    world.run_lines(
+        "level 17; mkdir /small; create /small/kept; create /small/gone; rm /small/gone; mkdir /many",
+    );
+    (0..100).for_each(|number| world.run_lines(&format!("create /many/{number}; rm /many/{number}")));
+    let view = Counting { base: &world.memory, rows: Default::default() };
+    let page = restorable_entries(&view, UnixMs::default(), &path("/many/7"), None, 9).unwrap();
+    assert_eq!(page.items.iter().map(|(trashed, _)| &trashed.path).collect::<Vec<_>>(), ["/many/7"]);
+    let files = small_trees::files_ever_below(&view, EntryId::from_raw(2)).unwrap();
+    assert_eq!(files, Some([3, 4].map(EntryId::from_raw).into()));
+    assert!(view.rows.get() < 50, "{} rows", view.rows.get());
 }

@@ -255,7 +255,7 @@ fn content_must_fit_into_a_chunk_and_into_the_quota() {
 }
 
 #[test]
-fn nothing_is_published_in_the_source_of_a_running_snapshot() {
+fn files_are_published_in_the_source_of_a_running_snapshot() {
     let mut world = world();
     world.line("mkdir /a");
     world.line("create /a/f");
@@ -263,10 +263,12 @@ fn nothing_is_published_in_the_source_of_a_running_snapshot() {
     let request = RequestId { client: ClientId::from_raw(world.index), sequence: 1 };
     let handle = open(&mut world, 10, &[]);
     run(&mut world, Command::BeginSnapshot { source: path("/a"), target: path("/b"), request }).unwrap();
-    for refused in [run(&mut world, publish("/a/g", 5, handle)), publish_into(&mut world, "/a/f", 5, handle)]
-    {
-        assert!(matches!(refused, Err(Rejected::Frozen { .. })), "{refused:?}");
-    }
+    let step = format!("build {} 9", read::running_snapshot(&world.memory).unwrap().unwrap().root);
+    world.run_lines(&step);
+    run(&mut world, publish("/a/g", 5, handle)).unwrap();
+    publish_into(&mut world, "/a/f", 5, ChunkHandle::from_raw(handle.raw() + 1)).unwrap();
+    world.run_lines(&step);
+    assert!(world.line("stat /b/f").ends_with("0 chunks") && world.line("stat /b/g").contains("rejected"));
 }
 
 #[test]

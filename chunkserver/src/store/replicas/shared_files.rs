@@ -1,0 +1,167 @@
+//! A copy on write shares the file of its source through a hard link, so an append after a snapshot copies nothing
+//! (docs/develop/decisions/0081).
+//!
+//! Each replica ends at its own length. Shared bytes never change: an overwrite copies the file first. The file's tail belongs
+//! to the replica that is as long as the file, and appends first. Any other one copies the file before it appends.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion};
+use gfs_proto::net::blocking;
+use gfs_proto::size::BLOCK_BYTES;
+use parking_lot::MutexGuard;
+
+use crate::store::disk::chunk::{Chunk, LentBlocks, State};
+use crate::store::disk::health::Intake;
+use crate::store::disk::sharing::Sharing;
+use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
+use crate::store::files::File;
+use crate::store::formats::records::Meta;
+use crate::store::log::AppendOptions;
+use crate::store::replicas::life_cycle;
+use crate::store::replicas::read::{self, ReadFrom};
+use crate::store::{Content, ReplicaState, Result, Store, VersionedChunk};
+
+impl Disk {
+    pub(crate) fn is_shared(&self, file: &dyn File, state: &State) -> Result<bool> {
+        if state.sharing == Sharing::Alone || !self.shared_files.may_exist.load(Ordering::SeqCst) {
+            return Ok(false);
+        }
+        Ok(file.link_count().map_err(|error| self.handle_error("looking at a chunk", &error))? > 1)
+    }
+
+    /// Lets a locked replica write from `offset` on without harm to another one. An append must happen before the returned lock
+    /// is released, and then makes the replica the owner of the tail.
+    pub(crate) fn make_writable(
+        &self,
+        chunk: &Chunk,
+        state: &mut State,
+        offset: u32,
+    ) -> Result<Option<MutexGuard<'_, u64>>> {
+        let appends = offset >= state.length();
+        if !state.created || !self.shared_files.may_exist.load(Ordering::SeqCst) {
+            state.sharing = Sharing::Alone;
+        }
+        if state.sharing == Sharing::Alone || (state.sharing == Sharing::OwnsTail && appends) {
+            return Ok(None);
+        }
+        blocking(|| {
+            let file = self.open_chunk_file(chunk, state)?;
+            let turn = self.shared_files.turn.lock();
+            let has_more = file.len().map_err(|error| self.handle_error("looking at a chunk", &error))?
+                > state.length().into();
+            let is_shared = self.is_shared(&*file, state)?;
+            if is_shared && appends && !has_more {
+                return Ok(Some(turn));
+            }
+            let last_replaced = *turn;
+            drop(turn);
+            // Guard shared_bytes_changed: a power cut could also bring back a name that was just replaced.
+            if is_shared {
+                self.unshare_file(chunk, state)?;
+            } else {
+                self.sync_chunk_directory(last_replaced)?;
+            }
+            state.needs_truncation |= has_more;
+            state.sharing = Sharing::Alone;
+            Ok(None)
+        })
+    }
+}
+
+impl Store {
+    /// Lets copies share files from now on. A disk gets the format for that with its first such copy.
+    pub fn allow_links(&self) {
+        self.inner.allows_links.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes `target` with this content in the file of `source`, durably. `None` if its bytes have to be copied instead.
+    pub(super) fn link(
+        &self,
+        source: VersionedChunk,
+        target: VersionedChunk,
+        content: &Content,
+    ) -> Result<Option<ReplicaState>> {
+        let (disk, chunk) = self.find_on_working_disk(source.handle)?;
+        let is_possible = self.inner.allows_links.load(Ordering::Relaxed)
+            && self.find_disk(target.handle).is_none()
+            && disk.health.intake() == Intake::Open
+            && has_own_file(&chunk.state.lock())
+            && disk.damaged.of(source.handle).is_empty();
+        if !is_possible || !self.raise_format_for_links(disk)? {
+            return Ok(None);
+        }
+        disk.check_space(0)?;
+        let generation = disk.next_generation();
+        if !link_file(disk, &chunk, source.version, (target.handle, generation))? {
+            return Ok(None);
+        }
+        let mut meta = Meta::empty(target.version, generation);
+        meta.adopt(target.version, content.clone());
+        let lent_blocks = LentBlocks::Lent(0..content.length.div_ceil(BLOCK_BYTES));
+        let state = State { meta, created: true, lent_blocks, ..State::default() };
+        let bytes = content.encoded_bytes() + SMALL_RECORD_BYTES;
+        let added = disk.sync_chunk_directory(disk.count_name_change()).and_then(|()| {
+            life_cycle::add_to_disk(disk, target.handle, state, bytes, AppendOptions::with_sync())
+        });
+        let Ok(Some((copy, sequence))) = added else {
+            return disk.remove_file(&disk.path_of(target.handle, generation)).and(added).map(|_| None);
+        };
+        disk.log.wait_durable(sequence)?;
+        Ok(Some(copy.replica_state()))
+    }
+
+    /// Older releases refuse the directory afterwards. False if that has to wait.
+    fn raise_format_for_links(&self, disk: &Arc<Disk>) -> Result<bool> {
+        if disk.shared_files.may_exist.load(Ordering::SeqCst) {
+            return Ok(true);
+        }
+        // Don't wait: a thread that waits for a hanging disk may hold this lock.
+        let Some(_only_writer) = self.inner.identity_writer.try_lock() else { return Ok(false) };
+        let identities = self.inner.identities.lock().clone();
+        let mut identities = identities.into_iter().enumerate();
+        let own = identities.find(|(_, (index, identity))| {
+            Arc::ptr_eq(&self.inner.disks[*index], disk) && identity.allows_packs
+        });
+        let Some((at, (_, mut identity))) = own else { return Ok(false) };
+        identity.has_links = true;
+        identity.save(&*disk.files, &disk.directory)?;
+        self.inner.identities.lock()[at].1.has_links = true;
+        disk.shared_files.may_exist.store(true, Ordering::SeqCst);
+        Ok(true)
+    }
+}
+
+fn has_own_file(state: &State) -> bool {
+    !state.removed && state.created && state.meta.packed.is_none() && state.length() > 0
+}
+
+/// Gives the file of a replica the name of another handle and generation. False if that is not possible.
+fn link_file(
+    disk: &Disk,
+    chunk: &Arc<Chunk>,
+    version: ChunkVersion,
+    (handle, generation): (ChunkHandle, u64),
+) -> Result<bool> {
+    let mut state = chunk.state.lock();
+    disk.await_log_and_write_overlays(chunk, &mut state)?;
+    let mut state = disk.sync_file(chunk, state)?;
+    if !has_own_file(&state) || !state.is_at_rest() || state.meta.version != version {
+        return Ok(false);
+    }
+    // Appends continue the checksum of this block.
+    let blocks = state.length().div_ceil(BLOCK_BYTES);
+    read::read_locked_blocks(disk, chunk, &mut state, blocks - 1..blocks, ReadFrom::Cache)?;
+    let linked: io::Result<()> = disk
+        .files
+        .link(&disk.path_of(chunk.handle, state.meta.generation), &disk.path_of(handle, generation));
+    if let Err(error) = &linked {
+        tracing::debug!(%handle, %error, "could not link a chunk's file: copying it");
+    }
+    state.sharing = Sharing::Unknown;
+    // Either replica may send blocks of the file, and be deleted meanwhile.
+    state.lent_blocks.lend(0..blocks);
+    Ok(linked.is_ok())
+}

@@ -1,0 +1,275 @@
+//! Compares reported replicas with the state in the order of their handles, in steps of a few milliseconds
+//! (docs/develop/decisions/0078).
+//!
+//! One position goes round and round. A server that has reported, come up or fallen silent joins wherever it is, and stays for
+//! one round. So a thousand servers share one pass over the rows, and a single one costs only its own chunks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::time::Moment;
+
+use super::{Cluster, SILENCE};
+use crate::state::lookup::read;
+use crate::state::schema::table::View;
+use crate::state::{Chunk, Rejected};
+
+/// Maximum number of rows in one step.
+const STEP_CHUNKS: usize = 2048;
+/// Number of replicas in one step, to within a factor of two.
+const STEP_REPLICAS: usize = 2 * STEP_CHUNKS;
+/// Number of rows in a step of the slow scan, which only corrects what other updates have missed.
+const SLOW_STEP_CHUNKS: usize = 256;
+/// Reading this many rows in a row costs as much as looking one up.
+const ROWS_PER_LOOKUP: u64 = 4;
+/// The scan waits at most this long for reports that are under way. Without them it would need a second round.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+/// It waits while the servers that have joined are fewer than this many times those that still report.
+const JOINED_PER_REPORTING: usize = 32;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+struct Position {
+    round: u64,
+    handle: ChunkHandle,
+}
+
+#[derive(Debug)]
+pub(super) struct Scan {
+    at: Position,
+    /// Where the round of each server ends.
+    servers: BTreeMap<ServerId, Position>,
+    /// Where the round ends that examines all rows.
+    all_rows: Option<Position>,
+    /// How many handles the last step has covered.
+    width: u64,
+    waits_since: Option<Moment>,
+    slow_at: ChunkHandle,
+}
+
+impl Default for Scan {
+    fn default() -> Self {
+        let at = Position::default();
+        Self {
+            at,
+            servers: BTreeMap::new(),
+            all_rows: Some(Position { round: 1, ..at }),
+            width: u64::MAX,
+            waits_since: None,
+            slow_at: at.handle,
+        }
+    }
+}
+
+impl Scan {
+    fn is_idle(&self) -> bool {
+        self.servers.is_empty() && self.all_rows.is_none()
+    }
+
+    fn end_of_new_round(&mut self) -> Position {
+        if self.is_idle() {
+            (self.at.handle, self.width) = (ChunkHandle::default(), u64::MAX);
+        }
+        Position { round: self.at.round + 1, ..self.at }
+    }
+
+    /// Has all chunks of a server examined again.
+    pub(super) fn add_server(&mut self, server: ServerId) {
+        let end = self.end_of_new_round();
+        self.servers.insert(server, end);
+    }
+
+    pub(super) fn add_all_rows(&mut self) {
+        self.all_rows = Some(self.end_of_new_round());
+    }
+}
+
+/// The handles of one step.
+struct Window {
+    from: ChunkHandle,
+    /// The first handle after it; `None` if it reaches to the end.
+    until: Option<ChunkHandle>,
+    /// No server of the scan has a replica between `until` and this handle.
+    next: Option<ChunkHandle>,
+    /// The replicas of the scan's servers, sorted.
+    held: Vec<(ChunkHandle, ServerId)>,
+}
+
+impl Window {
+    fn reaches(&self, handle: ChunkHandle) -> bool {
+        self.until.is_none_or(|until| handle < until)
+    }
+
+    fn add(&mut self, server: ServerId, handles: impl Iterator<Item = ChunkHandle>) {
+        for handle in handles {
+            if self.held.len() >= 2 * STEP_REPLICAS {
+                self.shorten();
+            }
+            if !self.reaches(handle) {
+                self.next = Some(self.next.map_or(handle, |next| next.min(handle)));
+                return;
+            }
+            self.held.push((handle, server));
+        }
+    }
+
+    fn shorten(&mut self) {
+        let (middle, _) = *self.held.select_nth_unstable(STEP_REPLICAS).1;
+        let until = middle.max(ChunkHandle::from_raw(self.from.raw().saturating_add(1)));
+        self.held.retain(|(handle, _)| *handle < until);
+        (self.until, self.next) = (Some(until), Some(until));
+    }
+}
+
+fn after_page(page: &read::Page<Chunk>) -> Option<ChunkHandle> {
+    page.items.last().filter(|_| page.more).map(|last| ChunkHandle::from_raw(last.handle.raw() + 1))
+}
+
+impl Cluster {
+    /// Examines everything again, because the state was replaced or changes were missed. No heartbeat is answered meanwhile.
+    pub(crate) fn refresh_all_chunks(&mut self, view: &dyn View, now: Moment) {
+        for (id, server) in &mut self.servers {
+            server.is_unexamined = true;
+            self.scan.add_server(*id);
+        }
+        // The scan does not come to chunks that are gone and have no replica.
+        (self.counted, self.on_bad_disks, self.has_scanned_all) = Default::default();
+        self.misplaced.clear();
+        self.plans.forget_chunks();
+        self.scan.add_all_rows();
+        self.scan_next_chunks(view, now);
+    }
+
+    /// Takes a step, unless there is nothing to do or the scan waits for reports. Returns whether it has taken one.
+    pub(crate) fn scan_if_due(&mut self, view: &dyn View, now: Moment) -> bool {
+        let waits = !self.scan.is_idle() && (self.waits_for_reports(now) || self.waits_for_servers(now));
+        if !waits && self.scan.is_idle() {
+            self.scan.waits_since = None;
+        }
+        !waits && self.scan_next_chunks(view, now)
+    }
+
+    fn waits_for_servers(&mut self, now: Moment) -> bool {
+        self.servers.is_empty() && now.since(*self.scan.waits_since.get_or_insert(now)) < SILENCE
+    }
+
+    fn waits_for_reports(&mut self, now: Moment) -> bool {
+        let reporting =
+            self.servers.values().filter(|server| !server.has_listed_all() && server.is_alive(now)).count();
+        reporting > 1
+            && reporting * JOINED_PER_REPORTING > self.scan.servers.len()
+            && now.since(*self.scan.waits_since.get_or_insert(now)) < WAIT_MAX
+    }
+
+    /// Takes a step if one is due. Returns whether the counts of replicas are up to date.
+    pub(crate) fn advance_first_scan(&mut self, view: &dyn View, now: Moment) -> bool {
+        if !self.scan.is_idle() && !self.waits_for_reports(now) {
+            self.scan_next_chunks(view, now);
+        }
+        self.has_scanned_all && self.scan.servers.is_empty() && self.recheck_weak_from.is_none()
+    }
+
+    pub(super) fn scan_slowly(&mut self, view: &dyn View, now: Moment) {
+        if self.scan_next_chunks(view, now) {
+            return;
+        }
+        let Ok(page) = read::chunks(view, self.scan.slow_at, SLOW_STEP_CHUNKS) else { return };
+        page.items.iter().for_each(|chunk| self.examine_row(chunk, view, now));
+        self.scan.slow_at = after_page(&page).unwrap_or_default();
+        if !page.more {
+            self.lowest_goal.end_scan();
+        }
+    }
+
+    /// False if there was nothing to do, or the state could not be read.
+    fn scan_next_chunks(&mut self, view: &dyn View, now: Moment) -> bool {
+        if self.scan.is_idle() {
+            return false;
+        }
+        let Ok((window, rows)) = self.read_window(view) else { return false };
+        let has_all_rows = self.scan.all_rows.is_some();
+        let mut rows = rows.iter().filter(|chunk| window.reaches(chunk.handle)).peekable();
+        for replicas in window.held.chunk_by(|one, other| one.0 == other.0) {
+            let (handle, _) = replicas[0];
+            while let Some(other) = rows.next_if(|chunk| chunk.handle < handle) {
+                if has_all_rows {
+                    self.examine_row(other, view, now);
+                }
+            }
+            let chunk = rows.next_if(|chunk| chunk.handle == handle);
+            self.strays.extend(
+                replicas
+                    .iter()
+                    .filter(|(_, server)| chunk.is_none_or(|chunk| !chunk.members.contains(server))),
+            );
+            match chunk {
+                Some(chunk) => self.examine_row(chunk, view, now),
+                None => self.update_chunk(handle, None, now),
+            }
+        }
+        rows.filter(|_| has_all_rows).for_each(|chunk| self.examine_row(chunk, view, now));
+        self.scan.width = window.until.map_or(u64::MAX, |until| until.raw() - window.from.raw());
+        self.move_scan_to(if has_all_rows { window.until } else { window.next });
+        true
+    }
+
+    fn examine_row(&mut self, chunk: &Chunk, view: &dyn View, now: Moment) {
+        self.update_chunk(chunk.handle, Some(chunk), now);
+        self.rerank_if_undeleted(chunk.handle, view);
+    }
+
+    /// The next replicas, and at least the rows of their chunks, in order.
+    fn read_window(&self, view: &dyn View) -> Result<(Window, Vec<Chunk>), Rejected> {
+        let from = self.scan.at.handle;
+        let page = self.scan.all_rows.map(|_| read::chunks(view, from, STEP_CHUNKS)).transpose()?;
+        let guess = || {
+            from.raw()
+                .checked_add(self.scan.width.saturating_add(self.scan.width / 2 + 1))
+                .map(ChunkHandle::from_raw)
+        };
+        let mut window = Window {
+            from,
+            until: page.as_ref().map_or_else(guess, after_page),
+            next: None,
+            held: Vec::new(),
+        };
+        for (id, server) in self.scan.servers.keys().filter_map(|id| self.servers.get_key_value(id)) {
+            window.add(*id, server.replicas.iter_from(from).map(|(handle, _)| handle));
+        }
+        if page.is_none() && window.held.len() > STEP_REPLICAS {
+            window.shorten();
+        }
+        window.held.sort_unstable();
+        let rows = match page {
+            Some(page) => page.items,
+            None => read_rows_of(view, &window.held)?,
+        };
+        Ok((window, rows))
+    }
+
+    fn move_scan_to(&mut self, next: Option<ChunkHandle>) {
+        let scan = &mut self.scan;
+        scan.at =
+            Position { round: scan.at.round + u64::from(next.is_none()), handle: next.unwrap_or_default() };
+        for (id, _) in scan.servers.extract_if(.., |_, end| *end <= scan.at) {
+            // A server that has begun another report meanwhile joins again at its end.
+            self.servers.entry(id).and_modify(|server| server.is_unexamined &= !server.has_listed_all());
+        }
+        if scan.all_rows.take_if(|end| *end <= scan.at).is_some() {
+            self.has_scanned_all = true;
+            self.plans.mark_counted();
+            self.lowest_goal.end_scan();
+        }
+    }
+}
+
+fn read_rows_of(view: &dyn View, held: &[(ChunkHandle, ServerId)]) -> Result<Vec<Chunk>, Rejected> {
+    let mut handles: Vec<ChunkHandle> = held.iter().map(|(handle, _)| *handle).collect();
+    handles.dedup();
+    match (handles.first(), handles.last()) {
+        (Some(first), Some(last)) if last.raw() - first.raw() < ROWS_PER_LOOKUP * handles.len() as u64 => {
+            read::chunks_between(view, *first, *last)
+        }
+        _ => read::existing_chunks(view, &handles),
+    }
+}

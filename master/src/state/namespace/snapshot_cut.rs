@@ -1,0 +1,111 @@
+//! Shows a large snapshot its source as it was at one moment, the *cut*, while clients go on changing it
+//! (docs/develop/decisions/0080).
+//!
+//! At the cut, no client has a lease in the source. From then on, the first change of an older row saves its old value, an older
+//! chunk of the source is copied before it is written, and no older chunk is removed.
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
+
+use crate::state::change::Change;
+use crate::state::chunks::{copy_on_write, write_tracking};
+use crate::state::lookup::cut::{active, current, saved_key};
+use crate::state::lookup::{frozen, read};
+use crate::state::schema::codec::{decode, encode};
+use crate::state::schema::format::{SnapshotBuild, SnapshotCut, system};
+use crate::state::schema::reply::{Applied, Rejected};
+use crate::state::schema::table::{Overlay, Table, View};
+
+/// Maximum number of saved rows that one command drops.
+pub(crate) const DROPPED_ROWS_MAX: u32 = 1024;
+
+pub(crate) fn put(change: &mut Change<'_>, build: &SnapshotBuild, is_made: bool) -> Result<(), Rejected> {
+    let counters = read::counters(change.view())?;
+    let cut = SnapshotCut {
+        is_made,
+        root: build.root,
+        source: build.source,
+        next_entry: counters.next_entry,
+        next_chunk: counters.next_chunk,
+    };
+    change.put_system_row(system::CUT.to_vec(), &cut);
+    Ok(())
+}
+
+/// The chunks below `source` on which a client may have a lease. A chunk is watched before a client gets one.
+pub(crate) fn leased_chunks(view: &dyn View, source: EntryId) -> Result<Vec<ChunkHandle>, Rejected> {
+    let mut leased = Vec::new();
+    for (key, _) in view.scan(Table::System, &[system::WATCHED], &[system::WATCHED + 1], usize::MAX) {
+        let (handle, file) = system::parse_watched_chunk_key(&key).ok_or(Rejected::Damaged {})?;
+        let chunk = read::chunk(view, handle).map_err(|_| Rejected::Damaged {})?;
+        // The lease before a pending grant works until a member has stored the new version.
+        let may_be_written =
+            chunk.lease.is_some() || (chunk.pending.is_some() && chunk.confirmed != ChunkVersion::NONE);
+        if may_be_written
+            && write_tracking::expects_writes(view, handle, file)?
+            && frozen::is_or_has_name_below(view, file, source)?
+        {
+            leased.push(handle);
+        }
+    }
+    Ok(leased)
+}
+
+impl SnapshotCut {
+    /// Whether the snapshot may read this row.
+    fn covers(&self, table: Table, key: &[u8]) -> bool {
+        let is_old = |id: EntryId| id < self.next_entry && id != self.root;
+        let begins_old =
+            || key.first_chunk().is_some_and(|id| is_old(EntryId::from_raw(u64::from_be_bytes(*id))));
+        match table {
+            // The entry itself, its extended attributes and its hard links.
+            Table::Entry => matches!(key.get(8), None | Some(0x02 | 0x03)) && begins_old(),
+            Table::Name | Table::FileChunk => begins_old(),
+            Table::System => {
+                key.first() == Some(&system::WATCHED)
+                    && system::parse_watched_chunk_key(key)
+                        .is_some_and(|(handle, file)| handle < self.next_chunk && is_old(file))
+            }
+            Table::Chunk | Table::Session | Table::Trash => false,
+        }
+    }
+}
+
+/// Adds to the changes of a command the old values of the rows that it is the first to change.
+pub(crate) fn save_old_rows(before: &dyn View, after: &mut Overlay<'_>) -> Result<(), Rejected> {
+    let Some(cut) = active(before)?.filter(|_| after.get(Table::System, &system::BUILD).is_some()) else {
+        return Ok(());
+    };
+    let changed = after.writes().iter().filter(|(table, key, _)| cut.covers(*table, key));
+    let old = changed
+        .map(|(table, key, _)| (saved_key(table, key), table, key))
+        .filter(|(saved, ..)| before.get(Table::System, saved).is_none());
+    for (key, value) in
+        old.map(|(saved, table, key)| (saved, encode(&before.get(table, key)))).collect::<Vec<_>>()
+    {
+        after.put(Table::System, key, value);
+    }
+    Ok(())
+}
+
+/// Cleans up after a snapshot that has ended. The next one can begin when all is dropped.
+pub(crate) fn drop_saved_rows(change: &mut Change<'_>, limit: u32) -> Result<Applied, Rejected> {
+    if read::running_snapshot(change.view())?.is_some() || current(change.view())?.is_none() {
+        return Ok(Applied::Stepped { more: false });
+    }
+    let limit = limit.clamp(1, DROPPED_ROWS_MAX) as usize;
+    let rows = change.view().scan(Table::System, &[system::SAVED_ROWS], &[system::SAVED_CHUNKS + 1], limit);
+    let more = rows.len() == limit;
+    for (key, value) in rows {
+        if key.first() == Some(&system::SAVED_CHUNKS) {
+            copy_on_write::unreference_and_remove_if_last(
+                change,
+                decode(&value).map_err(|_| Rejected::Damaged {})?,
+            )?;
+        }
+        change.remove_system_row(key);
+    }
+    if !more {
+        change.remove_system_row(system::CUT.to_vec());
+    }
+    Ok(Applied::Stepped { more })
+}

@@ -1,0 +1,108 @@
+//! Large snapshots whose source changes while they are built.
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use crate::state::Entry;
+use crate::state::lookup::cut;
+use crate::state::lookup::read;
+use crate::state::tests::World;
+use crate::state::tests::script::path;
+
+const PATHS: [&str; 9] = ["/a/f", "/a/g", "/a/d", "/a/d/f", "/a/d/e", "/a/d/e/f", "/a/z", "/x", "/x/f"];
+
+fn world() -> World {
+    let mut world = World::with_attributes();
+    world.run_lines("level 17; open 1; mkdir /a");
+    world
+}
+
+fn entry_at(world: &World, at: &str) -> Option<Entry> {
+    read::stat(&world.memory, &path(at)).ok()
+}
+
+/// Adds a chunk whose lease is still valid. Returns its handle, unless the file takes none.
+fn add_leased_chunk(world: &mut World, at: &str) -> Option<String> {
+    let file = entry_at(world, at).filter(Entry::is_file)?;
+    let handle = read::next_chunk_handle(&world.memory).unwrap();
+    world.run_lines(&format!("add {} {} 1,2 1; confirm {handle} v1 9", file.id, file.chunk_count));
+    Some(handle.to_string())
+}
+
+fn revoke(world: &mut World, handle: &str) {
+    world.run_lines(&format!("revoke {handle} v1 1,2 1,2 1; confirm {handle} v2 0; finish {handle} v2/0 7"));
+}
+
+/// The change may be refused.
+fn change_something(world: &mut World, random: &mut StdRng) {
+    let [one, other] = [(); 2].map(|()| *PATHS.choose(random).unwrap());
+    let id = entry_at(world, one).map(|entry| entry.id).unwrap_or_default();
+    let lines = match random.random_range(0..14) {
+        0..3 => format!("create {one}"),
+        3..5 => format!("mkdir -p {one}"),
+        5 => format!("mv -f {one} {other}"),
+        6 => format!("link {one} {other}"),
+        7 => format!("rm -r {one}"),
+        8 => format!("rm -r {one}; expedite {id}; collect 100"),
+        9 => format!("truncate {id} 0"),
+        10 => format!("xattr {one} user.n {}", random.random_range(0..9)),
+        _ => return add_leased_chunk(world, one).iter().for_each(|handle| revoke(world, handle)),
+    };
+    lines.split("; ").for_each(|line| drop(world.line(line)));
+}
+
+fn describe_tree(world: &mut World, at: &str) -> String {
+    let entry = entry_at(world, at).unwrap();
+    let mut text =
+        format!("{:?} {:?} {}", entry.kind, entry.more.length, world.line(&format!("xattrs {at}")));
+    if entry.is_file() {
+        let chunks = read::file_chunks(&world.memory, entry.id, Default::default(), 100).unwrap();
+        return format!("{text} {:?}", chunks.iter().map(|(_, chunk)| chunk.handle).collect::<Vec<_>>());
+    }
+    for name in ["d", "e", "f", "g", "z"] {
+        if entry_at(world, &format!("{at}/{name}")).is_some() {
+            text += &format!(" {name}=({})", describe_tree(world, &format!("{at}/{name}")));
+        }
+    }
+    text
+}
+
+fn begin(world: &mut World) -> String {
+    let session = read::first_sessions(&world.memory, 1).unwrap()[0];
+    world.run_lines(&format!("begin /a /s {session}:1"));
+    format!("build {} 1", read::running_snapshot(&world.memory).unwrap().unwrap().root)
+}
+
+#[test]
+fn copy_shows_the_cut_whatever_happens_later() {
+    for seed in 0..60 {
+        let (mut world, random) = (world(), &mut StdRng::seed_from_u64(seed));
+        (0..40).for_each(|_| change_something(&mut world, random));
+        let step = begin(&mut world);
+        (0..3).for_each(|_| change_something(&mut world, random));
+        world.run_lines(&step);
+        let at_cut = describe_tree(&mut world, "/a");
+        for _ in 0..200 {
+            if read::running_snapshot(&world.memory).unwrap().is_some() {
+                (0..4).for_each(|_| change_something(&mut world, random));
+                world.run_lines(&step);
+            }
+        }
+        assert_eq!(describe_tree(&mut world, "/s"), at_cut, "seed {seed}");
+        assert_eq!(cut::current(&world.memory), Ok(None), "seed {seed}");
+    }
+}
+
+#[test]
+fn cut_waits_for_leases_in_the_source_and_then_its_chunks_count_as_shared() {
+    let mut world = world();
+    world.run_lines("create /a/f; create /x");
+    let [inside, outside] = ["/a/f", "/x"].map(|at| add_leased_chunk(&mut world, at).unwrap());
+    let step = begin(&mut world);
+    assert_eq!(world.line(&step), format!("built 0 rows, {inside} may still be written"));
+    revoke(&mut world, &inside);
+    assert_eq!(world.line(&step), "built 0 rows");
+    assert!(world.line(&format!("grant {inside} v2 1,2 1,2 1")).contains("must be copied"));
+    world.run_lines(&format!("grant {outside} v1 1,2 1,2 1; create /a/g"));
+}
