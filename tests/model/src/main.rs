@@ -12,6 +12,7 @@
 //! delegations, claims      directory delegations, in a similar model
 //! volumes                  the updates and the removal of a volume, likewise
 //! locks                    a lock that passes to another host, in a similar model
+//! reports                  reports that outlast an epoch, and are examined later, likewise
 //! lookups                  lookups that rely on a recent confirmation of the leader, likewise
 //! blocks                   damaged and unreadable blocks, and their repair, likewise
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
@@ -51,6 +52,7 @@ mod effect;
 mod fence;
 mod locks;
 mod lookups;
+mod reports;
 mod search;
 mod small;
 mod state;
@@ -165,6 +167,10 @@ fn lookups_without_a_round() -> bool {
     judge(&[&[RIGHT], lookups::BUGS].concat(), &["right"], lookups::explore)
 }
 
+fn continued_reports() -> bool {
+    judge(&[&[RIGHT], reports::BUGS].concat(), &["right"], reports::explore)
+}
+
 fn damaged_blocks() -> bool {
     judge(&[&[RIGHT], blocks::BUGS].concat(), &["right"], blocks::explore)
 }
@@ -199,6 +205,7 @@ fn main() {
         Some("delegations" | "claims") => directory_delegations(),
         Some("volumes") => life_of_a_volume(),
         Some("locks") => host_locks(),
+        Some("reports") => continued_reports(),
         Some("lookups") => lookups_without_a_round(),
         Some("blocks") => damaged_blocks(),
         Some("walk") => {
@@ -211,7 +218,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | lookups | blocks | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | blocks | walk SECONDS [SEED]"
             );
             false
         }
@@ -276,6 +283,11 @@ mod tests {
         for (name, text) in blocks::BUGS {
             assert!(blocks::explore(name).1.is_some(), "{text}");
         }
+    }
+
+    #[test]
+    fn reports_are_safe_and_every_seeded_bug_is_caught() {
+        assert!(continued_reports());
     }
 
     #[test]
