@@ -298,6 +298,10 @@ bench-long: setup-tests build
 	$(RUN) gfs-bench -- volumes
 	$(RUN) gfs-bench -- versions
 	$(RUN) gfs-bench -- paper
+	$(RUN) gfs-bench -- fleet
+	$(RUN) gfs-bench -- fleet idle --servers 342 --chunks 992000 --files 735000
+	$(RUN) gfs-bench -- fleet snapshot commands --servers 12 --chunks 1000000
+	$(RUN) gfs-bench -- fleet idle outage --real --servers 64 --chunks 56000 --pause 4
 	$(RUN) gfs-bench -- counts
 	$(JEPSEN) repair
 	$(JEPSEN) repair --lost 2 --chunks 1000
@@ -315,6 +319,7 @@ model:
 	$(RUN) gfs-model -- volumes
 	$(RUN) gfs-model -- locks
 	$(RUN) gfs-model -- lookups
+	$(RUN) gfs-model -- reports
 	$(RUN) gfs-model -- blocks
 
 # Runs the targets under libFuzzer, then those of the commands, the gateway and the mount, without coverage. `make test` runs

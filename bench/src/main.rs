@@ -9,6 +9,7 @@ mod baselines;
 mod core_shares;
 mod counts;
 mod empty_fuse;
+mod fleet;
 mod large_objects;
 mod locks;
 mod logs;
@@ -109,6 +110,8 @@ enum OtherCommand {
     Volumes(volumes::Arguments),
     /// Compares lists of versions in a large bucket and in a small one, on a cluster that it starts itself.
     Versions(versions::Arguments),
+    /// Runs real masters with up to a thousand emulated chunkservers, through restarts, outages and losses.
+    Fleet(fleet::Arguments),
     /// Repeats Figure 3 of the GFS paper, on links that are as slow as its were. Needs root. Takes about two minutes.
     Paper,
 }
@@ -256,6 +259,7 @@ async fn main() -> Result<()> {
         Some(OtherCommand::Replay(arguments)) => return replay::run(arguments).await,
         Some(OtherCommand::Volumes(arguments)) => return volumes::run(arguments).await,
         Some(OtherCommand::Versions(arguments)) => return versions::run(arguments).await,
+        Some(OtherCommand::Fleet(arguments)) => return fleet::run(arguments).await,
         Some(OtherCommand::Paper) => return paper::run().await,
         None => {}
     }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Shape, gfs_binary};
 
-use crate::machine::Processors;
+use crate::machine::{Processors, memory_of};
 use crate::metadata::CLIENTS_MAX;
 use crate::table::{Round, Table};
 use crate::timing::{Rate, TURN, closed_loop, in_turns};
@@ -166,14 +166,6 @@ async fn fill(client: Gfs, filler: u64, directories: u64) -> Result<()> {
         client.create(format!("/files/{directory}/{name}")).replication(3).await?;
     }
     Ok(())
-}
-
-/// Resident memory of a process in bytes.
-fn memory_of(process: u32) -> Result<u64> {
-    let text = std::fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS in /proc")?;
-    let kib: u64 = line.trim().trim_end_matches(" kB").parse()?;
-    Ok(kib << 10)
 }
 
 /// Total size of the files below a directory. A file with several hard links, such as one that belongs to the

@@ -1,0 +1,172 @@
+//! Clients that call the leader at a fixed rate. A call's time counts from when it was due, so a stall shows in full.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::{StreamExt, TryStreamExt, stream};
+use gfs_proto::id::EntryId;
+use gfs_proto::leader::{Master, MasterChannel};
+use gfs_proto::pb;
+use gfs_tests::TIMEOUT;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::layout::Layout;
+use super::setup::Fleet;
+use crate::timing::{Rate, rate};
+
+/// Most requests for a lease are for a chunk that others are appending to.
+const WRITTEN_FILES: u32 = 500;
+const CONNECTING_MAX: usize = 64;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mix {
+    /// Table 6 of the GFS paper, cluster X.
+    Paper,
+    Lookups,
+    /// Creates files below `/files`, and asks for leases there.
+    Writes,
+    /// Creates files elsewhere.
+    WritesElsewhere,
+}
+
+#[derive(Clone, Copy)]
+enum Call {
+    Open,
+    Locate,
+    FindLease,
+    List,
+    Create,
+    Delete,
+}
+
+struct Client {
+    masters: MasterChannel,
+    layout: Layout,
+    files: Arc<[EntryId]>,
+    session: u64,
+    sequence: u64,
+    created: Option<String>,
+}
+
+impl Client {
+    async fn connect(
+        fleet: &Fleet,
+        masters: &[String],
+        environment: &gfs_proto::Environment,
+    ) -> Result<Self> {
+        let masters = MasterChannel::new(environment, masters)?;
+        let request = &pb::OpenSessionRequest { nonce: rand::random::<[u8; 16]>().to_vec().into() };
+        let open = |mut master: Master| async move { Ok(master.open_session(request.clone()).await?) };
+        let session = masters.call(TIMEOUT, open).await?.into_inner().client;
+        Ok(Self {
+            masters,
+            layout: fleet.layout,
+            files: fleet.files.clone(),
+            session,
+            sequence: 0,
+            created: None,
+        })
+    }
+
+    fn choose(&self, mix: Mix) -> Call {
+        let change = if self.created.is_some() { Call::Delete } else { Call::Create };
+        match (mix, rand::random_range(0..1000)) {
+            (Mix::Paper | Mix::Lookups, ..261) => Call::Open,
+            (Mix::Paper, ..904) | (Mix::Lookups, _) => Call::Locate,
+            (Mix::Paper, ..982) | (Mix::Writes, ..500) => Call::FindLease,
+            (Mix::Paper, ..988) => Call::List,
+            (Mix::Paper | Mix::Writes | Mix::WritesElsewhere, _) => change,
+        }
+    }
+
+    async fn call(&mut self, mix: Mix) -> Result<()> {
+        let call = self.choose(mix);
+        let among = if matches!(call, Call::FindLease) { WRITTEN_FILES } else { u32::MAX };
+        let number = rand::random_range(0..self.layout.files.min(among));
+        let (file, chunks) = (self.files[number as usize].raw(), self.layout.chunks_of_file(number));
+        let (count, mut path) = (chunks.end - chunks.start, Layout::path(number));
+        self.sequence += 1;
+        match call {
+            Call::Create => {
+                let stem = if mix == Mix::Writes { &path } else { "/new" };
+                path = format!("{stem}-{}-{}", self.session, self.sequence);
+                self.created = Some(path.clone());
+            }
+            Call::Delete => path = self.created.take().unwrap_or_default(),
+            Call::List => path.truncate(path.rfind('/').unwrap_or(0)),
+            Call::Open | Call::Locate | Call::FindLease => {}
+        }
+        let id =
+            pb::RequestId { client: self.session, sequence: self.sequence, first_unacked: self.sequence };
+        let send = |mut master: Master| {
+            let (path, request) = (path.clone(), Some(id));
+            async move {
+                match call {
+                    Call::Open => drop(master.stat(pb::StatRequest { path, ..Default::default() }).await?),
+                    Call::Locate => {
+                        let first = rand::random_range(0..count);
+                        master.locate(pb::LocateRequest { file, first, count: 1, freshness: None }).await?;
+                    }
+                    Call::FindLease => {
+                        master
+                            .find_lease(pb::FindLeaseRequest { file, index: count - 1, ..Default::default() })
+                            .await?;
+                    }
+                    Call::List => {
+                        drop(master.list(pb::ListRequest { path, limit: 100, ..Default::default() }).await?)
+                    }
+                    Call::Create => {
+                        drop(master.create(pb::CreateRequest { request, path, replication: 0 }).await?)
+                    }
+                    Call::Delete => {
+                        drop(master.delete(pb::DeleteRequest { request, path, recursive: false }).await?)
+                    }
+                }
+                Ok(())
+            }
+        };
+        Ok(self.masters.call(TIMEOUT, send).await?)
+    }
+
+    async fn run(mut self, mix: Mix, period: Duration, stop: CancellationToken) -> Result<Vec<Duration>> {
+        let (mut due, mut times) = (Instant::now() + period.mul_f64(rand::random()), Vec::new());
+        while stop.run_until_cancelled(tokio::time::sleep_until(due)).await.is_some() && !stop.is_cancelled()
+        {
+            self.call(mix).await?;
+            times.push(due.elapsed());
+            due += period;
+        }
+        Ok(times)
+    }
+}
+
+pub(super) struct Load {
+    clients: JoinSet<Result<Vec<Duration>>>,
+    began: Instant,
+    stop: DropGuard,
+}
+
+impl Load {
+    /// Each client has its own connection and session.
+    pub(super) async fn start(fleet: &Fleet, mix: Mix, count: u32, calls_per_second: u32) -> Result<Self> {
+        let (environment, leader) = (fleet.cluster.environment()?, fleet.cluster.status().await?.leader);
+        let mut masters = fleet.cluster.masters();
+        masters.sort_by_key(|address| *address != leader);
+        let connecting = stream::iter(0..count).map(|_| Client::connect(fleet, &masters, &environment));
+        let connected: Vec<Client> = connecting.buffer_unordered(CONNECTING_MAX).try_collect().await?;
+        let (period, stop) = (Duration::from_secs(count.into()) / calls_per_second, CancellationToken::new());
+        let clients = connected.into_iter().map(|client| client.run(mix, period, stop.clone())).collect();
+        Ok(Self { clients, began: Instant::now(), stop: stop.drop_guard() })
+    }
+
+    /// Also returns the longest call.
+    pub(super) async fn end(self) -> Result<(Rate, Duration)> {
+        drop(self.stop);
+        let times = self.clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
+        let longest = times.iter().copied().max().unwrap_or_default();
+        Ok((rate(times, self.began.elapsed()), longest))
+    }
+}

@@ -1,0 +1,161 @@
+//! Chunkservers that this process plays. Each has its own certificate, port and connections.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use gfs_chunkserver::ChunkserverConfig;
+use gfs_chunkserver::emulation::EmulatedServer;
+use gfs_chunkserver::store::{Options, Store};
+use gfs_memory_files::MemoryFiles;
+use gfs_proto::access::InvitationSource;
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::pb::chunkserver_server::ChunkserverServer;
+use gfs_proto::work::Workers;
+use gfs_proto::{Environment, pb};
+use gfs_tests::{Cluster, Role, TIMEOUT, eventually};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+
+use super::layout::Layout;
+use super::orders::Orders;
+use super::replicas::Replicas;
+
+const TICK: Duration = Duration::from_millis(20);
+/// With a longer delay, the emulator itself could be why a server has lapsed.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+
+pub(super) struct Machine {
+    pub(super) server: EmulatedServer,
+    pub(super) replicas: Arc<Replicas>,
+    /// The members of the grants of which this server is the primary.
+    pub(super) members: Mutex<HashMap<u64, Vec<u64>>>,
+    pub(super) receives_until: Mutex<Instant>,
+    pub(super) stop: CancellationToken,
+}
+
+impl Machine {
+    pub(super) fn set(&self, handle: u64, replica: Option<pb::ReplicaReport>) {
+        self.replicas.set(handle, replica);
+        self.server.note_change(ChunkHandle::from_raw(handle));
+    }
+}
+
+pub(super) struct EmulatedFleet {
+    pub(super) machines: Vec<Arc<Machine>>,
+    /// Copies of replicas to other servers that have begun.
+    pub(super) copies: AtomicU64,
+    pub(super) stop: CancellationToken,
+    by_id: OnceLock<HashMap<ServerId, Arc<Machine>>>,
+    replication: usize,
+    /// The longest delay of this process's timers since the last check.
+    delay: Mutex<Duration>,
+    faults: Mutex<Vec<String>>,
+}
+
+impl EmulatedFleet {
+    /// Returns when all servers have registered, without replicas.
+    pub(super) async fn start(cluster: &Cluster, layout: Layout) -> Result<Arc<Self>> {
+        let (environment, stop) = (Environment::real(), CancellationToken::new());
+        let (mut machines, mut configs) = (Vec::new(), Vec::new());
+        for number in 0..layout.servers {
+            let directory = cluster.directory().join(format!("emulated/{number}"));
+            std::fs::create_dir_all(&directory)?;
+            let mut config = ChunkserverConfig::new([directory], cluster.masters());
+            config.invitation = InvitationSource::File(cluster.invitation_file(Role::Chunkserver));
+            config.rack = layout.rack(number).map(|rack| format!("rack-{rack}")).unwrap_or_default();
+            let workers = Workers::Inline(Arc::new(|| Duration::ZERO));
+            let options = Options { workers, segment_bytes: 4 << 20, ..Options::default() };
+            let files = Arc::new(MemoryFiles::new(1 << 40));
+            let store = Store::open(&config.data, options, files, &*environment.random)?;
+            let replicas = Arc::new(Replicas::default());
+            machines.push(Arc::new(Machine {
+                server: EmulatedServer::new(store, replicas.clone(), &config, &environment)?,
+                replicas,
+                members: Mutex::default(),
+                receives_until: Mutex::new(Instant::now()),
+                stop: stop.child_token(),
+            }));
+            configs.push(config);
+        }
+        let fleet = Arc::new(Self {
+            machines,
+            copies: AtomicU64::new(0),
+            stop,
+            by_id: OnceLock::new(),
+            replication: layout.replication(),
+            delay: Mutex::default(),
+            faults: Mutex::default(),
+        });
+        for (machine, config) in fleet.machines.iter().zip(configs) {
+            let listener = environment.net.listen("127.0.0.1:0").await?;
+            let orders = Routes::new(ChunkserverServer::new(Orders {
+                machine: machine.clone(),
+                fleet: fleet.clone(),
+            }));
+            let running =
+                machine.server.run(config, environment.clone(), listener, orders, machine.stop.clone());
+            let fleet = fleet.clone();
+            tokio::spawn(async move {
+                if let Err(error) = running.await {
+                    fleet.faults.lock().push(format!("a server has ended: {error}"));
+                }
+            });
+        }
+        tokio::spawn(fleet.stop.clone().run_until_cancelled_owned(fleet.clone().measure_delays()));
+        let ids = eventually("all servers register", 2 * TIMEOUT, async || fleet.ids()).await?;
+        fleet.by_id.get_or_init(|| ids.into_iter().zip(fleet.machines.iter().cloned()).collect());
+        Ok(fleet)
+    }
+
+    async fn measure_delays(self: Arc<Self>) {
+        while !self.stop.is_cancelled() {
+            let due = Instant::now() + TICK;
+            tokio::time::sleep_until(due).await;
+            let mut delay = self.delay.lock();
+            *delay = due.elapsed().max(*delay);
+        }
+    }
+
+    pub(super) fn ids(&self) -> Result<Vec<ServerId>> {
+        self.machines.iter().map(|machine| machine.server.id().context("a server has no id")).collect()
+    }
+
+    pub(super) fn running(&self, id: ServerId) -> Option<Arc<Machine>> {
+        self.by_id.get()?.get(&id).filter(|machine| !machine.stop.is_cancelled()).cloned()
+    }
+
+    pub(super) fn all_running(&self) -> impl Iterator<Item = &Arc<Machine>> {
+        self.machines.iter().filter(|machine| !machine.stop.is_cancelled())
+    }
+
+    /// A whole replica may go only if enough others are as new. Scenes remove no file for good.
+    pub(super) fn check_deletion(&self, deleted: &pb::ReplicaReport) {
+        let others = self.machines.iter().filter_map(|machine| machine.replicas.get(deleted.handle));
+        let as_new = others.filter(|other| !other.partial && other.adopted >= deleted.adopted);
+        if !deleted.partial && deleted.length > 0 && as_new.take(self.replication).count() < self.replication
+        {
+            self.faults.lock().push(format!("a replica that is needed was deleted: {deleted:?}"));
+        }
+    }
+
+    pub(super) fn forget_delays(&self) -> Duration {
+        std::mem::take(&mut self.delay.lock())
+    }
+
+    pub(super) fn check_kept_up(&self) -> Result<()> {
+        let delay = self.forget_delays();
+        ensure!(delay < DELAY_MAX, "the run is void: the emulator fell behind by {delay:.1?}");
+        Ok(())
+    }
+
+    pub(super) fn check_no_fault(&self) -> Result<()> {
+        let faults = self.faults.lock();
+        ensure!(faults.is_empty(), "{} faults, the first: {:?}", faults.len(), faults.first());
+        Ok(())
+    }
+}
