@@ -154,7 +154,8 @@ impl Load {
     pub(super) async fn start(fleet: &Fleet, mix: Mix, count: u32, calls_per_second: u32) -> Result<Self> {
         let (environment, leader) = (fleet.cluster.environment()?, fleet.cluster.status().await?.leader);
         let mut masters = fleet.cluster.masters();
-        masters.sort_by_key(|address| *address != leader);
+        // Clients that know other masters would connect to them, too, and this process would run out of files.
+        masters.retain(|address| mix != Mix::Paper || *address == leader);
         let connecting = stream::iter(0..count).map(|_| Client::connect(fleet, &masters, &environment));
         let connected: Vec<Client> = connecting.buffer_unordered(CONNECTING_MAX).try_collect().await?;
         let (period, stop) = (Duration::from_secs(count.into()) / calls_per_second, CancellationToken::new());

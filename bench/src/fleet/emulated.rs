@@ -27,7 +27,7 @@ use super::replicas::Replicas;
 
 const TICK: Duration = Duration::from_millis(20);
 /// With a longer delay, the emulator itself could be why a server has lapsed.
-const DELAY_MAX: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_millis(2500);
 
 pub(super) struct Machine {
     pub(super) server: EmulatedServer,
@@ -69,7 +69,7 @@ impl EmulatedFleet {
             config.invitation = InvitationSource::File(cluster.invitation_file(Role::Chunkserver));
             config.rack = layout.rack(number).map(|rack| format!("rack-{rack}")).unwrap_or_default();
             let workers = Workers::Inline(Arc::new(|| Duration::ZERO));
-            let options = Options { workers, segment_bytes: 4 << 20, ..Options::default() };
+            let options = Options { workers, segment_bytes: 64 << 10, ..Options::default() };
             let files = Arc::new(MemoryFiles::new(1 << 40));
             let store = Store::open(&config.data, options, files, &*environment.random)?;
             let replicas = Arc::new(Replicas::default());

@@ -183,10 +183,14 @@ impl Fleet {
         let held = |status: &ClusterStatusReply| {
             status.servers.iter().find(|server| server.id == id.raw()).map_or(0, |server| server.chunks)
         };
-        let (before, began) = (held(&self.cluster.status().await?), Instant::now());
+        let all = held(&self.cluster.status().await?);
         let accepted = self.time_command(&["server", "drain", "--no-wait", &id.to_string()])?;
+        let before =
+            held(&self.cluster.wait_for_status("the drain begins", WAIT_MAX, |it| held(it) < all).await?);
+        let began = Instant::now();
         let is_over = |status: &ClusterStatusReply| held(status) == 0 || began.elapsed() > 2 * WINDOW;
-        let moved = before - held(&self.cluster.wait_for_status("the drain", WAIT_MAX, is_over).await?);
+        let moved =
+            before.saturating_sub(held(&self.cluster.wait_for_status("the drain", WAIT_MAX, is_over).await?));
         let rate = moved as f64 / began.elapsed().as_secs_f64();
         Ok(format!("drain: accepted after {accepted:.2?}; {rate:.0} replicas a second"))
     }

@@ -49,6 +49,9 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replicas in one batch of a report.
 const BATCH: usize = 2000;
+/// A full report of more replicas begins with a batch of [`FIRST_BATCH`], because the master may let that wait, or refuse it.
+const SHORT_REPORT: usize = 256;
+const FIRST_BATCH: usize = 8;
 /// Maximum number of lists of masters that wait to be applied.
 const MASTER_LISTS_MAX: usize = 16;
 /// Pause after a failed heartbeat to a removed volume, whose masters may be gone for good.
@@ -159,7 +162,9 @@ struct MasterConnection {
     /// Shared by the connections to all masters of the group. Never held across an await.
     silence_monitor: Arc<Mutex<SilenceMonitor>>,
     address: String,
-    client: RegistryClient<Channel>,
+    client: Mutex<RegistryClient<Channel>>,
+    /// Whether `client` has a [patient channel](net::patient_channel).
+    is_patient: AtomicBool,
     master_lists: mpsc::Sender<MasterList>,
     /// Locked only briefly, because heartbeats and reports must not wait for each other (trap T47).
     progress: Mutex<ReportProgress>,
@@ -183,16 +188,14 @@ impl MasterConnection {
         master_lists: mpsc::Sender<MasterList>,
     ) -> Result<Self> {
         let channel = net::channel(server.environment.net.clone(), address, REPORT_TIMEOUT)?;
-        let client = RegistryClient::new(channel)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Ok(Self {
             server: server.clone(),
             volume: info.groups.volume(server.group).cloned(),
             info: info.clone(),
             silence_monitor: silence_monitor.clone(),
             address: address.to_owned(),
-            client,
+            client: Mutex::new(registry_client(channel)),
+            is_patient: AtomicBool::new(false),
             master_lists,
             progress: Mutex::default(),
             thrift: Mutex::default(),
@@ -231,6 +234,20 @@ impl MasterConnection {
                 () = stop.cancelled() => return,
                 () = self.beat(sequence) => {}
             }
+        }
+    }
+
+    fn client(&self) -> RegistryClient<Channel> {
+        self.client.lock().clone()
+    }
+
+    /// Call this when a crowded master has missed a heartbeat. The present connection would soon be given up anyway.
+    fn become_patient(&self) {
+        if !self.is_patient.swap(true, Ordering::Relaxed)
+            && let Ok(channel) =
+                net::patient_channel(self.server.environment.net.clone(), &self.address, REPORT_TIMEOUT)
+        {
+            *self.client.lock() = registry_client(channel);
         }
     }
 
@@ -343,7 +360,7 @@ impl MasterConnection {
             earlier_reports: self.progress.lock().begin_registration(epoch),
         };
         fault::try_reach("heartbeat::before_register").await?;
-        let reply = match call_with_timeout(REGISTER_TIMEOUT, self.client.clone().register(request)).await {
+        let reply = match call_with_timeout(REGISTER_TIMEOUT, self.client().register(request)).await {
             Ok(reply) => reply,
             Err(Error::NotLeader { leader: Some(leader) }) => {
                 self.try_share_master_list(MasterList::Partial(vec![leader]));
@@ -404,8 +421,11 @@ impl MasterConnection {
         // Guard from_receipt: the answer's permission to serve reads is timed from now, not from its arrival.
         let sent = SentHeartbeat { at: now, lock_marks_changed: request.lock_marks_changed };
         fault::try_reach("heartbeat::before_send").await?;
-        let reply = call_with_timeout(HEARTBEAT_TIMEOUT, self.client.clone().heartbeat(request)).await;
+        let reply = call_with_timeout(HEARTBEAT_TIMEOUT, self.client().heartbeat(request)).await;
         self.is_leader.store(reply.as_ref().is_ok_and(|reply| reply.leader), Ordering::Relaxed);
+        if reply.is_err() && self.thrift.lock().was_ever_wanted {
+            self.become_patient();
+        }
         let reply = reply?;
         self.thrift.lock().note_answer(&reply);
         fault::try_reach("heartbeat::answered").await?;
@@ -426,7 +446,7 @@ impl MasterConnection {
     fn handle_heartbeat_reply(&self, sent: SentHeartbeat, reply: pb::HeartbeatReply) {
         let server = &self.server;
         if reply.leader {
-            *server.leader.lock() = Some(self.client.clone());
+            *server.leader.lock() = Some(self.client());
         }
         if reply.allows_packs && server.store.lacks_packs() {
             server.shared.packs_allowed.notify_one();
@@ -522,7 +542,7 @@ impl MasterConnection {
             let Some(request) = self.progress.lock().begin_sending(&turn, batch) else { continue };
             let request = pb::ReportRequest { cluster: cluster.to_string(), server: server.raw(), ..request };
             fault::try_reach("report::before_send").await?;
-            let reply = call_with_timeout(REPORT_TIMEOUT, self.client.clone().report(request)).await;
+            let reply = call_with_timeout(REPORT_TIMEOUT, self.client().report(request)).await;
             fault::reach("report::answered").await;
             self.progress.lock().note_answer(&turn, !reply?.full_report_wanted);
             self.report_answered.notify_one();
@@ -562,7 +582,12 @@ impl MasterConnection {
         if after.is_none() {
             tracing::debug!(master = self.address, "beginning a full report");
         }
-        let ReplicaPage { replicas, up_to } = self.server.inventory().page_after(after, BATCH);
+        let size = if after.is_none() { SHORT_REPORT } else { BATCH };
+        let ReplicaPage { mut replicas, mut up_to } = self.server.inventory().page_after(after, size);
+        if after.is_none() && up_to.is_some() && replicas.len() > FIRST_BATCH {
+            replicas.truncate(FIRST_BATCH);
+            up_to = replicas.last().map(|last| ChunkHandle::from_raw(last.handle));
+        }
         let request = pb::ReportRequest {
             full: true,
             first: after.is_none(),
@@ -575,6 +600,12 @@ impl MasterConnection {
             reaches: up_to.map_or(Position::Change(began), |up_to| Position::Listed { up_to, began }),
         }
     }
+}
+
+fn registry_client(channel: Channel) -> RegistryClient<Channel> {
+    RegistryClient::new(channel)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 fn parse_denied(handles: &[u64], ranges: &[u64]) -> Denied {

@@ -21,8 +21,7 @@ pub(crate) struct Mv {
 
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  gfs snapshot /photos /photos-before-cleanup\n\n\
-Nothing in a large directory can be renamed, added or removed while it is copied. Give a longer --timeout for very large \
-ones.")]
+A large directory is copied in the background, as it was when the copy began. Clients go on changing it meanwhile.")]
 pub(crate) struct Snapshot {
     /// File or directory to copy
     pub(crate) source: String,

@@ -14,12 +14,17 @@ const COUNTERS: &[(&str, &str)] = &[
     ("gfs_disk_checksum_errors_total", "Blocks on the disk that did not match their checksums."),
     ("gfs_disk_io_errors_total", "File operations that failed on the disk."),
     ("gfs_lock_holders_ended_total", "Holders of locks that this leader has ended."),
+    (
+        "gfs_master_reporting_chunkservers",
+        "Chunkservers whose replicas this master is still taking or examining.",
+    ),
     ("gfs_read_bytes_total", "Bytes that clients have read."),
     ("gfs_refused_connections_total", "Connections closed because the server has too many."),
     ("gfs_refused_passes_total", "Requests without a valid chunk access token."),
     ("gfs_repaired_bytes_total", "Bytes fetched from other replicas."),
     ("gfs_request_errors_total", "Requests that failed."),
     ("gfs_scrubbed_bytes_total", "Bytes whose checksums were verified on the disk."),
+    ("gfs_snapshot_copied_rows", "Names and chunks that the running large snapshot has copied."),
     ("gfs_task_failures_total", "Failed runs of the background task."),
     ("gfs_written_bytes_total", "Bytes that clients have written."),
 ];

@@ -88,7 +88,7 @@ impl Client {
         self.core.delete_entry(path, true, self.core.timeout()).await
     }
     /// Copies a file or a tree at once: source and copy share all chunks until one of them is written (GFS
-    /// §3.4). While a large tree is copied, changes of names in the source wait. The copy contains everything
+    /// §3.4). Clients can go on changing the source. The copy contains everything
     /// that was acknowledged before this call, and nothing that starts after its end. `target` must not
     /// exist.
     #[deprecated(note = "use `Gfs::copy`")]

@@ -14,7 +14,7 @@ use crate::gfs::Gfs;
 
 /// How soon an answer is asked for again. It changes only with the replication of files.
 const REST_MIN: Duration = Duration::from_secs(20);
-/// Each question makes the leader read all chunks. It spends at most one part in this many of its time on them.
+/// Each question makes the leader read all chunks of a server. It spends at most one part in this many of its time on them.
 const REST_FACTOR: u32 = 20;
 /// No further question begins after this time in a tick: the budgets must follow the cluster closely.
 const TICK_SHARE: Duration = Duration::from_secs(1);

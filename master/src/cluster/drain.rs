@@ -59,6 +59,7 @@ impl PlannedServers {
 impl Cluster {
     pub(crate) fn load_server_plans(&mut self, view: &dyn View, now: Moment) {
         let Ok(rows) = read::servers(view) else { return };
+        self.scan.servers_in_state = rows.iter().filter(|row| !row.is_forgotten()).count();
         let drained: BTreeSet<ServerId> =
             rows.iter().filter(|row| row.plans.drains).map(|row| row.server).collect();
         let maintained: BTreeSet<ServerId> =

@@ -182,7 +182,7 @@ impl Cluster {
 
     /// Whether heartbeats take so much of a master's time that servers should send fewer and shorter ones.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.servers.len() > CROWD
+        self.servers.len().max(self.scan.servers_in_state) > CROWD
     }
 
     /// The first chunks from a handle on that these servers hold, or may hold without having reported them yet.
@@ -264,12 +264,15 @@ impl Cluster {
 
     /// Adds one batch of a report. Returns false if a batch is missing and a full report is needed.
     pub(crate) fn add_report(&mut self, id: ServerId, report: &Report, view: &dyn View, now: Moment) -> bool {
+        let is_crowded = self.is_crowded();
         let Some(server) = self.servers.get_mut(&id) else { return false };
         let mut changed = Vec::new();
-        let Some(gone) = server.apply_report(report, |handle| changed.push(handle)) else { return false };
+        let Some(gone) = server.apply_report(report, is_crowded, |handle| changed.push(handle)) else {
+            return false;
+        };
         server.remember_lost_replicas(&gone, now);
         if server.is_unexamined && report.full.is_some_and(|part| part.last) {
-            self.scan.add_server(id);
+            self.scan.add_unexamined(id);
         }
         // `view` may miss a grant that was prepared just now. The next `SoftState::with` then refreshes that chunk.
         for handle in changed.into_iter().chain(gone) {
@@ -389,10 +392,21 @@ impl Cluster {
             .for_each(drop);
         self.strays
             .extend(held.iter().filter(|(id, _)| !confirmed.contains(id)).map(|(id, _)| (handle, *id)));
+        self.update_chunk_with_replicas(handle, chunk, &held, now);
+    }
+
+    /// `held` must have all reported replicas of the chunk.
+    fn update_chunk_with_replicas(
+        &mut self,
+        handle: ChunkHandle,
+        chunk: Option<&Chunk>,
+        held: &[(ServerId, ReportedReplica)],
+        now: Moment,
+    ) {
         let newest = chunk
             .map(|chunk| orphans::newest_beyond(chunk, held.iter().map(|(_, replica)| *replica)))
             .unwrap_or_default();
-        for (id, replica) in &held {
+        for (id, replica) in held {
             let may_serve = replica.version >= newest
                 && chunk.is_some_and(|chunk| fence::may_serve(chunk, *id, replica.version));
             let Some(server) = self.servers.get_mut(id) else { continue };
@@ -406,7 +420,7 @@ impl Cluster {
         let (mut is_damaged, mut is_leaving) = (false, false);
         let mut is_restored = newest != ChunkVersion::NONE;
         let mut racks: Vec<&str> = Vec::new();
-        for (id, replica) in &held {
+        for (id, replica) in held {
             let Some(server) = self.servers.get(id) else { continue };
             let is_newest = replica.version >= newest;
             let current = is_newest && chunk.is_some_and(|chunk| replica.is_current(chunk, *id));

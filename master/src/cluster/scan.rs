@@ -10,7 +10,7 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 
-use super::{Cluster, SILENCE};
+use super::{Cluster, ReportedReplica, SILENCE, Server};
 use crate::state::lookup::read;
 use crate::state::schema::table::View;
 use crate::state::{Chunk, Rejected};
@@ -25,8 +25,12 @@ const SLOW_STEP_CHUNKS: usize = 256;
 const ROWS_PER_LOOKUP: u64 = 4;
 /// The scan waits at most this long for reports that are under way. Without them it would need a second round.
 const WAIT_MAX: Duration = Duration::from_secs(120);
-/// It waits while the servers that have joined are fewer than this many times those that still report.
+/// It waits while the servers that have reported are fewer than this many times those that still report.
 const JOINED_PER_REPORTING: usize = 32;
+/// A server that has not reported everything is expected for this long after its last message. The master may be why it is late.
+const REPORTER_SILENCE: Duration = Duration::from_secs(10);
+
+type HeldReplica = (ChunkHandle, ServerId, ReportedReplica);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 struct Position {
@@ -39,6 +43,10 @@ pub(super) struct Scan {
     at: Position,
     /// Where the round of each server ends.
     servers: BTreeMap<ServerId, Position>,
+    /// Where the round ends that began with a server's report. Unlike the above, it is not put off when the server is late.
+    unexamined: BTreeMap<ServerId, Position>,
+    /// Registered at this master or not.
+    pub(super) servers_in_state: usize,
     /// Where the round ends that examines all rows.
     all_rows: Option<Position>,
     /// How many handles the last step has covered.
@@ -53,6 +61,8 @@ impl Default for Scan {
         Self {
             at,
             servers: BTreeMap::new(),
+            unexamined: BTreeMap::new(),
+            servers_in_state: 0,
             all_rows: Some(Position { round: 1, ..at }),
             width: u64::MAX,
             waits_since: None,
@@ -79,6 +89,11 @@ impl Scan {
         self.servers.insert(server, end);
     }
 
+    pub(super) fn add_unexamined(&mut self, server: ServerId) {
+        self.add_server(server);
+        self.unexamined.insert(server, self.servers[&server]);
+    }
+
     pub(super) fn add_all_rows(&mut self) {
         self.all_rows = Some(self.end_of_new_round());
     }
@@ -92,7 +107,7 @@ struct Window {
     /// No server of the scan has a replica between `until` and this handle.
     next: Option<ChunkHandle>,
     /// The replicas of the scan's servers, sorted.
-    held: Vec<(ChunkHandle, ServerId)>,
+    held: Vec<HeldReplica>,
 }
 
 impl Window {
@@ -100,8 +115,8 @@ impl Window {
         self.until.is_none_or(|until| handle < until)
     }
 
-    fn add(&mut self, server: ServerId, handles: impl Iterator<Item = ChunkHandle>) {
-        for handle in handles {
+    fn add(&mut self, server: ServerId, replicas: impl Iterator<Item = (ChunkHandle, ReportedReplica)>) {
+        for (handle, replica) in replicas {
             if self.held.len() >= 2 * STEP_REPLICAS {
                 self.shorten();
             }
@@ -109,14 +124,14 @@ impl Window {
                 self.next = Some(self.next.map_or(handle, |next| next.min(handle)));
                 return;
             }
-            self.held.push((handle, server));
+            self.held.push((handle, server, replica));
         }
     }
 
     fn shorten(&mut self) {
-        let (middle, _) = *self.held.select_nth_unstable(STEP_REPLICAS).1;
+        let (middle, ..) = *self.held.select_nth_unstable_by_key(STEP_REPLICAS, |held| held.0).1;
         let until = middle.max(ChunkHandle::from_raw(self.from.raw().saturating_add(1)));
-        self.held.retain(|(handle, _)| *handle < until);
+        self.held.retain(|(handle, ..)| *handle < until);
         (self.until, self.next) = (Some(until), Some(until));
     }
 }
@@ -130,7 +145,7 @@ impl Cluster {
     pub(crate) fn refresh_all_chunks(&mut self, view: &dyn View, now: Moment) {
         for (id, server) in &mut self.servers {
             server.is_unexamined = true;
-            self.scan.add_server(*id);
+            self.scan.add_unexamined(*id);
         }
         // The scan does not come to chunks that are gone and have no replica.
         (self.counted, self.on_bad_disks, self.has_scanned_all) = Default::default();
@@ -149,16 +164,42 @@ impl Cluster {
         !waits && self.scan_next_chunks(view, now)
     }
 
+    /// Number of live servers whose replicas are not all reported and examined yet.
+    pub(crate) fn count_reporting_servers(&self, now: Moment) -> usize {
+        self.servers
+            .values()
+            .filter(|it| it.is_alive(now) && (it.is_unexamined || !it.has_listed_all()))
+            .count()
+    }
+
     fn waits_for_servers(&mut self, now: Moment) -> bool {
         self.servers.is_empty() && now.since(*self.scan.waits_since.get_or_insert(now)) < SILENCE
     }
 
+    /// Number of servers whose full reports are expected.
+    fn count_awaited_reports(&self, now: Moment) -> usize {
+        let is_awaited = |it: &&Server| {
+            !it.has_listed_all() && !it.has_left && now.since(it.last_heard) < REPORTER_SILENCE
+        };
+        // A thousand servers need some seconds to connect.
+        let are_more_coming =
+            self.is_crowded() && self.servers.values().any(|it| now.since(it.registered) < SILENCE);
+        let unregistered = self.scan.servers_in_state.saturating_sub(self.servers.len());
+        self.servers.values().filter(is_awaited).count() + if are_more_coming { unregistered } else { 0 }
+    }
+
     fn waits_for_reports(&mut self, now: Moment) -> bool {
-        let reporting =
-            self.servers.values().filter(|server| !server.has_listed_all() && server.is_alive(now)).count();
-        reporting > 1
-            && reporting * JOINED_PER_REPORTING > self.scan.servers.len()
+        let awaited = self.count_awaited_reports(now);
+        awaited > 1
+            && awaited * JOINED_PER_REPORTING > self.servers.len().saturating_sub(awaited)
             && now.since(*self.scan.waits_since.get_or_insert(now)) < WAIT_MAX
+    }
+
+    /// Whether a large cluster has so many reports under way that most weak chunks only seem weak. Repairs would delay the reports.
+    pub(crate) fn is_taking_many_reports(&self, now: Moment) -> bool {
+        let pending = || self.count_awaited_reports(now) + self.scan.unexamined.len();
+        self.is_crowded()
+            && pending() * JOINED_PER_REPORTING > self.servers.len().max(JOINED_PER_REPORTING * 2)
     }
 
     /// Takes a step if one is due. Returns whether the counts of replicas are up to date.
@@ -170,7 +211,7 @@ impl Cluster {
     }
 
     pub(super) fn scan_slowly(&mut self, view: &dyn View, now: Moment) {
-        if self.scan_next_chunks(view, now) {
+        if !self.scan.is_idle() && (self.waits_for_reports(now) || self.scan_next_chunks(view, now)) {
             return;
         }
         let Ok(page) = read::chunks(view, self.scan.slow_at, SLOW_STEP_CHUNKS) else { return };
@@ -189,28 +230,43 @@ impl Cluster {
         let Ok((window, rows)) = self.read_window(view) else { return false };
         let has_all_rows = self.scan.all_rows.is_some();
         let mut rows = rows.iter().filter(|chunk| window.reaches(chunk.handle)).peekable();
+        let mut held = Vec::new();
         for replicas in window.held.chunk_by(|one, other| one.0 == other.0) {
-            let (handle, _) = replicas[0];
+            let (handle, ..) = replicas[0];
             while let Some(other) = rows.next_if(|chunk| chunk.handle < handle) {
                 if has_all_rows {
                     self.examine_row(other, view, now);
                 }
             }
             let chunk = rows.next_if(|chunk| chunk.handle == handle);
-            self.strays.extend(
-                replicas
-                    .iter()
-                    .filter(|(_, server)| chunk.is_none_or(|chunk| !chunk.members.contains(server))),
-            );
-            match chunk {
-                Some(chunk) => self.examine_row(chunk, view, now),
-                None => self.update_chunk(handle, None, now),
-            }
+            held.clear();
+            held.extend(replicas.iter().map(|(_, server, replica)| (*server, *replica)));
+            self.examine_replicas(handle, chunk, &held, now);
+            self.rerank_if_undeleted(handle, view);
         }
         rows.filter(|_| has_all_rows).for_each(|chunk| self.examine_row(chunk, view, now));
         self.scan.width = window.until.map_or(u64::MAX, |until| until.raw() - window.from.raw());
         self.move_scan_to(if has_all_rows { window.until } else { window.next });
         true
+    }
+
+    /// `held` has the replicas of the scan's servers. If there can be no others, none is looked up.
+    fn examine_replicas(
+        &mut self,
+        handle: ChunkHandle,
+        chunk: Option<&Chunk>,
+        held: &[(ServerId, ReportedReplica)],
+        now: Moment,
+    ) {
+        let members = chunk.map_or(&[][..], |chunk| &chunk.members);
+        self.strays.extend(held.iter().filter(|(id, _)| !members.contains(id)).map(|(id, _)| (handle, *id)));
+        let has_strays =
+            self.strays.range((handle, ServerId::default())..).next().is_some_and(|next| next.0 == handle);
+        if held.len() == members.len() && !has_strays {
+            self.update_chunk_with_replicas(handle, chunk, held, now);
+        } else {
+            self.update_chunk(handle, chunk, now);
+        }
     }
 
     fn examine_row(&mut self, chunk: &Chunk, view: &dyn View, now: Moment) {
@@ -234,12 +290,12 @@ impl Cluster {
             held: Vec::new(),
         };
         for (id, server) in self.scan.servers.keys().filter_map(|id| self.servers.get_key_value(id)) {
-            window.add(*id, server.replicas.iter_from(from).map(|(handle, _)| handle));
+            window.add(*id, server.replicas.iter_from(from));
         }
         if page.is_none() && window.held.len() > STEP_REPLICAS {
             window.shorten();
         }
-        window.held.sort_unstable();
+        window.held.sort_unstable_by_key(|(handle, ..)| *handle);
         let rows = match page {
             Some(page) => page.items,
             None => read_rows_of(view, &window.held)?,
@@ -251,7 +307,8 @@ impl Cluster {
         let scan = &mut self.scan;
         scan.at =
             Position { round: scan.at.round + u64::from(next.is_none()), handle: next.unwrap_or_default() };
-        for (id, _) in scan.servers.extract_if(.., |_, end| *end <= scan.at) {
+        scan.servers.retain(|_, end| *end > scan.at);
+        for (id, _) in scan.unexamined.extract_if(.., |_, end| *end <= scan.at) {
             // A server that has begun another report meanwhile joins again at its end.
             self.servers.entry(id).and_modify(|server| server.is_unexamined &= !server.has_listed_all());
         }
@@ -263,8 +320,8 @@ impl Cluster {
     }
 }
 
-fn read_rows_of(view: &dyn View, held: &[(ChunkHandle, ServerId)]) -> Result<Vec<Chunk>, Rejected> {
-    let mut handles: Vec<ChunkHandle> = held.iter().map(|(handle, _)| *handle).collect();
+fn read_rows_of(view: &dyn View, held: &[HeldReplica]) -> Result<Vec<Chunk>, Rejected> {
+    let mut handles: Vec<ChunkHandle> = held.iter().map(|(handle, ..)| *handle).collect();
     handles.dedup();
     match (handles.first(), handles.last()) {
         (Some(first), Some(last)) if last.raw() - first.raw() < ROWS_PER_LOOKUP * handles.len() as u64 => {

@@ -321,6 +321,7 @@ impl Server {
     pub(super) fn apply_report(
         &mut self,
         report: &Report,
+        is_crowded: bool,
         mut examine: impl FnMut(ChunkHandle),
     ) -> Option<Vec<ChunkHandle>> {
         if report.epoch != self.epoch {
@@ -341,7 +342,8 @@ impl Server {
         match (&report.full, &mut self.reports.full) {
             (Some(ReportPart { first: true, last }), full) => {
                 // A long report is compared with the state in one ordered scan, together with those of the other servers.
-                self.is_unexamined |= self.replicas.is_empty() && !last;
+                self.is_unexamined |=
+                    self.replicas.is_empty() && (!last || (is_crowded && !report.replicas.is_empty()));
                 *full = FullReport::Running((!self.replicas.is_empty()).then(PackedSet::default));
             }
             // A report of changes is useless before the full report. So is a part of a full report before the

@@ -545,7 +545,7 @@ fn cluster_with_many_chunks(chunks: u64) -> Cluster {
         }
         for (server, replicas) in cluster.servers.values_mut().zip(held_by) {
             let part = Some((batch == 0, batch + 1 == batches));
-            let gone = server.apply_report(&report(batch + 1, part, &replicas, &[]), |_| ());
+            let gone = server.apply_report(&report(batch + 1, part, &replicas, &[]), false, |_| ());
             assert_eq!(gone, Some(Vec::new()));
         }
     }

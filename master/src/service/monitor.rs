@@ -14,6 +14,7 @@ use metrics::gauge;
 use super::{CALLS_MAX, Service};
 use crate::overview::Measured;
 use crate::plan::health_checks::HeardVolume;
+use crate::state::lookup::read;
 use crate::state::lookup::volumes::own_volume;
 
 /// A master whose state is older than this is not ready to answer lookups.
@@ -33,6 +34,12 @@ impl Monitored for Service {
             if let Some(free) = self.node.free_bytes(self.node.id()) {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));
             }
+            let (reporting, snapshot) = self.soft.with(|cluster, view, now| {
+                (cluster.count_reporting_servers(now), read::running_snapshot(view))
+            });
+            gauge!("gfs_master_reporting_chunkservers").set(gauge_value(reporting as u64));
+            gauge!("gfs_snapshot_copied_rows")
+                .set(gauge_value(snapshot.ok().flatten().map_or(0, |build| build.rows)));
             gauge!("gfs_watchers").set(gauge_value(self.watchers.count() as u64));
             let measured = tokio::time::timeout(MEASURE_TIMEOUT, self.measure_as_leader()).await;
             let measured = measured.ok().and_then(Result::ok);

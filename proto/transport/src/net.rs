@@ -473,6 +473,16 @@ pub fn channel(
     channel_to(Role::Master, net, address, request_timeout)
 }
 
+/// Like [`channel`], but the connection lasts while the master is silent for `request_timeout`. For the many callers of a busy
+/// master: their new handshakes would make it busier.
+pub fn patient_channel(
+    net: std::sync::Arc<dyn Net>,
+    address: &str,
+    request_timeout: Duration,
+) -> gfs_types::Result<Channel> {
+    channel_with_pings(Role::Master, net, address, request_timeout, request_timeout)
+}
+
 /// Like [`channel`], to a server of this kind.
 pub fn channel_to(
     role: Role,
@@ -480,11 +490,21 @@ pub fn channel_to(
     address: &str,
     request_timeout: Duration,
 ) -> gfs_types::Result<Channel> {
+    channel_with_pings(role, net, address, request_timeout, PING_TIMEOUT)
+}
+
+fn channel_with_pings(
+    role: Role,
+    net: std::sync::Arc<dyn Net>,
+    address: &str,
+    request_timeout: Duration,
+    ping_timeout: Duration,
+) -> gfs_types::Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| gfs_types::Error::bad_argument(format!("{address:?} is no host:port")))?
         .timeout(request_timeout)
         .http2_keep_alive_interval(PING_AFTER)
-        .keep_alive_timeout(PING_TIMEOUT)
+        .keep_alive_timeout(ping_timeout)
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(2 * WINDOW_BYTES);

@@ -10,6 +10,7 @@ const DISKS_EVERY: u32 = 10;
 #[derive(Debug, Default)]
 pub(super) struct Thrift {
     is_wanted: bool,
+    pub(super) was_ever_wanted: bool,
     skipped: u32,
     without_disks: u32,
     /// What the master knows of the disks.
@@ -55,6 +56,7 @@ impl Thrift {
 
     pub(super) fn note_answer(&mut self, reply: &pb::HeartbeatReply) {
         self.is_wanted = reply.is_crowded && !reply.register_wanted;
+        self.was_ever_wanted |= reply.is_crowded;
     }
 }
 

@@ -425,6 +425,9 @@ impl Repairer {
             return Ok(Vec::new());
         }
         let jobs = self.context.soft.with(|cluster, view, now| {
+            if cluster.is_taking_many_reports(now) {
+                return Ok(Vec::new());
+            }
             repairs.backoffs.retain(|handle| {
                 cluster.weak_chunks().contains(handle)
                     || cluster.has_repairable_blocks(handle)
