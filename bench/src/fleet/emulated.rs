@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use gfs_chunkserver::ChunkserverConfig;
 use gfs_chunkserver::emulation::EmulatedServer;
 use gfs_chunkserver::store::{Options, Store};
@@ -54,7 +54,7 @@ pub(super) struct EmulatedFleet {
     replication: usize,
     /// The longest delay of this process's timers since the last check.
     delay: Mutex<Duration>,
-    faults: Mutex<Vec<String>>,
+    pub(super) faults: Mutex<Vec<String>>,
 }
 
 impl EmulatedFleet {
@@ -147,15 +147,10 @@ impl EmulatedFleet {
         std::mem::take(&mut self.delay.lock())
     }
 
-    pub(super) fn check_kept_up(&self) -> Result<()> {
-        let delay = self.forget_delays();
-        ensure!(delay < DELAY_MAX, "the run is void: the emulator fell behind by {delay:.1?}");
-        Ok(())
-    }
-
-    pub(super) fn check_no_fault(&self) -> Result<()> {
-        let faults = self.faults.lock();
-        ensure!(faults.is_empty(), "{} faults, the first: {:?}", faults.len(), faults.first());
-        Ok(())
+    /// What has gone wrong since the last call.
+    pub(super) fn take_faults(&self) -> Vec<String> {
+        let (mut faults, delay) = (std::mem::take(&mut *self.faults.lock()), self.forget_delays());
+        faults.extend((delay >= DELAY_MAX).then(|| format!("void: the emulator fell behind by {delay:.1?}")));
+        faults
     }
 }

@@ -22,6 +22,8 @@ use self::layout::Layout;
 use self::setup::Fleet;
 use crate::machine;
 
+const FAULTS_SHOWN: usize = 5;
+
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
     /// Scenes to play, in this order, after a restart of all masters.
@@ -106,6 +108,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     )?;
     let layout = Layout { servers: servers.into(), chunks, files, is_small };
     let mut fleet = Fleet::prepare(masters.into(), layout, real).await?;
+    let mut failed_scenes = 0;
     for scene in [None].into_iter().chain(arguments.scenes.iter().copied().map(Some)) {
         let figures = match scene {
             None => fleet.restart().await,
@@ -124,13 +127,13 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
             error.context(format!("the logs are in {}", fleet.cluster.keep().display()))
         };
         writeln!(out, "{}", figures.map_err(kept)?)?;
-        if let Some(emulated) = &fleet.emulated {
-            emulated.check_no_fault()?;
-            emulated.check_kept_up()?;
-        }
+        let faults: Vec<_> = fleet.emulated.iter().flat_map(|emulated| emulated.take_faults()).collect();
+        faults.iter().take(FAULTS_SHOWN).try_for_each(|fault| writeln!(out, "  {fault}"))?;
+        failed_scenes += usize::from(!faults.is_empty());
         if !scene.is_some_and(Scene::is_last) {
             fleet.wait_for_healthy_status().await?;
         }
     }
+    ensure!(failed_scenes == 0, "{failed_scenes} scenes had faults");
     Ok(())
 }

@@ -427,7 +427,8 @@ impl MasterConnection {
             self.become_patient();
         }
         let reply = reply?;
-        self.thrift.lock().note_answer(&reply);
+        let is_validated = server.fence.lock().is_valid(now);
+        self.thrift.lock().note_answer(&reply, is_validated);
         fault::try_reach("heartbeat::answered").await?;
         if let Some(crash_reporter) = self.info.crash_reporter.as_ref().filter(|_| reply.leader) {
             let (cluster, id) = server.identity()?;

@@ -23,7 +23,7 @@ const STEP_REPLICAS: usize = 2 * STEP_CHUNKS;
 const SLOW_STEP_CHUNKS: usize = 256;
 /// Reading this many rows in a row costs as much as looking one up.
 const ROWS_PER_LOOKUP: u64 = 4;
-/// The scan waits at most this long for reports that are under way. Without them it would need a second round.
+/// The scan waits at most this long for the next of the reports that are under way. Without them it would need a second round.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 /// It waits while the servers that have reported are fewer than this many times those that still report.
 const JOINED_PER_REPORTING: usize = 32;
@@ -91,7 +91,9 @@ impl Scan {
 
     pub(super) fn add_unexamined(&mut self, server: ServerId) {
         self.add_server(server);
-        self.unexamined.insert(server, self.servers[&server]);
+        if self.unexamined.insert(server, self.servers[&server]).is_none() {
+            self.waits_since = None;
+        }
     }
 
     pub(super) fn add_all_rows(&mut self) {

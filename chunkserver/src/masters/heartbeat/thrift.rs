@@ -4,6 +4,10 @@ use gfs_proto::pb;
 
 /// A follower gets one heartbeat in this many periods. It must not take the server for silent.
 const FOLLOWER_PERIODS: u32 = 4;
+/// While a server waits for its turn to be examined, each master gets one heartbeat in this many periods. That begins when a
+/// master has answered `WAITING_AFTER` times, which is longer than an election takes.
+const WAITING_PERIODS: u32 = 3;
+const WAITING_AFTER: u32 = 4;
 /// Every so many heartbeats describe the disks, even if only their numbers have changed.
 const DISKS_EVERY: u32 = 10;
 
@@ -12,6 +16,8 @@ pub(super) struct Thrift {
     is_wanted: bool,
     pub(super) was_ever_wanted: bool,
     skipped: u32,
+    /// Number of answers since the server was last validated.
+    answers_while_waiting: u32,
     without_disks: u32,
     /// What the master knows of the disks.
     known: Vec<[bool; 6]>,
@@ -34,7 +40,12 @@ impl Thrift {
     /// Whether a follower can do without this period's heartbeat. If the leader misses one, any follower may be the next leader.
     pub(super) fn skips_follower(&mut self, does_leader_answer: bool) -> bool {
         self.skipped += 1;
-        let skips = self.is_wanted && does_leader_answer && self.skipped < FOLLOWER_PERIODS;
+        let periods = match does_leader_answer {
+            true => FOLLOWER_PERIODS,
+            false if self.answers_while_waiting >= WAITING_AFTER => WAITING_PERIODS,
+            false => 1,
+        };
+        let skips = self.is_wanted && self.skipped < periods;
         if !skips {
             self.skipped = 0;
         }
@@ -54,7 +65,9 @@ impl Thrift {
         }
     }
 
-    pub(super) fn note_answer(&mut self, reply: &pb::HeartbeatReply) {
+    pub(super) fn note_answer(&mut self, reply: &pb::HeartbeatReply, is_validated: bool) {
+        self.answers_while_waiting =
+            if is_validated { 0 } else { self.answers_while_waiting.saturating_add(1) };
         self.is_wanted = reply.is_crowded && !reply.register_wanted;
         self.was_ever_wanted |= reply.is_crowded;
     }
@@ -72,7 +85,7 @@ mod tests {
         let mut request = pb::HeartbeatRequest { disks: vec![disk], ..Default::default() };
         thrift.shorten(&mut request);
         if is_answered {
-            thrift.note_answer(&pb::HeartbeatReply { is_crowded: true, ..Default::default() });
+            thrift.note_answer(&pb::HeartbeatReply { is_crowded: true, ..Default::default() }, true);
         }
         request.omits_disks
     }
@@ -94,5 +107,15 @@ mod tests {
             [true, true, true, true, false, false].map(|answers| thrift.skips_follower(answers)),
             [true, true, true, false, false, false]
         );
+    }
+
+    #[test]
+    fn server_that_waits_to_be_examined_sends_fewer_heartbeats() {
+        let (mut thrift, reply) =
+            (Thrift::default(), pb::HeartbeatReply { is_crowded: true, ..Default::default() });
+        (0..WAITING_AFTER).for_each(|_| thrift.note_answer(&reply, false));
+        assert_eq!([(); 3].map(|()| thrift.skips_follower(false)), [true, true, false]);
+        thrift.note_answer(&reply, true);
+        assert!(!thrift.skips_follower(false));
     }
 }

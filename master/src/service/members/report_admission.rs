@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::cluster::Report;
 
-/// Number of long reports at a time. They keep the master busy, and a heartbeat waits for at most one batch of each.
-const LONG_REPORTS_MAX: usize = 8;
+/// Number of long reports at a time. Each waits for the answer to its last batch, so a few would not keep the master busy.
+const LONG_REPORTS_MAX: usize = 64;
 /// A report loses its place if it pauses for this long. It may still go on.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How often a first batch waits for [`PAUSE_MAX`]. Then it is refused, well before its server gives up.
@@ -98,11 +98,11 @@ mod tests {
         let admission = ReportAdmission::default();
         let is_taken_at_once =
             |server, report| admission.admit(ServerId::from_raw(server), &report).now_or_never().is_some();
-        assert!((1..=8).all(|server| is_taken_at_once(server, part(true, false))));
-        assert!(!is_taken_at_once(9, part(true, false)));
-        assert!(is_taken_at_once(10, part(true, true)) && is_taken_at_once(11, part(false, false)));
-        assert!(is_taken_at_once(1, part(false, true)) && is_taken_at_once(9, part(true, false)));
+        assert!((1..=64).all(|server| is_taken_at_once(server, part(true, false))));
+        assert!(!is_taken_at_once(90, part(true, false)));
+        assert!(is_taken_at_once(91, part(true, true)) && is_taken_at_once(92, part(false, false)));
+        assert!(is_taken_at_once(1, part(false, true)) && is_taken_at_once(90, part(true, false)));
         // The others have died in the middle of their reports.
-        assert!(admission.admit(ServerId::from_raw(12), &part(true, false)).await.is_ok());
+        assert!(admission.admit(ServerId::from_raw(93), &part(true, false)).await.is_ok());
     }
 }
