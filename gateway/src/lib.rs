@@ -142,7 +142,10 @@ pub async fn run(
     let server =
         Arc::new(Server { router, metrics, interface: interface.clone(), checks, connections, https });
 
-    let expiring = tokio::spawn(Schedule::new(gateway.clone(), users.clone(), &config).run());
+    let expiring = tokio::spawn(
+        Schedule::new(gateway.clone(), users.clone(), config.expiry_rate, config.expiry_follows_backlog)
+            .run(),
+    );
     let sweeping = tokio::spawn(sweep_abandoned_uploads(gateway, config.abandoned));
     let closing = tokio::spawn(close_idle_connections(users.clone()));
     server.run(listener, stop).await;

@@ -1,4 +1,6 @@
 //! `gfs-bench fleet`: real masters with many chunkservers, which this process emulates (docs/run/sizing.md).
+//!
+//! May use: `machine`, `timing`.
 #![expect(clippy::cast_precision_loss, reason = "counts become rates")]
 
 mod clients;

@@ -1,6 +1,7 @@
 //! Finds the buckets whose run is due, and gives each a turn.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -41,11 +42,16 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn new(own: Arc<Gateway>, users: Arc<UserConnections>, config: &crate::Config) -> Self {
+    pub(crate) fn new(
+        own: Arc<Gateway>,
+        users: Arc<UserConnections>,
+        rate: NonZeroU32,
+        follows_backlog: bool,
+    ) -> Self {
         let shared = Shared {
             own,
             users,
-            pace: Pace::new(config.expiry_rate, config.expiry_follows_backlog),
+            pace: Pace::new(rate, follows_backlog),
             clock: MastersClock::default(),
             ended: Mutex::default(),
             has_ended: Notify::new(),

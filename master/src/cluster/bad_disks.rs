@@ -141,6 +141,22 @@ impl Cluster {
             && (servers.len() < chunk.goal as usize || servers.iter().any(leaves))
     }
 
+    /// Whether an operator drains the disk of a replica, and all bad blocks of `other` are corrupt there, too. Without an operator
+    /// the replica stays: its disk may read those blocks correctly again.
+    pub(super) fn is_drained_and_no_better(
+        &self,
+        id: ServerId,
+        other: ServerId,
+        handle: ChunkHandle,
+    ) -> bool {
+        let is_drained = self.servers.get(&id).is_some_and(|server| {
+            server.replicas.get(handle).is_some_and(|replica| replica.leaving)
+                && server.space.disks.iter().any(|disk| disk.health.as_ref().is_some_and(|it| it.draining))
+        });
+        let both = self.bad_blocks(id, handle).zip(self.bad_blocks(other, handle));
+        is_drained && both.is_some_and(|(own, others)| others.iter().all(|block| own.corrupt.contains(block)))
+    }
+
     /// The chunks that have to move off a disk, and since when.
     pub(crate) fn leaving_chunks(&self) -> &BTreeMap<ChunkHandle, Moment> {
         &self.on_bad_disks.leaving

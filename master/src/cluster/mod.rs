@@ -647,7 +647,8 @@ impl Cluster {
             server.has_full_report()
                 && server.is_alive(now)
                 && replica.version >= newest
-                && replica.is_whole(chunk, *other)
+                && replica.is_current(chunk, *other)
+                && (!replica.damaged || self.is_drained_and_no_better(id, *other, chunk.handle))
         };
         let good = self.replicas_of(chunk).filter(is_good).count();
         Membership::Outsider {

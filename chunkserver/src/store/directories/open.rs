@@ -303,8 +303,7 @@ fn check_or_create_identities(
         let disk = || directory.path.display().to_string();
         let wrong = |reason: &str| Err(Error::WrongDirectory { disk: disk(), reason: reason.to_owned() });
         let has_tables = files.list(&directory.path).map(|names| table::is_among(&names));
-        let has_chunks =
-            || matches!(table::load(files, &directory.path), Ok(Some(loaded)) if !loaded.chunks.is_empty());
+        let has_chunks = || matches!(table::load(files, &directory.path, |_, _| ()), Ok(Some(loaded)) if !loaded.chunks.is_empty());
         let identity = match (&directory.identity, has_tables) {
             (Some(_), Ok(false)) => {
                 return wrong("the directory was emptied: it has an identity and nothing else");

@@ -91,7 +91,8 @@ impl Recovery<'_> {
     /// Recovers a disk. A disk without tables is a new one.
     pub(crate) fn recover(&self) -> Result<RecoveredDisk> {
         let failed = |error| self.recovery_error(&error);
-        let loaded = table::load(self.files, self.directory)?;
+        let pack = |meta, last_sequence| IdleChunk::pack(&State { meta, last_sequence, ..State::default() });
+        let loaded = table::load(self.files, self.directory, pack)?;
         let found = self.open_segments().map_err(failed)?;
         let all: Vec<_> = found.iter().map(|(segment, _)| segment.clone()).collect();
         let header = loaded.as_ref().map(|loaded| loaded.header.clone());

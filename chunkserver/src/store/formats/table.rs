@@ -14,9 +14,8 @@ use gfs_proto::files::create_temporary;
 use gfs_proto::id::ChunkHandle;
 
 use super::records::{TABLE_HEADER_BYTES, TableEntry, TableHeader};
-use crate::store::disk::chunk::State;
-use crate::store::disk::idle_chunk::IdleChunk;
 use crate::store::files::{File, Files, Open};
+use crate::store::formats::records::Meta;
 use crate::store::types::error::{Error, Result};
 
 /// Entries are written and read in pieces of about this size.
@@ -33,10 +32,9 @@ pub(crate) struct Tables {
     pub(crate) changes_bytes: u64,
 }
 
-pub(crate) struct LoadedTables {
+pub(crate) struct LoadedTables<T> {
     pub(crate) header: TableHeader,
-    /// The `last_sequence` of each is that of the last log record that its metadata includes.
-    pub(crate) chunks: BTreeMap<ChunkHandle, IdleChunk>,
+    pub(crate) chunks: BTreeMap<ChunkHandle, T>,
 }
 
 fn table_name(number: u64) -> String {
@@ -103,8 +101,13 @@ fn remove_tables_before(files: &dyn Files, directory: &Path, number: u64) -> io:
     Ok(())
 }
 
-/// Reads the newest full table and the tables after it. `None` if there is no table.
-pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<LoadedTables>> {
+/// Reads the newest full table and the tables after it. `None` if there is no table. `keep` gets the metadata of each chunk, and
+/// the number of the last log record that it includes.
+pub(crate) fn load<T>(
+    files: &dyn Files,
+    directory: &Path,
+    keep: impl Fn(Meta, u64) -> T,
+) -> Result<Option<LoadedTables<T>>> {
     let names =
         files.list(directory).map_err(|error| Error::failed(directory, "reading the tables", &error))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| table_number(name)).collect();
@@ -121,7 +124,7 @@ pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<LoadedT
         let full = header.full;
         tables.push(header);
         if full {
-            return merge_tables(files, directory, tables).map(Some);
+            return merge_tables(files, directory, tables, keep).map(Some);
         }
     }
     if tables.is_empty() { Ok(None) } else { Err(damaged_table_error(&directory.join("the full table"))) }
@@ -173,7 +176,12 @@ fn read_entries(
 }
 
 /// Merges the tables, given newest first.
-fn merge_tables(files: &dyn Files, directory: &Path, tables: Vec<TableHeader>) -> Result<LoadedTables> {
+fn merge_tables<T>(
+    files: &dyn Files,
+    directory: &Path,
+    tables: Vec<TableHeader>,
+    keep: impl Fn(Meta, u64) -> T,
+) -> Result<LoadedTables<T>> {
     let mut chunks = BTreeMap::new();
     for header in tables.iter().rev() {
         read_entries(
@@ -182,10 +190,7 @@ fn merge_tables(files: &dyn Files, directory: &Path, tables: Vec<TableHeader>) -
             header.entries,
             |TableEntry { handle, as_of, meta }| {
                 match meta {
-                    Some(meta) => chunks.insert(
-                        handle,
-                        IdleChunk::pack(&State { meta, last_sequence: as_of, ..State::default() }),
-                    ),
+                    Some(meta) => chunks.insert(handle, keep(meta, as_of)),
                     None => chunks.remove(&handle),
                 };
             },
@@ -229,7 +234,7 @@ mod tests {
             };
             TableWriter::create(files, directory)?.finish(header)
         };
-        let newest = |files: &MemoryFiles| load(files, directory).unwrap().unwrap().header.number;
+        let newest = |files: &MemoryFiles| load(files, directory, |_, _| ()).unwrap().unwrap().header.number;
         let mut torn = 0;
         for (first, seed, second) in (1..16)
             .flat_map(|first| (0..8).flat_map(move |seed| (1..16).map(move |second| (first, seed, second))))

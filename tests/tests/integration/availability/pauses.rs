@@ -15,6 +15,16 @@ async fn chunkservers_serve_again_after_a_pause_of_the_master_without_a_full_rep
     let paths: Vec<String> = (0..100).map(|number| format!("/{number}")).collect();
     try_join_all(paths.iter().map(|path| fs.write(path, path).into_future())).await.unwrap();
     until_printed(&cluster, "fsck", &[]).await;
+    // A server of a new cluster may have to register and report twice before it serves.
+    for name in cluster.names(Role::Chunkserver) {
+        let address = cluster.address_of(&name).unwrap();
+        let is_ready = async || {
+            let (_, answer) = crate::monitoring::metrics::http_get(&address, "/readyz").await?;
+            anyhow::ensure!(answer == "ready\n", "{answer}");
+            Ok(())
+        };
+        gfs_tests::eventually("the server is ready", gfs_tests::TIMEOUT, is_ready).await.unwrap();
+    }
     let full_reports = cluster.logged("beginning a full report").len();
     assert!(full_reports >= 12);
 

@@ -85,9 +85,13 @@ async fn restored_files_wait_for_chunkservers_that_start_late() {
     restore_master_alone(&mut cluster, &backup);
     let refused = cluster.run_gfs(&["--timeout", "14s", "cat", "/grown"]).unwrap();
     assert!(complaint(&refused).contains("gfs server forget s1"), "{refused:?}");
-    // The advice works, and two servers have all chunks.
-    operate(&cluster, &["server", "forget", "s1"]);
-    (1..=3).for_each(|number| cluster.restart(&format!("chunkserver-{number}")).unwrap());
+    // Two servers have all chunks, and the advice works for the third.
+    (1..=2).for_each(|number| cluster.restart(&format!("chunkserver-{number}")).unwrap());
+    cluster.wait_until_up().await.unwrap();
+    let status =
+        cluster.wait_for_status("the replicas are counted", TIMEOUT, |status| status.counted).await.unwrap();
+    let silent = status.servers.iter().find(|server| !server.alive).unwrap();
+    operate(&cluster, &["server", "forget", &format!("s{}", silent.id)]);
     assert!(cluster.connect().await.unwrap().read("/grown").await.unwrap() == grown);
 }
 

@@ -290,7 +290,7 @@ async fn no_call_fails_on_the_way_from_5ff9131_and_back() {
 
 #[test]
 fn each_default_release_has_an_upgrade_test() {
-    let older = Release::ALL.into_iter().skip(1).filter(|release| release.is_tested_by_default());
+    let older = Release::ALL.into_iter().filter(|release| release.is_tested_by_default()).skip(1);
     assert_eq!(older.map(Release::commit).collect::<Vec<_>>(), OLDER);
 }
 

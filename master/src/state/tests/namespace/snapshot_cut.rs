@@ -5,6 +5,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::state::Entry;
+use crate::state::chunks::copy_on_write;
 use crate::state::lookup::cut;
 use crate::state::lookup::read;
 use crate::state::tests::World;
@@ -98,11 +99,15 @@ fn copy_shows_the_cut_whatever_happens_later() {
 fn cut_waits_for_leases_in_the_source_and_then_its_chunks_count_as_shared() {
     let mut world = world();
     world.run_lines("create /a/f; create /x");
-    let [inside, outside] = ["/a/f", "/x"].map(|at| add_leased_chunk(&mut world, at).unwrap());
+    let [inside, _] = ["/a/f", "/x"].map(|at| add_leased_chunk(&mut world, at).unwrap());
     let step = begin(&mut world);
     assert_eq!(world.line(&step), format!("built 0 rows, {inside} may still be written"));
     revoke(&mut world, &inside);
     assert_eq!(world.line(&step), "built 0 rows");
-    assert!(world.line(&format!("grant {inside} v2 1,2 1,2 1")).contains("must be copied"));
-    world.run_lines(&format!("grant {outside} v1 1,2 1,2 1; create /a/g"));
+    let is_shared = |at| {
+        let file = entry_at(&world, at).unwrap().id;
+        let (_, chunk) = &read::file_chunks(&world.memory, file, Default::default(), 1).unwrap()[0];
+        copy_on_write::is_shared(&world.memory, chunk, file).unwrap()
+    };
+    assert_eq!(["/a/f", "/x"].map(is_shared), [true, false]);
 }
