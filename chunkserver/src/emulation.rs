@@ -125,7 +125,7 @@ impl EmulatedServer {
         self.0.record_change(handle, if is_there { Change::Changed } else { Change::Removed });
     }
 
-    /// As after an activation.
+    /// Sends the leader a heartbeat at once, as a real server does when it becomes a primary.
     pub fn request_heartbeat(&self) {
         self.0.request_heartbeat();
     }

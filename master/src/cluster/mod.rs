@@ -76,8 +76,8 @@ const RECENT_HALVING: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
     servers: BTreeMap<ServerId, Server>,
-    /// The replicas on servers that are no confirmed members, and those that are about to be examined. With the members in a
-    /// chunk's row, these are all its replicas.
+    /// Servers that may hold a replica of a chunk although its row does not list them as members. To find all replicas of
+    /// a chunk, ask its members and these servers.
     strays: BTreeSet<(ChunkHandle, ServerId)>,
     rings: neighbours::Rings,
     processes: BTreeMap<ServerId, duplicate_servers::ServerProcesses>,

@@ -43,9 +43,9 @@ pub(super) struct Scan {
     at: Position,
     /// Where the round of each server ends.
     servers: BTreeMap<ServerId, Position>,
-    /// Where the round ends that began with a server's report. Unlike the above, it is not put off when the server is late.
+    /// Where each server's full report will have been examined. Unlike in `servers`, a missed heartbeat does not move this end.
     unexamined: BTreeMap<ServerId, Position>,
-    /// Registered at this master or not.
+    /// Number of servers in the replicated state, including those that have not registered at this master yet.
     pub(super) servers_in_state: usize,
     /// Where the round ends that examines all rows.
     all_rows: Option<Position>,

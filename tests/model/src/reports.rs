@@ -36,7 +36,7 @@ struct State {
     denies: bool,
     is_unexamined: bool,
     relies_on_reports: bool,
-    // for the checks
+    // history that only the safety checks read
     was_gone_before_epoch: bool,
     was_validated_wrongly: bool,
 }

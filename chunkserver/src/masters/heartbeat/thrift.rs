@@ -23,7 +23,7 @@ pub(super) struct Thrift {
     known: Vec<[bool; 6]>,
 }
 
-/// What must not wait.
+/// The states of a disk whose changes the master must learn with the next heartbeat.
 fn condition(disk: &pb::DiskReport) -> [bool; 6] {
     let is = |flag: fn(&pb::DiskHealth) -> bool| disk.health.as_ref().is_some_and(flag);
     [

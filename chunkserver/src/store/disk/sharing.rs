@@ -17,8 +17,8 @@ pub(crate) enum Sharing {
 pub(crate) struct SharedFiles {
     /// Whether the disk has the format that allows them.
     pub(crate) may_exist: AtomicBool,
-    /// Held from the look at a file's length until the first append, and while a name of a shared file is replaced. Has the
-    /// number of that change of names.
+    /// Locked from checking a shared file's length until the first append to it, and while a shared file is replaced by a copy.
+    /// The value numbers the last such replacement, so that a writer can sync the directory up to it.
     pub(crate) turn: Mutex<u64>,
 }
 

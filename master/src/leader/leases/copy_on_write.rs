@@ -145,8 +145,8 @@ impl Copies {
 
     /// Whether a chunk must not be written in place.
     pub(crate) fn needs_copy(&self, chunk: &Chunk, file: EntryId) -> Result<bool> {
-        // Guard backup_has_snapshot: restored masters would show the later writes in the snapshot. But a chunk with a lost block
-        // can't be copied, and only a write can heal it.
+        // Guard backup_has_snapshot: a chunk that was ever shared is copied, too. A backup may still have the snapshot, which
+        // would show the new writes after a restore. A chunk with a lost block is the exception, because it can't be copied.
         let has_gaps =
             || self.context.soft.with(|cluster, _, _| cluster.chunks_with_gaps().contains(&chunk.handle));
         Ok(is_shared(&*self.context.log.view(), chunk, file)? || (chunk.history.was_shared && !has_gaps()))

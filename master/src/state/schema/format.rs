@@ -216,7 +216,7 @@ record! {
         pending: Option<PendingGrant>,
         /// The lease of the primary, if the confirmed grant has one.
         lease: Option<Lease>,
-        /// Must be the last field.
+        /// Must be the last field: its encoding is empty by default, which keeps older rows readable.
         history: ChunkHistory,
     }
 }
