@@ -66,6 +66,10 @@ impl View for AtCut<'_> {
             let present = self.view.scan(table, &first, until, limit);
             let mut saved =
                 self.view.scan(Table::System, &saved_key(table, &first), &saved_key(table, until), limit);
+            if saved.is_empty() {
+                rows.extend(present);
+                break;
+            }
             saved.iter_mut().for_each(|(key, _)| drop(key.drain(..2)));
             // Both lists are complete only up to the end of the one that was cut short first.
             let end = [&present, &saved]

@@ -217,15 +217,19 @@ pub(crate) fn check_quotas_and_sum_copied_tree(
     update_parent_times_and_count(change, ancestors, i32::from(subdirectories > 0))
 }
 
-/// Adds a new entry of an unfinished snapshot to the totals of the directories above it. Their times don't change:
-/// they are copied from the original directories.
-pub(crate) fn add_copied_entry_to_sums(change: &mut Change<'_>, copy: &Entry) -> Result<(), Rejected> {
-    if !change.cluster_has_attributes() {
+/// Adds the new entries in a directory of an unfinished snapshot to the totals of the directories above them. Their
+/// times don't change: they are copied from the original directories.
+pub(crate) fn add_copied_entries_to_sums(
+    change: &mut Change<'_>,
+    directory: EntryId,
+    added: Sums,
+) -> Result<(), Rejected> {
+    if !change.cluster_has_attributes() || added == Sums::default() {
         return Ok(());
     }
-    let ancestors = directories_down_to(change.view(), copy.parent().ok_or(Rejected::Damaged {})?)?;
-    update_sums(change, &ancestors, SumsChange::adding(copy.own_sums()))?;
-    if copy.is_directory() { increment_subdirectory_count(change, &ancestors) } else { Ok(()) }
+    let ancestors = directories_down_to(change.view(), directory)?;
+    update_sums(change, &ancestors, SumsChange::adding(added))?;
+    (0..added.directories).try_for_each(|_| increment_subdirectory_count(change, &ancestors))
 }
 
 /// Adds 1 to the subdirectory count of the last directory in `ancestors`, without changing its times.

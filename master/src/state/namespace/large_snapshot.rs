@@ -30,7 +30,7 @@ use crate::state::schema::address::Address;
 use crate::state::schema::attributes::Attributes;
 use crate::state::schema::command::CUT_LEVEL;
 use crate::state::schema::command::Command;
-use crate::state::schema::format::{self, Chunk, Entry, Place, SnapshotBuild, TrashRecord};
+use crate::state::schema::format::{self, Chunk, Entry, Place, SnapshotBuild, Sums, TrashRecord};
 use crate::state::schema::reply::{Applied, Rejected};
 use crate::state::schema::table::{Overlay, Table, View};
 
@@ -303,38 +303,45 @@ fn copy_names(
     };
     let names =
         AtCut::new(change.view())?.scan(Table::Name, &from, &format::names_end_key(original.id), batch);
-    let mut rows = 0;
+    let (directory, mut sums) = (build.copy, Sums::default());
+    let (mut rows, mut stop) = (0, None);
     for row in &names {
         let source = AtCut::new(change.view())?;
         let old = read::entry_of_name_row(&source, original.id, row)?;
         let attributes = extended_attributes::attributes_to_copy(&source, &old)?;
         let is_small = old.is_file() && old.chunk_count <= INLINE_CHUNKS_MAX;
         let chunks = if is_small { read_chunk_range(&source, &old, 0, old.chunk_count)? } else { Vec::new() };
+        let length = if is_small { write_tracking::final_length(&source, &old)? } else { None };
         if let Some(handle) = first_writable_chunk(change.view(), old.id, &chunks, copy_anyway)? {
-            return Ok(if rows == 0 { Progress::WaitsForLease(handle) } else { Progress::Copied(rows) });
+            stop = Some(if rows == 0 { Progress::WaitsForLease(handle) } else { Progress::Copied(rows) });
+            break;
         }
         let id = change.allocate_entry_id(&old.kind)?;
         let mut copy = empty_copy_of(change, id, build.began_at, &old);
         extended_attributes::put_copied_attributes(change, &old, attributes, &mut copy);
         if is_small {
-            share_chunks(change, &mut copy, &old, &chunks)?;
+            share_chunks(change, &mut copy, &chunks)?;
+            write_tracking::set_length_of_copy(change, length, &mut copy)?;
         }
-        change.put_in_directory(&mut copy, build.copy, old.name());
-        directory_sums::add_copied_entry_to_sums(change, &copy)?;
+        change.put_in_directory(&mut copy, directory, old.name());
+        sums = sums.plus(copy.own_sums());
         old.name().clone_into(&mut build.after);
         rows += 1 + copy.chunk_count + extended_attributes::copy_cost_in_rows(&old);
         if !is_small {
             (build.original, build.copy, build.after) = (old.id, copy.id, String::new());
-            return Ok(Progress::Copied(rows));
         }
-        if rows >= limit {
-            return Ok(Progress::Copied(rows));
+        if !is_small || rows >= limit {
+            stop = Some(Progress::Copied(rows));
+            break;
         }
     }
-    if names.len() < batch {
-        move_build_to_parent(build, original, rows, &AtCut::new(change.view())?)
-    } else {
-        Ok(Progress::Copied(rows))
+    directory_sums::add_copied_entries_to_sums(change, directory, sums)?;
+    match stop {
+        Some(progress) => Ok(progress),
+        None if names.len() < batch => {
+            move_build_to_parent(build, original, rows, &AtCut::new(change.view())?)
+        }
+        None => Ok(Progress::Copied(rows)),
     }
 }
 
@@ -356,7 +363,11 @@ fn copy_chunks(
     }
     let rows = u32::try_from(chunks.len()).map_err(|_| Rejected::Damaged {})?;
     let before = copy.clone();
-    share_chunks(change, &mut copy, original, &chunks)?;
+    share_chunks(change, &mut copy, &chunks)?;
+    if copy.chunk_count >= original.chunk_count {
+        let length = write_tracking::final_length(&AtCut::new(change.view())?, original)?;
+        write_tracking::set_length_of_copy(change, length, &mut copy)?;
+    }
     change.put_entry(&copy);
     directory_sums::update_sums_for_new_length(change, &before, &copy)?;
     if copy.chunk_count < original.chunk_count {
@@ -398,10 +409,13 @@ fn original_directory_of(view: &dyn View, build: &SnapshotBuild, copy: EntryId) 
     Ok(at)
 }
 
+/// Looks up each chunk by its key. Most files have one, and a scan costs the database as much as many lookups.
 fn read_chunk_range(view: &dyn View, file: &Entry, from: u32, count: u32) -> Result<Vec<Chunk>, Rejected> {
-    let from = ChunkIndex::from_raw(from);
-    let chunks = read::file_chunks(view, file.id, from, count as usize)?;
-    Ok(chunks.into_iter().map(|(_, chunk)| chunk).collect())
+    let chunk_at = |index| {
+        let handle = read::file_chunk(view, file.id, ChunkIndex::from_raw(index))?;
+        read::chunk(view, handle).map_err(|_| Rejected::Damaged {})
+    };
+    (from..from.saturating_add(count).min(file.chunk_count)).map(chunk_at).collect()
 }
 
 fn first_writable_chunk(
@@ -421,22 +435,13 @@ fn first_writable_chunk(
 }
 
 /// Appends these chunks to the copy. From now on, the original and the copy share them.
-fn share_chunks(
-    change: &mut Change<'_>,
-    copy: &mut Entry,
-    original: &Entry,
-    chunks: &[Chunk],
-) -> Result<(), Rejected> {
+fn share_chunks(change: &mut Change<'_>, copy: &mut Entry, chunks: &[Chunk]) -> Result<(), Rejected> {
     for chunk in chunks {
         copy_on_write::share_chunk(change, chunk.handle)?;
         change.put_file_chunk(copy.id, ChunkIndex::from_raw(copy.chunk_count), chunk.handle);
         copy.chunk_count += 1;
     }
-    if copy.chunk_count < original.chunk_count {
-        return Ok(());
-    }
-    let length = write_tracking::final_length(&AtCut::new(change.view())?, original)?;
-    write_tracking::set_length_of_copy(change, length, copy)
+    Ok(())
 }
 
 /// The chunks that the next step can't copy yet, because clients may still write them; each with its file.

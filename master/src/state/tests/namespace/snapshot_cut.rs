@@ -1,15 +1,18 @@
 //! Large snapshots whose source changes while they are built.
 
+use std::cell::Cell;
+
+use gfs_proto::id::LogIndex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::state::Entry;
 use crate::state::chunks::copy_on_write;
 use crate::state::lookup::cut;
 use crate::state::lookup::read;
-use crate::state::tests::World;
 use crate::state::tests::script::path;
+use crate::state::tests::{Counting, World};
+use crate::state::{Applied, Command, Entry, Proposal, apply};
 
 const PATHS: [&str; 9] = ["/a/f", "/a/g", "/a/d", "/a/d/f", "/a/d/e", "/a/d/e/f", "/a/z", "/x", "/x/f"];
 
@@ -110,4 +113,25 @@ fn cut_waits_for_leases_in_the_source_and_then_its_chunks_count_as_shared() {
         copy_on_write::is_shared(&world.memory, chunk, file).unwrap()
     };
     assert_eq!(["/a/f", "/x"].map(is_shared), [true, false]);
+}
+
+#[test]
+fn reads_for_a_copied_file_are_few_at_any_depth() {
+    const FILES: usize = 100;
+    let (mut world, deep) = (world(), format!("/a{}", "/d".repeat(20)));
+    world.run_lines(&format!("mkdir -p {deep}"));
+    for number in 0..FILES {
+        world.run_lines(&format!("create {deep}/{number}"));
+        let handle = add_leased_chunk(&mut world, &format!("{deep}/{number}")).unwrap();
+        revoke(&mut world, &handle);
+    }
+    let step = begin(&mut world);
+    // The cut, and the directories.
+    (0..=20).for_each(|_| world.run_lines(&step));
+    let root = read::running_snapshot(&world.memory).unwrap().unwrap().root;
+    let view = Counting { base: &world.memory, rows: Cell::new(0) };
+    let proposal = Proposal::internal(Default::default(), Command::BuildSnapshot { root, limit: 200 });
+    let built = apply(&view, LogIndex::from_raw(9999), &proposal).reply;
+    assert_eq!(built, Ok(Applied::Built { rows: 200, more: true, still_writable: None }));
+    assert!(view.rows.get() <= 20 * FILES, "{} rows", view.rows.get());
 }
