@@ -86,6 +86,7 @@ impl Snapshots {
 
     pub(crate) async fn continue_large_snapshot(&self, reign: &Reign) -> Result<()> {
         let begun = self.context.clock.moment();
+        let mut expects_leases = true;
         while !reign.over.is_cancelled() && self.context.clock.moment().since(begun) < TURN {
             let (build, cut) = {
                 let view = self.context.log.view();
@@ -105,7 +106,7 @@ impl Snapshots {
                     self.abandon_if_stuck(&build, ChunkHandle::default()).await?
                 }
                 (Some(build), Some(cut)) if !cut.is_made => self.make_cut(reign, &build).await?,
-                (Some(build), _) => self.build_next_step(reign, &build).await?,
+                (Some(build), _) => self.build_next_step(reign, &build, &mut expects_leases).await?,
             };
             if !goes_on {
                 return Ok(());
@@ -153,8 +154,20 @@ impl Snapshots {
     }
 
     /// Takes one step of a snapshot. Returns whether another step may follow.
-    async fn build_next_step(&self, reign: &Reign, build: &SnapshotBuild) -> Result<bool> {
-        let ahead = writable_chunks_ahead(&*self.context.log.view(), build)?;
+    ///
+    /// The search for leases costs as much as the step, so it is made only if the last step has met some. That is safe,
+    /// because a step stops at a chunk that may still be written.
+    async fn build_next_step(
+        &self,
+        reign: &Reign,
+        build: &SnapshotBuild,
+        expects_leases: &mut bool,
+    ) -> Result<bool> {
+        let ahead = if *expects_leases {
+            writable_chunks_ahead(&*self.context.log.view(), build)?
+        } else {
+            Vec::new()
+        };
         let (files, chunks) = ahead.iter().copied().unzip();
         // Guard snapshot_under_lease: clients get no lease on these files until this step of the snapshot is done.
         let block = self.writers.block_leases(files);
@@ -171,6 +184,8 @@ impl Snapshots {
             Err(rejected) => return Err(rejected.into()),
         };
         *self.stuck.lock() = None;
+        *expects_leases =
+            !ahead.is_empty() || matches!(applied, Applied::Built { still_writable: Some(_), .. });
         if applied == (Applied::Built { rows: 0, more: false, still_writable: None }) {
             tracing::info!(source = %build.source, copy = %build.root, rows = build.rows, "snapshot built");
         }

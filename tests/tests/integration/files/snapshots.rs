@@ -72,7 +72,7 @@ async fn large_snapshot_shows_one_moment_and_stops_no_writer() {
     for directory in ["/tree/a-first", "/tree/many"] {
         client.create_dir(directory).parents().await.unwrap();
     }
-    let many = (0..4000).map(|number| client.create(format!("/tree/many/{number}")).into_future());
+    let many = (0..8000).map(|number| client.create(format!("/tree/many/{number}")).into_future());
     futures::future::try_join_all(many).await.unwrap();
     let log = client.create("/tree/z-last").await.unwrap();
     // The snapshot comes to the files first, and to their count last.

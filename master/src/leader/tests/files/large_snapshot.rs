@@ -6,6 +6,7 @@ use gfs_proto::path::FilePath;
 use crate::leader::files::snapshot::STUCK_MAX;
 use crate::leader::tests::*;
 use crate::state::lookup::read;
+use crate::state::namespace::large_snapshot::BUILD_ROWS_MAX;
 use crate::state::{Applied, SnapshotBuild};
 
 fn path(text: &str) -> FilePath {
@@ -20,10 +21,14 @@ fn root_of(stage: &Stage, at: &str) -> Option<EntryId> {
 
 /// Begins the snapshot of "/f" at "/s".
 fn begin(stage: &Stage) -> RequestId {
+    begin_with_source(stage, "/f")
+}
+
+fn begin_with_source(stage: &Stage, source: &str) -> RequestId {
     let opened = stage.propose(Command::OpenSession { nonce: [1; 16] });
     let Ok(Applied::SessionOpened { client, .. }) = opened else { panic!("{opened:?}") };
     let request = RequestId { client: ClientId::from_raw(client.raw()), sequence: 1 };
-    let command = Command::BeginSnapshot { source: path("/f"), target: path("/s"), request };
+    let command = Command::BeginSnapshot { source: path(source), target: path("/s"), request };
     stage.propose(command).unwrap();
     request
 }
@@ -137,4 +142,22 @@ async fn copy_on_write_does_not_wait_for_the_end_of_a_snapshot() {
     assert_ne!(leased.handle, handle);
     stage.parts.snapshots.continue_large_snapshot(&stage.reign).await.unwrap();
     assert!(root_of(&stage, "/s").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn grant_is_finished_after_steps_that_met_no_lease() {
+    let stage = Stage::new(4);
+    // The cut does not wait for this chunk, because no client has had a lease on it.
+    let handle = stage.add_chunk(0);
+    stage.propose(Command::Mkdir { path: path("/d"), parents: false }).unwrap();
+    for number in 0..=BUILD_ROWS_MAX {
+        stage.propose(Command::Create { path: path(&format!("/d/{number}")), replication: 0 }).unwrap();
+    }
+    stage.propose(Command::Rename { source: path("/f"), target: path("/d/last"), replace: false }).unwrap();
+    begin_with_source(&stage, "/d");
+    for _ in 0..3 {
+        stage.during(stage.parts.snapshots.continue_large_snapshot(&stage.reign)).await.0.unwrap();
+    }
+    let chunk = stage.chunk(handle);
+    assert_eq!((build(&stage), chunk.references, chunk.lease, chunk.pending), (None, 2, None, None));
 }
