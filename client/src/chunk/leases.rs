@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use gfs_transport::leader::Master;
 use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId};
 use gfs_types::time::Moment;
@@ -16,6 +17,10 @@ use crate::values::entry::{Chunk, Entry, Server, TokensByChunk};
 
 /// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).
 const LOCATE_COUNT: u32 = 16;
+/// Number of chunks of a hole that are added at the same time. The leader puts that many requests in order.
+const ADDED_AT_A_TIME: usize = 8;
+/// A hole is added in parts of this many chunks. After a request came out of order, the rest of a part is added one by one.
+const HOLE_PART_CHUNKS: u32 = 256;
 /// How many times one call may start again because another client has truncated the file.
 pub(crate) const CUTS_MAX: u32 = 16;
 
@@ -29,20 +34,26 @@ pub(crate) struct LocatedChunks {
 
 impl Core {
     /// Asks the master for chunks from `first` on, and caches the answer.
-    #[gfs_transport::boxed]
     pub(crate) async fn locate_chunks(
         &self,
         file: &FileState,
         first: ChunkIndex,
         timeout: Duration,
     ) -> Result<LocatedChunks> {
+        self.locate_page_of_chunks(file, first, LOCATE_COUNT, timeout).await
+    }
+
+    #[gfs_transport::boxed]
+    pub(crate) async fn locate_page_of_chunks(
+        &self,
+        file: &FileState,
+        first: ChunkIndex,
+        count: u32,
+        timeout: Duration,
+    ) -> Result<LocatedChunks> {
         let freshness = self.freshness(self.options.max_staleness);
-        let request = pb::LocateRequest {
-            file: file.id.raw(),
-            first: first.raw(),
-            count: LOCATE_COUNT,
-            freshness: Some(freshness),
-        };
+        let request =
+            pb::LocateRequest { file: file.id.raw(), first: first.raw(), count, freshness: Some(freshness) };
         let ask = |mut master: Master| async move { master.locate(request).await };
         let mut reply = self.ask_master_with_freshness(freshness, timeout, ask).await?;
         self.observe_rev(reply.rev);
@@ -118,7 +129,13 @@ impl Core {
             // expensive: it also grants a lease, and copies a chunk that is shared with a snapshot.
             self.refresh_chunk_count(file, timeout).await?;
         }
+        let mut part_end = 0;
         while index.raw() >= seen() {
+            if seen() >= part_end && index.raw().saturating_sub(seen()) as usize > ADDED_AT_A_TIME {
+                part_end = seen().saturating_add(HOLE_PART_CHUNKS).min(index.raw());
+                self.try_add_chunks_together(file, part_end, timeout).await?;
+                continue;
+            }
             // If another client was faster, the master returns that client's chunk, maybe a later one (trap T10).
             if let Some(lease) = self.add_chunk(file, seen(), timeout).await?
                 && lease.index == index
@@ -127,6 +144,17 @@ impl Core {
             }
         }
         Ok(None)
+    }
+
+    /// Adds chunks until the file has `count`, with overlapping grants. Stops early if a request has overtaken the one before
+    /// it: an older leader refuses that at once, and a newer one after a short wait.
+    #[gfs_transport::boxed]
+    async fn try_add_chunks_together(&self, file: &FileState, count: u32, timeout: Duration) -> Result<()> {
+        let adds = stream::iter(file.chunk_count()..count).map(|index| self.add_chunk(file, index, timeout));
+        match adds.buffered(ADDED_AT_A_TIME).map_ok(drop).try_collect().await {
+            Err(Error::BadArgument { .. }) => Ok(()),
+            added => added,
+        }
     }
 
     /// The number of chunks of a file. Also caches the locations from `first` on, if this user may read the file.

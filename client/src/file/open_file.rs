@@ -75,11 +75,13 @@ impl OpenFile {
 
     /// The chunks and the locations of their replicas, fresh from the master.
     pub(crate) async fn chunks(&self) -> Result<Vec<Chunk>> {
+        /// Number of chunks located with one request. The master needs a few milliseconds for them.
+        const PAGE_CHUNKS: u32 = 512;
         let mut all: Vec<Chunk> = Vec::new();
         loop {
             let next = ChunkIndex::from_raw(u32::try_from(all.len()).unwrap_or(u32::MAX));
             let LocatedChunks { chunks, chunk_count, passes } =
-                self.core.locate_chunks(&self.state, next, self.core.timeout()).await?;
+                self.core.locate_page_of_chunks(&self.state, next, PAGE_CHUNKS, self.core.timeout()).await?;
             self.core.remember_listed_chunks(self.id(), passes);
             let is_end = chunks.is_empty();
             all.extend(chunks);

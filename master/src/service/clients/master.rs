@@ -1,6 +1,7 @@
 //! Calls of clients and administrators.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use gfs_proto::id::{ChunkIndex, ClientId, EntryId, LogIndex, ServerId};
 use gfs_proto::leader::VOLUMES_KEY;
@@ -36,6 +37,10 @@ const PAGE_DEFAULT: u32 = 1000;
 const PAGE_MAX: u32 = 10_000;
 /// Maximum number of chunks that one lookup locates.
 pub(crate) const LOCATE_MAX: u32 = 1024;
+/// A request to add a chunk waits for at most this many chunks before it, and for this long. The wait is short, because
+/// they never come if the file was truncated.
+const EARLIER_CHUNKS_MAX: u32 = 8;
+const EARLIER_CHUNKS_WAIT: Duration = Duration::from_millis(250);
 
 /// The number of entries on a page, if the client wants `wanted`; 0 means the default.
 pub(crate) fn page_limit(wanted: u32) -> usize {
@@ -240,6 +245,7 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let reign = self.leader.require_leadership()?;
         let file = EntryId::from_raw(request.file);
+        self.wait_for_earlier_chunks(file, request.expected_count).await;
         if self.parts.writers.is_blocked(file) {
             return Err(busy_error(file, "a deletion, truncation or snapshot is under way").into());
         }
@@ -428,6 +434,19 @@ impl pb::master_server::Master for Service {
 }
 
 impl Service {
+    /// A client that makes a hole asks for several chunks at a time, but they can only be added in order.
+    async fn wait_for_earlier_chunks(&self, file: EntryId, expected_count: u32) {
+        let mut applied = self.node.watch_applied_index();
+        let is_early = || {
+            permissions::file_for(&self.caller_view(), file, DataUse::Write).is_ok_and(|entry| {
+                (1..=EARLIER_CHUNKS_MAX).contains(&expected_count.saturating_sub(entry.chunk_count))
+            })
+        };
+        let in_turn = async { while expected_count > 0 && is_early() && applied.changed().await.is_ok() {} };
+        // After the timeout, the command refuses the request.
+        tokio::time::timeout(EARLIER_CHUNKS_WAIT, in_turn).await.ok();
+    }
+
     /// The log index that is returned with a new lease. The state at this index includes the lease's grant. A client
     /// never reads a state before an index that it has seen, so it always sees the grant (promise P8).
     fn applied_rev(&self) -> u64 {

@@ -124,3 +124,16 @@ async fn outdated_handle_yields_the_current_chunk() {
     assert_eq!(find(&stage, of(file)).await.unwrap().handle, own);
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn early_chunk_waits_for_the_one_before_it() {
+    let (stage, yes) = (Stage::new().await, Yes::default());
+    let (client, file, _) = written(&stage, &yes).await;
+    let add = pb::AddChunkRequest { request: id(client, 4), file, expected_count: 3 };
+    let began = tokio::time::Instant::now();
+    let refused =
+        stage.patiently(async |mut master: MasterClient<Channel>| master.add_chunk(add).await).await;
+    assert!(matches!(refused, Err(Error::BadArgument { .. })), "{refused:?}");
+    assert!(began.elapsed() >= Duration::from_millis(250));
+    stage.end().await;
+}
