@@ -10,7 +10,7 @@ use gfs_proto::text::escape_controls;
 use gfs_proto::versions::VersionRule;
 use gfs_proto::{Error, Retry};
 
-use crate::output::Verbosity;
+use crate::output::{Verbosity, print_above_progress};
 
 pub(crate) const OK: u8 = 0;
 pub(crate) const OTHER: u8 = 1;
@@ -279,7 +279,7 @@ fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
 
 /// Prints a line on stderr. An error there, such as a full disk, does not end the command.
 pub(crate) fn print_to_stderr(line: &str) {
-    writeln!(std::io::stderr(), "{}", escape_and_indent(line)).ok();
+    print_above_progress(|| writeln!(std::io::stderr(), "{}", escape_and_indent(line))).ok();
 }
 
 /// Escapes control characters and indents all lines after the first. Otherwise a file name in an error could

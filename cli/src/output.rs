@@ -1,9 +1,64 @@
-//! Prints the results of commands.
+//! Prints the results of commands, and the progress of long ones.
 
 use std::io::Write;
+use std::time::Duration;
 
 use anyhow::Result;
+use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 use serde::Serialize;
+
+const REDRAW_PERIOD: Duration = Duration::from_millis(200);
+
+/// The bar of the [`ProgressLine`] that is on the terminal.
+static SHOWN_PROGRESS: Mutex<Option<ProgressBar>> = Mutex::new(None);
+
+/// A line on the standard error with the time that a command has taken. It is shown only on a terminal and without
+/// `--json`, until this value is dropped.
+pub(crate) struct ProgressLine(ProgressBar);
+
+impl ProgressLine {
+    /// In `text`, `{pos}` stands for the count.
+    pub(crate) fn show(is_json: bool, text: &str) -> Self {
+        // The spinner hides itself if the standard error is not a terminal.
+        let bar = if is_json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
+        if !bar.is_hidden()
+            && let Ok(style) = ProgressStyle::with_template(&format!("{{spinner}} {{elapsed}}  {text}"))
+        {
+            bar.set_style(style);
+            bar.tick();
+            bar.enable_steady_tick(REDRAW_PERIOD);
+            *SHOWN_PROGRESS.lock() = Some(bar.clone());
+        }
+        Self(bar)
+    }
+
+    pub(crate) fn count_one(&self) {
+        self.0.inc(1);
+    }
+
+    /// Returns a callback that sets the count.
+    pub(crate) fn callback(&self) -> impl Fn(u64) + Send + Sync + use<> {
+        let bar = self.0.clone();
+        move |count| bar.set_position(count)
+    }
+}
+
+impl Drop for ProgressLine {
+    fn drop(&mut self) {
+        *SHOWN_PROGRESS.lock() = None;
+        self.0.finish_and_clear();
+    }
+}
+
+/// Takes the [`ProgressLine`] off the terminal while `print` runs.
+pub(crate) fn print_above_progress<T>(print: impl FnOnce() -> T) -> T {
+    let shown = SHOWN_PROGRESS.lock().clone();
+    match shown {
+        Some(bar) => bar.suspend(print),
+        None => print(),
+    }
+}
 
 /// Prints a value: as a line of JSON, or as `text`.
 pub(crate) fn print_value(

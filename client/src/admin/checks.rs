@@ -22,12 +22,20 @@ impl Core {
         .await
     }
 
+    /// `add_rows` gets the number of rows that were compared since its last call.
     #[gfs_transport::boxed]
-    pub(crate) async fn compare_states(&self) -> Result<pb::StateComparison> {
+    pub(crate) async fn compare_states(
+        &self,
+        add_rows: &(dyn Fn(u64) + Sync),
+    ) -> Result<pb::StateComparison> {
+        let mut rows = 0;
         let mut request = pb::CompareAllRequest { ticket: 0 };
         loop {
             let ask = move |master: Master| async move { master.checks().compare_all(request).await };
             let comparison = self.ask_upgraded_leader(ask).await?;
+            // A new leader begins again.
+            add_rows(comparison.rows.saturating_sub(rows));
+            rows = rows.max(comparison.rows);
             if comparison.is_done {
                 return Ok(comparison);
             }

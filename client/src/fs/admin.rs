@@ -194,6 +194,8 @@ impl Admin {
         check_status() -> CheckStatus, fails "`Unsupported`.";
         /// Lets the masters compare all their rows now, and waits for the end. A fault stops all deletions.
         compare_states() -> StateComparison, fails "`Unsupported`.";
+        /// The same, and calls `progress` with the number of rows that are compared so far.
+        compare_states_with_progress(progress: &(dyn Fn(u64) + Sync)) -> StateComparison, fails "`Unsupported`.";
         /// Whom the cluster lets in, and who still comes without credentials.
         @root access_status() -> AccessStatus, fails "`Unsupported`.";
         /// Issues an HTTPS certificate for these host names and addresses. Returns it and its CA's certificate,

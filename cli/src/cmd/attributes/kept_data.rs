@@ -5,14 +5,18 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{Attributes, Changes, Error, Found, Gfs, Kind, Trashed, Versioning};
 
+use crate::connection::session::Session;
 use crate::exit::{IfFound, print_to_stderr};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
 use crate::files::remote_path::{full_path, join_path};
+use crate::output::ProgressLine;
 
 /// Files with their former paths.
 type KeptFiles<'a> = BoxStream<'a, Result<(String, Attributes), Error>>;
 
-pub(crate) async fn set_replication(fs: &Gfs, path: &str) -> Result<()> {
+pub(crate) async fn set_replication(session: &Session, path: &str) -> Result<()> {
+    let fs = &session.fs;
+    let progress = ProgressLine::show(session.json, "{pos} old versions and deleted files done");
     let Some(replicas) = fs.own_usage(path).await?.replication else { return Ok(()) };
     let in_trash = fs.trash(path).stream().map_ok(|trashed| files_in_trash(fs, trashed)).try_flatten();
     let kept = old_versions(fs, path).await?.chain(in_trash);
@@ -28,6 +32,7 @@ pub(crate) async fn set_replication(fs: &Gfs, path: &str) -> Result<()> {
     let mut changes = std::pin::pin!(changes.try_buffered(REQUESTS_AT_A_TIME));
     let (mut tally, mut missed) = (PathTally::default(), 0);
     while let Some((path, changed)) = changes.try_next().await? {
+        progress.count_one();
         match changed {
             Ok(Some(_)) => tally.count_success(),
             Ok(None) => missed += 1,

@@ -10,6 +10,7 @@ use crate::exit::{failed_with, usage_error, with_advice};
 use crate::files::entry_json::print_if_json;
 use crate::files::for_each_path::PathTally;
 use crate::files::remote_path::full_path;
+use crate::output::ProgressLine;
 
 /// Maximum number of directories that wait for their turn, because all of them are kept in memory.
 const WAITING_MAX: usize = 1_000_000;
@@ -40,8 +41,14 @@ pub(crate) async fn change(
     let path = at.to_string();
     let top = fs.attributes(at.clone()).await?;
     if recursive && top.is_directory() {
-        let tree =
-            TreeChange { session, outcome: PathTally::default(), unsearched: Vec::new(), last: Vec::new() };
+        let progress = ProgressLine::show(session.json, "{pos} entries done");
+        let tree = TreeChange {
+            session,
+            progress,
+            outcome: PathTally::default(),
+            unsearched: Vec::new(),
+            last: Vec::new(),
+        };
         return tree.run(path, &top, &changes).await;
     }
     let changed = match changes(&top) {
@@ -66,6 +73,7 @@ enum Step {
 
 struct TreeChange<'a> {
     session: &'a Session,
+    progress: ProgressLine,
     outcome: PathTally,
     /// Directories, with their paths, whose entries are not changed yet.
     unsearched: Vec<(String, At)>,
@@ -134,6 +142,9 @@ impl TreeChange<'_> {
     }
 
     async fn record(&mut self, path: String, step: Step) -> Result<()> {
+        if matches!(step, Step::Unchanged | Step::Tried(_)) {
+            self.progress.count_one();
+        }
         match step {
             Step::Unchanged => {}
             Step::SearchAgain(directory) => self.unsearched.push((path, directory)),

@@ -62,7 +62,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
         } else if top.is_directory()
             && args.changes.iter().any(|setting| matches!(setting, Setting::Replication(_)))
         {
-            kept_data::set_replication(fs, path).await?;
+            kept_data::set_replication(session, path).await?;
         }
         Ok(())
     })

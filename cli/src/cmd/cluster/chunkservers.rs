@@ -17,6 +17,7 @@ use crate::cmd::cluster::df;
 use crate::cmd::cluster::disks::show;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::output::ProgressLine;
 use crate::output::print_line;
 
 /// How often the progress of a drain is looked up.
@@ -191,7 +192,9 @@ async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
 
 pub(crate) async fn ok_to_stop(session: &Session, args: &OkToStop) -> Result<()> {
     let servers: Vec<ServerId> = args.servers.iter().copied().map(ServerId::from_raw).collect();
+    let progress = ProgressLine::show(session.json, "checking the chunks of these servers");
     let check = session.fs.admin().check_stop(&servers, args.enough).await.map_err(explain_unknown_server)?;
+    drop(progress);
     let files = check.files.iter().map(|file| {
         json!({"path": file.path, "id": file.id.to_string(), "unreadable": file.unreadable, "below": file.below})
     });

@@ -9,13 +9,16 @@ use serde_json::json;
 use crate::args::ClusterCompare;
 use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice};
+use crate::output::ProgressLine;
 use crate::values::date::show_date_from_ms;
 
 const RESUME: &str = "`gfs cluster set --deletions true`";
 
 pub(crate) async fn run(session: &Session, _: &ClusterCompare) -> Result<()> {
     let admin = session.fs.admin();
-    let comparison = admin.compare_states().await?;
+    let progress = ProgressLine::show(session.json, "{pos} rows compared");
+    let comparison = admin.compare_states_with_progress(&progress.callback()).await?;
+    drop(progress);
     let status = admin.check_status().await?;
     let json = json!({
         "rows": comparison.rows,

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use gfs_client::fs::{Cause, Error, Gfs, Versioning};
-use indicatif::ProgressBar;
 use serde_json::json;
 
 use crate::args::Snapshot;
@@ -10,20 +9,15 @@ use crate::connection::session::Session;
 use crate::exit::{self, failed_with, print_to_stderr};
 use crate::files::patterns::{PathUse, expand_to_one_path};
 use crate::files::remote_path::normalize_path;
+use crate::output::ProgressLine;
 
 /// Copies a file or directory. The copy shares chunks with the original until either is changed.
 pub(crate) async fn run(session: &Session, args: &Snapshot) -> Result<()> {
     let source = &*expand_to_one_path(&session.fs, &args.source, PathUse::Look).await?;
     let target = &*normalize_path(&args.target);
-    let bar = match session.json {
-        true => ProgressBar::hidden(),
-        // The spinner hides itself if stderr is not a terminal.
-        false => ProgressBar::new_spinner(),
-    };
-    let shown = bar.clone();
-    let progress = move |copied: u64| shown.set_message(format!("{copied} names and chunks copied"));
-    let id = session.fs.copy(source, target).progress(progress).returning_id().await;
-    bar.finish_and_clear();
+    let progress = ProgressLine::show(session.json, "{pos} names and chunks copied");
+    let id = session.fs.copy(source, target).progress(progress.callback()).returning_id().await;
+    drop(progress);
     let id = id.map_err(explain_refusal)?;
     // The copy is made, so an error here must not fail the command.
     if has_versions_or_lock(&session.fs, source).await.unwrap_or(false) {

@@ -13,7 +13,7 @@ use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, print_to_stderr};
 use crate::files::for_each_path::PathTally;
 use crate::files::remote_path::normalize_path;
-use crate::output::print_line;
+use crate::output::{ProgressLine, print_line};
 use crate::values::date::TimeArgument;
 
 pub(crate) async fn run(session: &Session, args: &Undelete) -> Result<()> {
@@ -40,7 +40,10 @@ pub(crate) async fn run(session: &Session, args: &Undelete) -> Result<()> {
     if args.dry_run {
         undelete = undelete.dry_run();
     }
-    match undelete.await {
+    let progress = ProgressLine::show(session.json, "{pos} paths done");
+    let undone = undelete.progress(progress.callback()).await;
+    drop(progress);
+    match undone {
         Ok(undone) => report(session, args, (path, target), &undone),
         Err(error) if is_not_in_trash(&error) => Err(nothing_found(session, path, args.id).await?),
         Err(error) => {

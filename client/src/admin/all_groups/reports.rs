@@ -1,6 +1,7 @@
 //! Adds up what the groups report. The root group's figures about disks stand for all, because the groups share them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use gfs_types::id::ServerId;
 use gfs_types::volume::Volume;
@@ -98,7 +99,16 @@ impl Scope {
     }
 
     pub(crate) async fn compare_states(&self) -> Result<pb::StateComparison> {
-        self.ask_all(|core| async move { core.compare_states().await }, add_comparison).await
+        self.compare_states_with_progress(&|_| {}).await
+    }
+
+    pub(crate) async fn compare_states_with_progress(
+        &self,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<pb::StateComparison> {
+        let total = AtomicU64::new(0);
+        let add_rows = &|rows| progress(total.fetch_add(rows, Ordering::Relaxed).saturating_add(rows));
+        self.ask_all(|core| async move { core.compare_states(add_rows).await }, add_comparison).await
     }
 }
 

@@ -104,6 +104,7 @@ impl Undelete {
             let outcome = outcome.unwrap_or_else(UndeleteOutcome::Failed);
             let is_given_up = self.is_cluster_gone(&outcome).await;
             undone.below.push(self.outcome_below(entries[at].0, entries[at].1.id, outcome));
+            self.progress.report(&undone);
             if is_given_up {
                 undone.untried = (entries.len() - undone.below.len()) as u64;
                 return Ok(undone);

@@ -9,6 +9,7 @@ mod removal;
 mod transient;
 mod tree;
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use gfs_types::id::EntryId;
@@ -80,6 +81,22 @@ pub struct Undelete {
     is_dry_run: bool,
     /// Whether a directory that exists gets its deleted files back.
     fills_existing: bool,
+    progress: Progress,
+}
+
+#[derive(Clone)]
+struct Progress(Arc<dyn Fn(u64) + Send + Sync>);
+
+impl Progress {
+    fn report(&self, undone: &Undeleted) {
+        self.0(undone.below.len() as u64);
+    }
+}
+
+impl std::fmt::Debug for Progress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Progress")
+    }
 }
 
 impl Undelete {
@@ -110,6 +127,12 @@ impl Undelete {
     /// Changes nothing, and tells what would be done.
     pub fn dry_run(mut self) -> Self {
         self.is_dry_run = true;
+        self
+    }
+
+    /// Calls `progress` with the number of paths below the directory that are done so far.
+    pub fn progress(mut self, progress: impl Fn(u64) + Send + Sync + 'static) -> Self {
+        self.progress = Progress(Arc::new(progress));
         self
     }
 
@@ -190,6 +213,7 @@ impl Gfs {
             as_of: None,
             is_dry_run: false,
             fills_existing: true,
+            progress: Progress(Arc::new(|_| {})),
         }
     }
 }

@@ -63,6 +63,7 @@ impl Undelete {
                 let outcome = outcome.unwrap_or_else(UndeleteOutcome::Failed);
                 let is_given_up = self.is_cluster_gone(&outcome).await;
                 undone.below.push(self.outcome_below(turn[at].0, turn[at].1.newest.id, outcome));
+                self.progress.report(&undone);
                 if is_given_up {
                     break 'turns;
                 }

@@ -4,7 +4,7 @@ use std::io::BufRead;
 use std::process::{Command, Output, Stdio};
 
 use anyhow::Context;
-use gfs_tests::{Cluster, Shape, TIMEOUT, eventually, gfs_binary};
+use gfs_tests::{Cluster, Need, Shape, TIMEOUT, eventually, gfs_binary, require};
 use serde_json::Value;
 
 use crate::{complaint, json_lines, printed};
@@ -164,4 +164,35 @@ async fn server_stops_cleanly_when_its_terminal_closes() {
     rustix::process::kill_process(pid, rustix::process::Signal::HUP).unwrap();
     assert!(log.any(|line| line.contains("stopped")));
     assert!(server.wait().unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_commands_show_progress_only_on_a_terminal() {
+    require!(Need::Program("script"));
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let on_terminal = |arguments: &str| {
+        let gfs = cluster.gfs(&arguments.split(' ').collect::<Vec<_>>()).unwrap();
+        let words = [gfs.get_program()].into_iter().chain(gfs.get_args());
+        let line: Vec<_> = words.map(|word| format!("'{}'", word.display())).collect();
+        let mut script = Command::new("script");
+        script.envs(gfs.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        script.env("TERM", "xterm").env_remove("NO_COLOR").args(["-qec", &line.join(" "), "/dev/null"]);
+        printed(&script.output().unwrap())
+    };
+    for arguments in ["mkdir -p /a/b", "chmod -R 700 /a", "rm -r /a"] {
+        let output = cluster.run_gfs(&arguments.split(' ').collect::<Vec<_>>()).unwrap();
+        assert!(output.status.success() && !complaint(&output).contains("entries done"), "{output:?}");
+    }
+    for (arguments, text) in [
+        ("undelete /a", "paths done"),
+        ("chmod -R 750 /a", "entries done"),
+        ("set -R /a replication=2", "deleted files done"),
+        ("snapshot /a /s", "chunks copied"),
+        ("ok-to-stop s1", "checking the chunks"),
+        ("cluster compare", "rows compared"),
+    ] {
+        let shown = on_terminal(arguments);
+        assert!(shown.contains(text), "{arguments}: {shown}");
+    }
+    assert!(!on_terminal("chmod -R 755 /a --json").contains("entries done"));
 }

@@ -275,3 +275,15 @@ async fn colleague_restores_a_directory_with_its_owner_and_links() {
     assert_eq!(fs.attributes("/versions/d").await.unwrap().owner, Some(1001));
     assert_eq!(fs.read("/versions/d/link").await.unwrap(), "text");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn progress_counts_the_restored_paths() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    for path in ["/plain/a", "/plain/b"] {
+        fs.write(path, "x").await.unwrap();
+        fs.remove(path).await.unwrap();
+    }
+    let (sender, counts) = std::sync::mpsc::channel();
+    fs.undelete("/plain").progress(move |count| sender.send(count).unwrap()).await.unwrap();
+    assert_eq!(counts.try_iter().collect::<Vec<_>>(), [1, 2]);
+}
