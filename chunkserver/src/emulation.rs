@@ -125,7 +125,12 @@ impl EmulatedServer {
         self.0.record_change(handle, if is_there { Change::Changed } else { Change::Removed });
     }
 
-    /// Sends the leader a heartbeat at once, as a real server does when it becomes a primary.
+    /// Call this when the server has become a primary.
+    pub fn note_activation(&self, has_writer: bool) {
+        self.0.note_activation(has_writer);
+    }
+
+    /// Sends the leader a heartbeat at once.
     pub fn request_heartbeat(&self) {
         self.0.request_heartbeat();
     }

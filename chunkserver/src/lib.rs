@@ -34,12 +34,11 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join, join_all};
 use gfs_proto::access::{Gate, with_access_check};
+use gfs_proto::batches::with_batches;
 use gfs_proto::leader::MasterChannel;
 use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Connection, Listener};
-use gfs_proto::pb::chunkserver_server::ChunkserverServer;
 use gfs_proto::process::ProcessService;
-use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::{Environment, Error, Result, frame};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -172,10 +171,7 @@ async fn serve(
     disk_tasks::spawn_all(&mut tasks, &groups, &stop);
     tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
     tasks.spawn(masters::stamp_renewal::run_stamp_renewal(server.clone(), stop.clone()));
-    let orders = ChunkserverServer::new(ControlService(groups.clone()))
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    accept_connections(listener, Routes::new(orders), &groups, &data, &stop).await;
+    accept_connections(listener, with_batches(ControlService(groups.clone())), &groups, &data, &stop).await;
     let ended = async { while tasks.join_next().await.is_some() {} };
     if tokio::time::timeout(END_TIMEOUT, ended).await.is_err() {
         tracing::warn!("a disk does not answer: stopping without waiting for it");

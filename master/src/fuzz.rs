@@ -233,7 +233,7 @@ fn check_decisions(dice: &mut Dice<'_>, cluster: &Cluster, now: Moment) {
         rank
     });
     assert!(ranks.is_sorted_by_key(|rank| rank));
-    for server in cluster.servers().keys() {
+    for (server, _) in cluster.servers().iter() {
         let _standing = cluster.membership_of(*server, None, now);
     }
     assert!(cluster.count_alive_servers(now) <= cluster.servers().len());

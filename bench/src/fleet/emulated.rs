@@ -11,15 +11,14 @@ use gfs_chunkserver::emulation::EmulatedServer;
 use gfs_chunkserver::store::{Options, Store};
 use gfs_memory_files::MemoryFiles;
 use gfs_proto::access::InvitationSource;
+use gfs_proto::batches::with_batches;
 use gfs_proto::id::{ChunkHandle, ServerId};
-use gfs_proto::pb::chunkserver_server::ChunkserverServer;
 use gfs_proto::work::Workers;
 use gfs_proto::{Environment, pb};
 use gfs_tests::{Cluster, Role, TIMEOUT, eventually};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 
 use super::layout::Layout;
 use super::orders::Orders;
@@ -32,8 +31,8 @@ const DELAY_MAX: Duration = Duration::from_millis(2500);
 pub(super) struct Machine {
     pub(super) server: EmulatedServer,
     pub(super) replicas: Arc<Replicas>,
-    /// The members of the grants of which this server is the primary.
-    pub(super) members: Mutex<HashMap<u64, Vec<u64>>>,
+    /// The grants of which this server is about to become the primary.
+    pub(super) grants: Mutex<HashMap<u64, pb::StoreVersionRequest>>,
     pub(super) receives_until: Mutex<Instant>,
     pub(super) stop: CancellationToken,
 }
@@ -47,7 +46,7 @@ impl Machine {
 
 pub(super) struct EmulatedFleet {
     pub(super) machines: Vec<Arc<Machine>>,
-    /// Copies of replicas to other servers that have begun.
+    /// Copies of replicas to other servers that have arrived.
     pub(super) copies: AtomicU64,
     pub(super) stop: CancellationToken,
     by_id: OnceLock<HashMap<ServerId, Arc<Machine>>>,
@@ -76,7 +75,7 @@ impl EmulatedFleet {
             machines.push(Arc::new(Machine {
                 server: EmulatedServer::new(store, replicas.clone(), &config, &environment)?,
                 replicas,
-                members: Mutex::default(),
+                grants: Mutex::default(),
                 receives_until: Mutex::new(Instant::now()),
                 stop: stop.child_token(),
             }));
@@ -93,10 +92,7 @@ impl EmulatedFleet {
         });
         for (machine, config) in fleet.machines.iter().zip(configs) {
             let listener = environment.net.listen("127.0.0.1:0").await?;
-            let orders = Routes::new(ChunkserverServer::new(Orders {
-                machine: machine.clone(),
-                fleet: fleet.clone(),
-            }));
+            let orders = with_batches(Orders { machine: machine.clone(), fleet: fleet.clone() });
             let running =
                 machine.server.run(config, environment.clone(), listener, orders, machine.stop.clone());
             let fleet = fleet.clone();

@@ -63,7 +63,7 @@ enum Scene {
     Idle,
     /// Asks whether one server may stop.
     OkToStop,
-    /// Kills the leader.
+    /// Kills the leader, starts it again, and kills the next one.
     Failover,
     /// Pauses all masters.
     Outage,

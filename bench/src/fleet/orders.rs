@@ -66,8 +66,8 @@ impl Chunkserver for Orders {
         };
         let (version, partial, epoch) = (replica.version, replica.partial, self.machine.server.epoch().raw());
         self.machine.set(handle, Some(replica));
-        if grant.primary == us && !grant.fresh {
-            self.machine.members.lock().insert(handle, grant.members.iter().map(|it| it.server).collect());
+        if grant.primary == us {
+            self.machine.grants.lock().insert(handle, grant);
         }
         sleep(SYNC).await;
         Ok(Response::new(pb::StoreVersionReply { version, partial, epoch, ..Default::default() }))
@@ -76,20 +76,21 @@ impl Chunkserver for Orders {
     async fn reconcile(&self, request: Request<pb::ReconcileRequest>) -> Reply<pb::ReconcileReply> {
         let order = self.check(request, |it| &it.head)?;
         let own = self.replica(order.handle)?;
-        let ids = self.machine.members.lock().get(&order.handle).cloned().unwrap_or_default();
+        let grant = self.machine.grants.lock().get(&order.handle).cloned().unwrap_or_default();
         let (mut members, mut end) = (Vec::new(), Instant::now());
-        for server in ids.into_iter().map(ServerId::from_raw) {
+        for server in grant.members.iter().map(|member| ServerId::from_raw(member.server)) {
             let failed = Error::MemberFailed { handle: ChunkHandle::from_raw(order.handle), server };
             let member = self.fleet.running(server).ok_or(failed)?;
             if member.replicas.get(order.handle).is_none_or(|replica| replica.partial) {
                 end = end.max(end_of_copy(&member, own.length, order.copy_bytes_per_second));
-                self.fleet.copies.fetch_add(1, Ordering::Relaxed);
             }
             members.push(member);
         }
         sleep_until(end + SYNC).await;
         for member in members {
-            if member.replicas.get(order.handle).is_some_and(|replica| replica.version == order.version) {
+            if let Some(replica) = member.replicas.get(order.handle).filter(|it| it.version == order.version)
+            {
+                self.fleet.copies.fetch_add(replica.partial.into(), Ordering::Relaxed);
                 member.set(order.handle, Some(pb::ReplicaReport { adopted: order.version, ..own.clone() }));
             }
         }
@@ -98,8 +99,9 @@ impl Chunkserver for Orders {
     }
 
     async fn activate(&self, request: Request<pb::ActivateRequest>) -> Reply<pb::ActivateReply> {
-        self.replica(self.check(request, |it| &it.head)?.handle)?;
-        self.machine.server.request_heartbeat();
+        let handle = self.replica(self.check(request, |it| &it.head)?.handle)?.handle;
+        let grant = self.machine.grants.lock().remove(&handle);
+        self.machine.server.note_activation(grant.is_none_or(|grant| grant.writer));
         Ok(Response::new(pb::ActivateReply {}))
     }
 

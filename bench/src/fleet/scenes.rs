@@ -6,18 +6,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use gfs_proto::id::Epoch;
 use gfs_proto::pb::ClusterStatusReply;
-use gfs_tests::{Role, TIMEOUT, output_within};
+use gfs_tests::{Role, TIMEOUT, eventually, output_within};
 use tokio::time::sleep;
 
 use super::clients::{Load, Mix};
 use super::layout::RACK_SERVERS;
-use super::setup::{Fleet, WAIT_MAX};
+use super::setup::{Fleet, WAIT_MAX, fetch_page};
 use crate::machine::memory_of;
 
 /// How long a steady state is measured.
 const WINDOW: Duration = Duration::from_secs(15);
 /// Longer than a server may serve without a leader's answer.
 const FENCE: Duration = Duration::from_secs(4);
+const STORED_FILES: u32 = 10_000;
 
 impl Fleet {
     /// Begins with stopped masters.
@@ -33,6 +34,7 @@ impl Fleet {
         let used = self.processors(std::slice::from_ref(&leader)).used();
         let cost = used.as_secs_f64() * 1e6 / self.layout.replicas() as f64;
         let memory = self.memory_mib(&leader)?;
+        self.wait_until_masters_rest().await?;
         Ok(format!(
             "all masters restarted: all serve after {serving:.1?}, counted after {counted:.1?}; \
              the leader needed {used:.1?} of a core, {cost:.2} µs a replica, and {memory} MiB"
@@ -43,7 +45,7 @@ impl Fleet {
         let (epochs, leader) = (self.epochs(), self.cluster.leader().await?);
         let mut names = self.cluster.names(Role::Master);
         names.sort_by_key(|name| *name != leader);
-        // Followers take their reports later than the leader.
+        // The leader first probes the addresses of all servers.
         sleep(WINDOW).await;
         let used = || names.chunks(1).map(|name| self.processors(name).used()).collect::<Vec<_>>();
         let before = used();
@@ -60,7 +62,32 @@ impl Fleet {
         ))
     }
 
+    /// At the second kill, the first leader is back, but may still be taking its reports.
     pub(super) async fn failover(&mut self) -> Result<String> {
+        let (first, second) = (self.kill_and_restart_leader().await?, self.kill_and_restart_leader().await?);
+        self.wait_until_masters_rest().await?;
+        Ok(format!("leader killed twice: the longest changes took {first:.2?} and {second:.2?}"))
+    }
+
+    /// Waits for the followers' reports, which the status doesn't show.
+    async fn wait_until_masters_rest(&self) -> Result<()> {
+        for address in self.cluster.masters() {
+            let has_all = async || {
+                let metrics = fetch_page(&address, "/metrics").await?;
+                ensure!(metrics.lines().any(|line| line == "gfs_master_reporting_chunkservers 0"));
+                Ok(())
+            };
+            eventually("a master has all reports", WAIT_MAX, async || {
+                sleep(Duration::from_secs(1)).await;
+                has_all().await
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the longest change.
+    async fn kill_and_restart_leader(&mut self) -> Result<Duration> {
         let (epochs, leader) = (self.epochs(), self.cluster.leader().await?);
         let load = Load::start(self, Mix::WritesElsewhere, 10, 100).await?;
         self.cluster.kill(&leader)?;
@@ -69,7 +96,8 @@ impl Fleet {
         self.note_lapses(&epochs);
         self.cluster.restart(&leader)?;
         self.cluster.wait_until_up().await?;
-        Ok(format!("leader killed: the longest change took {longest:.2?}"))
+        sleep(FENCE).await;
+        Ok(longest)
     }
 
     pub(super) async fn outage(&mut self, duration: Duration) -> Result<String> {
@@ -164,9 +192,10 @@ impl Fleet {
         let counted = began.elapsed();
         let has_begun = |status: &ClusterStatusReply| copies() > earlier || status.chunks_below_goal == 0;
         self.cluster.wait_for_status("repair begins", WAIT_MAX, has_begun).await?;
-        let before = self.cluster.status().await?.chunks_below_goal;
+        // The status would not show the first repairs: a chunk that gets its second replica is still below its goal.
+        let before = copies();
         sleep(2 * WINDOW).await;
-        let repaired = before.saturating_sub(self.cluster.status().await?.chunks_below_goal);
+        let repaired = copies() - before;
         let (lookups, _) = load.end().await?;
         self.note_lapses(&epochs);
         Ok(format!(
@@ -179,7 +208,7 @@ impl Fleet {
 
     /// Drains the first server for a while.
     pub(super) async fn drain(&self) -> Result<String> {
-        let id = self.server_ids().await?[0];
+        let (id, stored) = (self.server_ids().await?[0], self.store_small_files()?);
         let held = |status: &ClusterStatusReply| {
             status.servers.iter().find(|server| server.id == id.raw()).map_or(0, |server| server.chunks)
         };
@@ -192,7 +221,20 @@ impl Fleet {
         let moved =
             before.saturating_sub(held(&self.cluster.wait_for_status("the drain", WAIT_MAX, is_over).await?));
         let rate = moved as f64 / began.elapsed().as_secs_f64();
-        Ok(format!("drain: accepted after {accepted:.2?}; {rate:.0} replicas a second"))
+        Ok(format!("drain: accepted after {accepted:.2?}; {rate:.0} replicas a second{stored}"))
+    }
+
+    /// What a drain is compared with. Emulated servers take no data.
+    fn store_small_files(&self) -> Result<String> {
+        if self.emulated.is_some() {
+            return Ok(String::new());
+        }
+        let local = self.cluster.directory().join("small");
+        std::fs::create_dir(&local)?;
+        (0..STORED_FILES)
+            .try_for_each(|number| std::fs::write(local.join(number.to_string()), [b'x'; 100]))?;
+        let took = self.time_command(&["put", "-r", &local.display().to_string(), "/small"])?;
+        Ok(format!("; `put -r` stores {:.0} files a second", f64::from(STORED_FILES) / took.as_secs_f64()))
     }
 
     pub(super) async fn crash(&mut self) -> Result<String> {

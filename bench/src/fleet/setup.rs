@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures::future::join_all;
 
@@ -103,7 +103,7 @@ impl Fleet {
         }
         let names = self.cluster.names(Role::Chunkserver);
         let addresses = names.iter().filter_map(|name| self.cluster.address_of(name));
-        join_all(addresses.map(async |address| is_ready(&address).await.unwrap_or(false))).await
+        join_all(addresses.map(async |address| fetch_page(&address, "/readyz").await.is_ok())).await
     }
 
     /// Returns how long that took.
@@ -127,12 +127,12 @@ impl Fleet {
     }
 }
 
-async fn is_ready(address: &str) -> Result<bool> {
-    let mut connection = tokio::net::TcpStream::connect(address).await?;
-    connection.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
-    let mut status = [0; 12];
-    tokio::time::timeout(TIMEOUT, connection.read_exact(&mut status)).await??;
-    Ok(status.ends_with(b"200"))
+pub(super) async fn fetch_page(address: &str, path: &str) -> Result<String> {
+    let (mut connection, mut page) = (tokio::net::TcpStream::connect(address).await?, String::new());
+    connection.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+    tokio::time::timeout(TIMEOUT, connection.read_to_string(&mut page)).await??;
+    ensure!(page.split(' ').nth(1) == Some("200"), "{address}{path}: {page}");
+    Ok(page)
 }
 
 /// Links the files that never change.

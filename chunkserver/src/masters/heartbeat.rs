@@ -47,6 +47,8 @@ const _: () = assert!(3 * HEARTBEAT_TIMEOUT.as_millis() < VALIDITY.as_millis());
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one batch of a report may take.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long any call to a crowded master may take. Repeated calls and new connections would only make that master later.
+const CROWDED_TIMEOUT: Duration = Duration::from_secs(120);
 /// Replicas in one batch of a report.
 const BATCH: usize = 2000;
 /// A full report of more replicas begins with a batch of [`FIRST_BATCH`], because the master may let that wait, or refuse it.
@@ -170,6 +172,8 @@ struct MasterConnection {
     progress: Mutex<ReportProgress>,
     thrift: Mutex<Thrift>,
     report_wanted: tokio::sync::Notify,
+    /// A very crowded master gets routine reports only together with heartbeats.
+    report_due: tokio::sync::Notify,
     report_answered: tokio::sync::Notify,
     /// Whether the master was the leader when it last answered.
     is_leader: AtomicBool,
@@ -200,6 +204,7 @@ impl MasterConnection {
             progress: Mutex::default(),
             thrift: Mutex::default(),
             report_wanted: tokio::sync::Notify::new(),
+            report_due: tokio::sync::Notify::new(),
             report_answered: tokio::sync::Notify::new(),
             is_leader: AtomicBool::new(false),
             accepted_stamp_count: AtomicU64::new(0),
@@ -228,6 +233,8 @@ impl MasterConnection {
                 urgent.mark_unchanged();
             } else if self.can_skip_heartbeat() {
                 continue;
+            } else if self.thrift.lock().is_very_crowded {
+                self.report_due.notify_one();
             }
             sequence += 1;
             tokio::select! {
@@ -241,11 +248,10 @@ impl MasterConnection {
         self.client.lock().clone()
     }
 
-    /// Call this when a crowded master has missed a heartbeat. The present connection would soon be given up anyway.
     fn become_patient(&self) {
         if !self.is_patient.swap(true, Ordering::Relaxed)
             && let Ok(channel) =
-                net::patient_channel(self.server.environment.net.clone(), &self.address, REPORT_TIMEOUT)
+                net::patient_channel(self.server.environment.net.clone(), &self.address, CROWDED_TIMEOUT)
         {
             *self.client.lock() = registry_client(channel);
         }
@@ -255,6 +261,30 @@ impl MasterConnection {
         let does_leader_answer =
             self.server.fence.lock().has_answer_within(HEARTBEAT_PERIOD * 3 / 2, self.server.now());
         !self.is_leader.load(Ordering::Relaxed) && self.thrift.lock().skips_follower(does_leader_answer)
+    }
+
+    /// After `time_limit`, the master counts as silent. A crowded one is awaited all the same.
+    async fn call<T>(
+        &self,
+        time_limit: Duration,
+        call: impl Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
+    ) -> Result<T> {
+        let mut call = std::pin::pin!(call);
+        let late = || Error::unavailable("no answer in time");
+        for _ in 0..CROWDED_TIMEOUT.as_millis() / time_limit.as_millis() {
+            if let Ok(reply) = timeout(time_limit, &mut call).await {
+                return Ok(reply?.into_inner());
+            }
+            if !self.is_patient.load(Ordering::Relaxed) {
+                break;
+            }
+            self.server.start_new_epoch_if_expired();
+            match &self.volume {
+                None => self.log_heartbeat_outcome(Err(late())),
+                Some(volume) => self.log_volume_heartbeat_outcome(volume, Err(late())),
+            }
+        }
+        Err(late())
     }
 
     async fn beat(&self, sequence: u64) {
@@ -360,7 +390,7 @@ impl MasterConnection {
             earlier_reports: self.progress.lock().begin_registration(epoch),
         };
         fault::try_reach("heartbeat::before_register").await?;
-        let reply = match call_with_timeout(REGISTER_TIMEOUT, self.client().register(request)).await {
+        let reply = match self.call(REGISTER_TIMEOUT, self.client().register(request)).await {
             Ok(reply) => reply,
             Err(Error::NotLeader { leader: Some(leader) }) => {
                 self.try_share_master_list(MasterList::Partial(vec![leader]));
@@ -421,12 +451,12 @@ impl MasterConnection {
         // Guard from_receipt: the answer's permission to serve reads is timed from now, not from its arrival.
         let sent = SentHeartbeat { at: now, lock_marks_changed: request.lock_marks_changed };
         fault::try_reach("heartbeat::before_send").await?;
-        let reply = call_with_timeout(HEARTBEAT_TIMEOUT, self.client().heartbeat(request)).await;
+        let reply = self.call(HEARTBEAT_TIMEOUT, self.client().heartbeat(request)).await;
         self.is_leader.store(reply.as_ref().is_ok_and(|reply| reply.leader), Ordering::Relaxed);
-        if reply.is_err() && self.thrift.lock().was_ever_wanted {
+        let reply = reply?;
+        if reply.is_crowded {
             self.become_patient();
         }
-        let reply = reply?;
         let is_validated = server.fence.lock().is_valid(now);
         self.thrift.lock().note_answer(&reply, is_validated);
         fault::try_reach("heartbeat::answered").await?;
@@ -448,6 +478,7 @@ impl MasterConnection {
         let server = &self.server;
         if reply.leader {
             *server.leader.lock() = Some(self.client());
+            server.is_leader_very_crowded.store(reply.is_very_crowded, Ordering::Relaxed);
         }
         if reply.allows_packs && server.store.lacks_packs() {
             server.shared.packs_allowed.notify_one();
@@ -514,39 +545,50 @@ impl MasterConnection {
         let mut urgent = self.server.urgent.subscribe();
         let mut ticker = Ticker::new(HEARTBEAT_PERIOD);
         loop {
-            tokio::select! {
+            let wants_heartbeat = tokio::select! {
                 () = stop.cancelled() => return,
-                () = ticker.tick() => {}
-                () = self.report_wanted.notified() => {}
+                () = ticker.tick() => if self.thrift.lock().is_very_crowded { continue } else { true },
+                () = self.report_due.notified() => false,
+                () = self.report_wanted.notified() => true,
                 Ok(()) = urgent.changed(), if self.is_leader.load(Ordering::Relaxed) => {
                     tokio::time::sleep(HURRY_PAUSE).await;
                     urgent.mark_unchanged();
+                    true
                 }
-            }
+            };
             tokio::select! {
                 () = stop.cancelled() => return,
-                result = self.send_pending_reports() => if let Err(error) = result {
+                result = self.send_pending_reports(wants_heartbeat) => if let Err(error) = result {
                     tracing::debug!(master = self.address, %error, "report failed");
                 }
             }
         }
     }
 
-    async fn send_pending_reports(&self) -> Result<()> {
+    async fn send_pending_reports(&self, wants_heartbeat: bool) -> Result<()> {
         let (cluster, server) = self.server.identity()?;
         loop {
             let epoch = self.server.fence.lock().epoch();
             let Some(mut turn) = self.progress.lock().next_turn(epoch) else { return Ok(()) };
+            let is_repeat = turn.unanswered.is_some();
             let Some(batch) = turn.unanswered.take().or_else(|| self.make_batch(&turn)) else {
                 return Ok(());
             };
             let Some(request) = self.progress.lock().begin_sending(&turn, batch) else { continue };
             let request = pb::ReportRequest { cluster: cluster.to_string(), server: server.raw(), ..request };
+            let catches_up = request.catches_up && !is_repeat;
             fault::try_reach("report::before_send").await?;
-            let reply = call_with_timeout(REPORT_TIMEOUT, self.client().report(request)).await;
+            let reply = self.call(REPORT_TIMEOUT, self.client().report(request)).await;
             fault::reach("report::answered").await;
-            self.progress.lock().note_answer(&turn, !reply?.full_report_wanted);
-            self.report_answered.notify_one();
+            let is_taken = !reply?.full_report_wanted;
+            self.progress.lock().note_answer(&turn, is_taken);
+            if wants_heartbeat {
+                self.report_answered.notify_one();
+            }
+            // A busy server always has further changes. They can wait for the next report.
+            if catches_up && is_taken {
+                return Ok(());
+            }
         }
     }
 
@@ -612,15 +654,4 @@ fn registry_client(channel: Channel) -> RegistryClient<Channel> {
 fn parse_denied(handles: &[u64], ranges: &[u64]) -> Denied {
     let all = handles.iter().map(|handle| [*handle; 2]).chain(ranges.as_chunks().0.iter().copied());
     Denied::new(all.map(|[first, last]| ChunkHandle::from_raw(first)..=ChunkHandle::from_raw(last)))
-}
-
-async fn call_with_timeout<T>(
-    time_limit: Duration,
-    call: impl Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
-) -> Result<T> {
-    match timeout(time_limit, call).await {
-        Ok(Ok(reply)) => Ok(reply.into_inner()),
-        Ok(Err(status)) => Err(status.into()),
-        Err(_) => Err(Error::unavailable("no answer in time")),
-    }
 }

@@ -80,19 +80,17 @@ impl Chunkserver {
         let version = ChunkVersion::from_raw(request.version);
         let chunk = self.chunk_for_request(handle)?;
         fault::at("replica::before_activate");
-        chunk.with_state_inline(|state| {
+        let has_writer = chunk.with_state_inline(|state| {
             let replica = state.replica(handle)?;
             let is_new = replica.primary().is_none();
             replica.activate(version)?;
             if is_new {
                 trace::log_became_primary(handle, version);
             }
-            Ok::<(), Error>(())
+            Ok::<_, Error>(replica.grant().is_some_and(|grant| grant.writer))
         })?;
         self.schedule_commit_mark(handle);
-        // Readers may come soon, and this server can serve them only after a heartbeat answer that covers the
-        // new version.
-        self.request_heartbeat();
+        self.note_activation(has_writer);
         tracing::debug!(%handle, %version, "became the primary");
         Ok(())
     }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::future::{join_all, try_join_all};
 use futures::stream::{StreamExt, TryStreamExt};
 use gfs_proto::access::{Caller, Mode, closed_error, current_call};
+use gfs_proto::batches::GrantStep;
 use gfs_proto::blocks::{BadBlocks, BlockSet};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, ServerId};
 use gfs_proto::link::{Peer, Range};
@@ -46,7 +46,6 @@ const CHOICES_MAX: usize = 3;
 
 /// What a member holds.
 type Description = (ReplicaSummary, Content, BadBlocks);
-type Client = pb::chunkserver_client::ChunkserverClient<tonic::transport::Channel>;
 
 /// Where an adoption gets the bytes that it lacks.
 #[derive(Clone, Copy)]
@@ -301,12 +300,7 @@ impl Chunkserver {
             verify,
         };
         let time_limit = if verify { VERIFY_TIMEOUT } else { COLLECT_TIMEOUT };
-        let reply = self
-            .call_member_with_retries(handle, member, time_limit, move |mut peer| {
-                let request = request.clone();
-                async move { peer.collect(request).await.map(tonic::Response::into_inner) }.boxed()
-            })
-            .await?;
+        let reply = self.call_member_with_retries(handle, member, time_limit, request).await?;
         parse_collect_reply(version, reply).ok_or(Error::MemberFailed { handle, server: member.server })
     }
 
@@ -317,27 +311,24 @@ impl Chunkserver {
         request: &pb::AdoptRequest,
     ) -> Result<()> {
         let request = pb::AdoptRequest { server: member.server.raw(), ..request.clone() };
-        let answer = self.call_member_with_retries(handle, member, ADOPT_TIMEOUT, move |mut peer| {
-            let request = request.clone();
-            async move { peer.adopt(request).await.map(drop) }.boxed()
-        });
-        answer.await.map_err(|error| blame_if_unavailable(handle, member.server, error))
+        let answer = self.call_member_with_retries(handle, member, ADOPT_TIMEOUT, request);
+        answer.await.map(drop).map_err(|error| blame_if_unavailable(handle, member.server, error))
     }
 
     /// Calls a member, and repeats the call if it is busy or briefly unreachable.
     /// Fails with [`Error::Unavailable`] if it does not answer, [`Error::VersionMismatch`] if it has stored a
     /// newer version, else [`Error::MemberFailed`].
-    async fn call_member_with_retries<T>(
+    async fn call_member_with_retries<R: GrantStep>(
         &self,
         handle: ChunkHandle,
         member: &Peer,
         time_limit: Duration,
-        call: impl Fn(Client) -> BoxFuture<'static, std::result::Result<T, tonic::Status>> + Send + Sync,
-    ) -> Result<T> {
+        request: R,
+    ) -> Result<R::Reply> {
         let mut repeats = 0;
         loop {
-            let result = match timeout(time_limit, call(self.peer_client(&member.address)?)).await {
-                Ok(result) => result.map_err(Error::from),
+            let result = match timeout(time_limit, self.peer_client(member)?.call(request.clone())).await {
+                Ok(result) => result,
                 // Don't repeat after a timeout: any member that works answers within `time_limit`.
                 Err(_) => return Err(Error::unavailable(format!("{} does not answer", member.address))),
             };

@@ -8,15 +8,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use gfs_proto::access::{Gate, Role};
+use gfs_proto::batches::BatchingClient;
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, Epoch, Serial, ServerId};
 use gfs_proto::link::Links;
+use gfs_proto::link::Peer;
 use gfs_proto::net::{self, blocking};
 use gfs_proto::pb;
-use gfs_proto::pb::chunkserver_client::ChunkserverClient;
 use gfs_proto::pb::registry_client::RegistryClient;
-use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::Moment;
+use gfs_proto::trace::{Callee, TracedChannel};
 use gfs_proto::trail::Notebook;
 use gfs_proto::volume::{Group, Volume};
 use gfs_proto::{Environment, Error, Result};
@@ -62,7 +63,7 @@ pub(crate) struct Shared {
     has_volumes: AtomicBool,
     /// Limits the rate at which this server fetches replicas from other servers.
     pub(crate) throttle: Throttle,
-    channels: Mutex<BTreeMap<String, Channel>>,
+    channels: Mutex<BTreeMap<(ServerId, String), Arc<BatchingClient>>>,
     /// The running calls that may wait for a disk.
     pub(crate) disk_waits: DiskHangDetector,
     pub(crate) traffic: gfs_proto::monitor::TrafficCounters,
@@ -124,6 +125,8 @@ pub(crate) struct Chunkserver {
     pub(crate) copying: Mutex<BTreeSet<ChunkHandle>>,
     /// The master that last answered as the leader.
     pub(crate) leader: Mutex<Option<RegistryClient<Channel>>>,
+    /// Whether the leader has so many servers that only a waiting client justifies an extra heartbeat.
+    pub(crate) is_leader_very_crowded: AtomicBool,
     /// Expired sessions. Lock order: first a chunk, then this list.
     pub(crate) expired_sessions: Mutex<ExpiredSessions>,
     /// Lock order: first the fence, then this list.
@@ -195,6 +198,7 @@ impl Chunkserver {
             outdated_marks: Mutex::default(),
             outdated_reports: Mutex::default(),
             copying: Mutex::default(),
+            is_leader_very_crowded: AtomicBool::new(false),
             leader: Mutex::default(),
             expired_sessions: Mutex::default(),
             lock_marks: Mutex::default(),
@@ -449,23 +453,18 @@ impl Chunkserver {
     // ---- peers ----
 
     /// The control service of another chunkserver.
-    pub(crate) fn peer_client(&self, address: &str) -> Result<ChunkserverClient<Channel>> {
-        let mut channels = self.shared.channels.lock();
-        if channels.len() >= CHANNELS_MAX && !channels.contains_key(address) {
+    pub(crate) fn peer_client(&self, peer: &Peer) -> Result<Arc<BatchingClient>> {
+        let (mut channels, key) = (self.shared.channels.lock(), (peer.server, peer.address.to_string()));
+        if let Some(client) = channels.get(&key) {
+            return Ok(client.clone());
+        }
+        if channels.len() >= CHANNELS_MAX {
             channels.clear();
         }
-        let channel = match channels.get(address) {
-            Some(channel) => channel.clone(),
-            None => {
-                let channel =
-                    net::channel_to(Role::Chunkserver, self.environment.net.clone(), address, PEER_TIMEOUT)?;
-                channels.insert(address.to_owned(), channel.clone());
-                channel
-            }
-        };
-        Ok(ChunkserverClient::new(channel)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX))
+        let channel =
+            net::channel_to(Role::Chunkserver, self.environment.net.clone(), &peer.address, PEER_TIMEOUT)?;
+        let client = BatchingClient::new(TracedChannel::new(channel, Callee::Chunkserver(peer.server), None));
+        Ok(channels.entry(key).or_insert(client).clone())
     }
 }
 

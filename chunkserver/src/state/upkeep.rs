@@ -41,6 +41,13 @@ impl Chunkserver {
         self.urgent.send_modify(|count| *count = count.wrapping_add(1));
     }
 
+    /// Readers may come soon, and a new primary can serve them only after a heartbeat answer that covers its version.
+    pub(crate) fn note_activation(&self, has_writer: bool) {
+        if has_writer || !self.is_leader_very_crowded.load(Ordering::Relaxed) {
+            self.request_heartbeat();
+        }
+    }
+
     pub(crate) fn record_lease_use(&self, handle: ChunkHandle, version: ChunkVersion) {
         let at = self.now();
         self.lease_uses.lock().insert(handle, LeaseUse { version, at });

@@ -59,6 +59,7 @@ impl PlannedServers {
 impl Cluster {
     pub(crate) fn load_server_plans(&mut self, view: &dyn View, now: Moment) {
         let Ok(rows) = read::servers(view) else { return };
+        self.plans_loaded = Some(now);
         self.scan.servers_in_state = rows.iter().filter(|row| !row.is_forgotten()).count();
         let drained: BTreeSet<ServerId> =
             rows.iter().filter(|row| row.plans.drains).map(|row| row.server).collect();
@@ -124,9 +125,10 @@ impl Cluster {
         if !drain.is_counted {
             return Some(DrainProgress::Counting);
         }
-        let is_alive = self.is_alive(server, now);
-        let members =
-            drain.chunks.iter().filter(|handle| is_alive || self.weak_chunks().contains(**handle)).count();
+        let members = match self.is_alive(server, now) {
+            true => drain.chunks.len(),
+            false => drain.chunks.iter().filter(|handle| self.weak_chunks().contains(**handle)).count(),
+        };
         // Also count chunks without a current replica: this server is no member, but may have their last copy.
         let unreadable =
             || self.unreadable_chunks().handles().filter(|handle| !drain.chunks.contains(handle));
@@ -153,10 +155,10 @@ impl Cluster {
         })
     }
 
-    /// Live servers that can take replicas now.
-    fn servers_that_take_replicas(&self, chunk_bytes: u32, now: Moment) -> Vec<ServerId> {
-        let takers = self.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
-        takers.into_iter().map(|taker| taker.server).collect()
+    /// Live servers that can take replicas now: all, or more than can hold one chunk.
+    pub(crate) fn servers_that_take_replicas(&self, chunk_bytes: u32, now: Moment) -> Vec<ServerId> {
+        let takers = self.servers.iter().filter_map(|(id, _)| self.candidate(*id, chunk_bytes, now));
+        takers.map(|taker| taker.server).take(2 * gfs_proto::size::REPLICATION_MAX as usize).collect()
     }
 
     /// Counts the chunks that lack replicas and that no server can take.

@@ -18,6 +18,8 @@ mod reachability;
 mod replica_health;
 mod scan;
 mod server;
+mod server_table;
+mod silences;
 mod silent_servers;
 mod slow_servers;
 mod weak_chunks;
@@ -36,6 +38,7 @@ use crate::plan::garbage::Membership;
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 use reachability::Reachability;
+use server_table::ServerTable;
 
 pub(crate) use candidates::Obstacle;
 pub(crate) use drain::DrainProgress;
@@ -69,13 +72,15 @@ const _: () = assert!(DELETION_BACKLOG_LONG < DELETION_BACKLOG_MAX);
 pub(crate) const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 /// With more chunkservers than this, the age of their figures matters less than the cost of their heartbeats.
 const CROWD: usize = 50;
+/// With more than this, two heartbeats a second would take a tenth of a core.
+const LARGE_CROWD: usize = 250;
 /// How often each server's count of recently placed replicas is halved, so that old placements fade.
 const RECENT_HALVING: Duration = Duration::from_secs(10);
 
 /// What the chunkservers have reported, and what the master concludes from these reports and the replicated state.
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
-    servers: BTreeMap<ServerId, Server>,
+    servers: ServerTable,
     /// Servers that may hold a replica of a chunk although its row does not list them as members. To find all replicas of
     /// a chunk, ask its members and these servers.
     strays: BTreeSet<(ChunkHandle, ServerId)>,
@@ -95,6 +100,9 @@ pub(crate) struct Cluster {
     /// After a maintenance has begun or ended: the first weak chunk that was not examined again yet.
     recheck_weak_from: Option<ChunkHandle>,
     scan: scan::Scan,
+    silences: silences::Silences,
+    /// When the servers' rows were last read.
+    plans_loaded: Option<Moment>,
     /// Whether every chunk was examined at least once.
     has_scanned_all: bool,
     /// When a large rack was last heard, of which all servers are silent.
@@ -145,7 +153,7 @@ pub(crate) struct HeartbeatHead {
 }
 
 impl Cluster {
-    pub(crate) fn servers(&self) -> &BTreeMap<ServerId, Server> {
+    pub(crate) fn servers(&self) -> &ServerTable {
         &self.servers
     }
     pub(crate) fn server(&self, server: ServerId) -> Option<&Server> {
@@ -183,6 +191,10 @@ impl Cluster {
     /// Whether heartbeats take so much of a master's time that servers should send fewer and shorter ones.
     pub(crate) fn is_crowded(&self) -> bool {
         self.servers.len().max(self.scan.servers_in_state) > CROWD
+    }
+
+    pub(crate) fn is_very_crowded(&self) -> bool {
+        self.servers.len().max(self.scan.servers_in_state) > LARGE_CROWD
     }
 
     /// The first chunks from a handle on that these servers hold, or may hold without having reported them yet.
@@ -247,11 +259,8 @@ impl Cluster {
 
     /// A server may come back before a tick has seen it silent.
     fn scan_if_back_or_moved(&mut self, id: ServerId, registration: &Registration, now: Moment) {
-        if self
-            .servers
-            .get(&id)
-            .is_some_and(|server| !server.is_alive(now) || server.rack != registration.rack)
-        {
+        let Some(server) = self.servers.get(&id) else { return };
+        if server.rack != registration.rack || (!server.is_alive(now) && !self.is_crowded()) {
             self.scan.add_server(id);
         }
     }
@@ -414,6 +423,9 @@ impl Cluster {
                 server.allow(handle);
             } else {
                 server.deny(handle);
+            }
+            if !server.is_alive(now) {
+                self.silences.note_counted_without(*id, handle);
             }
         }
         let mut live = 0;

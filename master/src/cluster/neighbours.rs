@@ -90,7 +90,7 @@ impl Cluster {
             let Some(candidate) = self.candidate(id, wanted.chunk_bytes, now) else { continue };
             if !candidate.slow && !candidate.failing {
                 good += 1;
-                racks.insert(self.servers[&id].rack.as_str());
+                racks.extend(self.servers.get(&id).map(|server| server.rack.as_str()));
             }
             candidates.push(candidate);
             if good >= goal + SPARE_CANDIDATES && racks.len() >= goal.min(self.racks) {

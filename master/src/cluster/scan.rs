@@ -19,16 +19,24 @@ use crate::state::{Chunk, Rejected};
 const STEP_CHUNKS: usize = 2048;
 /// Number of replicas in one step, to within a factor of two.
 const STEP_REPLICAS: usize = 2 * STEP_CHUNKS;
+/// The same for a few servers among many, where each replica needs lookups of its row and of the other replicas.
+const SPARSE_STEP_REPLICAS: usize = 256;
 /// Number of rows in a step of the slow scan, which only corrects what other updates have missed.
 const SLOW_STEP_CHUNKS: usize = 256;
 /// Reading this many rows in a row costs as much as looking one up.
-const ROWS_PER_LOOKUP: u64 = 4;
+const ROWS_PER_LOOKUP: u64 = 16;
 /// The scan waits at most this long for the next of the reports that are under way. Without them it would need a second round.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 /// It waits while the servers that have reported are fewer than this many times those that still report.
 const JOINED_PER_REPORTING: usize = 32;
 /// A server that has not reported everything is expected for this long after its last message. The master may be why it is late.
 const REPORTER_SILENCE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ExaminedReplicas {
+    pub(crate) count: u64,
+    pub(crate) is_growing: bool,
+}
 
 type HeldReplica = (ChunkHandle, ServerId, ReportedReplica);
 
@@ -132,7 +140,28 @@ impl Window {
 
     fn shorten(&mut self) {
         let (middle, ..) = *self.held.select_nth_unstable_by_key(STEP_REPLICAS, |held| held.0).1;
-        let until = middle.max(ChunkHandle::from_raw(self.from.raw().saturating_add(1)));
+        self.end_at(middle);
+    }
+
+    /// Counts instead of comparing if the handles are dense.
+    fn sort(&mut self) {
+        let offset =
+            |handle: ChunkHandle| usize::try_from(handle.raw() - self.from.raw()).unwrap_or(usize::MAX);
+        let Some(width) = self.until.map(offset).filter(|width| *width <= 2 * self.held.len()) else {
+            return self.held.sort_unstable_by_key(|(handle, ..)| *handle);
+        };
+        let mut places = vec![0; width + 1];
+        self.held.iter().for_each(|(handle, ..)| places[offset(*handle) + 1] += 1);
+        (0..width).for_each(|at| places[at + 1] += places[at]);
+        for replica in self.held.clone() {
+            let place = &mut places[offset(replica.0)];
+            self.held[*place] = replica;
+            *place += 1;
+        }
+    }
+
+    fn end_at(&mut self, until: ChunkHandle) {
+        let until = until.max(ChunkHandle::from_raw(self.from.raw().saturating_add(1)));
         self.held.retain(|(handle, ..)| *handle < until);
         (self.until, self.next) = (Some(until), Some(until));
     }
@@ -145,7 +174,7 @@ fn after_page(page: &read::Page<Chunk>) -> Option<ChunkHandle> {
 impl Cluster {
     /// Examines everything again, because the state was replaced or changes were missed. No heartbeat is answered meanwhile.
     pub(crate) fn refresh_all_chunks(&mut self, view: &dyn View, now: Moment) {
-        for (id, server) in &mut self.servers {
+        for (id, server) in self.servers.iter_mut() {
             server.is_unexamined = true;
             self.scan.add_unexamined(*id);
         }
@@ -166,12 +195,32 @@ impl Cluster {
         !waits && self.scan_next_chunks(view, now)
     }
 
+    /// How long heartbeats and lookups get the soft state after a step that took this long.
+    pub(crate) fn pause_after_step(&self, step: Duration) -> Duration {
+        match (self.scan.unexamined.is_empty(), self.silences.is_follower) {
+            // Servers wait for the scan before they serve.
+            (false, false) => step / 4,
+            (false, true) | (true, false) => step,
+            (true, true) => step * 8,
+        }
+    }
+
     /// Number of live servers whose replicas are not all reported and examined yet.
     pub(crate) fn count_reporting_servers(&self, now: Moment) -> usize {
         self.servers
             .values()
             .filter(|it| it.is_alive(now) && (it.is_unexamined || !it.has_listed_all()))
             .count()
+    }
+
+    /// How many replicas this master could validate at once as the leader, and whether it is about to learn of more.
+    pub(crate) fn examined_replicas(&self, now: Moment) -> ExaminedReplicas {
+        let examined =
+            self.servers.values().filter(|it| it.is_alive(now) && it.has_listed_all() && !it.is_unexamined);
+        ExaminedReplicas {
+            count: examined.map(|server| server.replicas.len() as u64).sum(),
+            is_growing: self.count_awaited_reports(now) + self.scan.unexamined.len() > 0,
+        }
     }
 
     fn waits_for_servers(&mut self, now: Moment) -> bool {
@@ -209,7 +258,14 @@ impl Cluster {
         if !self.scan.is_idle() && !self.waits_for_reports(now) {
             self.scan_next_chunks(view, now);
         }
-        self.has_scanned_all && self.scan.servers.is_empty() && self.recheck_weak_from.is_none()
+        self.is_counted()
+    }
+
+    pub(crate) fn is_counted(&self) -> bool {
+        self.has_scanned_all
+            && self.scan.servers.is_empty()
+            && self.recheck_weak_from.is_none()
+            && self.silences.are_counted()
     }
 
     pub(super) fn scan_slowly(&mut self, view: &dyn View, now: Moment) {
@@ -226,7 +282,8 @@ impl Cluster {
 
     /// False if there was nothing to do, or the state could not be read.
     fn scan_next_chunks(&mut self, view: &dyn View, now: Moment) -> bool {
-        if self.scan.is_idle() {
+        // During a mass silence all chunks would be counted wrong, and again afterwards.
+        if self.scan.is_idle() || (self.is_mass_silence() && self.scan.unexamined.is_empty()) {
             return false;
         }
         let Ok((window, rows)) = self.read_window(view) else { return false };
@@ -289,15 +346,20 @@ impl Cluster {
             from,
             until: page.as_ref().map_or_else(guess, after_page),
             next: None,
-            held: Vec::new(),
+            held: Vec::with_capacity(2 * STEP_REPLICAS),
         };
-        for (id, server) in self.scan.servers.keys().filter_map(|id| self.servers.get_key_value(id)) {
+        for (id, server) in self.scan.servers.keys().filter_map(|id| Some((id, self.servers.get(id)?))) {
             window.add(*id, server.replicas.iter_from(from));
         }
-        if page.is_none() && window.held.len() > STEP_REPLICAS {
-            window.shorten();
+        window.sort();
+        let limit = if self.is_crowded() {
+            SPARSE_STEP_REPLICAS + 4 * self.scan.servers.len()
+        } else {
+            STEP_REPLICAS
+        };
+        if let Some(&(until, ..)) = window.held.get(limit).filter(|_| page.is_none()) {
+            window.end_at(until);
         }
-        window.held.sort_unstable_by_key(|(handle, ..)| *handle);
         let rows = match page {
             Some(page) => page.items,
             None => read_rows_of(view, &window.held)?,
@@ -312,7 +374,9 @@ impl Cluster {
         scan.servers.retain(|_, end| *end > scan.at);
         for (id, _) in scan.unexamined.extract_if(.., |_, end| *end <= scan.at) {
             // A server that has begun another report meanwhile joins again at its end.
-            self.servers.entry(id).and_modify(|server| server.is_unexamined &= !server.has_listed_all());
+            if let Some(server) = self.servers.get_mut(&id) {
+                server.is_unexamined &= !server.has_listed_all();
+            }
         }
         if scan.all_rows.take_if(|end| *end <= scan.at).is_some() {
             self.has_scanned_all = true;
@@ -327,7 +391,7 @@ fn read_rows_of(view: &dyn View, held: &[HeldReplica]) -> Result<Vec<Chunk>, Rej
     handles.dedup();
     match (handles.first(), handles.last()) {
         (Some(first), Some(last)) if last.raw() - first.raw() < ROWS_PER_LOOKUP * handles.len() as u64 => {
-            read::chunks_between(view, *first, *last)
+            read::neighbouring_chunks(view, &handles)
         }
         _ => read::existing_chunks(view, &handles),
     }

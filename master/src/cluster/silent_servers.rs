@@ -1,6 +1,7 @@
 //! Finds silent servers and weak chunks (those with too few live replicas), in steps of limited size.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::id::ServerId;
@@ -8,7 +9,7 @@ use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::Moment;
 
 use super::server::Server;
-use super::{Cluster, OWN_PAUSE, RECENT_HALVING};
+use super::{Cluster, OWN_PAUSE, RECENT_HALVING, SILENCE};
 use crate::state::View;
 use crate::state::lookup::read;
 
@@ -16,15 +17,32 @@ use crate::state::lookup::read;
 const LARGE_RACK: usize = 8;
 /// Maximum number of weak chunks that one step examines again because a maintenance has begun or ended.
 const RECHECK_BATCH: usize = 2000;
+/// If more than one server in this many is late, this master or its network is the likelier cause.
+const MASS_LATE_ONE_IN: usize = 4;
+/// How often a crowded master reads all rows of its servers.
+const PLANS_PERIOD: Duration = Duration::from_secs(2);
 
 impl Cluster {
+    pub(crate) fn note_role(&mut self, is_leader: bool) {
+        self.silences.is_follower = !is_leader;
+    }
+
+    /// Whether so many servers have just fallen silent that they are probably alive.
+    pub(crate) fn is_mass_silence(&self) -> bool {
+        self.silences.is_mass_silence
+    }
+
     /// One bounded step: notes which servers are silent and examines some chunks.
     pub(crate) fn tick(&mut self, view: &dyn View, now: Moment) {
         self.discount_own_pause(now);
         self.recheck_if_liveness_changed(now);
         self.update_slow_servers(now);
-        self.load_server_plans(view, now);
-        self.update_racks(now);
+        if !self.is_crowded() || self.plans_loaded.is_none_or(|loaded| now.since(loaded) >= PLANS_PERIOD) {
+            self.load_server_plans(view, now);
+        }
+        if !self.is_mass_silence() {
+            self.update_racks(now);
+        }
         for handle in self.next_chunks_to_recheck() {
             self.refresh_chunk(handle, view, now);
         }
@@ -37,7 +55,9 @@ impl Cluster {
     }
 
     fn next_chunks_to_recheck(&mut self) -> Vec<ChunkHandle> {
-        let Some(from) = self.recheck_weak_from else { return Vec::new() };
+        let Some(from) = self.recheck_weak_from else {
+            return self.silences.take_chunks_to_count_again(RECHECK_BATCH);
+        };
         let mut handles = self.counted.weak.iter_from(from).map(|(handle, _)| handle);
         let next = handles.by_ref().take(RECHECK_BATCH).collect();
         self.recheck_weak_from = handles.next();
@@ -54,7 +74,7 @@ impl Cluster {
                 "master was paused: the pause does not count as silence of the chunkservers"
             );
             for server in self.servers.values_mut() {
-                server.last_heard = server.last_heard.plus(pause);
+                server.last_heard = server.last_heard.plus(pause).min(now);
             }
             self.restart_admission_waits();
         }
@@ -82,7 +102,8 @@ impl Cluster {
     }
 
     fn recheck_if_liveness_changed(&mut self, now: Moment) {
-        for (id, server) in &mut self.servers {
+        let is_crowded = self.is_crowded();
+        for (id, server) in self.servers.iter_mut() {
             let alive = server.is_alive(now);
             if alive != server.was_alive {
                 server.was_alive = alive;
@@ -92,8 +113,20 @@ impl Cluster {
                     (false, true) => tracing::info!(server = %id, %address, "chunkserver was stopped"),
                     (false, false) => tracing::info!(server = %id, %address, "chunkserver fell silent"),
                 }
-                self.scan.add_server(*id);
+                if !is_crowded {
+                    self.scan.add_server(*id);
+                } else if !alive {
+                    self.silences.note_silent(*id, now);
+                }
             }
+        }
+        let is_late =
+            |server: &&Server| (SILENCE * 3 / 4..SILENCE * 2).contains(&now.since(server.last_heard));
+        let is_mass_late =
+            self.servers.values().filter(is_late).count() * MASS_LATE_ONE_IN > self.servers.len();
+        let is_alive = |id| self.servers.get(&id).is_some_and(|server| server.is_alive(now));
+        for id in self.silences.take_servers_to_scan(is_mass_late, is_alive, now) {
+            self.scan.add_server(id);
         }
     }
 }

@@ -86,7 +86,7 @@ impl Cluster {
         if self.paces.last_periods.insert(primary, period) == Some(period) {
             return;
         }
-        for (server, pace) in members.iter().filter(|(server, _)| self.servers.contains_key(server)) {
+        for (server, pace) in members.iter().filter(|(server, _)| self.servers.get(server).is_some()) {
             let sum = self.paces.sums.entry(*server).or_default();
             sum.mutations = sum.mutations.saturating_add(pace.mutations);
             sum.own = sum.own.saturating_add(pace.own);

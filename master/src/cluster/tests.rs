@@ -618,14 +618,16 @@ fn reports_outlast_a_lapse_and_count_once_they_have_caught_up() {
 
     // The answer to the first of these registrations is lost.
     assert!(again(&mut cluster, 2, 1, 1) && again(&mut cluster, 3, 1, 1));
-    assert!(!cluster.servers[&server].has_full_report());
+    assert!(!cluster.server(server).unwrap().has_full_report());
     let rest =
         Report { epoch: Epoch::from_raw(3), catches_up: true, ..report(2, None, &[(8, held(1))], &[7]) };
-    assert!(cluster.add_report(server, &rest, &view, at(0)) && cluster.servers[&server].has_full_report());
-    assert!(cluster.servers[&server].replicas.handles().eq([handle(8)]));
+    assert!(
+        cluster.add_report(server, &rest, &view, at(0)) && cluster.server(server).unwrap().has_full_report()
+    );
+    assert!(cluster.server(server).unwrap().replicas.handles().eq([handle(8)]));
 
     assert!(!again(&mut cluster, 4, 3, 1), "the process does not know its second batch");
-    assert!(!cluster.servers[&server].has_full_report());
+    assert!(!cluster.server(server).unwrap().has_full_report());
 }
 
 /// Chunks 1 to 30,000 but every seventh, of version 5, each on three neighbours among 40 servers.
@@ -690,4 +692,51 @@ fn long_reports_are_answered_only_after_the_scan_has_examined_them() {
     assert_eq!(denied(&mut cluster, 1), None);
     while cluster.scan_if_due(&MemoryState::default(), at(0)) {}
     assert!(denied(&mut cluster, 1).unwrap().len() > 1900 && cluster.weak_chunks().is_empty());
+}
+
+/// Sixty servers, of which forty have chunks.
+fn examined_crowd(rows: &(MemoryState, Vec<Chunk>)) -> Cluster {
+    let mut cluster = Cluster::default();
+    (1..=60).for_each(|server| send_long_report(&mut cluster, server, rows));
+    run_without(&mut cluster, &rows.0, 0, 0..500);
+    assert!(cluster.is_counted());
+    cluster
+}
+
+/// Lets these milliseconds pass while the first servers are silent. Returns the number of steps of the scan.
+fn run_without(cluster: &mut Cluster, state: &MemoryState, silent: u64, time: std::ops::Range<u64>) -> usize {
+    let tick = |now| {
+        for server in (silent + 1..=60).map(ServerId::from_raw) {
+            cluster.record_heartbeat(server, Epoch::from_raw(EPOCH), DiskSpace::default(), now);
+        }
+        cluster.tick(state, now);
+        (0..1000).take_while(|_| cluster.scan_if_due(state, now)).count()
+    };
+    time.step_by(250).map(at).map(tick).sum()
+}
+
+#[test]
+fn many_servers_that_were_only_late_cause_no_scan() {
+    let rows = many_rows();
+    let mut cluster = examined_crowd(&rows);
+    assert_eq!(run_without(&mut cluster, &rows.0, 30, 500..6000), 0);
+    assert!(cluster.is_mass_silence() && !cluster.is_counted() && cluster.weak_chunks().len() > 2);
+    assert_eq!(run_without(&mut cluster, &rows.0, 0, 6000..7000), 0);
+    assert!(cluster.is_counted());
+    assert_eq!(cluster.weak_chunks().handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
+}
+
+#[test]
+fn lasting_silence_in_a_crowd_is_counted_and_so_is_its_end() {
+    let rows = many_rows();
+    for (silent, counted_at) in [(2, 4000), (30, 14_000)] {
+        let mut cluster = examined_crowd(&rows);
+        run_without(&mut cluster, &rows.0, silent, 500..counted_at);
+        let mut weak =
+            rows.1.iter().filter(|chunk| chunk.members.iter().any(|server| server.raw() <= silent));
+        assert!(cluster.is_counted() && weak.all(|chunk| cluster.weak_chunks().contains(chunk.handle)));
+        run_without(&mut cluster, &rows.0, 0, counted_at..counted_at + 4000);
+        assert!(cluster.is_counted());
+        assert_eq!(cluster.weak_chunks().len(), 2);
+    }
 }

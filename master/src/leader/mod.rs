@@ -20,13 +20,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::task::every;
+use gfs_proto::time::Moment;
 use gfs_proto::{Environment, Error, Result};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::cluster::Reign;
+use crate::cluster::{Cluster, Reign};
 use crate::raft::{Leadership, Node};
+use crate::state::View;
 use background::Duties;
 
 pub(crate) use background::lease_extension_threshold;
@@ -41,7 +43,7 @@ pub(crate) use task_health::FAILING_AFTER;
 
 /// How often silent servers are looked for in the soft state.
 const WATCH_PERIOD: Duration = Duration::from_millis(250);
-/// The pause between two steps of the scan, in which heartbeats and lookups get the soft state. Timers round it up to a millisecond.
+/// The shortest pause between two steps of the scan. Timers round it up to a millisecond.
 const SCAN_PAUSE: Duration = Duration::from_micros(1);
 
 /// Runs the leader's work while this master leads, and keeps the soft state up to date at all times.
@@ -94,24 +96,40 @@ impl Leader {
     /// Starts the leader's work whenever this master becomes the leader, and ends the work with the term.
     /// Keeps the soft state up to date all the time. Returns after `stop`.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let soft = self.soft.clone();
-        let watching = every("watch", WATCH_PERIOD, stop.clone(), move || {
-            let soft = soft.clone();
-            async move {
-                let began = soft.with(|cluster, view, now| {
-                    cluster.tick(view, now);
-                    now
-                });
-                while soft.with(|cluster, view, now| {
-                    now.since(began) < WATCH_PERIOD && cluster.scan_if_due(view, now)
-                }) {
-                    tokio::time::sleep(SCAN_PAUSE).await;
-                }
-                Ok::<_, Error>(())
-            }
-        });
-        tokio::join!(watching, self.follow_leadership(&stop));
+        let watching = every("watch", WATCH_PERIOD, stop.clone(), || self.watch_servers());
+        let yielding = every("reports", WATCH_PERIOD, stop.clone(), || self.hand_over_if_reports_lack());
+        tokio::join!(watching, yielding, self.follow_leadership(&stop));
         self.parts.wait_for_tasks().await;
+    }
+
+    async fn watch_servers(&self) -> Result<()> {
+        let is_leader = self.reign.borrow().is_some();
+        let began = self.soft.with(|cluster, view, now| {
+            cluster.note_role(is_leader);
+            cluster.tick(view, now);
+            now
+        });
+        let step = |cluster: &mut Cluster, view: &dyn View, now: Moment| {
+            let has_stepped = now.since(began) < WATCH_PERIOD && cluster.scan_if_due(view, now);
+            has_stepped.then(|| cluster.pause_after_step(self.parts.context.clock.moment().since(now)))
+        };
+        while let Some(pause) = self.soft.with(step) {
+            tokio::time::sleep(pause.clamp(SCAN_PAUSE, WATCH_PERIOD)).await;
+        }
+        Ok(())
+    }
+
+    async fn hand_over_if_reports_lack(&self) -> Result<()> {
+        let examined = self.soft.with(|cluster, _, now| cluster.examined_replicas(now));
+        self.node.set_examined_replicas(examined.count);
+        if examined.is_growing && self.require_leadership().is_ok() && self.node.lacks_reports(self.node.id())
+        {
+            tracing::info!(
+                "handing over leadership: another master already has the reports of the chunkservers"
+            );
+            self.node.hand_over_to_best_voter().await;
+        }
+        Ok(())
     }
 
     async fn follow_leadership(&self, stop: &CancellationToken) {

@@ -15,6 +15,7 @@ pub(crate) mod later_chunks;
 pub(crate) mod placement;
 pub(crate) mod rebalance;
 pub(crate) mod repair;
+pub(crate) mod repair_pace;
 
 /// Hashes two numbers, to break ties evenly.
 pub(crate) fn tie_break_hash(salt: u64, value: u64) -> u64 {

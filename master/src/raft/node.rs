@@ -72,6 +72,7 @@ pub(super) struct NodeInner {
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) stop: CancellationToken,
     pub(super) read_here: RequestCoalescer<ReadIndex>,
+    pub(super) read_for_crowd: RequestCoalescer<ReadIndex>,
     pub(super) read_there: RequestCoalescer<ReadIndex>,
     pub(super) admission: Semaphore,
     /// Dropped last: the directory stays locked until the stores are closed.
@@ -433,7 +434,7 @@ impl Node {
     }
 
     pub fn membership(&self) -> Vec<Member> {
-        membership::list_members(&self.metrics())
+        membership::list_members(&self.inner.raft.metrics().borrow_watched())
     }
 
     /// Whether a master votes. During a membership change: whether it votes in both the old and the new membership.
@@ -532,14 +533,14 @@ impl Node {
     }
 
     /// Asks the voter that lags least to take over, so that the other masters don't have to wait for an
-    /// election timeout. A voter whose disk hangs can't.
+    /// election timeout. A voter whose disk hangs can't, and one that lacks reports comes last.
     pub(crate) async fn hand_over_to_best_voter(&self) {
         let mut leadership = self.leadership();
         let voters: Vec<MasterId> =
             self.membership().into_iter().filter(|member| member.voter).map(|member| member.id).collect();
         let can_lead = |id: &MasterId| voters.contains(id) && self.disk_hangs_for(*id).is_none();
         let lags = self.replication_lags().into_iter().filter(|(id, _)| can_lead(id));
-        let Some((nearest, _)) = lags.min_by_key(|(_, lag)| *lag) else { return };
+        let Some((nearest, _)) = lags.min_by_key(|(id, lag)| (self.lacks_reports(*id), *lag)) else { return };
         if let Err(error) = self.request_leadership_transfer(nearest).await {
             tracing::debug!(%error, "could not hand over leadership");
             return;
@@ -548,6 +549,17 @@ impl Node {
         if tokio::time::timeout(HAND_OVER_TIMEOUT, deposed).await.is_err() {
             tracing::info!(to = %nearest.name(), "no master took over leadership in time");
         }
+    }
+
+    /// Sets what this master reports to the leader.
+    pub(crate) fn set_examined_replicas(&self, count: u64) {
+        self.inner.network.examined.record(self.id(), count, self.inner.clock.moment());
+    }
+
+    /// On the leader: whether another voter has examined far more replicas than this master.
+    pub(crate) fn lacks_reports(&self, master: MasterId) -> bool {
+        let can_lead = |id| self.is_voter(id) && self.disk_hangs_for(id).is_none();
+        self.inner.network.examined.is_far_behind(master, can_lead, self.inner.clock.moment())
     }
 
     pub(super) async fn stop_without_hand_over(&self) {

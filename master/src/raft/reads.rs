@@ -14,12 +14,14 @@ use super::node::{Node, not_leading_error, stopped_error};
 use super::reports::cluster_version::VersionReport;
 use super::transport::confirmation::{ROUTINE_AGE_MAX, Recency};
 use super::transport::network;
-use super::transport::shared_rounds::make_round_asking_leader;
+use super::transport::shared_rounds::{RequestCoalescer, make_round_asking_leader};
 use crate::state::lookup::read;
 use crate::state::schema::command::CONFIRMATIONS_LEVEL;
 
 /// Timeout for confirming a read index, and again for applying all entries up to this index.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between two rounds for the heartbeats of a large cluster.
+pub(super) const CROWD_PAUSE: Duration = Duration::from_millis(30);
 
 fn no_quorum_error() -> Error {
     Error::unavailable("too few masters answer: more than half of them must run")
@@ -99,7 +101,20 @@ impl Node {
         self.own_read_index(Recency::Now).await
     }
 
+    /// Like [`Node::leader_read_index`], for callers that are so many that the rounds would never pause.
+    pub(crate) async fn leader_read_index_for_crowd(&self) -> Result<ReadIndex> {
+        self.confirm_read_index(Recency::Now, &self.inner.read_for_crowd).await
+    }
+
     async fn own_read_index(&self, recency: Recency) -> Result<ReadIndex> {
+        self.confirm_read_index(recency, &self.inner.read_here).await
+    }
+
+    async fn confirm_read_index(
+        &self,
+        recency: Recency,
+        rounds: &RequestCoalescer<ReadIndex>,
+    ) -> Result<ReadIndex> {
         let raft = self.inner.raft.clone();
         let network = self.inner.network.clone();
         let leader = self.inner.id;
@@ -141,7 +156,7 @@ impl Node {
             }
         };
         match recency {
-            Recency::Now => self.inner.read_here.join_next_round(round).await,
+            Recency::Now => rounds.join_next_round(round).await,
             Recency::Routine => Box::pin(round()).await,
         }
     }
@@ -175,7 +190,7 @@ impl Node {
     /// its wall clock, the masters' common time according to the caller, and the free space on its disk.
     pub async fn answer_read_index(&self, request: &pb::ReadIndexRequest) -> Result<pb::ReadIndexReply> {
         network::record_peer_report(&self.inner.clock, &self.inner.room, request);
-        self.inner.network.record_disk_report(request);
+        self.inner.network.record_fitness_report(request);
         let report =
             VersionReport { release: request.release.clone(), level: request.level, holds: request.holds };
         self.inner.levels.record(MasterId::from_raw(request.master), report);

@@ -339,6 +339,7 @@ async fn start_raft(
         leader_contact,
         leadership,
         stop,
+        read_for_crowd: RequestCoalescer::with_pause(super::reads::CROWD_PAUSE),
         read_here: RequestCoalescer::new(),
         read_there: RequestCoalescer::new(),
         admission: Semaphore::new(node::PROPOSALS_MAX),

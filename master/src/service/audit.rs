@@ -172,6 +172,8 @@ fn audited(method: Method) -> Audited {
         | ChunkserverInspectReplica
         | ChunkserverControlDisk
         | ChunkserverProbe
+        | BatchesFromLeader
+        | BatchesFromPrimary
         | ChunkserverCollect
         | ChunkserverAdopt => Audited::Never,
     }

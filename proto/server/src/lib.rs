@@ -4,6 +4,7 @@
 //! Log lines have a `LOG_TARGET` below `gfs_proto`: operators name that in `RUST_LOG` and in `gfs log`.
 
 pub mod access;
+pub mod batches;
 pub mod call_log;
 pub mod front_page;
 #[cfg(any(test, fuzzing))]

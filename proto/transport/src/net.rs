@@ -29,6 +29,8 @@ const LOG_TARGET: &str = "gfs_proto::net";
 
 /// How long connecting may take.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Connections that may wait to be accepted: those of all chunkservers after a master's start. TCP repeats others only a second later.
+const LISTEN_BACKLOG: i32 = 4096;
 /// A gRPC connection with an unanswered call pings its peer after this long.
 const PING_AFTER: Duration = Duration::from_millis(500);
 /// A gRPC connection is closed when a ping stays unanswered for this long, so that callers turn to another
@@ -429,8 +431,9 @@ impl Net for TcpNet {
     }
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let listener: Box<dyn Listener> = Box::new(TcpListener::bind(address).await?);
-            Ok(listener)
+            let listener = TcpListener::bind(address).await?;
+            rustix::net::listen(&listener, LISTEN_BACKLOG)?;
+            Ok(Box::new(listener) as Box<dyn Listener>)
         })
     }
 }
@@ -480,7 +483,13 @@ pub fn patient_channel(
     address: &str,
     request_timeout: Duration,
 ) -> gfs_types::Result<Channel> {
-    channel_with_pings(Role::Master, net, address, request_timeout, request_timeout)
+    channel_with_pings(
+        Role::Master,
+        net,
+        address,
+        request_timeout,
+        Pings { after: request_timeout, timeout: request_timeout },
+    )
 }
 
 /// Like [`channel`], to a server of this kind.
@@ -490,7 +499,18 @@ pub fn channel_to(
     address: &str,
     request_timeout: Duration,
 ) -> gfs_types::Result<Channel> {
-    channel_with_pings(role, net, address, request_timeout, PING_TIMEOUT)
+    channel_with_pings(
+        role,
+        net,
+        address,
+        request_timeout,
+        Pings { after: PING_AFTER, timeout: PING_TIMEOUT },
+    )
+}
+
+struct Pings {
+    after: Duration,
+    timeout: Duration,
 }
 
 fn channel_with_pings(
@@ -498,13 +518,13 @@ fn channel_with_pings(
     net: std::sync::Arc<dyn Net>,
     address: &str,
     request_timeout: Duration,
-    ping_timeout: Duration,
+    pings: Pings,
 ) -> gfs_types::Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| gfs_types::Error::bad_argument(format!("{address:?} is no host:port")))?
         .timeout(request_timeout)
-        .http2_keep_alive_interval(PING_AFTER)
-        .keep_alive_timeout(ping_timeout)
+        .http2_keep_alive_interval(pings.after)
+        .keep_alive_timeout(pings.timeout)
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(2 * WINDOW_BYTES);

@@ -14,7 +14,7 @@ const DISKS_EVERY: u32 = 10;
 #[derive(Debug, Default)]
 pub(super) struct Thrift {
     is_wanted: bool,
-    pub(super) was_ever_wanted: bool,
+    pub(super) is_very_crowded: bool,
     skipped: u32,
     /// Number of answers since the server was last validated.
     answers_while_waiting: u32,
@@ -69,7 +69,7 @@ impl Thrift {
         self.answers_while_waiting =
             if is_validated { 0 } else { self.answers_while_waiting.saturating_add(1) };
         self.is_wanted = reply.is_crowded && !reply.register_wanted;
-        self.was_ever_wanted |= reply.is_crowded;
+        self.is_very_crowded = reply.is_very_crowded;
     }
 }
 

@@ -69,6 +69,8 @@ pub(crate) struct Sweeper {
     parts: Arc<LeaderParts>,
     passes: Mutex<BTreeMap<ServerId, Pass>>,
     lone_check: LoneCheck,
+    /// The pages of a thousand servers, examined in one go, would hold up heartbeats for seconds.
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl Sweeper {
@@ -78,6 +80,7 @@ impl Sweeper {
             parts,
             passes: Mutex::default(),
             lone_check: LoneCheck::default(),
+            turn: tokio::sync::Mutex::default(),
         }
     }
 
@@ -126,7 +129,10 @@ impl Sweeper {
         let mut kept = 0;
         for _ in 0..PAGES_MAX {
             let pass = self.passes.lock().get(&server).copied().unwrap_or_default();
+            let turn = self.turn.lock().await;
+            tokio::task::yield_now().await;
             let Some(mut page) = self.find_garbage(server, pass.next)? else { break };
+            drop(turn);
             if let Some(clearance) = clearance {
                 page.garbage = clearance.confirm(server, page.garbage).await?;
             }

@@ -48,6 +48,7 @@ pub(crate) struct RepairPlanner<'a> {
     /// Number of replicas that a write needs.
     min_replicas: u32,
     jobs: Vec<(ChunkHandle, RepairJob)>,
+    jobs_max: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,7 +94,12 @@ impl<'a> RepairPlanner<'a> {
             bytes_per_second,
             min_replicas,
             jobs: Vec::new(),
+            jobs_max: usize::MAX,
         })
+    }
+
+    fn is_full(&self) -> bool {
+        self.traffic.free_slots() == 0 || self.jobs.len() >= self.jobs_max
     }
 
     /// Plans a repair of a chunk, unless the servers that it needs are busy with other copies.
@@ -114,7 +120,7 @@ impl<'a> RepairPlanner<'a> {
         wanted: RepairRequest,
     ) -> Result<RepairJob, PlanOutcome> {
         let RepairRequest { purpose, leaves, joins } = wanted;
-        if self.traffic.free_slots() == 0 || self.jobs.iter().any(|(planned, _)| *planned == handle) {
+        if self.is_full() || self.jobs.iter().any(|(planned, _)| *planned == handle) {
             return Err(PlanOutcome::Later);
         }
         let chunk = self.chunk_unless_deleted(handle).ok_or(PlanOutcome::Later)?;
@@ -195,9 +201,8 @@ fn next_weak_chunks_marking_trash(
     let mut failed = Vec::new();
     let mut deleted = Vec::new();
     let mut looked_at = 0;
-    let fresh_max = repair::LOOKED_AT_MAX.max(cluster.servers().len() / 3);
     for (rank, handle) in cluster.chunks_due_for_repair(lost_after, now).skip(*passed).take(SEARCHED_MAX) {
-        if fresh.len() == fresh_max || deleted.len() == DELETED_MAX {
+        if fresh.len() == repair::LOOKED_AT_MAX || deleted.len() == DELETED_MAX {
             break;
         }
         looked_at += 1;
@@ -361,7 +366,7 @@ impl RepairPlanner<'_> {
         let chunks = cluster.chunks_with_repairable_blocks().iter().take(SEARCHED_MAX);
         for (handle, since) in chunks.filter(|(handle, _)| is_eligible(**handle)).take(repair::LOOKED_AT_MAX)
         {
-            if self.jobs.len() >= limit || self.traffic.free_slots() == 0 {
+            if self.jobs.len() >= limit || self.is_full() {
                 break;
             }
             let is_planned = self.jobs.iter().any(|(planned, _)| planned == handle);
@@ -425,7 +430,7 @@ impl Repairer {
             return Ok(Vec::new());
         }
         let jobs = self.context.soft.with(|cluster, view, now| {
-            if cluster.is_taking_many_reports(now) {
+            if cluster.is_taking_many_reports(now) || cluster.is_mass_silence() {
                 return Ok(Vec::new());
             }
             repairs.backoffs.retain(|handle| {
@@ -449,11 +454,11 @@ impl Repairer {
         view: &dyn View,
         now: Moment,
     ) -> Result<Vec<(ChunkHandle, RepairJob)>> {
-        let Repairs { under_way, traffic, backoffs, searched, searched_gaps, passed, balance, .. } = repairs;
+        let Repairs { under_way, traffic, backoffs, searched, searched_gaps, passed, balance, pace, .. } =
+            repairs;
         let wall = self.context.clock.wall();
         let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
-        let candidates = cluster.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
-        let servers: Vec<ServerId> = candidates.iter().map(|candidate| candidate.server).collect();
+        let servers = cluster.servers_that_take_replicas(chunk_bytes, now);
         let failures = |backoffs: &RepairBackoffs, handle: ChunkHandle| {
             let is_eligible = !under_way.contains_key(&handle) && !self.grants.is_running(handle);
             is_eligible.then(|| backoffs.failures_unless_paused(handle, now)).flatten()
@@ -467,10 +472,14 @@ impl Repairer {
         let weak = next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, repair_failures);
         let cluster = &*cluster;
         let mut planner = RepairPlanner::new(cluster, view, now, wall, traffic)?;
+        // The slots of a small cluster are too few to overload its leader.
+        if cluster.is_crowded() {
+            planner.jobs_max = pace.starts();
+        }
         // Chunks without a current replica come first: servers that are no longer members may still have the
         // whole content.
         for handle in next_unreadable_chunks(cluster, searched) {
-            let is_eligible = planner.traffic.free_slots() > 0 && failures(backoffs, handle).is_some();
+            let is_eligible = !planner.is_full() && failures(backoffs, handle).is_some();
             if is_eligible && is_restorable(cluster, view, handle, now) {
                 let job = RepairJob {
                     purpose: RepairPurpose::Restore,
@@ -488,7 +497,7 @@ impl Repairer {
         });
         planner.plan_missing_replicas(weak, most_urgent_running(under_way, now), backoffs);
         // All further jobs take a replica away from a server.
-        if are_deletions_stopped(view) {
+        if are_deletions_stopped(view) || planner.jobs.len() >= planner.jobs_max {
             return Ok(planner.jobs);
         }
         let is_eligible = |handle: ChunkHandle| failures(backoffs, handle).is_some();

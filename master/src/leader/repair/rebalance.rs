@@ -24,6 +24,8 @@ const SEARCHED_MAX: usize = 1000;
 const REST: Duration = Duration::from_secs(15);
 /// While a server has more replicas than this to delete, its load is uncertain, so nothing moves.
 const GARBAGE_MAX: usize = 1000;
+/// How long a large cluster that was evenly filled is not measured again.
+const EVEN_FOR: Duration = Duration::from_secs(2);
 /// How long to measure the speed before estimating the remaining time.
 const MEASURED_MIN: Duration = Duration::from_secs(5);
 
@@ -44,6 +46,7 @@ pub(crate) struct Rebalancing {
     searched: BTreeMap<ServerId, MoveSearch>,
     /// Servers that are ignored for now because none of their replicas can move, and since when.
     resting: BTreeMap<ServerId, Moment>,
+    measured_at: Moment,
 }
 
 /// A search for replicas that can move off one server. Each step looks at some of the replicas.
@@ -78,9 +81,13 @@ impl Rebalancing {
         chunk_bytes: u32,
         now: Moment,
     ) -> Option<Imbalance> {
+        if cluster.is_crowded() && self.totals.is_none() && now.since(self.measured_at) < EVEN_FOR {
+            return None;
+        }
+        self.measured_at = now;
         self.resting.retain(|_, since| now.since(*since) < REST);
         let mut loads = Vec::new();
-        for (id, server) in cluster.servers() {
+        for (id, server) in cluster.servers().iter() {
             if !server.is_alive(now) || cluster.is_slow_or_draining(*id) {
                 continue;
             }
@@ -91,10 +98,12 @@ impl Rebalancing {
             loads.push(server_load(*id, server));
         }
         for job in under_way.values().filter(|job| job.purpose == RepairPurpose::Balance) {
-            for load in &mut loads {
+            for server in job.leaves.iter().chain(&job.copy.to) {
+                let Ok(place) = loads.binary_search_by_key(server, |load| load.server) else { continue };
+                let load = &mut loads[place];
                 if job.leaves.contains(&load.server) {
                     load.replica_bytes = load.replica_bytes.saturating_sub(job.copy.bytes);
-                } else if job.copy.to.contains(&load.server) {
+                } else {
                     load.replica_bytes = load.replica_bytes.saturating_add(job.copy.bytes);
                 }
             }

@@ -19,6 +19,7 @@ use crate::leader::shared::context::Context;
 use crate::plan::copy_limits::{CopyTraffic, PlannedCopy};
 use crate::plan::grant_members::WantedMembers;
 use crate::plan::repair::{RepairBackoffs, RepairStage};
+use crate::plan::repair_pace::RepairPace;
 use crate::state::Chunk;
 
 pub(crate) struct Repairer {
@@ -39,6 +40,7 @@ pub(crate) struct Repairs {
     pub(crate) searched_gaps: ChunkHandle,
     /// How many weak chunks the next search skips, because the last searches could repair none of them.
     pub(crate) passed: usize,
+    pub(crate) pace: RepairPace,
     finished: FinishedCounts,
 }
 
@@ -175,29 +177,34 @@ impl Repairer {
         self.grants.running_count().saturating_sub(self.repairs.lock().under_way.len())
     }
 
-    /// Starts repairs, and further ones for as long as some end at once. Small chunks are copied within milliseconds.
+    /// Starts repairs, and further ones for as long as some begin or end at once. Small chunks are copied within milliseconds.
     pub(crate) async fn start_repairs_as_others_end(self: &Arc<Self>, reign: &Reign) -> Result<()> {
         let under_way = || self.repairs.lock().under_way.len();
         for _ in 0..REFILLS_MAX {
-            self.start_due_repairs(reign)?;
+            let started = self.start_due_repairs(reign)?;
             let before = under_way();
             if before == 0 {
                 break;
             }
-            tokio::time::sleep(REFILL_PAUSE).await;
-            if under_way() == before || reign.over.is_cancelled() {
+            let due = tokio::time::Instant::now() + REFILL_PAUSE;
+            tokio::time::sleep_until(due).await;
+            self.repairs.lock().pace.note_step(started, due.elapsed());
+            if (started == 0 && under_way() == before) || reign.over.is_cancelled() {
                 break;
             }
         }
         Ok(())
     }
 
-    pub(crate) fn start_due_repairs(self: &Arc<Self>, reign: &Reign) -> Result<()> {
+    /// Returns their number.
+    pub(crate) fn start_due_repairs(self: &Arc<Self>, reign: &Reign) -> Result<usize> {
         if !self.context.soft.servers_had_time_to_report() {
-            return Ok(());
+            return Ok(0);
         }
         self.repairs.lock().finished.log_if_due(self.context.clock.moment());
-        for (handle, job) in self.plan_and_reserve_repairs()? {
+        let jobs = self.plan_and_reserve_repairs()?;
+        let started = jobs.len();
+        for (handle, job) in jobs {
             let repairer = self.clone();
             let reign = reign.clone();
             self.context.tasks.spawn(async move {
@@ -210,7 +217,7 @@ impl Repairer {
                 repairer.repairs.lock().finish_repair(handle, failure, repairer.context.clock.moment());
             });
         }
-        Ok(())
+        Ok(started)
     }
 
     fn repair_options(&self, chunk: &Chunk, job: &RepairJob) -> GrantOptions {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt;
+use gfs_proto::batches::{BatchingClient, GrantStep};
 use gfs_proto::id::ServerId;
 use gfs_proto::net::{self, Net};
 use gfs_proto::pb::chunkserver_client::ChunkserverClient;
-use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::RECONCILE_TIMEOUT;
 use gfs_proto::trail::{Callee, TrailedChannel};
 use gfs_proto::{Error, Result, pb};
@@ -33,7 +33,7 @@ type Client = ChunkserverClient<TrailedChannel>;
 pub(crate) struct GrpcOrders {
     net: Arc<dyn Net>,
     /// The connection to each server, with its address.
-    clients: Mutex<BTreeMap<ServerId, (String, Client)>>,
+    clients: Mutex<BTreeMap<ServerId, (String, Arc<BatchingClient>)>>,
 }
 
 impl GrpcOrders {
@@ -41,7 +41,7 @@ impl GrpcOrders {
         Self { net, clients: Mutex::default() }
     }
 
-    fn client_for(&self, to: &ServerAddress) -> Result<Client> {
+    fn client_for(&self, to: &ServerAddress) -> Result<Arc<BatchingClient>> {
         let mut clients = self.clients.lock();
         if let Some((address, client)) = clients.get(&to.server)
             && *address == to.address
@@ -54,10 +54,7 @@ impl GrpcOrders {
             &to.address,
             RECONCILE_TIMEOUT,
         )?;
-        let client =
-            ChunkserverClient::new(TrailedChannel::new(channel, Callee::Chunkserver(to.server), None))
-                .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let client = BatchingClient::new(TrailedChannel::new(channel, Callee::Chunkserver(to.server), None));
         clients.insert(to.server, (to.address.clone(), client.clone()));
         Ok(client)
     }
@@ -68,12 +65,24 @@ impl GrpcOrders {
         timeout: Duration,
         call: impl AsyncFnOnce(Client) -> Result<tonic::Response<T>, tonic::Status>,
     ) -> Result<T> {
-        let client = self.client_for(&to)?;
-        match tokio::time::timeout(timeout, call(client)).await {
-            Ok(reply) => Ok(reply.map_err(Error::from)?.into_inner()),
-            Err(_) => Err(Error::unavailable(format!("{} at {} did not answer", to.server, to.address))),
-        }
+        let reply = tokio::time::timeout(timeout, call(self.client_for(&to)?.single())).await;
+        Ok(reply.map_err(|_| silence_error(&to))??.into_inner())
     }
+
+    async fn send_step<R: GrantStep>(
+        &self,
+        to: ServerAddress,
+        timeout: Duration,
+        request: R,
+    ) -> Result<R::Reply> {
+        tokio::time::timeout(timeout, self.client_for(&to)?.call(request))
+            .await
+            .map_err(|_| silence_error(&to))?
+    }
+}
+
+fn silence_error(to: &ServerAddress) -> Error {
+    Error::unavailable(format!("{} at {} did not answer", to.server, to.address))
 }
 
 impl Orders for GrpcOrders {
@@ -82,20 +91,16 @@ impl Orders for GrpcOrders {
         to: ServerAddress,
         request: pb::StoreVersionRequest,
     ) -> Reply<'_, pb::StoreVersionReply> {
-        let send = async move |mut client: Client| client.store_version(request).await;
-        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send))
+        Box::pin(self.send_step(to, ORDER_TIMEOUT, request))
     }
     fn reconcile(&self, to: ServerAddress, request: pb::ReconcileRequest) -> Reply<'_, pb::ReconcileReply> {
-        let send = async move |mut client: Client| client.reconcile(request).await;
-        Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send))
+        Box::pin(self.send_step(to, RECONCILE_TIMEOUT, request))
     }
     fn activate(&self, to: ServerAddress, request: pb::ActivateRequest) -> Reply<'_, ()> {
-        let send = async move |mut client: Client| client.activate(request).await;
-        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send).map_ok(drop))
+        Box::pin(self.send_step(to, ORDER_TIMEOUT, request).map_ok(drop))
     }
     fn exclude(&self, to: ServerAddress, request: pb::ExcludeRequest) -> Reply<'_, pb::ExcludeReply> {
-        let send = async move |mut client: Client| client.exclude(request).await;
-        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send))
+        Box::pin(self.send_step(to, ORDER_TIMEOUT, request))
     }
     fn copy_replica(&self, to: ServerAddress, request: pb::CopyReplicaRequest) -> Reply<'_, u32> {
         let send = async move |mut client: Client| client.copy_replica(request).await;

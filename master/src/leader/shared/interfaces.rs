@@ -169,7 +169,7 @@ impl SoftState {
             let servers = read::servers(view)?;
             Ok(servers.iter().filter(|row| !row.is_forgotten()).all(|row| match cluster.server(row.server) {
                 Some(known) if known.is_alive(now) => known.has_full_report(),
-                Some(_) | None => had_time,
+                Some(_) | None => had_time && !cluster.is_mass_silence(),
             }))
         })
     }

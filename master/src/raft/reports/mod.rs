@@ -5,5 +5,6 @@
 pub(crate) mod clock;
 pub(crate) mod cluster_version;
 pub(crate) mod disk_space;
+pub(crate) mod examined_replicas;
 pub(crate) mod hanging_disks;
 pub(crate) mod safe_ids;

@@ -48,6 +48,7 @@ use crate::raft::ReadIndex;
 use crate::raft::reports::clock::GroupClock;
 use crate::raft::reports::cluster_version::{OwnReleaseAndVersionLimit, VersionReport};
 use crate::raft::reports::disk_space::FreeSpace;
+use crate::raft::reports::examined_replicas::ExaminedCounts;
 use crate::raft::reports::hanging_disks::{DiskCondition, HangingDisks};
 use crate::raft::reports::safe_ids::IdSkipState;
 use crate::raft::storage::codec;
@@ -101,6 +102,7 @@ pub(crate) struct Network {
     acknowledged: Mutex<BTreeMap<u64, AcknowledgedEntry>>,
     pub(crate) restart: IdSkipState,
     pub(crate) disks: HangingDisks,
+    pub(crate) examined: ExaminedCounts,
     /// When each member last answered a heartbeat or took entries. Locked for a few instructions only.
     answered: Mutex<BTreeMap<u64, Moment>>,
     /// Locked for a few instructions only.
@@ -158,6 +160,7 @@ impl Network {
             acknowledged: Mutex::default(),
             restart,
             disks: HangingDisks::default(),
+            examined: ExaminedCounts::default(),
             answered: Mutex::default(),
             spare: Mutex::default(),
             confirmation: Mutex::default(),
@@ -180,9 +183,12 @@ impl Network {
         }
     }
 
-    pub(crate) fn record_disk_report(&self, request: &pb::ReadIndexRequest) {
+    /// Records how well another master could lead.
+    pub(crate) fn record_fitness_report(&self, request: &pb::ReadIndexRequest) {
         let disk = DiskCondition { wait_s: request.disk_wait_s, has_hung: request.disk_has_hung };
-        self.disks.record_report(MasterId::from_raw(request.master), disk, self.environment.clock.moment());
+        let (master, now) = (MasterId::from_raw(request.master), self.environment.clock.moment());
+        self.disks.record_report(master, disk, now);
+        self.examined.record(master, request.examined_replicas, now);
     }
 
     /// The last entry that a member has acknowledged to this node, while this node led in this term.
@@ -288,6 +294,9 @@ impl Network {
             is_routine: recency == Recency::Routine,
             disk_wait_s: disk.wait_s,
             disk_has_hung: disk.has_hung,
+            examined_replicas: self
+                .examined
+                .count_of(MasterId::from_raw(self.source), self.environment.clock.moment()),
         };
         self.call_with_timeout(address, PEER_TIMEOUT, peer.read_index(question)).await
     }

@@ -1,6 +1,7 @@
 //! Lets concurrent callers share one request, called a round. All callers that wait when a round starts get its answer.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use gfs_proto::{Error, Result};
@@ -16,6 +17,7 @@ const WAITING_MAX: usize = 65_536;
 #[derive(Clone)]
 pub(crate) struct RequestCoalescer<T> {
     state: Arc<Mutex<WaitingCallers<T>>>,
+    pause: Duration,
 }
 
 /// Locked for a few instructions only.
@@ -26,7 +28,12 @@ struct WaitingCallers<T> {
 
 impl<T: Clone + Send + 'static> RequestCoalescer<T> {
     pub(crate) fn new() -> Self {
-        Self { state: Arc::new(Mutex::new(WaitingCallers { waiting: Vec::new(), running: false })) }
+        Self::with_pause(Duration::ZERO)
+    }
+
+    /// Pauses after each round, so that more callers share the next one.
+    pub(crate) fn with_pause(pause: Duration) -> Self {
+        Self { state: Arc::new(Mutex::new(WaitingCallers { waiting: Vec::new(), running: false })), pause }
     }
 
     /// Waits for the next shared request and returns its answer. `round` sends that request. `round` may be reused for
@@ -45,7 +52,7 @@ impl<T: Clone + Send + 'static> RequestCoalescer<T> {
             if !state.running {
                 state.running = true;
                 // Use a separate task: if one caller is cancelled, the others still get their answer.
-                tokio::spawn(run_rounds(self.state.clone(), round));
+                tokio::spawn(run_rounds(self.state.clone(), self.pause, round));
             }
         }
         answer.await.unwrap_or_else(|_| Err(Error::unavailable("the request was cancelled")))
@@ -84,6 +91,7 @@ where
 
 async fn run_rounds<T: Clone, F: Future<Output = Result<T>>>(
     state: Arc<Mutex<WaitingCallers<T>>>,
+    pause: Duration,
     round: impl Fn() -> F,
 ) {
     loop {
@@ -100,6 +108,9 @@ async fn run_rounds<T: Clone, F: Future<Output = Result<T>>>(
             if caller.send(answer.clone()).is_err() {
                 tracing::trace!("a caller no longer waits for its answer");
             }
+        }
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
         }
     }
 }

@@ -97,6 +97,7 @@ impl pb::servers_server::Servers for Service {
             if duration.is_zero() { UnixMs::default() } else { self.node.date().await.plus(duration) };
         let command = Command::PlanServer { server, drains: None, maintenance_until: Some(until) };
         let rev = self.propose(None, 0, command).await?.rev;
+        self.soft.with(|cluster, view, now| cluster.load_server_plans(view, now));
         if duration.is_zero() {
             tracing::info!(%server, "an operator ended the maintenance of a chunkserver");
         } else {
@@ -342,14 +343,10 @@ impl Service {
         loop {
             let handles = self.soft.with(|cluster, view, now| {
                 let handles = cluster.chunks_on(servers, from, STEP_CHUNKS);
-                for handle in &handles {
-                    match read::chunk(view, *handle) {
-                        Ok(chunk) if chunk.confirmed != ChunkVersion::NONE => visit(cluster, &chunk, now),
-                        Ok(_) | Err(Rejected::NoSuchChunk { .. }) => {}
-                        Err(damaged) => return Err(Error::from(damaged)),
-                    }
-                }
-                Ok(handles)
+                let chunks = read::existing_chunks(view, &handles)?;
+                let confirmed = chunks.iter().filter(|chunk| chunk.confirmed != ChunkVersion::NONE);
+                confirmed.for_each(|chunk| visit(cluster, chunk, now));
+                Ok::<_, Error>(handles)
             })?;
             let Some(next) = handles.get(STEP_CHUNKS - 1).and_then(|last| last.raw().checked_add(1)) else {
                 return Ok(None);

@@ -6,6 +6,7 @@ use gfs_proto::id::{ChunkIndex, EntryId, MasterId, ServerId};
 use gfs_proto::{Error, Result, pb};
 
 use super::fsck::read_chunk_page;
+use super::servers::PAGE_TIME;
 use crate::leader::busy_error;
 use crate::raft::{Member, ReadView};
 use crate::service::{Service, to_millis};
@@ -31,10 +32,13 @@ impl Service {
         let leadership = self.node.leadership().borrow().clone();
         let settings = read::settings(&self.node.view())?;
         // Promise P9: count replicas from the servers' reports, never from the configuration.
-        let mut counted = false;
-        for _ in 0..COUNT_STEPS_MAX {
+        let mut counted = self.soft.with(|cluster, _, _| cluster.is_counted());
+        // In a large cluster the count takes too long to wait for, and its steps need pauses.
+        let steps = if self.soft.with(|cluster, _, _| cluster.is_crowded()) { 0 } else { COUNT_STEPS_MAX };
+        let began = self.environment.clock.moment();
+        for _ in 0..steps {
             counted = self.soft.with(|cluster, view, now| cluster.advance_first_scan(view, now));
-            if counted {
+            if counted || self.environment.clock.moment().since(began) >= PAGE_TIME {
                 break;
             }
             tokio::task::yield_now().await;

@@ -104,7 +104,7 @@ impl pb::registry_server::Registry for Service {
         let mut space = convert::parse_disk_space(&request);
         fault::try_reach("registry::heartbeat_received").await?;
         self.note_reported_volumes(&request.volumes);
-        let (known, is_crowded) = self.soft.with(|cluster, _, now| {
+        let (known, is_crowded, is_very_crowded) = self.soft.with(|cluster, _, now| {
             if request.omits_disks {
                 space.disks = cluster.take_disks(server, epoch);
             }
@@ -112,7 +112,7 @@ impl pb::registry_server::Registry for Service {
             if known {
                 cluster.add_pace_report(server, request.pace_period, &convert::parse_paces(&request));
             }
-            (known, cluster.is_crowded())
+            (known, cluster.is_crowded(), cluster.is_very_crowded())
         });
         if let Some(totals) = request.traffic.filter(|_| known) {
             self.overview.traffic.lock().record(
@@ -128,6 +128,7 @@ impl pb::registry_server::Registry for Service {
             reported: request.reported,
             register_wanted: !known,
             is_crowded,
+            is_very_crowded,
             masters: self.master_addresses(),
             ..pb::HeartbeatReply::default()
         };
@@ -374,7 +375,10 @@ impl Service {
         }
         // Guard answer_without_quorum: the read index is requested after the heartbeat arrived. It confirms
         // that this master leads, and tells how new the state must be.
-        let confirmed = self.node.leader_read_index().await?;
+        let confirmed = match reply.is_crowded {
+            true => self.node.leader_read_index_for_crowd().await?,
+            false => self.node.leader_read_index().await?,
+        };
         if confirmed.term != reign.term {
             return Err(self.leader.not_leader_error());
         }

@@ -473,25 +473,37 @@ pub fn decision_count(view: &dyn View, handle: ChunkHandle) -> Result<u64, Rejec
 
 /// At most `limit` chunks by handle, from `from` on.
 pub fn chunks(view: &dyn View, from: ChunkHandle, limit: usize) -> Result<Page<Chunk>, Rejected> {
-    let from = format::chunk_key(from);
-    read_page(
-        |limit| view.scan(Table::Chunk, &from, &format::END, limit),
-        limit,
-        |(_, chunk)| decode_value(chunk),
-    )
+    let limit = limit.min(PAGE_ROWS_MAX);
+    let mut items = chunks_in(view, from, &format::END, limit + 1, |_| true)?;
+    let more = items.len() > limit;
+    items.truncate(limit);
+    Ok(Page { items, more })
 }
 
-/// The chunks from `first` to `last`. The caller limits the distance.
-pub(crate) fn chunks_between(
+/// Like [`existing_chunks`], for sorted handles that are close to each other.
+pub(crate) fn neighbouring_chunks(view: &dyn View, handles: &[ChunkHandle]) -> Result<Vec<Chunk>, Rejected> {
+    let (Some(first), Some(last)) = (handles.first(), handles.last()) else { return Ok(Vec::new()) };
+    let mut wanted = handles.iter().copied().map(format::chunk_key).peekable();
+    chunks_in(view, *first, &[format::chunk_key(*last), vec![0]].concat(), usize::MAX, |key| {
+        while wanted.next_if(|next| **next < *key).is_some() {}
+        wanted.peek().is_some_and(|next| next == key)
+    })
+}
+
+fn chunks_in(
     view: &dyn View,
-    first: ChunkHandle,
-    last: ChunkHandle,
+    from: ChunkHandle,
+    until: &[u8],
+    limit: usize,
+    mut is_wanted: impl FnMut(&[u8]) -> bool,
 ) -> Result<Vec<Chunk>, Rejected> {
-    let until = [format::chunk_key(last), vec![0]].concat();
-    view.scan(Table::Chunk, &format::chunk_key(first), &until, usize::MAX)
-        .iter()
-        .map(|(_, chunk)| decode_value(chunk))
-        .collect()
+    let (mut chunks, mut outcome) = (Vec::with_capacity(limit.min(PAGE_ROWS_MAX)), Ok(()));
+    view.visit(Table::Chunk, &format::chunk_key(from), until, limit, &mut |key, value| {
+        if outcome.is_ok() && is_wanted(key) {
+            outcome = decode_value(value).map(|chunk| chunks.push(chunk));
+        }
+    });
+    outcome.map(|()| chunks)
 }
 
 pub(crate) fn existing_chunks(view: &dyn View, handles: &[ChunkHandle]) -> Result<Vec<Chunk>, Rejected> {

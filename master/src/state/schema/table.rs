@@ -62,6 +62,18 @@ pub trait View {
     /// At most `limit` rows with `from <= key < until`, in order of their keys.
     fn scan(&self, table: Table, from: &[u8], until: &[u8], limit: usize) -> Vec<Row>;
 
+    /// Like [`scan`](Self::scan) without copies, for one pass over many rows.
+    fn visit(
+        &self,
+        table: Table,
+        from: &[u8],
+        until: &[u8],
+        limit: usize,
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) {
+        self.scan(table, from, until, limit).iter().for_each(|(key, value)| visit(key, value));
+    }
+
     /// The user for whom lookups and commands run on this view; `None` for full rights. [`get`](Self::get) and
     /// [`scan`](Self::scan) ignore it: `lookup/path_walk.rs`, `lookup/path_permissions.rs` and
     /// `lookup/permissions.rs` make the checks.
@@ -163,6 +175,9 @@ impl View for Overlay<'_> {
         let Some(changes) = self.changes_in_range(table, from, until) else { return Vec::new() };
         if limit == 0 {
             return Vec::new();
+        }
+        if changes.clone().next().is_none() {
+            return self.base.scan(table, from, until, limit);
         }
         // Each key removed in this overlay hides at most one row of `base`, so that many extra rows are enough.
         let removed = changes.clone().filter(|(_, change)| change.is_none()).count();

@@ -143,6 +143,8 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | PeerReadIndex
         | PeerIntroduce
         | PeerStateHash
+        | BatchesFromLeader
+        | BatchesFromPrimary
         | MastersBackup
         | RaftAppend
         | RaftVote

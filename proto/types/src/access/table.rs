@@ -174,6 +174,7 @@ impl Method {
             | Self::ChunkserverInspectReplica
             | Self::ChunkserverControlDisk
             | Self::ChunkserverCalls
+            | Self::BatchesFromLeader
             | Self::ChunkserverProbe => Allowed::Masters,
             Self::RegistryRegister
             | Self::RegistryReport
@@ -181,6 +182,7 @@ impl Method {
             | Self::RegistryExpiredClients
             | Self::RegistryLeave
             | Self::AccessRenew
+            | Self::BatchesFromPrimary
             | Self::ChunkserverCollect
             | Self::ChunkserverAdopt => Allowed::Chunkservers,
         }

@@ -10,12 +10,15 @@ use crate::state::Table;
 use crate::state::schema::format::system;
 
 /// Don't replace this with `HOT_ROWS.len()`: rustc reports a cycle for that in optimised tests.
-const HOT_ROW_COUNT: usize = 4;
+const HOT_ROW_COUNT: usize = 7;
 /// The column families and keys of the rows that nearly every call reads.
 const HOT_ROWS: [(&str, &[u8]); HOT_ROW_COUNT] = [
     (RAFT, KEY_APPLIED),
     (Table::System.name(), &system::LEVEL),
     (Table::System.name(), &system::SETTINGS),
+    (Table::System.name(), &system::ACCESS),
+    (Table::System.name(), &system::VOLUMES),
+    (Table::System.name(), &system::OWN_VOLUME),
     (Table::Entry.name(), &EntryId::ROOT.raw().to_be_bytes()),
 ];
 

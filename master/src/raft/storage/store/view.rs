@@ -86,6 +86,27 @@ impl View for ReadView {
         scan_rows(self.snapshot.db(), self.snapshot.read_options(), table, from..until, limit, &self.poison)
     }
 
+    fn visit(
+        &self,
+        table: Table,
+        from: &[u8],
+        until: &[u8],
+        limit: usize,
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) {
+        let (db, mut options) = (self.snapshot.db(), self.snapshot.read_options());
+        let Some(family) = db.cf_handle(table.name()).filter(|_| from < until) else { return };
+        options.set_iterate_upper_bound(until);
+        let mut rows = db.raw_iterator_cf_opt(family, options);
+        rows.seek(from);
+        for _ in 0..limit {
+            let Some((key, value)) = rows.item() else { break };
+            visit(key, value);
+            rows.next();
+        }
+        value_or_poison(rows.status(), &self.poison);
+    }
+
     fn actor(&self) -> Option<&Actor> {
         self.actor.as_ref().map(|(actor, _)| actor)
     }

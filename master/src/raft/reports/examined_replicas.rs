@@ -1,0 +1,68 @@
+//! How many reported replicas each master has examined. Raft may elect one that has just restarted, and under it nothing is served.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs_proto::id::MasterId;
+use gfs_proto::time::Moment;
+use parking_lot::Mutex;
+
+use super::clock::MASTERS_MAX;
+
+/// Masters report five times a second.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
+/// Fewer replicas are examined sooner than another master takes over.
+const BEHIND_MIN: u64 = 200_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct ExaminedCounts(Mutex<BTreeMap<MasterId, (Moment, u64)>>);
+
+impl ExaminedCounts {
+    pub(crate) fn record(&self, master: MasterId, count: u64, now: Moment) {
+        let mut counts = self.0.lock();
+        if counts.len() >= MASTERS_MAX && !counts.contains_key(&master) {
+            counts.clear();
+        }
+        counts.insert(master, (now, count));
+    }
+
+    /// 0 without a recent report, and for an older release.
+    pub(crate) fn count_of(&self, master: MasterId, now: Moment) -> u64 {
+        self.0
+            .lock()
+            .get(&master)
+            .filter(|(at, _)| now.since(*at) <= REPORT_AGE_MAX)
+            .map_or(0, |(_, count)| *count)
+    }
+
+    /// Whether a master has less than half as many as one that can lead.
+    pub(crate) fn is_far_behind(
+        &self,
+        master: MasterId,
+        can_lead: impl Fn(MasterId) -> bool,
+        now: Moment,
+    ) -> bool {
+        let enough = self.count_of(master, now).saturating_mul(2).saturating_add(BEHIND_MIN);
+        let masters: Vec<MasterId> = self.0.lock().keys().copied().collect();
+        masters.into_iter().any(|other| self.count_of(other, now) > enough && can_lead(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_and_recent_lead_of_a_voter_counts() {
+        let (counts, [own, other], now) =
+            (ExaminedCounts::default(), [1, 2].map(MasterId::from_raw), Moment::default());
+        counts.record(other, BEHIND_MIN, now);
+        assert!(!counts.is_far_behind(own, |_| true, now));
+        counts.record(other, 3_000_000, now);
+        assert!(counts.is_far_behind(own, |_| true, now));
+        assert!(!counts.is_far_behind(own, |_| false, now));
+        assert!(!counts.is_far_behind(own, |_| true, now.plus(2 * REPORT_AGE_MAX)));
+        counts.record(own, 2_000_000, now);
+        assert!(!counts.is_far_behind(own, |_| true, now));
+    }
+}

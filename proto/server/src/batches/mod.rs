@@ -1,0 +1,64 @@
+//! Sends the steps of many grants to a chunkserver in one call (docs/develop/decisions/0084).
+//!
+//! May use: `access`, `call_log`.
+
+mod caller;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use gfs_transport::trace::TracedChannel;
+use gfs_types::access::table::Method;
+use gfs_types::pb::chunkserver_client::ChunkserverClient;
+use gfs_types::pb::chunkserver_server::Chunkserver;
+use gfs_types::{Error, Result, pb};
+use prost::Message;
+use tonic::{Request, Response};
+
+pub use self::caller::BatchingClient;
+pub use self::service::with_batches;
+
+/// Maximum number of calls in a batch. Each may take a thread of the server while it waits for a sync.
+const CALLS_MAX: usize = 128;
+
+/// A request that may be part of a batch.
+pub trait GrantStep: Message + Clone + 'static {
+    type Reply: Message + Default;
+    const METHOD: Method;
+
+    fn send_alone(self, client: ChunkserverClient<TracedChannel>) -> BoxFuture<'static, Result<Self::Reply>>;
+}
+
+macro_rules! grant_steps {
+    ($($method:ident: $call:ident($request:ident) -> $reply:ident;)*) => {
+        $(impl GrantStep for pb::$request {
+            type Reply = pb::$reply;
+            const METHOD: Method = Method::$method;
+
+            fn send_alone(self, mut client: ChunkserverClient<TracedChannel>) -> BoxFuture<'static, Result<pb::$reply>> {
+                async move { client.$call(self).await }.map_ok(Response::into_inner).err_into().boxed()
+            }
+        })*
+
+        /// Passes a call to its handler, and returns the encoded reply. `batch` is the method by which it has come.
+        async fn dispatch(handlers: &impl Chunkserver, batch: Method, call: pb::BatchedCall) -> Result<Vec<u8>> {
+            // Guard order_in_peers_batch: the access check has only seen the method of the batch.
+            $(if call.method == Method::$method.name() && Method::$method.allowed() == batch.allowed() {
+                let request = Message::decode(call.request).map_err(Error::bad_argument)?;
+                return Ok(handlers.$call(Request::new(request)).await?.into_inner().encode_to_vec());
+            })*
+            Err(Error::bad_argument(format!("{} can't contain this call", batch.name())))
+        }
+    };
+}
+
+grant_steps! {
+    ChunkserverStoreVersion: store_version(StoreVersionRequest) -> StoreVersionReply;
+    ChunkserverReconcile: reconcile(ReconcileRequest) -> ReconcileReply;
+    ChunkserverActivate: activate(ActivateRequest) -> ActivateReply;
+    ChunkserverExclude: exclude(ExcludeRequest) -> ExcludeReply;
+    ChunkserverCollect: collect(CollectRequest) -> CollectReply;
+    ChunkserverAdopt: adopt(AdoptRequest) -> AdoptReply;
+}
