@@ -662,7 +662,8 @@ fn send_long_report(cluster: &mut Cluster, server: u64, (state, chunks): &(Memor
         own.filter(|raw| *raw != 702).map(|raw| (raw, held(5))).collect();
     replicas.extend([(700, held(5)), (701, held(4))]);
     let replicas: Vec<_> = replicas.into_iter().collect();
-    for (sequence, batch) in (1..).zip([&replicas[..100], &replicas[100..]]) {
+    let (first, rest) = replicas.split_at(replicas.len().min(100));
+    for (sequence, batch) in (1..).zip([first, rest]) {
         assert!(cluster.add_report(
             ServerId::from_raw(server),
             &report(sequence, Some((sequence == 1, sequence == 2)), batch, &[]),
