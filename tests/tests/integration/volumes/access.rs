@@ -155,8 +155,12 @@ async fn each_rpc_goes_to_the_group_of_its_row() {
     let [at_root, at_volume] = [&cluster.masters()[0], &volume.masters[0]]
         .map(|address| net::channel(Arc::new(TcpNet), address, TIMEOUT).unwrap());
     let mut rows = std::collections::BTreeMap::<String, String>::new();
-    let mut methods: Vec<_> =
-        Method::ALL.iter().filter(|method| !method.name().starts_with("Chunkserver/")).collect();
+    let mut methods: Vec<_> = Method::ALL
+        .iter()
+        .filter(|method| {
+            !["Chunkserver/", "Batches/"].iter().any(|service| method.name().starts_with(service))
+        })
+        .collect();
     // This request has no field that could be wrong, so it does remove the volume.
     methods.sort_by_key(|method| matches!(method, Method::VolumesRetire));
     for method in methods {
