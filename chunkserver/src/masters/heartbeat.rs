@@ -47,7 +47,7 @@ const _: () = assert!(3 * HEARTBEAT_TIMEOUT.as_millis() < VALIDITY.as_millis());
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one batch of a report may take.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long any call to a crowded master may take. Repeated calls and new connections would only make that master later.
+/// Timeout of calls to a master with many chunkservers. It is long, because retries and new connections would add to its load.
 const CROWDED_TIMEOUT: Duration = Duration::from_secs(120);
 /// Replicas in one batch of a report.
 const BATCH: usize = 2000;

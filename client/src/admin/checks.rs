@@ -33,7 +33,7 @@ impl Core {
         loop {
             let ask = move |master: Master| async move { master.checks().compare_all(request).await };
             let comparison = self.ask_upgraded_leader(ask).await?;
-            // A new leader begins again.
+            // After a failover the comparison restarts, so its count of rows can fall.
             add_rows(comparison.rows.saturating_sub(rows));
             rows = rows.max(comparison.rows);
             if comparison.is_done {

@@ -155,7 +155,8 @@ impl Cluster {
         })
     }
 
-    /// Live servers that can take replicas now: all, or more than can hold one chunk.
+    /// Live servers that can take replicas now. The list ends at twice the highest replication, which is enough
+    /// to tell whether a chunk can get another replica.
     pub(crate) fn servers_that_take_replicas(&self, chunk_bytes: u32, now: Moment) -> Vec<ServerId> {
         let takers = self.servers.iter().filter_map(|(id, _)| self.candidate(*id, chunk_bytes, now));
         takers.map(|taker| taker.server).take(2 * gfs_proto::size::REPLICATION_MAX as usize).collect()

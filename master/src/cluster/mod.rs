@@ -72,7 +72,7 @@ const _: () = assert!(DELETION_BACKLOG_LONG < DELETION_BACKLOG_MAX);
 pub(crate) const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 /// With more chunkservers than this, the age of their figures matters less than the cost of their heartbeats.
 const CROWD: usize = 50;
-/// With more than this, extra heartbeats and reports during a repair would take much of a core.
+/// With more chunkservers than this, extra heartbeats and reports during a repair would take much of a core.
 const LARGE_CROWD: usize = 250;
 /// How often each server's count of recently placed replicas is halved, so that old placements fade.
 const RECENT_HALVING: Duration = Duration::from_secs(10);

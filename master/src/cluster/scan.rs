@@ -143,7 +143,7 @@ impl Window {
         self.end_at(middle);
     }
 
-    /// Counts instead of comparing if the handles are dense.
+    /// Sorts the replicas by handle, with a counting sort if the handles are dense.
     fn sort(&mut self) {
         let offset =
             |handle: ChunkHandle| usize::try_from(handle.raw() - self.from.raw()).unwrap_or(usize::MAX);

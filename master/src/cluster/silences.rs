@@ -20,9 +20,9 @@ pub(super) struct Silences {
     pub(super) is_mass_silence: bool,
     /// The silent servers whose chunks are not being examined yet, and since when.
     doubted: BTreeMap<ServerId, Moment>,
-    /// For each server, the chunks that were counted while it was silent.
+    /// For each server, the chunks whose replicas were counted while it was silent. These counts leave out its replica.
     counted_without: BTreeMap<ServerId, Vec<ChunkHandle>>,
-    /// Such chunks of the servers that are back.
+    /// Chunks whose count is too low, because a silent server is back.
     to_count_again: BTreeSet<ChunkHandle>,
 }
 

@@ -556,7 +556,7 @@ impl Node {
         self.inner.network.examined.record(self.id(), count, self.inner.clock.moment());
     }
 
-    /// On the leader: whether another voter has examined far more replicas than this master.
+    /// On the leader: whether another voter has examined far more replicas than `master`.
     pub(crate) fn lacks_reports(&self, master: MasterId) -> bool {
         let can_lead = |id| self.is_voter(id) && self.disk_hangs_for(id).is_none();
         self.inner.network.examined.is_far_behind(master, can_lead, self.inner.clock.moment())

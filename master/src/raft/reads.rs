@@ -20,7 +20,7 @@ use crate::state::schema::command::CONFIRMATIONS_LEVEL;
 
 /// Timeout for confirming a read index, and again for applying all entries up to this index.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause between two rounds for the heartbeats of a large cluster.
+/// In a large cluster, the pause between two read index rounds for heartbeats, so that many heartbeats share each round.
 pub(super) const CROWD_PAUSE: Duration = Duration::from_millis(30);
 
 fn no_quorum_error() -> Error {

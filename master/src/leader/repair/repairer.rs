@@ -177,7 +177,8 @@ impl Repairer {
         self.grants.running_count().saturating_sub(self.repairs.lock().under_way.len())
     }
 
-    /// Starts repairs, and further ones for as long as some begin or end at once. Small chunks are copied within milliseconds.
+    /// Starts repairs, and repeats that after short pauses until a pass starts none and sees none end.
+    /// Small chunks are copied within milliseconds.
     pub(crate) async fn start_repairs_as_others_end(self: &Arc<Self>, reign: &Reign) -> Result<()> {
         let under_way = || self.repairs.lock().under_way.len();
         for _ in 0..REFILLS_MAX {
@@ -196,7 +197,7 @@ impl Repairer {
         Ok(())
     }
 
-    /// Returns their number.
+    /// Returns how many repairs it has started.
     pub(crate) fn start_due_repairs(self: &Arc<Self>, reign: &Reign) -> Result<usize> {
         if !self.context.soft.servers_had_time_to_report() {
             return Ok(0);

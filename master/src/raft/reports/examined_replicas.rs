@@ -11,7 +11,7 @@ use super::clock::MASTERS_MAX;
 
 /// Masters report five times a second.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
-/// Fewer replicas are examined sooner than another master takes over.
+/// A leader that lacks fewer replicas than this keeps leading: examining them is quicker than a change of leader.
 const BEHIND_MIN: u64 = 200_000;
 
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl ExaminedCounts {
             .map_or(0, |(_, count)| *count)
     }
 
-    /// Whether a master has less than half as many as one that can lead.
+    /// Whether a master has examined less than half as many replicas as another master that can lead.
     pub(crate) fn is_far_behind(
         &self,
         master: MasterId,

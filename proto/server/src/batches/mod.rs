@@ -44,7 +44,8 @@ macro_rules! grant_steps {
 
         /// Passes a call to its handler, and returns the encoded reply. `batch` is the method by which it has come.
         async fn dispatch(handlers: &impl Chunkserver, batch: Method, call: pb::BatchedCall) -> Result<Vec<u8>> {
-            // Guard order_in_peers_batch: the access check has only seen the method of the batch.
+            // Guard order_in_peers_batch: the access check covers only the batch. Without this comparison, a chunkserver
+            // could send orders that only masters may give.
             $(if call.method == Method::$method.name() && Method::$method.allowed() == batch.allowed() {
                 let request = Message::decode(call.request).map_err(Error::bad_argument)?;
                 return Ok(handlers.$call(Request::new(request)).await?.into_inner().encode_to_vec());

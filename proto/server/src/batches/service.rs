@@ -17,7 +17,7 @@ use super::{CALLS_MAX, dispatch};
 use crate::access::current_call;
 use crate::call_log;
 
-/// How long an answer waits for further ones.
+/// How long an answer is held back, so that several are sent in one message.
 const LINGER: Duration = Duration::from_millis(1);
 
 type Answers = BoxStream<'static, Result<pb::BatchAnswers, Status>>;
