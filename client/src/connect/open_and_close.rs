@@ -150,6 +150,8 @@ fn start(
         groups_support: Arc::default(),
         draft_groups: Default::default(),
         publish_groups: Default::default(),
+        change_groups_support: Arc::default(),
+        change_groups: Default::default(),
         look_groups: Default::default(),
         _stop: stop.clone().drop_guard(),
     };

@@ -284,6 +284,19 @@ impl Files for FakeMaster {
         .await
     }
 
+    async fn change_all(&self, request: Request<pb::ChangeAllRequest>) -> Answer<pb::ChangeAllReply> {
+        self.check_age()?;
+        let request = request.into_inner();
+        self.change_once("change_all", request.request, |cluster| {
+            let files = request.parts.into_iter().map(|part| {
+                let Ok(spot) = cluster.find(part.at) else { return pb::FileReply::default() };
+                cluster.alter(&spot, part.changes)
+            });
+            Ok(pb::ChangeAllReply { files: files.collect() })
+        })
+        .await
+    }
+
     async fn truncate(&self, request: Request<pb::TruncateRequest>) -> Answer<pb::FileReply> {
         self.check_age()?;
         let pb::TruncateRequest { request, file, length } = request.into_inner();

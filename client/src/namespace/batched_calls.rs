@@ -1,4 +1,4 @@
-//! The calls that go in groups (`state/call_batching.rs`): sending drafts, making small files, and lookups.
+//! The calls that go in groups (`state/call_batching.rs`): sending drafts, making small files, changing attributes, and lookups.
 
 use std::sync::Arc;
 
@@ -57,6 +57,41 @@ impl Core {
         self.publish_groups.join(file, file.encoded_len(), send).outcome_of_change().await
     }
 
+    /// Changes the attributes of an entry together with those of others, if others wait.
+    #[gfs_transport::boxed]
+    pub(crate) async fn change_attributes_in_group(
+        &self,
+        change: &pb::ChangeRequest,
+    ) -> Grouped<pb::FileReply> {
+        let now = self.now();
+        let is_simple = change.condition.is_none() && change.changes.as_ref().is_some_and(is_groupable);
+        if !is_simple || self.change_groups_support.is_missing(now) {
+            return Grouped::Alone(None);
+        }
+        let (sessions, support, timeout) =
+            (self.sessions.clone(), self.change_groups_support.clone(), self.timeout());
+        let send = async move |Group { requests, trails, callers, turn }: Group<pb::ChangeRequest, _>| {
+            let _turn = turn;
+            let call = |master: Master, id| {
+                let request = pb::ChangeAllRequest {
+                    request: Some(id),
+                    parts: requests.clone(),
+                    trails: trails.clone(),
+                };
+                async move { unimplemented_to_not_upgraded(master.files().change_all(request).await) }
+            };
+            let changed = async {
+                let reply = sessions.change_once(timeout, call).await;
+                let done = |reply: pb::FileReply| reply.file.is_some().then_some(Ok(reply));
+                let parts = reply.map(|reply| reply.files.into_iter().map(done).collect());
+                alone_if_refused(parts, &support, now)
+            };
+            answer_callers(callers, changed).await;
+        };
+        trace::with_timing(|timing| timing.begin_trail(&self.notebook));
+        self.change_groups.join(change, change.encoded_len(), send).outcome_of_change().await
+    }
+
     /// Looks up an entry together with others, if others wait.
     pub(crate) async fn look_up_in_group(&self, lookup: &pb::LookRequest) -> Grouped<pb::FileReply> {
         let now = self.now();
@@ -95,6 +130,13 @@ impl Core {
         trace::with_timing(|timing| timing.begin_trail(&self.notebook));
         self.look_groups.join(lookup, lookup.encoded_len(), send).outcome_of_lookup().await
     }
+}
+
+/// Whether the changes are of the kinds that are made to whole trees. Other kinds never wait for a group.
+fn is_groupable(changes: &pb::Changes) -> bool {
+    let &pb::Changes { mode, owner, group, replication, trash_ms, .. } = changes;
+    *changes != pb::Changes::default()
+        && *changes == pb::Changes { mode, owner, group, replication, trash_ms, ..pb::Changes::default() }
 }
 
 /// Lets all members go alone if the masters are too old for groups, or have refused the request of one of them.

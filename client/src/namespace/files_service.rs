@@ -353,6 +353,10 @@ impl Core {
             let request = pb::ChangeRequest { request: id, ..request.clone() };
             async move { files.change(request).await }
         };
-        self.attributes_from_reply(self.change_via_files_service(self.timeout(), call).await?)
+        let reply = match self.change_attributes_in_group(&request).await {
+            Grouped::Answered(reply) => reply?,
+            Grouped::Alone(_turn) => self.change_via_files_service(self.timeout(), call).await?,
+        };
+        self.attributes_from_reply(reply)
     }
 }

@@ -75,6 +75,8 @@ pub(crate) struct Core {
     /// Small drafts leave together, so that chunkservers sync them together.
     pub(crate) draft_groups: Groups<(), Arc<Turn>>,
     pub(crate) publish_groups: Groups<pb::PublishRequest, GroupAnswer<pb::FileReply>>,
+    pub(crate) change_groups_support: Arc<UnsupportedCallMemo>,
+    pub(crate) change_groups: Groups<pb::ChangeRequest, GroupAnswer<pb::FileReply>>,
     pub(crate) look_groups: Groups<pb::LookRequest, GroupAnswer<pb::FileReply>>,
     /// Ends the background tasks when the client's last clone is dropped.
     pub(crate) _stop: DropGuard,

@@ -15,7 +15,7 @@ use super::Service;
 use crate::audit::Audited;
 use crate::state::lookup::path_walk;
 use crate::state::lookup::volumes::own_volume;
-use crate::state::{Address, Command, Condition, SmallFile};
+use crate::state::{Address, AttributeChange, Command, Condition, SmallFile};
 
 #[expect(clippy::too_many_lines, reason = "a line for each call")]
 fn audited(method: Method) -> Audited {
@@ -123,7 +123,8 @@ fn audited(method: Method) -> Audited {
         | FilesHold
         | FilesRelease
         | DraftsBegin
-        // The parts of these two calls have lines of their own.
+        // The parts of these three calls have lines of their own.
+        | FilesChangeAll
         | DraftsPublishAll
         | FilesLookAll
         | ClaimsClaim
@@ -291,6 +292,28 @@ impl Service {
                 ..CallNotes::default()
             };
             self.record_in_audit_log(&current_call(), Method::DraftsPublish, Some(&notes), result.err());
+        });
+    }
+
+    /// Writes a line for a part of `ChangeAll`, as if it had been sent alone. `result` has the index of the log entry.
+    pub(super) fn record_attribute_change(
+        &self,
+        part: &AttributeChange,
+        trail: Option<TrailId>,
+        result: Result<u64, &Error>,
+    ) {
+        with_call_notes(|_| {
+            let AttributeChange { at, changes } = part.clone();
+            let path = self.real_path(&at);
+            let alone = Command::Change { at, condition: Condition::default(), changes };
+            let subject = Subject { is_change: true, what: alone.to_string(), path, target: None };
+            let notes = CallNotes {
+                subject: subject.into(),
+                index: result.unwrap_or_default().into(),
+                trail,
+                ..CallNotes::default()
+            };
+            self.record_in_audit_log(&current_call(), Method::FilesChange, Some(&notes), result.err());
         });
     }
 

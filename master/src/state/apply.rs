@@ -279,6 +279,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         Command::Change { at, condition, changes } => {
             set_attributes::change_attributes(change, at, *condition, changes)
         }
+        Command::ChangeAll { parts } => set_attributes::change_all(change, parts),
         Command::FollowGoal { limit } => set_replication::continue_replication_changes(change, *limit),
         Command::OpenDrafts { count, given_up } => small_files::reserve_handles(change, *count, given_up),
         &Command::Publish { ref at, replace, condition, length, handle, ref members, ref changes } => {

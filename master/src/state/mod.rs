@@ -33,7 +33,9 @@ pub(crate) use apply::{Outcome, apply};
 pub use schema::address::Address;
 pub use schema::attributes::{Attributes, Changes, Condition, Sums};
 pub use schema::codec::{DecodeError, Framed};
-pub use schema::command::{Command, KindFilter, Proposal, SmallFile, TruncatedCopy, WriteReport};
+pub use schema::command::{
+    AttributeChange, Command, KindFilter, Proposal, SmallFile, TruncatedCopy, WriteReport,
+};
 pub use schema::format::{
     AcceptedReplica, Chunk, CopyOrigin, Counters, DataDirectory, DraftRange, Entry, EntryKind, Lease, Master,
     PendingGrant, Place, Point, Server, ServerDirectories, ServerPlans, Session, Settings, SnapshotBuild,

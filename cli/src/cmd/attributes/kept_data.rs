@@ -5,6 +5,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{Attributes, Changes, Error, Found, Gfs, Kind, Trashed, Versioning};
 
+use super::recursive_change::CHANGES_AT_A_TIME;
 use crate::connection::session::Session;
 use crate::exit::{IfFound, print_to_stderr};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
@@ -18,7 +19,7 @@ pub(crate) async fn set_replication(session: &Session, path: &str) -> Result<()>
     let fs = &session.fs;
     let progress = ProgressLine::show(session.json, "{pos} old versions and deleted files done");
     let Some(replicas) = fs.own_usage(path).await?.replication else { return Ok(()) };
-    let in_trash = fs.trash(path).stream().map_ok(|trashed| files_in_trash(fs, trashed)).try_flatten();
+    let in_trash = files_in_all_trash(fs, path);
     let kept = old_versions(fs, path).await?.chain(in_trash);
     // A locked file can't get fewer.
     let differs = |file: &Attributes| {
@@ -29,7 +30,7 @@ pub(crate) async fn set_replication(session: &Session, path: &str) -> Result<()>
         kept.try_filter(|(_, file)| std::future::ready(differs(file))).map_ok(|(path, file)| async move {
             Ok((path, fs.change(&file, Changes::new().replication(replicas)).await.if_found()))
         });
-    let mut changes = std::pin::pin!(changes.try_buffered(REQUESTS_AT_A_TIME));
+    let mut changes = std::pin::pin!(changes.try_buffered(CHANGES_AT_A_TIME));
     let (mut tally, mut missed) = (PathTally::default(), 0);
     while let Some((path, changed)) = changes.try_next().await? {
         progress.count_one();
@@ -78,6 +79,12 @@ fn versions_below<'a>(fs: &Gfs, path: String, deleted: Option<&Attributes>) -> K
         std::future::ready(Ok(version.file.map(|file| (join_path(&path, &version.key), file))))
     });
     files.boxed()
+}
+
+/// The deleted files below a directory, in no particular order.
+fn files_in_all_trash<'a>(fs: &'a Gfs, path: &str) -> KeptFiles<'a> {
+    let searches = fs.trash(path).stream().map_ok(move |trashed| files_in_trash(fs, trashed));
+    searches.try_flatten_unordered(REQUESTS_AT_A_TIME).boxed()
 }
 
 /// A deleted file, or the files in a deleted directory. They may expire meanwhile.

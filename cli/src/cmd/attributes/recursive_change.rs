@@ -14,8 +14,8 @@ use crate::output::ProgressLine;
 
 /// Maximum number of directories that wait for their turn, because all of them are kept in memory.
 const WAITING_MAX: usize = 1_000_000;
-/// The masters commit the changes that wait at the same time together.
-const CHANGES_AT_A_TIME: usize = 128;
+/// The client sends waiting changes in groups of 64. This many keep the next groups full while one is committed.
+pub(super) const CHANGES_AT_A_TIME: usize = 256;
 
 pub(crate) struct EntryChange {
     pub(crate) changes: Changes,

@@ -15,7 +15,8 @@ use crate::state::schema::checks::{Fault, Round};
 use crate::state::schema::command::{ATTRIBUTES_LEVEL, LEVEL};
 use crate::state::schema::locks::HolderInfo;
 use crate::state::{
-    Command, Entry, Framed, KindFilter, ServerDirectories, SmallFile, TruncatedCopy, WriteReport,
+    AttributeChange, Command, Entry, Framed, KindFilter, ServerDirectories, SmallFile, TruncatedCopy,
+    WriteReport,
 };
 
 /// How often a command is made, relative to the others, and the function that makes it.
@@ -198,6 +199,10 @@ const OTHERS: &[Recipe] = &[
         },
     ),
     (1, |_| Command::DropSavedRows { limit: 2 }),
+    (2, |pick| {
+        let part = |_| Framed(AttributeChange { at: pick.existing_address(), changes: pick.changes() });
+        Command::ChangeAll { parts: (0..3).map(part).collect() }
+    }),
     (1, volumes::change_list),
     (1, volumes::change_volume),
 ];

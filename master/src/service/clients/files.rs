@@ -152,6 +152,10 @@ impl pb::files_server::Files for Service {
         self.file_reply(self.propose_mutation(request.request, command).await?)
     }
 
+    async fn change_all(&self, request: Request<pb::ChangeAllRequest>) -> Answer<pb::ChangeAllReply> {
+        self.change_entries(request.into_inner()).await
+    }
+
     async fn truncate(&self, request: Request<pb::TruncateRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
         self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
@@ -392,12 +396,16 @@ impl Service {
             }
             other => return Err(convert::unexpected_answer_error(&other).into()),
         };
-        let view = self.caller_view();
-        let mut file = attributes::describe_committed_entry(&view, &entry);
-        // With hard links, the stored name may be in a directory that the caller may not search. If so, hide it.
-        if entry.more.further_names > 0 && path_permissions::check_main_name(&view, &entry).is_err() {
-            (file.name, file.parent) = (String::new(), 0);
-        }
+        let file = describe_changed_entry(&self.caller_view(), &entry);
         Ok(Response::new(pb::FileReply { file: Some(file), rev, chunks: Vec::new() }))
     }
+}
+
+pub(super) fn describe_changed_entry(view: &ReadView, entry: &Entry) -> pb::Attributes {
+    let mut file = attributes::describe_committed_entry(view, entry);
+    // With hard links, the stored name may be in a directory that the caller may not search. If so, hide it.
+    if entry.more.further_names > 0 && path_permissions::check_main_name(view, entry).is_err() {
+        (file.name, file.parent) = (String::new(), 0);
+    }
+    file
 }

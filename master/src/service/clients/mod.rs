@@ -3,6 +3,7 @@
 //! May use: `admin`, `audit`, `messages`.
 
 pub(crate) mod caller;
+mod change_all;
 pub(crate) mod chunk_tokens;
 pub(crate) mod delegations;
 pub(crate) mod delete_and_replace;

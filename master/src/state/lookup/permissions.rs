@@ -59,6 +59,7 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::Move { .. }
                 | Command::MoveIf { .. }
                 | Command::Change { .. }
+                | Command::ChangeAll { .. }
                 | Command::SetExtended { .. }
                 | Command::Truncate { .. }
                 | Command::Hold { .. }

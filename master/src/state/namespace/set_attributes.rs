@@ -1,5 +1,7 @@
 //! Commands that change the attributes of files and directories.
 
+use std::collections::BTreeSet;
+
 use crate::state::change::Change;
 use crate::state::chunks::set_replication;
 use crate::state::chunks::write_tracking;
@@ -16,7 +18,8 @@ use crate::state::namespace::entries::{self, MovedEntry};
 use crate::state::namespace::{object_lock, versions};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition, SEARCH_FOR_ALL};
-use crate::state::schema::command::UNDO_LEVEL;
+use crate::state::schema::codec::Framed;
+use crate::state::schema::command::{AttributeChange, UNDO_LEVEL};
 use crate::state::schema::format::Entry;
 use crate::state::schema::reply::{Applied, Denial, Rejected};
 
@@ -57,6 +60,33 @@ pub(crate) fn change_attributes(
     change.put_entry(&entry);
     note::attributes_changed(change, &entry, names_of_extended(changes))?;
     Ok(Applied::Entry { entry: Entry { place: named.place, ..entry } })
+}
+
+/// Changes several entries in the given order, and leaves out the changes that are refused.
+pub(crate) fn change_all(
+    change: &mut Change<'_>,
+    parts: &[Framed<AttributeChange>],
+) -> Result<Applied, Rejected> {
+    let mut changed = BTreeSet::new();
+    let mut files = Vec::with_capacity(parts.len());
+    for Framed(part) in parts {
+        let outcome = change.try_part(|change| {
+            let applied = change_attributes(change, &part.at, Condition::default(), &part.changes)?;
+            // All parts have the same change counter, so a condition could not tell two changes of one entry apart.
+            if let Applied::Entry { entry } = &applied
+                && !changed.insert(entry.id)
+            {
+                return Err(Rejected::Changed { entry: entry.id });
+            }
+            Ok(applied)
+        });
+        files.push(match outcome {
+            Ok(Applied::Entry { entry }) => Some(Framed(entry)),
+            Err(damaged @ Rejected::Damaged {}) => return Err(damaged),
+            Ok(_) | Err(_) => None,
+        });
+    }
+    Ok(Applied::Published { files })
 }
 
 fn names_of_extended(changes: &Changes) -> impl Iterator<Item = &str> + Clone {

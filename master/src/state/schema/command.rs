@@ -694,6 +694,19 @@ tagged! {
         120 DropSavedRows {
             limit: u32,
         }
+        /// Changes the attributes of several entries. A change that is refused is left out, and so is a second change of
+        /// the same entry. Needs cluster version 18.
+        130 ChangeAll {
+            parts: Vec<Framed<AttributeChange>>,
+        }
+    }
+}
+
+record! {
+    /// One part of [`Command::ChangeAll`].
+    pub struct AttributeChange {
+        at: Address,
+        changes: Changes,
     }
 }
 

@@ -162,6 +162,7 @@ tagged! {
             /// Whether the directory has no entries.
             is_empty: bool,
         }
+        /// The answer to `PublishAll` and to `ChangeAll`.
         21 Published {
             /// Each file as it was right after the command; `None` if it was left out.
             files: Vec<Option<Framed<Entry>>>,

@@ -213,6 +213,7 @@ impl Model {
             | Command::Move { .. }
             | Command::MoveIf { .. }
             | Command::Change { .. }
+            | Command::ChangeAll { .. }
             | Command::SetExtended { .. }
             | Command::NoteWrites { .. }
             | Command::Truncate { .. }

@@ -45,6 +45,7 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | FilesMove
         | FilesMoveIf
         | FilesChange
+        | FilesChangeAll
         | FilesTruncate
         | FilesSettle
         | FilesListExtended

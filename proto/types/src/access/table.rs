@@ -72,6 +72,7 @@ impl Method {
             | Self::FilesMove
             | Self::FilesMoveIf
             | Self::FilesChange
+            | Self::FilesChangeAll
             | Self::FilesTruncate
             | Self::FilesSettle
             | Self::FilesListExtended

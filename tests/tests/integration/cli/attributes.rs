@@ -1,5 +1,6 @@
 //! Attributes, links, limits and searches work in the shell as on a local file system.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Metadata, Permissions};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
@@ -295,4 +296,24 @@ fn limits_are_kept(shell: &Shell) {
     shell.ok(&["mkdir", "/small/c"]);
     assert!(shell.fails(&["truncate", "-s", "1T", "/small/a"], 1).contains("quota of /small"));
     shell.fails(&["set", "/small/a", "max-bytes=1G"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recursive_chmod_takes_few_log_entries() {
+    let shell = Shell(Cluster::start(Shape { masters: 1, ..Shape::default() }).await.unwrap());
+    shell.ok(&["mkdir", "/tree"]);
+    let client = shell.0.connect().await.unwrap();
+    let paths: Vec<_> = (0..200).map(|number| format!("/tree/{number}")).collect();
+    for path in &paths {
+        client.write(path.clone(), "").await.unwrap();
+    }
+    shell.ok(&["chmod", "-R", "750", "/tree"]);
+    // Each log entry has its own change counter.
+    let mut counters = BTreeSet::new();
+    for path in &paths {
+        let file = client.attributes(path.as_str()).await.unwrap();
+        assert_eq!(file.mode, 0o750, "{path}");
+        counters.insert(file.change);
+    }
+    assert!(counters.len() <= paths.len() / 4, "{} log entries", counters.len());
 }

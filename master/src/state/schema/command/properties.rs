@@ -4,9 +4,9 @@
 use gfs_proto::id::ClientId;
 
 use super::{
-    ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, CONFINEMENT_LEVEL, COPIES_LEVEL, Command,
-    EVENTS_LEVEL, GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL, UNDO_LEVEL,
-    VERSIONS_LEVEL, VOLUMES_LEVEL,
+    ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHANGE_ALL_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, CONFINEMENT_LEVEL,
+    COPIES_LEVEL, Command, EVENTS_LEVEL, GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL,
+    UNDO_LEVEL, VERSIONS_LEVEL, VOLUMES_LEVEL,
 };
 use crate::state::schema::access::AccessChange;
 use crate::state::schema::attributes::Condition;
@@ -70,6 +70,7 @@ impl Command {
             | Self::Move { .. }
             | Self::MoveIf { .. }
             | Self::Change { .. }
+            | Self::ChangeAll { .. }
             | Self::SetExtended { value: None, .. }
             | Self::NoteWrites { .. }
             | Self::Truncate { .. }
@@ -193,6 +194,7 @@ impl Command {
             110..=113 => EVENTS_LEVEL,
             114..=119 => UNDO_LEVEL,
             120..=129 => super::CUT_LEVEL,
+            130 => CHANGE_ALL_LEVEL,
             _ => LEVEL,
         }
     }

@@ -120,6 +120,10 @@ impl fmt::Display for Command {
                 write!(f, "move{} {source} {target}{changes}", if *replace { " -f" } else { "" })
             }
             Self::Change { at, changes, .. } => write!(f, "change {at}{changes}"),
+            Self::ChangeAll { parts } => {
+                write!(f, "change {} entries", parts.len())?;
+                parts.iter().try_for_each(|part| write!(f, "; {}{}", part.0.at, part.0.changes))
+            }
             Self::SetExtended { at, name, value: Some(value), .. } => {
                 write!(f, "set {name:?} of {at} to {} bytes", value.len())
             }

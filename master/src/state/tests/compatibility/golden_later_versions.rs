@@ -20,9 +20,9 @@ use crate::state::tests::script::path;
 use crate::state::tests::versions;
 use crate::state::tests::volumes;
 use crate::state::{
-    Address, Applied, Attributes, Changes, Command, Condition, Entry, EntryKind, Framed, KindFilter, Place,
-    Point, Rejected, Server, ServerPlans, SmallFile, Sums, TruncatedCopy, UncountedEntries, WatchedChunk,
-    WriteReport,
+    Address, Applied, AttributeChange, Attributes, Changes, Command, Condition, Entry, EntryKind, Framed,
+    KindFilter, Place, Point, Rejected, Server, ServerPlans, SmallFile, Sums, TruncatedCopy,
+    UncountedEntries, WatchedChunk, WriteReport,
 };
 
 const FILE: EntryId = EntryId::from_raw(4);
@@ -159,7 +159,13 @@ fn locks() -> Vec<Command> {
     .chain(versions::golden::commands())
     .chain(crate::state::tests::events::golden::commands())
     .chain(commands_of_undo())
+    .chain([change_all()])
     .collect()
+}
+fn change_all() -> Command {
+    let changes = Changes { mode: Some(0o600), ..Changes::default() };
+    let part = Framed(AttributeChange { at: at("/a/n"), changes });
+    Command::ChangeAll { parts: vec![part.clone(), part] }
 }
 fn ranges() -> Vec<LockRange> {
     vec![
@@ -369,6 +375,7 @@ fn newer_commands_keep_their_golden_bytes() {
         BeginIncarnation     01740102036d3a31
         EndRestore           0175
         DropSavedRows        017809
+        ChangeAll            0182020a00042f612f6e010180030a00042f612f6e01018003
     "#]]
     .assert_eq(&encoded);
 }

@@ -131,6 +131,10 @@ async fn ask_by_address(it: &mut Caller, file: Option<pb::Address>, directory: O
         VersionsList ListVersionsRequest { at: directory.clone() }
         EventsWatch WatchDirectoryRequest { at: directory.clone() }
     }
+    let parts = vec![pb::ChangeRequest { at: file.clone(), ..Default::default() }];
+    let request = pb::ChangeAllRequest { request: it.next(), parts, trails: Vec::new() };
+    let reply: pb::ChangeAllReply = it.call(Method::FilesChangeAll, request).await.unwrap();
+    assert!(reply.files[0].file.is_none());
     let lookups = vec![pb::LookRequest { at: file, ..Default::default() }];
     let request = pb::LookAllRequest { lookups, trails: Vec::new() };
     let reply: pb::LookAllReply = it.call(Method::FilesLookAll, request).await.unwrap();
