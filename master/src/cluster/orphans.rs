@@ -10,6 +10,17 @@ use super::{Cluster, ReportedReplica};
 use crate::state::lookup::read;
 use crate::state::{Chunk, Rejected, View};
 
+/// Maximum number of denied chunks whose rows are read while the soft state is locked.
+const PAGE_CHUNKS: usize = 1000;
+
+#[derive(Default)]
+pub(crate) struct OrphanPage {
+    /// Each orphan with the servers that hold a replica.
+    pub(crate) orphans: Vec<(ChunkHandle, Vec<ServerId>)>,
+    /// Where the next page begins; `None` after the last one.
+    pub(crate) next: Option<ChunkHandle>,
+}
+
 /// Like [`Cluster::version_newer_than_state`], for a caller that has already looked up all replicas of the chunk.
 pub(super) fn newest_beyond(chunk: &Chunk, replicas: impl Iterator<Item = ReportedReplica>) -> ChunkVersion {
     let whole = replicas.filter(|replica| replica.version > chunk.version && replica.has_content());
@@ -45,25 +56,36 @@ impl Cluster {
         })
     }
 
-    /// The orphans at or after a given handle, at most `limit`, each with the servers that hold a replica.
-    pub(crate) fn find_orphans(
-        &self,
-        view: &dyn View,
-        from: ChunkHandle,
-        limit: usize,
-    ) -> Result<Vec<(ChunkHandle, Vec<ServerId>)>, Rejected> {
-        let mut found = BTreeSet::new();
+    /// The denied chunk that follows the first [`PAGE_CHUNKS`] of all servers.
+    fn end_of_denied_page(&self, from: ChunkHandle) -> Option<ChunkHandle> {
+        let mut lowest = BTreeSet::<ChunkHandle>::new();
         for server in self.servers.values() {
             for handle in server.denied.range(from..) {
-                if found.len() >= limit && found.last().is_none_or(|last| handle >= last) {
+                if lowest.len() > PAGE_CHUNKS && lowest.last().is_some_and(|last| handle >= last) {
                     break;
                 }
+                lowest.insert(*handle);
+                if lowest.len() > PAGE_CHUNKS + 1 {
+                    lowest.pop_last();
+                }
+            }
+        }
+        lowest.into_iter().nth(PAGE_CHUNKS)
+    }
+
+    /// The orphans among the next denied chunks. An empty page need not be the last one.
+    pub(crate) fn orphan_page(&self, view: &dyn View, from: ChunkHandle) -> Result<OrphanPage, Rejected> {
+        // Without skipped handles, skipped versions make no orphans either.
+        if read::skipped_ranges_after(view, ChunkHandle::default())?.is_empty() {
+            return Ok(OrphanPage::default());
+        }
+        let next = self.end_of_denied_page(from);
+        let mut found = BTreeSet::new();
+        for server in self.servers.values() {
+            for handle in server.denied.range(from..).take_while(|it| next.is_none_or(|next| **it < next)) {
                 let replica = server.replicas.get(*handle).map(|replica| replica.version);
-                if read::is_orphaned(view, *handle, replica.unwrap_or_default())?
-                    && found.insert(*handle)
-                    && found.len() > limit
-                {
-                    found.pop_last();
+                if read::is_orphaned(view, *handle, replica.unwrap_or_default())? {
+                    found.insert(*handle);
                 }
             }
         }
@@ -77,6 +99,7 @@ impl Cluster {
             }
             Ok((handle, holders))
         };
-        found.into_iter().take(limit).map(holders).collect()
+        let orphans = found.into_iter().map(holders).collect::<Result<_, Rejected>>()?;
+        Ok(OrphanPage { orphans, next })
     }
 }

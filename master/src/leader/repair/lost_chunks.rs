@@ -12,6 +12,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, ServerId};
 use crate::cluster::{FENCE, Reign, chunk_health};
 use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::context::Context;
+use crate::leader::shared::interfaces::SoftState;
 use crate::plan::health::Health;
 use crate::plan::later_chunks::{self, KnownChunk, LaterChunk, Step};
 use crate::state::admin::checks::are_deletions_stopped;
@@ -31,6 +32,26 @@ struct PlacedOrphan {
     chunk: LaterChunk,
     /// The servers with the newest whole replicas.
     members: Vec<ServerId>,
+}
+
+impl SoftState {
+    /// The orphans at or after a handle, at most `limit`, each with the servers that hold a replica.
+    pub(crate) async fn find_orphans(
+        &self,
+        mut from: ChunkHandle,
+        limit: usize,
+    ) -> Result<Vec<(ChunkHandle, Vec<ServerId>)>> {
+        let mut found = Vec::new();
+        while found.len() < limit {
+            let page = self.with(|cluster, view, _| cluster.orphan_page(view, from))?;
+            found.extend(page.orphans);
+            let Some(next) = page.next else { break };
+            from = next;
+            tokio::task::yield_now().await;
+        }
+        found.truncate(limit);
+        Ok(found)
+    }
 }
 
 /// Completes the files of a new incarnation, and then lets clients use them.
@@ -101,7 +122,7 @@ async fn adopt_orphans(context: &Context, reign: &Reign, is_untouched: bool) -> 
     let mut by_file: BTreeMap<EntryId, BTreeMap<usize, PlacedOrphan>> = BTreeMap::new();
     let mut next = Some(ChunkHandle::default());
     while let Some(from) = next {
-        let orphans = context.soft.with(|cluster, view, _| cluster.find_orphans(view, from, ORPHANS_MAX))?;
+        let orphans = context.soft.find_orphans(from, ORPHANS_MAX).await?;
         let last = orphans.last().filter(|_| is_untouched && orphans.len() == ORPHANS_MAX);
         next = last.map(|(handle, _)| ChunkHandle::from_raw(handle.raw() + 1));
         let ask = |(handle, servers)| inspect_orphan(context, reign, handle, servers);

@@ -165,12 +165,28 @@ async fn orphans_are_kept_until_an_operator_releases_them() {
     stage.propose(Command::SkipIds {}).unwrap();
     reports_unknown(&stage, 1, &[deleted, lost]);
     let garbage = || garbage_on(&duties, 1);
-    let orphans = || stage.soft.with(|cluster, view, _| cluster.find_orphans(view, deleted, 10).unwrap());
+    let orphans = || stage.soft.with(|cluster, view, _| cluster.orphan_page(view, deleted).unwrap().orphans);
     assert_eq!(garbage(), [deleted]);
     assert_eq!(orphans(), [(lost, vec![server(1)])]);
     stage.propose(Command::ReleaseSkipped {}).unwrap();
     assert_eq!(garbage(), [deleted, lost]);
     assert_eq!(orphans(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn orphans_are_searched_in_pages_and_only_after_a_skip() {
+    let stage = Stage::new(3);
+    let first = read::next_chunk_handle(&*stage.view()).unwrap();
+    stage.propose(Command::SkipIds {}).unwrap();
+    let lost: Vec<_> = (first.raw()..).take(2500).map(ChunkHandle::from_raw).collect();
+    reports_unknown(&stage, 1, &lost[500..]);
+    reports_unknown(&stage, 2, &lost[..1500]);
+    let next = || stage.soft.with(|cluster, view, _| cluster.orphan_page(view, first).unwrap().next);
+    assert_eq!(next(), Some(lost[1000]));
+    let found = stage.soft.find_orphans(first, 2200).await.unwrap();
+    assert!(found.iter().map(|(handle, _)| handle).eq(&lost[..2200]));
+    stage.propose(Command::ReleaseSkipped {}).unwrap();
+    assert_eq!(next(), None);
 }
 
 /// Deletes this many files, and lets their time in the trash pass.

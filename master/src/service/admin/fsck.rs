@@ -140,7 +140,7 @@ impl Service {
             return Err(Error::unavailable("chunkservers are still reporting their chunks"));
         }
         let from = ChunkHandle::from_raw(request.after.saturating_add(1));
-        let found = self.soft.with(|cluster, view, _| cluster.find_orphans(view, from, ORPHANS_MAX))?;
+        let found = self.soft.find_orphans(from, ORPHANS_MAX).await?;
         let orphan = |(handle, servers): (ChunkHandle, Vec<ServerId>)| pb::Orphan {
             handle: handle.raw(),
             servers: servers.iter().map(|server| server.raw()).collect(),
