@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::{ChunkIndex, EntryId, MasterId, ServerId};
+use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, MasterId, ServerId};
 use gfs_proto::{Error, Result, pb};
 
 use super::fsck::read_chunk_page;
@@ -12,7 +12,7 @@ use crate::raft::{Member, ReadView};
 use crate::service::{Service, to_millis};
 use crate::state::lookup::read;
 use crate::state::schema::command::LEVEL;
-use crate::state::{Chunk, Command};
+use crate::state::{Chunk, Command, Rejected};
 
 /// A new leader counts all chunks, in steps. One status call does at most this many steps.
 const COUNT_STEPS_MAX: u32 = 256;
@@ -22,8 +22,8 @@ const MASTER_SILENCE: Duration = Duration::from_secs(3);
 const TRASH_COUNTED_MAX: usize = read::PAGE_ROWS_MAX;
 /// Maximum number of chunks whose racks are checked by one call.
 const MISPLACED_PAGE_MAX: u32 = 1024;
-/// Maximum number of unreadable chunks that are checked for a last replica on a server that is to be removed.
-const SEARCHED_MAX: usize = 10_000;
+/// Number of unreadable chunks that are checked at a time for a last replica on a server that is to be removed.
+const SEARCH_PAGE: usize = 10_000;
 
 impl Service {
     pub(crate) async fn status_reply(&self) -> Result<pb::ClusterStatusReply> {
@@ -241,7 +241,7 @@ impl Service {
             return Err(Error::bad_argument(format!("{id} is alive: stop it first")));
         }
         if !request.give_up {
-            self.check_has_no_last_replica(id)?;
+            self.check_has_no_last_replica(id).await?;
         }
         // A volume only checks its own chunks. The change comes with the next update.
         if !self.group()?.is_root() {
@@ -254,19 +254,64 @@ impl Service {
     }
 
     /// Refuses to remove a server that may have the last replica of a chunk.
-    fn check_has_no_last_replica(&self, id: ServerId) -> Result<()> {
+    async fn check_has_no_last_replica(&self, id: ServerId) -> Result<()> {
         if !self.soft.has_all_reports()? {
             return Err(busy_error("the leader", "replicas are still being counted"));
         }
-        let last = self.soft.with(|cluster, view, _| {
-            let has_it = |handle| read::chunk(view, handle).is_ok_and(|chunk| chunk.members.contains(&id));
-            cluster.unreadable_chunks().handles().take(SEARCHED_MAX).filter(|handle| has_it(*handle)).count()
-        });
+        let unreadable_from = |from: ChunkHandle| -> Vec<ChunkHandle> {
+            self.soft.with(|cluster, _, _| {
+                cluster
+                    .unreadable_chunks()
+                    .iter_from(from)
+                    .take(SEARCH_PAGE)
+                    .map(|(handle, ())| handle)
+                    .collect()
+            })
+        };
+        let may_have = |handle: ChunkHandle| match read::chunk(&self.node.view(), handle) {
+            Ok(chunk) => chunk.members.contains(&id),
+            Err(error) => !matches!(error, Rejected::NoSuchChunk { .. }),
+        };
+        let last = count_in_first_matching_page(unreadable_from, may_have).await;
         if last == 0 {
             return Ok(());
         }
         Err(Error::bad_argument(format!(
-            "{id} may have the last replica of {last} chunks, which `gfs fsck` names: bring it back, or give them up (--give-up)"
+            "{id} may have the last replica of {last} chunks or more, which `gfs fsck` names: bring it back, or give them up (--give-up)"
         )))
+    }
+}
+
+/// Returns 0 only if no chunk of any page matches.
+async fn count_in_first_matching_page(
+    page_from: impl Fn(ChunkHandle) -> Vec<ChunkHandle>,
+    is_match: impl Fn(ChunkHandle) -> bool,
+) -> usize {
+    let mut from = ChunkHandle::default();
+    loop {
+        let page = page_from(from);
+        let count = page.iter().filter(|handle| is_match(**handle)).count();
+        let next = page.last().and_then(|last| last.raw().checked_add(1));
+        let Some(next) = next.filter(|_| count == 0) else { return count };
+        from = ChunkHandle::from_raw(next);
+        tokio::task::yield_now().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn last_replica_is_found_beyond_the_first_page() {
+        let page_from = |from: ChunkHandle| -> Vec<ChunkHandle> {
+            (from.raw()..25).take(10).map(ChunkHandle::from_raw).collect()
+        };
+        for (held, expected) in [(9_u64, 1), (10, 1), (24, 1), (25, 0)] {
+            assert_eq!(
+                count_in_first_matching_page(page_from, |handle| handle.raw() == held).await,
+                expected
+            );
+        }
     }
 }
