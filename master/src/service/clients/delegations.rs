@@ -29,7 +29,7 @@ const _: () = assert!(2 * WATCH.as_millis() < VALIDITY.as_millis());
 /// How long a call waits for a live client to give a directory back. After that, the caller has to try again.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 const _: () = assert!(TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
-/// If more clients than this are tracked, the silent ones are forgotten.
+/// Silent clients are forgotten only if more clients than this are tracked.
 const CLIENTS: usize = 1000;
 
 /// The clients that hold directory delegations, as far as this leader knows.
@@ -46,6 +46,8 @@ struct HolderState {
     wanted: BTreeMap<(ClientId, EntryId), usize>,
     /// When each client was last told that its delegations are valid.
     renewed: BTreeMap<ClientId, Moment>,
+    /// Twice the number of clients that the last pruning kept, so that renewals take constant time on average.
+    prune_above: usize,
 }
 
 impl Default for DelegationHolders {
@@ -60,8 +62,9 @@ impl DelegationHolders {
     /// [`SILENCE`].
     fn renew_delegations(&self, client: ClientId, now: Moment) -> Vec<EntryId> {
         let mut state = self.state.lock();
-        if state.renewed.len() > CLIENTS {
+        if state.renewed.len() > CLIENTS.max(state.prune_above) {
             state.renewed.retain(|_, renewed| now.since(*renewed) < SILENCE);
+            state.prune_above = 2 * state.renewed.len();
         }
         state.renewed.insert(client, now);
         state.recalled_directories(client).collect()
@@ -245,5 +248,18 @@ mod tests {
         assert_eq!(delegation_holders.renew_delegations(client, at(0)), [directory]);
         drop(second);
         assert_eq!(delegation_holders.renew_delegations(client, at(0)), []);
+    }
+
+    #[test]
+    fn silent_clients_are_pruned_when_the_count_has_doubled() {
+        let holders = DelegationHolders::default();
+        for (clients, millis, tracked) in
+            [(0..1500, 0, 1500), (1500..2000, 9000, 2000), (2000..2100, 9000, 600)]
+        {
+            for client in clients {
+                holders.renew_delegations(ClientId::from_raw(client), at(millis));
+            }
+            assert_eq!(holders.state.lock().renewed.len(), tracked);
+        }
     }
 }
