@@ -14,6 +14,8 @@ use crate::state::{Chunk, View};
 const LOOKED_AT_MAX: usize = 1000;
 /// Maximum number of chunks that are examined to count those that no server can take.
 const COUNTED_MAX: usize = 100_000;
+/// Maximum number of chunks of one set that are examined for the progress of a drain.
+const PROGRESS_CHUNKS_MAX: usize = 10_000;
 
 /// The chunkservers that are being drained or are in maintenance.
 #[derive(Debug, Default)]
@@ -36,7 +38,7 @@ pub(crate) struct Drain {
 pub(crate) enum DrainProgress {
     /// Not all chunks have been examined yet.
     Counting,
-    /// Number of chunks that still need the server.
+    /// Number of chunks that still need the server. It is an estimate during a large outage, but 0 is always exact.
     Left(u64),
 }
 
@@ -125,18 +127,27 @@ impl Cluster {
         if !drain.is_counted {
             return Some(DrainProgress::Counting);
         }
-        let members = match self.is_alive(server, now) {
-            true => drain.chunks.len(),
-            false => drain.chunks.iter().filter(|handle| self.weak_chunks().contains(**handle)).count(),
+        // Always walk the smaller of two sets: the count is exact as soon as either is small.
+        let (weak, unreadable) = (self.weak_chunks(), self.unreadable_chunks());
+        let members = if self.is_alive(server, now) {
+            drain.chunks.len()
+        } else if weak.len() < drain.chunks.len() {
+            estimate_matches(weak.handles(), weak.len(), |handle| drain.chunks.contains(&handle))
+        } else {
+            estimate_matches(drain.chunks.iter().copied(), drain.chunks.len(), |handle| weak.contains(handle))
         };
         // Also count chunks without a current replica: this server is no member, but may have their last copy.
-        let unreadable =
-            || self.unreadable_chunks().handles().filter(|handle| !drain.chunks.contains(handle));
-        let replica = self
-            .servers
-            .get(&server)
-            .map(|server| unreadable().filter(|handle| server.replicas.contains(*handle)).count());
-        Some(DrainProgress::Left((members + replica.unwrap_or_default()) as u64))
+        let last_copies = self.servers.get(&server).map_or(0, |server| {
+            let held = &server.replicas;
+            let is_last_copy = |handle: ChunkHandle| {
+                !drain.chunks.contains(&handle) && unreadable.contains(handle) && held.contains(handle)
+            };
+            match held.len() < unreadable.len() {
+                true => estimate_matches(held.handles(), held.len(), is_last_copy),
+                false => estimate_matches(unreadable.handles(), unreadable.len(), is_last_copy),
+            }
+        });
+        Some(DrainProgress::Left((members + last_copies) as u64))
     }
 
     /// What blocks a server's drain; `None` if one of the first chunks that it has to hand over can move now.
@@ -181,5 +192,34 @@ impl Cluster {
     /// The slow and drained servers, which clients read from last.
     pub(crate) fn slow_or_draining_servers(&self) -> impl Iterator<Item = ServerId> {
         self.slow_servers().chain(self.plans.drains.keys().copied())
+    }
+}
+
+/// Counts the matches among `total` handles. Beyond [`PROGRESS_CHUNKS_MAX`] it extrapolates, and never returns 0.
+fn estimate_matches(
+    handles: impl Iterator<Item = ChunkHandle>,
+    total: usize,
+    is_match: impl Fn(ChunkHandle) -> bool,
+) -> usize {
+    let found = handles.take(PROGRESS_CHUNKS_MAX).filter(|handle| is_match(*handle)).count();
+    if total <= PROGRESS_CHUNKS_MAX {
+        found
+    } else {
+        (found.saturating_mul(total) / PROGRESS_CHUNKS_MAX).max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_is_zero_only_if_all_chunks_were_examined() {
+        let estimate = |total: usize, is_match: bool| {
+            estimate_matches((0..).map(ChunkHandle::from_raw).take(total), total, |_| is_match)
+        };
+        assert_eq!(estimate(PROGRESS_CHUNKS_MAX, false), 0);
+        assert_eq!(estimate(PROGRESS_CHUNKS_MAX + 1, false), 1);
+        assert_eq!((estimate(5, true), estimate(300_000, true)), (5, 300_000));
     }
 }
