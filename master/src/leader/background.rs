@@ -197,6 +197,7 @@ impl Duties {
                     &duties.repairer,
                     &duties.compared
                 )
+                .await
             ),
             ticking!("reach", REACH_PERIOD, probe_server_addresses(&parts.context, reign).await),
             ticking!("repair", REPAIR_PERIOD, duties.repairer.start_repairs_as_others_end(reign).await),

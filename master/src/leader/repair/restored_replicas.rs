@@ -5,10 +5,14 @@
 //! grant as well, so that readers, chunkservers and masters agree on a version.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use gfs_proto::Result;
 use gfs_proto::id::ChunkHandle;
 use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
 
 use super::repairer::Repairer;
 use crate::cluster::Reign;
@@ -16,14 +20,18 @@ use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
 use crate::leader::leases::writers::is_file_writable;
 use crate::leader::shared::context::Context;
+use crate::leader::shared::single_flight::wait_for_outcome;
 use crate::state::incarnation;
 
 /// No further grant for restored replicas starts while this many grants other than repairs are under way.
-const RUNNING_MAX: usize = 64;
+/// It is below the limit for resuming abandoned grants, which would otherwise find no room.
+const RUNNING_MAX: usize = 48;
+/// How long one tick starts further grants as others succeed.
+const REFILL_TIME: Duration = Duration::from_millis(500);
 
 /// Starts the next grants that are needed because a member's data directory or the masters' state was restored
 /// from an older copy. Continues after the chunk in `compared`, and updates that position for the next call.
-pub(crate) fn start_grants_for_restored(
+pub(crate) async fn start_grants_for_restored(
     context: &Context,
     grants: &Arc<Grants>,
     reign: &Reign,
@@ -34,16 +42,26 @@ pub(crate) fn start_grants_for_restored(
     if incarnation::is_restoring(&*context.log.view())? {
         return Ok(());
     }
-    let room = RUNNING_MAX.saturating_sub(repairer.count_other_grants());
-    let from = *compared.lock();
-    let next: Vec<_> =
-        context.soft.with(|cluster, _, _| cluster.restored_chunks_after(from).take(room).collect());
-    // A chunk's grant can keep failing while a member is silent. So the next tick continues with later chunks.
-    *compared.lock() = next.last().copied().filter(|_| next.len() == room).unwrap_or_default();
-    for handle in next.into_iter().filter(|handle| !grants.is_running(*handle)) {
-        let chunk = context.chunk(handle)?;
-        let writer = chunk.lease.is_some() && is_file_writable(&*context.log, &chunk);
-        grants.start_grant(reign, handle, GrantOptions::new(writer))?;
+    let deadline = Instant::now() + REFILL_TIME;
+    let mut running = FuturesUnordered::new();
+    while Instant::now() < deadline {
+        let room = RUNNING_MAX.saturating_sub(repairer.count_other_grants());
+        let from = *compared.lock();
+        let next: Vec<_> =
+            context.soft.with(|cluster, _, _| cluster.restored_chunks_after(from).take(room).collect());
+        // A chunk's grant can keep failing while a member is silent. So the next tick continues with later chunks.
+        let is_at_end = next.len() < room;
+        *compared.lock() =
+            if is_at_end { ChunkHandle::default() } else { next.last().copied().unwrap_or(from) };
+        for handle in next.into_iter().filter(|handle| !grants.is_running(*handle)) {
+            let chunk = context.chunk(handle)?;
+            let writer = chunk.lease.is_some() && is_file_writable(&*context.log, &chunk);
+            running.push(wait_for_outcome(grants.start_grant(reign, handle, GrantOptions::new(writer))?));
+        }
+        // A failure ends the tick, so that grants that fail at once cause no busy loop.
+        if is_at_end || !matches!(timeout_at(deadline, running.next()).await, Ok(Some(Ok(())))) {
+            break;
+        }
     }
     Ok(())
 }
