@@ -113,6 +113,10 @@ impl Cluster {
         u32::try_from(self.plans.maintained.iter().filter(is_there).count()).unwrap_or(u32::MAX)
     }
 
+    pub(crate) fn servers_in_maintenance(&self) -> &BTreeSet<ServerId> {
+        &self.plans.maintained
+    }
+
     pub(crate) fn is_draining(&self, server: ServerId) -> bool {
         self.plans.drains.contains_key(&server)
     }

@@ -65,6 +65,8 @@ const WRITES_PERIOD: Duration = Duration::from_secs(1);
 const FILES_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum number of chunks to which one step applies the changed replication of their files.
 const GOALS_MAX: u32 = 1000;
+/// Maximum number of such steps per tick. Each is a small command, so that it doesn't hold up the log.
+const GOAL_ROUNDS_MAX: usize = 16;
 /// After a restore from a backup: how often the leader looks for lost chunks whose later copies can replace them.
 const LOST_PERIOD: Duration = Duration::from_secs(3);
 /// How often the leader measures the next batch of trash entries. The total tells operators the size of the trash.
@@ -360,10 +362,14 @@ impl Duties {
         if is_filling {
             self.log.propose(Command::Fill { limit: FILL_ROWS_MAX }).await??;
         }
-        if has_goal {
+        if !has_goal {
+            return Ok(());
+        }
+        for _ in 0..GOAL_ROUNDS_MAX {
             let stepped = self.log.propose(Command::FollowGoal { limit: GOALS_MAX }).await??;
             if stepped == (Applied::Stepped { more: false }) {
                 tracing::info!("all chunks have the replication that was set for their files");
+                break;
             }
         }
         Ok(())
@@ -391,8 +397,12 @@ impl Duties {
 
     async fn end_expired_maintenance(&self, now: UnixMs) -> Result<()> {
         let is_over = |row: &Server| row.plans.maintenance_until.is_some_and(|until| until <= now);
-        let over: Vec<Server> = read::servers(&*self.log.view())?.into_iter().filter(is_over).collect();
-        for Server { server, .. } in over {
+        let maintained = self.soft.with(|cluster, _, _| cluster.servers_in_maintenance().clone());
+        for server in maintained {
+            let row = read::server(&*self.log.view(), server)?;
+            if !row.as_ref().is_some_and(is_over) {
+                continue;
+            }
             tracing::info!(%server, "the maintenance of a chunkserver is over");
             let maintenance_until = Some(UnixMs::default());
             self.log.propose(Command::PlanServer { server, drains: None, maintenance_until }).await??;
