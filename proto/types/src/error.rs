@@ -343,7 +343,24 @@ pub enum Retry {
     Later,
 }
 
+/// Clients recognise the progress of a truncation by this text, so it must not change.
+const TRUNCATION_RUNS: &str = "a truncation is under way, chunks left: ";
+
 impl Error {
+    /// The answer while a truncation goes on. It is an [`Error::Busy`], which clients of all releases retry.
+    pub fn truncation_runs(chunks_left: u32) -> Self {
+        Self::Busy { what: format!("{TRUNCATION_RUNS}{chunks_left}, so the file") }
+    }
+
+    /// A count from the snapshot or truncation that holds up a call. The caller may wait for as long as it changes.
+    pub fn progress(&self) -> Option<u64> {
+        if let Self::SnapshotRuns { copied, .. } = self {
+            return Some(*copied);
+        }
+        let Self::Busy { what } = self else { return None };
+        what.strip_prefix(TRUNCATION_RUNS)?.split_once(',')?.0.parse().ok()
+    }
+
     /// What the caller should do next. All retry decisions start here.
     pub fn retry(&self) -> Retry {
         match self {

@@ -78,7 +78,11 @@ impl Truncations {
         let outcome =
             outcome.ok_or_else(|| busy_error("the leader", "too many files are being truncated"))?;
         let in_time = tokio::time::timeout(GRANT_TIMEOUT, wait_for_outcome(outcome)).await;
-        in_time.unwrap_or_else(|_| Err(busy_error(file, "a truncation is under way")))
+        in_time.unwrap_or_else(|_| {
+            // The file may be gone by now. Only the truncation itself can tell its result.
+            let entry = read::file_by_id(&*self.context.log.view(), file);
+            Err(Error::truncation_runs(entry.map_or(0, |entry| entry.chunk_count)))
+        })
     }
     /// Shortens a file in as many steps as it takes. Only the last step answers the client's request.
     async fn shorten_in_steps(&self, reign: &Reign, truncation: Truncation) -> Result<CommandOutcome> {

@@ -28,8 +28,8 @@ pub(super) struct Attempts<'a> {
     full_since: Option<Moment>,
     refused_login: BTreeSet<String>,
     refused_since: Option<Moment>,
-    /// How many names and chunks the snapshot that blocks this call had copied at the last attempt.
-    snapshot_progress: Option<u64>,
+    /// The last [`Error::progress`] of the operation that holds up this call.
+    progress: Option<u64>,
 }
 
 pub(super) struct Attempt {
@@ -57,7 +57,7 @@ impl<'a> Attempts<'a> {
             full_since: None,
             refused_login: BTreeSet::new(),
             refused_since: None,
-            snapshot_progress: None,
+            progress: None,
         }
     }
 
@@ -113,8 +113,8 @@ impl<'a> Attempts<'a> {
         // attempt's error.
         let error = if was_cut_short { self.last.take().unwrap_or(error) } else { error };
         self.last = Some(error.clone());
-        if let Error::SnapshotRuns { copied, .. } = error
-            && self.snapshot_progress.replace(copied) != Some(copied)
+        if let Some(count) = error.progress()
+            && self.progress.replace(count) != Some(count)
         {
             self.backoff.restart_deadline();
         }

@@ -243,3 +243,15 @@ async fn calls_wait_for_as_long_as_a_snapshot_makes_progress() {
     assert!(matches!(called, Err(Error::DeadlineExceeded { .. })), "{called:?}");
     assert!((64..67).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn calls_wait_for_as_long_as_a_truncation_makes_progress() {
+    let (channel, _) = channel(1);
+    let began = tokio::time::Instant::now();
+    let held_up = |_| {
+        let cut = u32::try_from(began.elapsed().as_secs().min(60) / 2).unwrap();
+        std::future::ready(Err::<(), _>(Error::truncation_runs(100 - cut)))
+    };
+    assert!(channel.call(Duration::from_secs(5), held_up).await.is_err());
+    assert!((64..67).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+}
