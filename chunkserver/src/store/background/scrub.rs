@@ -30,6 +30,8 @@ const IN_USE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How often the rest of a pass is measured again, because replicas come and go.
 const MEASURE_PERIOD: Duration = Duration::from_secs(60);
+/// Measuring walks all replicas, so a disk with many of them is measured less often.
+const MEASURE_PERIOD_PER_REPLICA: Duration = Duration::from_millis(1);
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ScrubReport {
@@ -171,13 +173,15 @@ pub(crate) fn status(state: &HealthState, now: UnixMs, period: Duration) -> pb::
 }
 
 fn measure_if_due(disk: &Disk, now: UnixMs) {
+    let replicas = u32::try_from(disk.chunks.read().len()).unwrap_or(u32::MAX);
+    let period = MEASURE_PERIOD.max(MEASURE_PERIOD_PER_REPLICA * replicas);
     let position = {
         let HealthState { record, pass, .. } = &mut *disk.health.state.lock();
         // This is the disk's first pass, or the date was set back.
         if record.scrub.began_at.raw() == 0 || record.scrub.began_at > now {
             record.scrub.began_at = now;
         }
-        if pass.measured_at.is_some_and(|at| at <= now && now.since(at) < MEASURE_PERIOD) {
+        if pass.measured_at.is_some_and(|at| at <= now && now.since(at) < period) {
             return;
         }
         record.scrub
