@@ -12,7 +12,7 @@ use crate::exit::{self, IfFound, error_with_advice, failed_with};
 use crate::files::entry_json::kind_name;
 use crate::files::for_each_path::REQUESTS_AT_A_TIME;
 use crate::files::remote_path::normalize_path;
-use crate::output::print_line;
+use crate::output::{ProgressLine, print_line};
 use crate::values::date::show_date_from_ms;
 
 /// Maximum number of entries that are being removed from the trash. The masters commit waiting requests with one sync.
@@ -141,13 +141,16 @@ pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
         anyhow::Ok(removed.map(|()| as_json(&trashed, kind)))
     });
     let mut removals = std::pin::pin!(removals.try_buffered(REMOVALS_AT_A_TIME));
+    let progress = ProgressLine::show(session.json, "{pos} deleted for good");
     let mut count = 0;
     while let Some(removed) = removals.try_next().await? {
         if let Some(line) = removed {
             count += 1;
+            progress.count_one();
             session.print(&line, String::new)?;
         }
     }
+    drop(progress);
     if count == 0 && args.id.is_some() {
         return Err(not_in_trash_error(session, path, args.id).await?);
     }

@@ -19,8 +19,8 @@ use crate::fs::{Error, Gfs, Result, impl_into_future};
 
 /// Maximum number of deletions or files that one call looks at. Their paths are kept in memory.
 const PATHS_MAX: usize = 1_000_000;
-/// Number of files that are restored at the same time.
-const AT_A_TIME: usize = 16;
+/// Number of files that are restored at the same time. The masters commit waiting requests with one sync.
+const AT_A_TIME: usize = 64;
 
 /// What [`Gfs::undelete`] has done with one path, or would do.
 #[derive(Clone, Debug)]

@@ -626,7 +626,9 @@ pub fn restorable_entries(
         behind.push(0);
         from = from.max(behind);
     }
-    let rows = match super::trash_index::keys_below(view, below, now)? {
+    let is_dense = after.is_some() && super::trash_index::is_dense(view, below, &from);
+    let keys = if is_dense { None } else { super::trash_index::keys_below(view, below, now)? };
+    let rows = match keys {
         None => view.scan(Table::Trash, &from, &format::END, PAGE_ROWS_MAX),
         Some(keys) => {
             let next = keys.into_iter().filter(|key| *key >= from).take(PAGE_ROWS_MAX);

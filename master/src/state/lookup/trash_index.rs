@@ -12,6 +12,9 @@ use crate::state::schema::table::{Table, View};
 
 /// With more entries below a path, the trash is read in its own order: they would be sorted again for each page.
 const FOUND_MAX: usize = 100_000;
+/// Number of rows that [`is_dense`] reads, and how many of them must match.
+const SAMPLE_ROWS: usize = 256;
+const DENSE_ROWS: usize = SAMPLE_ROWS / 8;
 const TRASH_KEY_BYTES: usize = 16;
 
 fn index_key(path: &str, rest: &[u8]) -> Vec<u8> {
@@ -35,6 +38,14 @@ pub(crate) fn stored_total(view: &dyn View) -> u64 {
 /// The sizes that the entries had when they were deleted. `None` while some are not counted.
 pub(crate) fn total_bytes(view: &dyn View, now: UnixMs) -> Result<Option<u64>, Rejected> {
     Ok(is_complete(view, now)?.then(|| stored_total(view)))
+}
+
+/// Whether so many rows from this key on are below a path that reading the trash is cheaper than sorting the index.
+pub(crate) fn is_dense(view: &dyn View, below: &FilePath, from: &[u8]) -> bool {
+    let rows = view.scan(Table::Trash, from, &format::END, SAMPLE_ROWS);
+    let records = rows.iter().filter_map(|(_, row)| read::decode_value::<TrashRecord>(row).ok());
+    let paths = records.filter_map(|trashed| FilePath::parse(&trashed.path).ok());
+    paths.filter(|path| path.is_within(below)).count() >= DENSE_ROWS
 }
 
 /// The sorted keys of the trash for all that was deleted at or below a path. `None` if the index is of no use for that.
