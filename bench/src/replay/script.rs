@@ -219,6 +219,14 @@ impl Reader {
                 .for_each(|(file, reply)| self.add_published(record, file, reply));
             return Ok(());
         }
+        if record.call == "Files/ChangeAll" {
+            self.check_is_new(false, id)?;
+            let parts = request_of::<pb::ChangeAllRequest>(record)?.parts;
+            let made = parts.into_iter().zip(reply_of::<pb::ChangeAllReply>(record).files);
+            made.filter(|(_, reply)| reply.file.is_some())
+                .for_each(|(part, reply)| self.push(record, Action::Change(part), found_itself(reply.file)));
+            return Ok(());
+        }
         let action = change_of(record)?;
         self.check_is_new(false, id)?;
         if let Action::Publish(file) = action {

@@ -117,7 +117,7 @@ pub fn answer_with_span<F: Future<Output = Response<Body>>, H: FnOnce(Request<Bo
 ) -> impl Future<Output = Response<Body>> + use<F, H> {
     let trace_id = trace_of_request(request.headers());
     let is_traced = match method {
-        Method::FilesLookAll | Method::DraftsPublishAll => true,
+        Method::FilesLookAll | Method::FilesChangeAll | Method::DraftsPublishAll => true,
         // These wait on purpose, or would only be spans about spans.
         Method::ClaimsWatch
         | Method::EventsRead
