@@ -252,9 +252,16 @@ fn processes(cluster: &Cluster) -> Vec<u32> {
     names.filter_map(|name| cluster.process_id(&name)).collect()
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let arguments = Arguments::parse();
+fn main() -> Result<()> {
+    let (arguments, mut runtime) = (Arguments::parse(), tokio::runtime::Builder::new_multi_thread());
+    if matches!(arguments.command, Some(OtherCommand::Fleet(_))) {
+        // The tasks of a thousand servers overflow into the global queue, where they would wait for seconds.
+        runtime.global_queue_interval(2);
+    }
+    runtime.enable_all().build()?.block_on(run(arguments))
+}
+
+async fn run(arguments: Arguments) -> Result<()> {
     match &arguments.command {
         Some(OtherCommand::Replay(arguments)) => return replay::run(arguments).await,
         Some(OtherCommand::Volumes(arguments)) => return volumes::run(arguments).await,
