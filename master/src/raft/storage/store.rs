@@ -13,6 +13,7 @@ mod comparisons;
 mod flush;
 mod install;
 mod row_cache;
+mod server_rows;
 mod shared_snapshot;
 mod view;
 
@@ -41,6 +42,7 @@ pub(crate) use checkpoint::{clean_up_and_open_checkpoint, open_checkpoint};
 pub(crate) use comparisons::Comparisons;
 use flush::BackgroundFlush;
 use row_cache::RowCache;
+use server_rows::CurrentServerRows;
 use shared_snapshot::SharedSnapshot;
 pub(crate) use view::DirectView;
 pub use view::ReadView;
@@ -126,13 +128,14 @@ pub(crate) struct LiveDatabase {
     pub(crate) db: DB,
     /// Only the state machine takes this lock.
     rows: Mutex<RowCache>,
+    server_rows: CurrentServerRows,
     /// Declared after `db`, so that the database is closed before the directory is deleted.
     dir: DeletableDir,
 }
 
 impl LiveDatabase {
     fn new(db: DB, dir: DeletableDir) -> Self {
-        Self { db, rows: Mutex::default(), dir }
+        Self { db, rows: Mutex::default(), server_rows: CurrentServerRows::default(), dir }
     }
 }
 
@@ -373,7 +376,8 @@ impl StateStore {
             batch.put_cf(raft, KEY_MEMBERSHIP, codec::to_disk(&StoredMembershipRow::from(membership)));
         }
         self.poison.record_if_error(fault::try_at("raft::state::before_write"))?;
-        self.poison.record_if_error(live.db.write_without_wal(batch))?;
+        self.poison
+            .record_if_error(live.server_rows.around_write(writes, || live.db.write_without_wal(batch)))?;
         live.rows.lock().update(writes);
         self.release_snapshot();
         fault::at("raft::state::written");

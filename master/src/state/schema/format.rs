@@ -524,6 +524,7 @@ pub(crate) mod system {
 
     // The first byte of each kind of multi-byte key. All keys of one kind lie in the range `[byte]..[byte + 1]`.
     pub(crate) const SERVERS: u8 = 0x10;
+    pub(crate) const DIRECTORIES: u8 = 0x30;
     pub(crate) const MASTERS: u8 = 0x11;
     pub(crate) const SESSION_ENDS: u8 = 0x23;
 
@@ -546,7 +547,7 @@ pub(crate) mod system {
     pub(crate) const INVITATIONS: u8 = 0x34;
 
     pub(crate) fn directories_key(server: ServerId) -> Vec<u8> {
-        concat(&[0x30], &server.raw().to_be_bytes())
+        concat(&[DIRECTORIES], &server.raw().to_be_bytes())
     }
 
     pub(crate) fn version_origin_key(directory: EntryId) -> Vec<u8> {

@@ -5,12 +5,14 @@ use std::sync::{Arc, OnceLock};
 use gfs_proto::id::EntryId;
 use rocksdb::{DB, ReadOptions, Snapshot};
 
+use super::server_rows::{ServerRows, is_server_row};
 use super::{KEY_APPLIED, LiveDatabase, RAFT};
 use crate::state::Table;
 use crate::state::schema::format::system;
+use crate::state::schema::locks;
 
 /// Don't replace this with `HOT_ROWS.len()`: rustc reports a cycle for that in optimised tests.
-const HOT_ROW_COUNT: usize = 7;
+const HOT_ROW_COUNT: usize = 8;
 /// The column families and keys of the rows that nearly every call reads.
 const HOT_ROWS: [(&str, &[u8]); HOT_ROW_COUNT] = [
     (RAFT, KEY_APPLIED),
@@ -19,6 +21,7 @@ const HOT_ROWS: [(&str, &[u8]); HOT_ROW_COUNT] = [
     (Table::System.name(), &system::ACCESS),
     (Table::System.name(), &system::VOLUMES),
     (Table::System.name(), &system::OWN_VOLUME),
+    (Table::System.name(), &locks::SUMMARY),
     (Table::Entry.name(), &EntryId::ROOT.raw().to_be_bytes()),
 ];
 
@@ -50,13 +53,15 @@ pub(super) struct SharedSnapshot {
     /// RocksDB's count of writes. It is read before the snapshot is taken, so the snapshot has them all.
     sequence: u64,
     hot_rows: [OnceLock<ReadResult>; HOT_ROW_COUNT],
+    server_rows: ServerRows,
 }
 
 impl SharedSnapshot {
     pub(super) fn new(live: Arc<LiveDatabase>) -> Self {
         let sequence = live.db.latest_sequence_number();
-        let pinned = OwnedSnapshot::new(live, |live| DbSnapshot(live.db.snapshot()));
-        Self { options: pinned.read_options(), pinned, sequence, hot_rows: Default::default() }
+        let pin = || OwnedSnapshot::new(live.clone(), |live| DbSnapshot(live.db.snapshot()));
+        let (pinned, server_rows) = live.server_rows.around_snapshot(pin);
+        Self { options: pinned.read_options(), pinned, sequence, hot_rows: Default::default(), server_rows }
     }
 
     /// Whether a new snapshot of this database would show the same.
@@ -77,6 +82,14 @@ impl SharedSnapshot {
         let db = self.db();
         let read =
             || db.cf_handle(family).map_or(Ok(None), |family| db.get_cf_opt(family, key, &self.options));
+        if is_server_row(family, key) {
+            if let Some(cached) = self.server_rows.lock().get(key) {
+                return Ok(Some(cached.clone()));
+            }
+            let row = read()?;
+            self.server_rows.lock().extend(row.clone().map(|row| (key.into(), row)));
+            return Ok(row);
+        }
         match HOT_ROWS.iter().position(|hot| *hot == (family, key)) {
             Some(hot) => self.hot_rows[hot].get_or_init(read).clone(),
             None => read(),
