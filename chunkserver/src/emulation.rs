@@ -129,9 +129,4 @@ impl EmulatedServer {
     pub fn note_activation(&self, has_writer: bool) {
         self.0.note_activation(has_writer);
     }
-
-    /// Sends the leader a heartbeat at once.
-    pub fn request_heartbeat(&self) {
-        self.0.request_heartbeat();
-    }
 }

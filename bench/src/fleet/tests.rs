@@ -1,6 +1,6 @@
 //! A short run of the fleet.
 
-use gfs_tests::TIMEOUT;
+use gfs_tests::{TIMEOUT, eventually};
 
 use super::clients::{Load, Mix};
 use super::*;
@@ -23,6 +23,14 @@ async fn hundred_servers_serve_again_after_a_pause_and_repair_a_loss() {
     let layout = Layout { servers: 100, chunks: 100_000, files: 10_000, is_small: false };
     let mut fleet = Fleet::prepare(3, layout, false).await.unwrap();
     fleet.restart().await.unwrap();
+    let master = &fleet.cluster.masters()[0];
+    let has_links = async || {
+        let metrics = setup::fetch_page(master, "/metrics").await?;
+        let links = metrics.lines().find_map(|line| line.strip_prefix("gfs_master_heartbeat_links_total "));
+        ensure!(links.unwrap_or("0").parse::<u32>()? >= 30);
+        Ok(())
+    };
+    eventually("some heartbeats go through links", TIMEOUT, has_links).await.unwrap();
     fleet.outage(Duration::from_secs(4)).await.unwrap();
     fleet.wait_for_healthy_status().await.unwrap();
 

@@ -3,6 +3,7 @@
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod link_slot;
 mod report_progress;
 mod thrift;
 
@@ -26,6 +27,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
+use self::link_slot::LinkSlot;
 use self::report_progress::{Batch, Position, ReportProgress, Turn};
 use self::thrift::Thrift;
 use crate::masters::crash_reporter::{CrashReporter, Farewell};
@@ -135,6 +137,7 @@ async fn run_connections(
                 Ok(master) => {
                     let master = Arc::new(master);
                     tasks.spawn(master.clone().run_heartbeats(end.clone()));
+                    tasks.spawn(master.clone().run_link(end.clone()));
                     tasks.spawn(master.run_reports(end));
                 }
                 Err(error) => tracing::debug!(address, %error, "invalid address of a master"),
@@ -167,6 +170,7 @@ struct MasterConnection {
     client: Mutex<RegistryClient<Channel>>,
     /// Whether `client` has a [patient channel](net::patient_channel).
     is_patient: AtomicBool,
+    link: LinkSlot,
     master_lists: mpsc::Sender<MasterList>,
     /// Locked only briefly, because heartbeats and reports must not wait for each other (trap T47).
     progress: Mutex<ReportProgress>,
@@ -200,6 +204,7 @@ impl MasterConnection {
             address: address.to_owned(),
             client: Mutex::new(registry_client(channel)),
             is_patient: AtomicBool::new(false),
+            link: LinkSlot::default(),
             master_lists,
             progress: Mutex::default(),
             thrift: Mutex::default(),
@@ -242,6 +247,10 @@ impl MasterConnection {
                 () = self.beat(sequence) => {}
             }
         }
+    }
+
+    async fn run_link(self: Arc<Self>, stop: CancellationToken) {
+        stop.run_until_cancelled(self.link.open_on_request(&self.server.environment, &self.address)).await;
     }
 
     fn client(&self) -> RegistryClient<Channel> {
@@ -451,14 +460,29 @@ impl MasterConnection {
         // Guard from_receipt: the answer's permission to serve reads is timed from now, not from its arrival.
         let sent = SentHeartbeat { at: now, lock_marks_changed: request.lock_marks_changed };
         fault::try_reach("heartbeat::before_send").await?;
-        let reply = self.call(HEARTBEAT_TIMEOUT, self.client().heartbeat(request)).await;
+        let send = async {
+            match self.link.call(&request).await {
+                Some(reply) => Ok(tonic::Response::new(reply)),
+                None => Box::pin(self.client().heartbeat(request)).await,
+            }
+        };
+        let reply = self.call(HEARTBEAT_TIMEOUT, send).await;
         self.is_leader.store(reply.as_ref().is_ok_and(|reply| reply.leader), Ordering::Relaxed);
         let reply = reply?;
         if reply.is_crowded {
             self.become_patient();
         }
         let is_validated = server.fence.lock().is_valid(now);
+        // A master that has just started needs its time for reports.
+        if reply.is_crowded && is_validated {
+            self.link.request_link();
+        }
+        let was_very_crowded = self.thrift.lock().is_very_crowded;
         self.thrift.lock().note_answer(&reply, is_validated);
+        // Reports must go by their own ticker again.
+        if was_very_crowded && !reply.is_very_crowded {
+            self.report_due.notify_one();
+        }
         fault::try_reach("heartbeat::answered").await?;
         if let Some(crash_reporter) = self.info.crash_reporter.as_ref().filter(|_| reply.leader) {
             let (cluster, id) = server.identity()?;
@@ -545,9 +569,10 @@ impl MasterConnection {
         let mut urgent = self.server.urgent.subscribe();
         let mut ticker = Ticker::new(HEARTBEAT_PERIOD);
         loop {
+            let is_very_crowded = self.thrift.lock().is_very_crowded;
             let wants_heartbeat = tokio::select! {
                 () = stop.cancelled() => return,
-                () = ticker.tick() => if self.thrift.lock().is_very_crowded { continue } else { true },
+                () = ticker.tick(), if !is_very_crowded => true,
                 () = self.report_due.notified() => false,
                 () = self.report_wanted.notified() => true,
                 Ok(()) = urgent.changed(), if self.is_leader.load(Ordering::Relaxed) => {

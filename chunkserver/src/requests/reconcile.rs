@@ -517,7 +517,9 @@ impl Chunkserver {
                     plan.bytes_per_second,
                     self.now(),
                 );
-                tokio::time::sleep(delay).await;
+                if !delay.is_zero() {
+                    tokio::time::sleep(delay).await;
+                }
                 Ok::<_, Error>((range.offset, self.fetch_piece(peer, range).await?))
             }
         });

@@ -14,6 +14,8 @@ const COUNTERS: &[(&str, &str)] = &[
     ("gfs_disk_checksum_errors_total", "Blocks on the disk that did not match their checksums."),
     ("gfs_disk_io_errors_total", "File operations that failed on the disk."),
     ("gfs_lock_holders_ended_total", "Holders of locks that this leader has ended."),
+    ("gfs_master_heartbeat_links_total", "Connections that chunkservers have opened for their heartbeats."),
+    ("gfs_master_overload_refusals_total", "Calls and connections refused after waiting for a second."),
     (
         "gfs_master_reporting_chunkservers",
         "Chunkservers whose replicas this master is still taking or examining.",

@@ -5,25 +5,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
+use futures::future::BoxFuture;
 use gfs_proto::access::Gate;
+use gfs_proto::heartbeat_link::GREETING;
 use gfs_proto::net::{Connection, Listener};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::admission_queue::AdmissionQueue;
+
 /// Pause after a connection could not be accepted, for example because file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a peer may take to send its first bytes. Clients of a master send them at once.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A TLS handshake takes about a millisecond.
+const HANDSHAKES_PER_PASS: usize = 16;
+
+/// Answers the heartbeats on a link until it ends.
+pub(super) type LinkServer = Arc<dyn Fn(Connection) -> BoxFuture<'static, ()> + Send + Sync>;
 
 struct Acceptor {
     listener: Box<dyn Listener>,
     gate: Arc<Gate>,
     permits: Arc<Semaphore>,
+    connections_max: usize,
+    handshakes: Arc<AdmissionQueue>,
+    serve_link: LinkServer,
     silence_max: Duration,
-    /// Connections that have sent nothing yet; each counts against the limit. Each has a task of its own, so that
+    /// Connections that have sent nothing yet, and heartbeat links. Each has a task of its own, so that
     /// handshakes don't delay the connections of other servers.
-    silent: JoinSet<Option<Connection>>,
+    tasks: JoinSet<Option<Connection>>,
 }
 
 /// Accepts connections. Continues after an error, and drops connections that send nothing.
@@ -35,9 +47,20 @@ pub(super) fn accept_connections(
     gate: Arc<Gate>,
     connections_max: usize,
     silence_max: Duration,
+    serve_link: LinkServer,
 ) -> impl Stream<Item = io::Result<Connection>> {
     let permits = Arc::new(Semaphore::new(connections_max));
-    let acceptor = Acceptor { listener, gate, permits, silence_max, silent: JoinSet::new() };
+    let handshakes = AdmissionQueue::new(HANDSHAKES_PER_PASS);
+    let acceptor = Acceptor {
+        listener,
+        gate,
+        permits,
+        connections_max,
+        handshakes,
+        serve_link,
+        silence_max,
+        tasks: JoinSet::new(),
+    };
     futures::stream::unfold(acceptor, |mut acceptor| async move {
         let connection = acceptor.next_connection().await;
         Some((Ok(connection), acceptor))
@@ -45,7 +68,7 @@ pub(super) fn accept_connections(
 }
 
 impl Acceptor {
-    /// The next connection that has sent something.
+    /// The next connection for gRPC that has sent something.
     async fn next_connection(&mut self) -> Connection {
         loop {
             tokio::select! {
@@ -56,7 +79,7 @@ impl Acceptor {
                         sleep(ACCEPT_PAUSE).await;
                     }
                 },
-                Some(spoken) = self.silent.join_next() => {
+                Some(spoken) = self.tasks.join_next() => {
                     if let Ok(Some(connection)) = spoken {
                         return connection;
                     }
@@ -71,11 +94,26 @@ impl Acceptor {
             tracing::warn!("too many connections: dropping a new one");
             return;
         };
-        let connection = connection.holding(permit);
-        let silence_max = self.silence_max;
-        let gate = self.gate.clone();
-        self.silent
-            .spawn(async move { Some(timeout(silence_max, gate.accept(connection)).await.ok()?.ok()?.0) });
+        let mut connection = connection.holding(permit);
+        let (gate, handshakes, serve_link) =
+            (self.gate.clone(), self.handshakes.clone(), self.serve_link.clone());
+        // Heartbeats work without a link, and clients don't work without a connection.
+        let has_room_for_link = self.permits.available_permits() >= self.connections_max / 4;
+        let accept = timeout(self.silence_max, async move {
+            connection.sniff().await.ok()?;
+            handshakes.admit().await.ok()?;
+            gate.accept(connection).await.ok()
+        });
+        self.tasks.spawn(async move {
+            let (connection, first) = accept.await.ok()??;
+            if first != GREETING {
+                return Some(connection);
+            }
+            if has_room_for_link {
+                serve_link(connection).await;
+            }
+            None
+        });
     }
 }
 
@@ -98,7 +136,13 @@ mod tests {
         let listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address().unwrap();
         (
-            accept_connections(listener, Gate::in_memory(&gfs_proto::Environment::real()), 1, silence_max),
+            accept_connections(
+                listener,
+                Gate::in_memory(&gfs_proto::Environment::real()),
+                1,
+                silence_max,
+                Arc::new(|_| Box::pin(async {})),
+            ),
             address,
         )
     }

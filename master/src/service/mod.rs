@@ -3,6 +3,7 @@
 //! May use: `access`, `audit`, `cluster`, `leader`, `new_keys`, `overview`, `plan`, `raft`, `state`.
 
 mod admin;
+mod admission_queue;
 mod audit;
 mod clients;
 mod connections;
@@ -57,6 +58,7 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
 
+use admission_queue::AdmissionQueue;
 use clients::caller::SearchedDirectories;
 use clients::delegations::DelegationHolders;
 use locks::queues::LockQueues;
@@ -72,6 +74,8 @@ use crate::state::{Applied, Command, Proposal, Rejected};
 
 /// Maximum number of client calls that are being answered at one time.
 const CALLS_MAX: usize = 8192;
+/// So many calls of clients take a few milliseconds, for which Raft and heartbeats can wait.
+const CALLS_PER_PASS: usize = 64;
 /// Largest request of a client: two paths with some numbers, or an extended attribute of 64 KiB with its name.
 const REQUEST_BYTES_MAX: usize = 80 * 1024;
 const _: () = assert!(REQUEST_BYTES_MAX > EXTENDED_BYTES_MAX + EXTENDED_NAME_MAX + 2 * PATH_BYTES_MAX);
@@ -105,6 +109,7 @@ pub(crate) struct Service {
     environment: Environment,
     /// Bounds the calls in flight; further calls are refused at once.
     calls: Arc<Semaphore>,
+    new_calls: Arc<AdmissionQueue>,
     /// Lets only one call at a time read the whole state.
     hashing: Arc<Semaphore>,
     last_issuer: Arc<clients::chunk_tokens::LastIssuer>,
@@ -142,6 +147,7 @@ impl Service {
             told: Arc::default(),
             environment,
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
+            new_calls: AdmissionQueue::new(CALLS_PER_PASS),
             hashing: Arc::new(Semaphore::new(1)),
             last_issuer: Arc::default(),
             fresh_at: Arc::default(),
@@ -229,6 +235,7 @@ impl Service {
             self.access.gate.clone(),
             connections_max,
             connections::SILENCE_MAX,
+            self.heartbeat_link_server(services.clone()),
         );
         let serving =
             server.serve_with_incoming_shutdown(services, connections, stop.clone().cancelled_owned());

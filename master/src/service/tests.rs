@@ -324,6 +324,7 @@ async fn chunkserver(stage: &Stage, number: u8, yes: Yes) -> u64 {
         gfs_proto::access::Gate::in_memory(&Environment::real()),
         64,
         SILENCE_MAX,
+        Arc::new(|_| Box::pin(async {})),
     );
     tokio::spawn(serving.serve_with_incoming_shutdown(connections, stage.stop.clone().cancelled_owned()));
     let mut registry = RegistryClient::new(stage.channel());

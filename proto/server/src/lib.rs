@@ -9,6 +9,7 @@ pub mod call_log;
 pub mod front_page;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+pub mod heartbeat_link;
 pub mod monitor;
 pub mod process;
 pub mod rotating_files;

@@ -178,6 +178,11 @@ impl MonitoredRoutes {
         })
     }
 
+    pub(crate) fn measure<F: Future>(&self, method: Method, call: F) -> impl Future<Output = F::Output> {
+        let started = self.clock.moment();
+        call.inspect(move |_| self.record_time(method, self.clock.moment().since(started)))
+    }
+
     fn record(&self, method: Method, time: Duration, response: &Response<Body>) {
         let status = Status::from_header_map(response.headers());
         let code = status.as_ref().map_or(Code::Ok, Status::code);
@@ -192,6 +197,10 @@ impl MonitoredRoutes {
             metrics::counter!(REQUEST_ERRORS, "request" => method.name(), "code" => format!("{code:?}"))
                 .increment(1);
         }
+        self.record_time(method, time);
+    }
+
+    fn record_time(&self, method: Method, time: Duration) {
         let register = || metrics::histogram!(REQUEST_SECONDS, "request" => method.name());
         self.times[method as usize].get_or_init(register).record(time);
     }

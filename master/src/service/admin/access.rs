@@ -54,6 +54,13 @@ impl Authenticator for Service {
         self.admit_call(method, metadata)?;
         self.check_is_restored(method)
     }
+    fn queue_call(&self, method: Method) -> Option<BoxFuture<'static, Result<()>>> {
+        if method.is_only_for_servers() || self.new_calls.try_admit() {
+            return None;
+        }
+        Some(Box::pin(self.new_calls.clone().admit()))
+    }
+
     fn record_call(&self, call: &Call, method: Method, notes: Option<&CallNotes>, error: Option<&Error>) {
         self.record_in_audit_log(call, method, notes, error);
     }

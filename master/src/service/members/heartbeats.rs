@@ -1,8 +1,10 @@
 //! Registrations, reports and heartbeats of chunkservers, which every master gets (GFS §2.6.2).
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::access::{Caller, current_call};
+use gfs_proto::access::{Caller, CheckedRoutes, current_call};
+use gfs_proto::heartbeat_link::HeartbeatLink;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, Epoch, ServerId};
 use gfs_proto::size::{ASKED_SESSIONS_MAX, HEARTBEAT_ENTRIES_MAX};
 use gfs_proto::{Error, Result, fault, pb};
@@ -15,6 +17,7 @@ use crate::leader::lease_extension_threshold;
 use crate::overview::traffic_meter::Source;
 use crate::raft::ReadView;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
+use crate::service::connections::LinkServer;
 use crate::service::messages::convert;
 use crate::service::{Answer, Service, to_millis};
 use crate::state::lookup::{read, volumes};
@@ -192,6 +195,22 @@ impl pb::registry_server::Registry for Service {
 }
 
 impl Service {
+    pub(in crate::service) fn heartbeat_link_server(&self, routes: CheckedRoutes) -> LinkServer {
+        let service = Arc::new(self.clone());
+        Arc::new(move |connection| {
+            let (service, routes) = (service.clone(), routes.clone());
+            Box::pin(async move {
+                let answer = |request| {
+                    let reply = pb::registry_server::Registry::heartbeat(&*service, Request::new(request));
+                    async { Ok(reply.await?.into_inner()) }
+                };
+                metrics::counter!("gfs_master_heartbeat_links_total").increment(1);
+                let ended = HeartbeatLink::serve(connection, &routes, answer).await;
+                tracing::debug!(?ended, "heartbeat link closed");
+            })
+        })
+    }
+
     fn current_term(&self) -> u64 {
         self.node.leadership().borrow().term.raw()
     }
@@ -421,11 +440,11 @@ impl Service {
         request: &pb::HeartbeatRequest,
         reply: &mut pb::HeartbeatReply,
     ) {
-        let view = self.node.view();
+        let view = std::cell::LazyCell::new(|| self.node.view());
         for lease in request.extend.iter().take(HEARTBEAT_ENTRIES_MAX) {
             let handle = ChunkHandle::from_raw(lease.handle);
             let version = ChunkVersion::from_raw(lease.version);
-            let remaining = self.parts.leases.remaining_lease_time(&view, server, handle, version);
+            let remaining = self.parts.leases.remaining_lease_time(&*view, server, handle, version);
             let Some(remaining) = remaining else { continue };
             if let Some(length) = lease.length {
                 let point = Point { version, serial: lease.serial };

@@ -1,6 +1,6 @@
 //! Calls of the cluster's own servers: chunkservers and other masters.
 //!
-//! May use: `admin`, `audit`, `messages`.
+//! May use: `admin`, `audit`, `connections`, `messages`.
 
 pub(crate) mod data_directories;
 pub(crate) mod heartbeats;

@@ -90,6 +90,9 @@ struct Current {
     saved: pb::SavedCredentials,
     policy: Arc<Policy>,
     tls: Option<ServerTls>,
+    /// Parsed from the certificates once, because each heartbeat needs them.
+    certified_by: Vec<Fingerprint>,
+    certificate_end: Option<UnixMs>,
     /// Each cancellation token closes one group of connections. After it is cancelled, a new one takes its place.
     plain_accepted: CancellationToken,
     plain_opened: CancellationToken,
@@ -133,7 +136,7 @@ impl Gate {
     }
     /// The CAs from which this server has a certificate.
     pub fn certified_by(&self) -> Vec<Fingerprint> {
-        chain::authorities_of(&self.current().saved.chain)
+        self.current.read().certified_by.clone()
     }
     pub fn has_certificate(&self) -> bool {
         self.current.read().tls.is_some()
@@ -258,9 +261,11 @@ impl Gate {
         let policy = saved.policy.as_ref().map_or_else(|| self.policy(), |policy| Arc::new(policy.into()));
         let key = PrivateKey(saved.key.to_vec());
         let tls = (!saved.chain.is_empty()).then(|| ServerTls::new(&key.0, &saved.chain)).transpose()?;
+        let (certified_by, certificate_end) =
+            (chain::authorities_of(&saved.chain), chain::expiry_of(&saved.chain));
         let mut current = self.current.write();
         let old = current.clone();
-        let mut new = Current { saved, policy, tls, ..Current::clone(&old) };
+        let mut new = Current { saved, policy, tls, certified_by, certificate_end, ..Current::clone(&old) };
         let end = |group: &mut CancellationToken| std::mem::take(group).cancel();
         // Close the unencrypted connections that we opened: their peers may support TLS by now.
         end(&mut new.plain_opened);
@@ -347,7 +352,7 @@ impl Gate {
             certified_by: self.certified_by().iter().map(Fingerprint::to_bytes).collect(),
             strangers: self.strangers.lock().list(self.clock.moment()),
             readable_by_others: self.is_readable_by_others,
-            certificate_end_ms: chain::expiry_of(&self.current().saved.chain).map(UnixMs::raw),
+            certificate_end_ms: self.current().certificate_end.map(UnixMs::raw),
             ..Default::default()
         }
     }

@@ -133,6 +133,11 @@ pub trait Authenticator: Send + Sync + 'static {
         Ok(())
     }
 
+    /// `Some` if a call has to wait before any work is done for it.
+    fn queue_call(&self, _method: Method) -> Option<BoxFuture<'static, Result<()>>> {
+        None
+    }
+
     /// Called with the result of each call, except in an unsecured cluster. A call refused by the access check has no notes.
     fn record_call(&self, _call: &Call, _method: Method, _notes: Option<&CallNotes>, _error: Option<&Error>) {
     }
@@ -169,19 +174,50 @@ impl Service<Request<Body>> for CheckedRoutes {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        match call_log::running() {
-            None => self.answer(request),
-            Some(log) => self.answer_and_log(log, request),
-        }
+        let Some(method) = Method::from_path(request.uri().path()) else {
+            let front = self.0.clone();
+            return Box::pin(async move { Ok(front.check_and_answer_page(request).await) });
+        };
+        let Some(turn) = self.0.server.queue_call(method) else { return self.begin_call(method, request) };
+        let routes = self.clone();
+        Box::pin(async move {
+            match turn.await {
+                Ok(()) => routes.begin_call(method, request).await,
+                Err(error) => Ok(Status::from(error).into_http()),
+            }
+        })
     }
 }
 
 type Answer = <CheckedRoutes as Service<Request<Body>>>::Future;
 
 impl CheckedRoutes {
+    /// A refusal is not recorded: the caller then tries gRPC.
+    pub(crate) async fn check_without_grpc(&self, origin: &Origin, method: Method) -> Result<Call> {
+        let (server, mut call) = (&*self.0.server, Call::default());
+        let mode = server.gate().mode();
+        if mode != Mode::Open {
+            let caller = server.authenticate(&origin.credential).await?;
+            method.check(&caller, mode)?;
+            call = Call { caller, address: origin.address, is_encrypted: origin.is_encrypted };
+        }
+        server.admit(method, &HeaderMap::new()).map(|()| call)
+    }
+
+    /// Adds a call that has not come through gRPC to the metrics.
+    pub(crate) fn measure<F: Future>(&self, method: Method, call: F) -> impl Future<Output = F::Output> {
+        self.0.routes.measure(method, call)
+    }
+
+    fn begin_call(&self, method: Method, request: Request<Body>) -> Answer {
+        match call_log::running() {
+            None => self.answer(method, request),
+            Some(log) => self.answer_and_log(log, method, request),
+        }
+    }
+
     #[cold]
-    fn answer_and_log(&self, log: &'static CallLog, request: Request<Body>) -> Answer {
-        let Some(method) = Method::from_path(request.uri().path()) else { return self.answer(request) };
+    fn answer_and_log(&self, log: &'static CallLog, method: Method, request: Request<Body>) -> Answer {
         let Origin { address, credential, .. } =
             request.extensions().get::<Origin>().cloned().unwrap_or_default();
         let (routes, server) = (self.clone(), self.0.server.clone());
@@ -189,22 +225,21 @@ impl CheckedRoutes {
             let Ok(Caller::User(user)) = server.authenticate(&credential).await else { return String::new() };
             user.name.clone()
         };
-        let answer = move |request| routes.answer(request).map(|Ok(response)| response);
+        let answer = move |request| routes.answer(method, request).map(|Ok(response)| response);
         Box::pin(call_log::answer_and_log(log, method, address, user, request, answer).map(Ok))
     }
 
-    fn answer(&self, request: Request<Body>) -> Answer {
+    fn answer(&self, method: Method, request: Request<Body>) -> Answer {
         let (front, span_store) = (self.0.clone(), self.0.server.notebook());
-        match (Method::from_path(request.uri().path()), front.server.gate().mode()) {
-            (None, _) => Box::pin(async move { Ok(front.check_and_answer_page(request).await) }),
-            (Some(method), Mode::Open) => {
+        match front.server.gate().mode() {
+            Mode::Open => {
                 if let Err(error) = front.server.admit(method, request.headers()) {
                     return Box::pin(std::future::ready(Ok(Status::from(error).into_http())));
                 }
                 let answer = move |request| async move { front.routes.answer_call(method, request).await };
                 Box::pin(answer_with_span(span_store, method, request, answer).map(Ok))
             }
-            (Some(method), mode) => {
+            mode @ (Mode::Prepared | Mode::Closed) => {
                 let answer = move |request| front.check_and_answer_call(method, mode, request);
                 Box::pin(answer_with_span(span_store, method, request, answer).map(Ok))
             }

@@ -18,6 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::certificate::{CertificateAuthority, PrivateKey, sign_chain};
 use super::*;
+use crate::heartbeat_link::HeartbeatLink;
 
 fn policy(ca: &CertificateAuthority, mode: Mode) -> pb::AccessPolicy {
     let authorities = vec![ca.fingerprint().to_bytes()];
@@ -350,4 +351,57 @@ async fn server_knows_when_it_needs_certificates() {
     renewing.authorities.push(new.fingerprint().to_bytes());
     server.set_policy(renewing).await.unwrap();
     assert!(server.needs_new_certificates(now));
+}
+
+/// Starts a master whose replies have the number of their heartbeat. Returns its address.
+async fn serve_heartbeat_links(gate: &Arc<Gate>) -> String {
+    let server = Arc::new(Idle(gate.clone()));
+    let clock = Environment::real().clock;
+    let routes = crate::monitor::with_monitoring_pages(Default::default(), clock, server.clone());
+    let routes = with_access_check(routes, server.clone());
+    let mut listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
+    let address = listener.local_address().unwrap().to_string();
+    let answer = |request: pb::HeartbeatRequest| async move {
+        let leader = matches!(current_call().caller, Caller::Server(_));
+        Ok(pb::HeartbeatReply { sequence: request.sequence, leader, ..Default::default() })
+    };
+    tokio::spawn(async move {
+        while let Ok(connection) = listener.accept().await {
+            let (connection, _) = server.0.accept(connection).await.unwrap();
+            HeartbeatLink::serve(connection, &routes, answer).await.ok();
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn heartbeat_link_needs_a_key_that_is_not_revoked() {
+    let ca = CertificateAuthority::generate().unwrap();
+    let master = gate(&ca, Role::Master, Mode::Closed).await;
+    let address = serve_heartbeat_links(&master).await;
+    let user = token_net(Arc::new(TcpNet), vec![token_of(&ca)], None).unwrap();
+    assert!(HeartbeatLink::connect(&TcpNet, &address).await.is_err());
+    assert!(HeartbeatLink::connect(&*user, &address).await.is_err());
+
+    let server = gate(&ca, Role::Chunkserver, Mode::Closed).await;
+    let link = HeartbeatLink::connect(&*server.net(Arc::new(TcpNet)), &address).await.unwrap();
+    let request = pb::HeartbeatRequest { sequence: 7, ..Default::default() };
+    let (link, reply) = link.call(&request).await.unwrap();
+    assert_eq!((reply.sequence, reply.leader), (7, true));
+    let revoked = vec![server.key().unwrap().public_key().unwrap().fingerprint().to_bytes()];
+    master.set_policy(pb::AccessPolicy { revoked, ..policy(&ca, Mode::Closed) }).await.unwrap();
+    assert!(link.call(&request).await.is_err());
+}
+
+#[tokio::test]
+async fn heartbeat_link_keeps_its_bytes_and_ends_at_garbage() {
+    let address = serve_heartbeat_links(&Gate::in_memory(&Environment::real())).await;
+    // The greeting, and a message with the number 7. Request and reply have it in the same field.
+    let golden = b"GFH1\0\0\0\x02\x20\x07";
+    for garbage in [&b"\xff\xff\xff\xff"[..], b"\0\0\0\x01\xff"] {
+        let (mut connection, mut answer) = (TcpNet.connect(&address).await.unwrap(), Vec::new());
+        connection.write_all(&[golden, garbage].concat()).await.unwrap();
+        connection.read_to_end(&mut answer).await.unwrap();
+        assert_eq!(answer, golden);
+    }
 }
