@@ -37,6 +37,9 @@ impl Server {
     }
 
     pub(super) fn allow(&mut self, handle: ChunkHandle) {
+        if self.denied.is_empty() && self.denied_ranges.is_empty() {
+            return;
+        }
         self.denied.remove(&handle);
         let Some((first, last)) = self.range_with(handle) else { return };
         self.denied_ranges.remove(&first);

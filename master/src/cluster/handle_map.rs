@@ -65,12 +65,20 @@ impl<V: Packable> PackedMap<V> {
         self.get(handle).is_some()
     }
 
+    /// Each look at a healthy chunk asks several maps that are usually empty.
+    #[inline]
     pub(crate) fn get(&self, handle: ChunkHandle) -> Option<V> {
-        let (key, block) = self.blocks.range(..=handle).next_back()?;
-        match self.open_entries(*key) {
-            Some(entries) => Some(entries[position(entries, handle).ok()?].1),
-            None => block.get(handle),
+        if self.is_empty() { None } else { self.search(handle) }
+    }
+
+    fn search(&self, handle: ChunkHandle) -> Option<V> {
+        if let Some((_, entries)) = &self.open
+            && let (Some((first, _)), Some((last, _))) = (entries.first(), entries.last())
+            && (*first..=*last).contains(&handle)
+        {
+            return Some(entries[position(entries, handle).ok()?].1);
         }
+        self.blocks.range(..=handle).next_back()?.1.get(handle)
     }
 
     /// The entries from this handle on, in order.
@@ -260,7 +268,8 @@ impl<Kind: Copy + PartialEq> Block<Kind> {
         Self { first, lowest, kinds: kinds.into(), marks, words: words.into(), count, widths }
     }
 
-    #[inline]
+    /// Inlined, so that the column is a constant.
+    #[inline(always)]
     fn cell(&self, column: usize, row: usize) -> u64 {
         let width = usize::from(self.widths[column]);
         if width == 0 {

@@ -32,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
+use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, UnixMs};
 
 use crate::plan::garbage::Membership;
@@ -431,7 +432,7 @@ impl Cluster {
         let mut live = 0;
         let (mut is_damaged, mut is_leaving) = (false, false);
         let mut is_restored = newest != ChunkVersion::NONE;
-        let mut racks: Vec<&str> = Vec::new();
+        let (mut racks, mut rack_count) = ([""; REPLICATION_MAX as usize], 0);
         for (id, replica) in held {
             let Some(server) = self.servers.get(id) else { continue };
             let is_newest = replica.version >= newest;
@@ -442,8 +443,9 @@ impl Cluster {
                 live += 1;
                 is_damaged |= replica.damaged;
                 is_leaving |= replica.leaving;
-                if !racks.contains(&server.rack.as_str()) {
-                    racks.push(&server.rack);
+                if rack_count < racks.len() && !racks[..rack_count].contains(&server.rack.as_str()) {
+                    racks[rack_count] = &server.rack;
+                    rack_count += 1;
                 }
             }
         }
@@ -452,7 +454,6 @@ impl Cluster {
         } else {
             self.restored.remove(&handle);
         }
-        let racks = racks.len();
         let mut members = Vec::new();
         if let Some(chunk) = chunk.filter(|_| is_damaged) {
             members.extend(
@@ -467,7 +468,7 @@ impl Cluster {
         self.update_bad_disks(handle, &members, is_leaving, now);
         self.update_drain_membership(handle, chunk);
         self.update_replica_count(handle, chunk, live, now);
-        self.update_misplaced(handle, chunk, live, racks, now);
+        self.update_misplaced(handle, chunk, live, rack_count, now);
     }
 
     fn update_misplaced(

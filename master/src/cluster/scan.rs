@@ -15,8 +15,10 @@ use crate::state::lookup::read;
 use crate::state::schema::table::View;
 use crate::state::{Chunk, Rejected};
 
-/// Maximum number of rows in one step.
+/// Number of rows in one step.
 const STEP_CHUNKS: usize = 2048;
+/// While servers wait to be examined, a step has this many rows for each. It has to seek in the replicas of all of them.
+const STEP_CHUNKS_PER_SERVER: usize = 10;
 /// Number of replicas in one step, to within a factor of two.
 const STEP_REPLICAS: usize = 2 * STEP_CHUNKS;
 /// The same for a few servers among many, where each replica needs lookups of its row and of the other replicas.
@@ -118,6 +120,8 @@ struct Window {
     next: Option<ChunkHandle>,
     /// The replicas of the scan's servers, sorted.
     held: Vec<HeldReplica>,
+    /// With this many replicas, the window is halved.
+    held_max: usize,
 }
 
 impl Window {
@@ -127,7 +131,7 @@ impl Window {
 
     fn add(&mut self, server: ServerId, replicas: impl Iterator<Item = (ChunkHandle, ReportedReplica)>) {
         for (handle, replica) in replicas {
-            if self.held.len() >= 2 * STEP_REPLICAS {
+            if self.held.len() >= self.held_max {
                 self.shorten();
             }
             if !self.reaches(handle) {
@@ -139,7 +143,7 @@ impl Window {
     }
 
     fn shorten(&mut self) {
-        let (middle, ..) = *self.held.select_nth_unstable_by_key(STEP_REPLICAS, |held| held.0).1;
+        let (middle, ..) = *self.held.select_nth_unstable_by_key(self.held_max / 2, |held| held.0).1;
         self.end_at(middle);
     }
 
@@ -199,8 +203,9 @@ impl Cluster {
     pub(crate) fn pause_after_step(&self, step: Duration) -> Duration {
         match (self.scan.unexamined.is_empty(), self.silences.is_follower) {
             // Servers wait for the scan before they serve.
-            (false, false) => step / 4,
-            (false, true) | (true, false) => step,
+            (false, false) => step / 8,
+            (false, true) => step * 2,
+            (true, false) => step,
             (true, true) => step * 8,
         }
     }
@@ -336,7 +341,9 @@ impl Cluster {
     /// The next replicas, and at least the rows of their chunks, in order.
     fn read_window(&self, view: &dyn View) -> Result<(Window, Vec<Chunk>), Rejected> {
         let from = self.scan.at.handle;
-        let page = self.scan.all_rows.map(|_| read::chunks(view, from, STEP_CHUNKS)).transpose()?;
+        let rows =
+            (STEP_CHUNKS_PER_SERVER * self.scan.unexamined.len()).clamp(STEP_CHUNKS, read::PAGE_ROWS_MAX);
+        let page = self.scan.all_rows.map(|_| read::chunks(view, from, rows)).transpose()?;
         let guess = || {
             from.raw()
                 .checked_add(self.scan.width.saturating_add(self.scan.width / 2 + 1))
@@ -346,7 +353,8 @@ impl Cluster {
             from,
             until: page.as_ref().map_or_else(guess, after_page),
             next: None,
-            held: Vec::with_capacity(2 * STEP_REPLICAS),
+            held: Vec::with_capacity(4 * rows),
+            held_max: 4 * rows,
         };
         for (id, server) in self.scan.servers.keys().filter_map(|id| Some((id, self.servers.get(id)?))) {
             window.add(*id, server.replicas.iter_from(from));

@@ -1,10 +1,9 @@
 //! Finds silent servers and weak chunks (those with too few live replicas), in steps of limited size.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gfs_proto::id::ChunkHandle;
-use gfs_proto::id::ServerId;
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::Moment;
 
@@ -83,19 +82,24 @@ impl Cluster {
     /// Counts the racks that have a usable server. With another number, any chunk may be in fewer racks than it could be, so all
     /// chunks are examined again.
     fn update_racks(&mut self, now: Moment) {
-        let mut racks: BTreeMap<&str, Vec<(&ServerId, &Server)>> = BTreeMap::new();
-        self.servers
-            .iter()
-            .for_each(|(id, server)| racks.entry(&server.rack).or_default().push((id, server)));
-        // A rack doesn't count if all its servers are slow or being drained, because no replica should move there.
-        let is_usable =
-            |(id, server): &(&ServerId, &Server)| server.is_alive(now) && !self.is_slow_or_draining(**id);
-        let usable =
-            racks.values().filter(|rack| rack.iter().any(is_usable)).count().min(REPLICATION_MAX as usize);
-        let silent = racks
-            .values()
-            .filter(|rack| rack.len() >= LARGE_RACK && !rack.iter().any(|(_, server)| server.is_alive(now)));
-        self.silent_rack_heard = silent.flatten().map(|(_, server)| server.last_heard).max();
+        let (mut usable, mut silent) = (BTreeSet::new(), BTreeMap::<&str, Vec<Moment>>::new());
+        for (id, server) in self.servers.iter() {
+            if !server.is_alive(now) {
+                silent.entry(&server.rack).or_default().push(server.last_heard);
+            // A rack doesn't count if all its servers are slow or being drained, because no replica should move there.
+            } else if usable.len() < REPLICATION_MAX as usize
+                && !usable.contains(&server.rack)
+                && !self.is_slow_or_draining(*id)
+            {
+                usable.insert(&server.rack);
+            }
+        }
+        silent.retain(|_, servers| servers.len() >= LARGE_RACK);
+        for server in self.servers.values().filter(|server| server.is_alive(now)) {
+            silent.remove(server.rack.as_str());
+        }
+        self.silent_rack_heard = silent.into_values().flatten().max();
+        let usable = usable.len();
         if std::mem::replace(&mut self.racks, usable) != usable {
             self.scan.add_all_rows();
         }

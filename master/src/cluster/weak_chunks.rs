@@ -97,6 +97,9 @@ impl MiscountedChunks {
     }
 
     fn set_weakness(&mut self, handle: ChunkHandle, weakness: Option<Weakness>) {
+        if weakness.is_none() && self.weak.is_empty() {
+            return;
+        }
         let place = |weakness: Weakness| weakness.repair_rank().map(|rank| (rank, weakness.since));
         let before = self.weak.set(handle, weakness);
         if let Some(end) = before.and_then(|before| before.leased_until) {
@@ -173,9 +176,10 @@ impl Cluster {
         lost_after: Duration,
         now: Moment,
     ) -> impl Iterator<Item = (RepairRank, ChunkHandle)> {
-        let delay = self.repair_delay(lost_after, now);
+        // Finding the delay takes a look at each server.
+        let delay = (!self.counted.queue.is_empty()).then(|| self.repair_delay(lost_after, now));
         self.counted.queue.iter().flat_map(move |(rank, chunks)| {
-            let is_due = move |weak_for| weak_for >= delay(*rank);
+            let is_due = move |weak_for| delay.is_some_and(|delay| weak_for >= delay(*rank));
             let due = chunks.iter().take_while(move |(since, _)| is_due(now.since(**since)));
             due.flat_map(|(_, chunks)| chunks.handles()).map(move |handle| (*rank, handle))
         })

@@ -21,7 +21,7 @@ impl Default for RepairPace {
 }
 
 impl RepairPace {
-    pub(crate) fn starts(&self) -> usize {
+    pub(crate) fn starts_per_step(&self) -> usize {
         self.0
     }
 
@@ -40,7 +40,7 @@ mod tests {
     fn run(pace: &mut RepairPace, cost: Duration) -> (usize, Duration) {
         let (mut started, mut backlog, mut longest) = (0, Duration::ZERO, Duration::ZERO);
         for _ in 0..500 {
-            let starts = pace.starts();
+            let starts = pace.starts_per_step();
             backlog =
                 (backlog + cost * u32::try_from(starts).unwrap()).saturating_sub(Duration::from_millis(20));
             pace.note_step(starts, backlog);
@@ -57,13 +57,13 @@ mod tests {
             assert!(started as u64 * cost_us > 7_000_000 && longest < 3 * LATE, "{started}, {longest:?}");
         }
         run(&mut pace, Duration::from_secs(1));
-        assert_eq!(pace.starts(), STARTS_MIN);
+        assert_eq!(pace.starts_per_step(), STARTS_MIN);
     }
 
     #[test]
     fn pace_that_was_never_tried_is_not_allowed() {
         let mut pace = RepairPace::default();
         (0..500).for_each(|_| pace.note_step(1, Duration::ZERO));
-        assert_eq!(pace.starts(), STARTS_MIN);
+        assert_eq!(pace.starts_per_step(), STARTS_MIN);
     }
 }

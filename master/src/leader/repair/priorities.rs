@@ -28,6 +28,8 @@ const STAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of chunks that one step examines. This is twice the number of chunks that can be in backoff
 /// after a failed repair, so a step always gets past those.
 const SEARCHED_MAX: usize = 2 * BACKOFFS_MAX;
+/// Chunks that a paced step examines for each repair that it may start. The servers of some are busy.
+const LOOKED_AT_PER_START: usize = 4;
 /// A step ends when it has found this many chunks that belong only to deleted files. They are repaired last.
 const DELETED_MAX: usize = 1024;
 
@@ -195,6 +197,7 @@ fn next_weak_chunks_marking_trash(
     lost_after: Duration,
     now: Moment,
     passed: &mut usize,
+    limit: usize,
     failures: impl Fn(&Cluster, RepairRank, ChunkHandle) -> Option<u32>,
 ) -> Vec<(RepairRank, ChunkHandle)> {
     let mut fresh = Vec::new();
@@ -202,7 +205,7 @@ fn next_weak_chunks_marking_trash(
     let mut deleted = Vec::new();
     let mut looked_at = 0;
     for (rank, handle) in cluster.chunks_due_for_repair(lost_after, now).skip(*passed).take(SEARCHED_MAX) {
-        if fresh.len() == repair::LOOKED_AT_MAX || deleted.len() == DELETED_MAX {
+        if fresh.len() == limit || deleted.len() == DELETED_MAX {
             break;
         }
         looked_at += 1;
@@ -469,13 +472,14 @@ impl Repairer {
             // Bad blocks are repaired first: a new replica would need them.
             failures(backoffs, handle).filter(|_| can_be_joined && !cluster.has_repairable_blocks(handle))
         };
-        let weak = next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, repair_failures);
+        // The slots of a small cluster are too few to overload its leader.
+        let jobs_max = if cluster.is_crowded() { pace.starts_per_step() } else { usize::MAX };
+        let limit = jobs_max.saturating_mul(LOOKED_AT_PER_START).min(repair::LOOKED_AT_MAX);
+        let weak =
+            next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, limit, repair_failures);
         let cluster = &*cluster;
         let mut planner = RepairPlanner::new(cluster, view, now, wall, traffic)?;
-        // The slots of a small cluster are too few to overload its leader.
-        if cluster.is_crowded() {
-            planner.jobs_max = pace.starts();
-        }
+        planner.jobs_max = jobs_max;
         // Chunks without a current replica come first: servers that are no longer members may still have the
         // whole content.
         for handle in next_unreadable_chunks(cluster, searched) {

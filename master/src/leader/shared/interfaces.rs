@@ -165,8 +165,8 @@ impl SoftState {
     /// servers had time to return.
     pub(crate) fn has_all_reports(&self) -> Result<bool> {
         let had_time = self.servers_had_time_to_report();
-        self.with(|cluster, view, now| {
-            let servers = read::servers(view)?;
+        let servers = read::servers(&*self.log.view())?;
+        self.with(|cluster, _, now| {
             Ok(servers.iter().filter(|row| !row.is_forgotten()).all(|row| match cluster.server(row.server) {
                 Some(known) if known.is_alive(now) => known.has_full_report(),
                 Some(_) | None => had_time && !cluster.is_mass_silence(),
