@@ -9,7 +9,7 @@ use gfs_proto::id::EntryId;
 use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::pb;
 use gfs_tests::TIMEOUT;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -53,7 +53,8 @@ struct Client {
 
 impl Client {
     async fn connect(
-        fleet: &Fleet,
+        layout: Layout,
+        files: Arc<[EntryId]>,
         masters: &[String],
         environment: &gfs_proto::Environment,
     ) -> Result<Self> {
@@ -61,14 +62,7 @@ impl Client {
         let request = &pb::OpenSessionRequest { nonce: rand::random::<[u8; 16]>().to_vec().into() };
         let open = |mut master: Master| async move { Ok(master.open_session(request.clone()).await?) };
         let session = masters.call(TIMEOUT, open).await?.into_inner().client;
-        Ok(Self {
-            masters,
-            layout: fleet.layout,
-            files: fleet.files.clone(),
-            session,
-            sequence: 0,
-            created: None,
-        })
+        Ok(Self { masters, layout, files, session, sequence: 0, created: None })
     }
 
     fn choose(&self, mix: Mix) -> Call {
@@ -144,30 +138,46 @@ impl Client {
 }
 
 pub(super) struct Load {
-    clients: JoinSet<Result<Vec<Duration>>>,
+    times: JoinHandle<Result<Vec<Duration>>>,
     began: Instant,
     stop: DropGuard,
 }
 
 impl Load {
-    /// Each client has its own connection and session.
+    /// Each client has its own connection and session. All share one thread, so that they don't delay the emulated servers.
     pub(super) async fn start(fleet: &Fleet, mix: Mix, count: u32, calls_per_second: u32) -> Result<Self> {
         let (environment, leader) = (fleet.cluster.environment()?, fleet.cluster.status().await?.leader);
         let mut masters = fleet.cluster.masters();
         // Clients that know other masters would connect to them, too, and this process would run out of files.
         masters.retain(|address| mix != Mix::Paper || *address == leader);
-        let connecting = stream::iter(0..count).map(|_| Client::connect(fleet, &masters, &environment));
-        let connected: Vec<Client> = connecting.buffer_unordered(CONNECTING_MAX).try_collect().await?;
+        let (layout, files) = (fleet.layout, fleet.files.clone());
         let (period, stop) = (Duration::from_secs(count.into()) / calls_per_second, CancellationToken::new());
-        let clients = connected.into_iter().map(|client| client.run(mix, period, stop.clone())).collect();
-        Ok(Self { clients, began: Instant::now(), stop: stop.drop_guard() })
+        let (guard, (started, start)) = (stop.clone().drop_guard(), tokio::sync::oneshot::channel());
+        let run = async move {
+            let connecting = stream::iter(0..count)
+                .map(|_| Client::connect(layout, files.clone(), &masters, &environment));
+            let connected: Vec<Client> = connecting.buffer_unordered(CONNECTING_MAX).try_collect().await?;
+            started.send(Instant::now()).ok();
+            let clients: JoinSet<_> =
+                connected.into_iter().map(|client| client.run(mix, period, stop.clone())).collect();
+            Ok(clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat())
+        };
+        let times = tokio::task::spawn_blocking(|| {
+            tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(run)
+        });
+        let Ok(began) = start.await else {
+            times.await??;
+            anyhow::bail!("the clients have not started");
+        };
+        Ok(Self { times, began, stop: guard })
     }
 
     /// Also returns the longest call.
     pub(super) async fn end(self) -> Result<(Rate, Duration)> {
         drop(self.stop);
-        let times = self.clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
+        let took = self.began.elapsed();
+        let times = self.times.await??;
         let longest = times.iter().copied().max().unwrap_or_default();
-        Ok((rate(times, self.began.elapsed()), longest))
+        Ok((rate(times, took), longest))
     }
 }

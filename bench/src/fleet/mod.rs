@@ -49,9 +49,12 @@ pub(crate) struct Arguments {
     /// Starts real chunkservers, to calibrate the emulated ones. Implies --small.
     #[arg(long)]
     real: bool,
-    /// Number of clients in the scene `clients`. Each makes a call every two seconds.
+    /// Number of clients in the scene `clients`.
     #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(1..=100_000))]
     clients: u32,
+    /// Calls a second of all these clients together, for one run after the other. By default each makes one every two seconds.
+    #[arg(long, value_delimiter = ',', value_parser = value_parser!(u32).range(1..))]
+    calls: Vec<u32>,
     /// Seconds for which the scene `outage` pauses the masters.
     #[arg(long, default_value_t = 30, value_parser = value_parser!(u64).range(4..=600))]
     pause: u64,
@@ -118,7 +121,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
             Some(Scene::OkToStop) => fleet.ok_to_stop().await,
             Some(Scene::Failover) => fleet.failover().await,
             Some(Scene::Outage) => fleet.outage(Duration::from_secs(arguments.pause)).await,
-            Some(Scene::Clients) => fleet.clients(arguments.clients).await,
+            Some(Scene::Clients) => fleet.clients(arguments.clients, &arguments.calls).await,
             Some(Scene::Snapshot) => fleet.snapshot().await,
             Some(Scene::Commands) => fleet.commands().await,
             Some(Scene::Crash) => fleet.crash().await,

@@ -114,10 +114,18 @@ impl Fleet {
         ))
     }
 
-    pub(super) async fn clients(&self, count: u32) -> Result<String> {
+    pub(super) async fn clients(&self, count: u32, rates: &[u32]) -> Result<String> {
+        let mut lines = Vec::new();
+        for rate in rates.iter().copied().chain(rates.is_empty().then(|| count.div_ceil(2))) {
+            lines.push(self.clients_at_rate(count, rate).await?);
+        }
+        Ok(lines.join("\n"))
+    }
+
+    async fn clients_at_rate(&self, count: u32, calls_per_second: u32) -> Result<String> {
         let (epochs, leader) = (self.epochs(), [self.cluster.leader().await?]);
         let memory_before = self.memory_mib(&leader[0])?;
-        let load = Load::start(self, Mix::Paper, count, count.div_ceil(2)).await?;
+        let load = Load::start(self, Mix::Paper, count, calls_per_second).await?;
         let before = self.processors(&leader).used();
         sleep(2 * WINDOW).await;
         let memory = self.memory_mib(&leader[0])?.saturating_sub(memory_before);
@@ -125,7 +133,7 @@ impl Fleet {
         let cost = (self.processors(&leader).used() - before).as_secs_f64() * 1e6 / rate.count as f64;
         self.note_lapses(&epochs);
         Ok(format!(
-            "{count} clients: {:.0} calls a second, p50 {:.1} ms, p99 {:.1} ms; the leader needed {cost:.0} µs a call, and {memory} MiB more",
+            "{count} clients: {:.0} of {calls_per_second} calls a second, p50 {:.1} ms, p99 {:.1} ms; the leader needed {cost:.0} µs a call, and {memory} MiB more",
             rate.per_second, rate.p50_ms, rate.p99_ms
         ))
     }
@@ -188,10 +196,10 @@ impl Fleet {
         let earlier = copies();
         let is_counted =
             |status: &ClusterStatusReply| status.chunks_below_goal + copies() - earlier >= weak * 99 / 100;
-        self.cluster.wait_for_status("the loss is counted", WAIT_MAX, is_counted).await?;
+        self.wait_for_status("the loss is counted", is_counted).await?;
         let counted = began.elapsed();
         let has_begun = |status: &ClusterStatusReply| copies() > earlier || status.chunks_below_goal == 0;
-        self.cluster.wait_for_status("repair begins", WAIT_MAX, has_begun).await?;
+        self.wait_for_status("repair begins", has_begun).await?;
         // The status would not show the first repairs: a chunk that gets its second replica is still below its goal.
         let before = copies();
         sleep(2 * WINDOW).await;
@@ -214,12 +222,10 @@ impl Fleet {
         };
         let all = held(&self.cluster.status().await?);
         let accepted = self.time_command(&["server", "drain", "--no-wait", &id.to_string()])?;
-        let before =
-            held(&self.cluster.wait_for_status("the drain begins", WAIT_MAX, |it| held(it) < all).await?);
+        let before = held(&self.wait_for_status("the drain begins", |it| held(it) < all).await?);
         let began = Instant::now();
         let is_over = |status: &ClusterStatusReply| held(status) == 0 || began.elapsed() > 2 * WINDOW;
-        let moved =
-            before.saturating_sub(held(&self.cluster.wait_for_status("the drain", WAIT_MAX, is_over).await?));
+        let moved = before.saturating_sub(held(&self.wait_for_status("the drain", is_over).await?));
         let rate = moved as f64 / began.elapsed().as_secs_f64();
         Ok(format!("drain: accepted after {accepted:.2?}; {rate:.0} replicas a second{stored}"))
     }
@@ -256,7 +262,7 @@ impl Fleet {
             let has_all = status.chunks >= self.layout.chunks.into() && alive == self.layout.servers;
             status.counted && has_all && status.chunks_below_goal == 0
         };
-        self.cluster.wait_for_status("the status is healthy", WAIT_MAX, is_true).await.map(drop)
+        self.wait_for_status("the status is healthy", is_true).await.map(drop)
     }
 
     fn time_command(&self, arguments: &[&str]) -> Result<Duration> {

@@ -13,6 +13,7 @@ use gfs_master::raft::generate_files;
 use gfs_proto::Environment;
 use gfs_proto::files::RealFiles;
 use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
+use gfs_proto::pb::ClusterStatusReply;
 use gfs_tests::{Cluster, Role, Shape, TIMEOUT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -21,6 +22,7 @@ use super::layout::{CHUNK_BYTES, Layout};
 use crate::machine::Processors;
 
 const POLL_PERIOD: Duration = Duration::from_millis(100);
+const STATUS_PERIOD: Duration = Duration::from_millis(400);
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(900);
 
 pub(super) struct Fleet {
@@ -120,6 +122,22 @@ impl Fleet {
             tokio::time::sleep(POLL_PERIOD).await;
         }
         bail!("after {timeout:?}, {} servers serve", self.serving().await.iter().filter(|it| **it).count())
+    }
+
+    /// Asks seldom, because the status of many servers is a load of its own.
+    pub(super) async fn wait_for_status(
+        &self,
+        what: &str,
+        holds: impl Fn(&ClusterStatusReply) -> bool,
+    ) -> Result<ClusterStatusReply> {
+        let began = Instant::now();
+        while began.elapsed() < WAIT_MAX {
+            if let Some(status) = self.cluster.status().await.ok().filter(&holds) {
+                return Ok(status);
+            }
+            tokio::time::sleep(STATUS_PERIOD).await;
+        }
+        self.cluster.wait_for_status(what, TIMEOUT, holds).await
     }
 
     pub(super) fn processors(&self, names: &[String]) -> Processors {
