@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-/// Repair goes on at this pace however busy the leader is.
+/// Repair goes on at this pace however busy the leader is, once all chunks are counted.
 const STARTS_MIN: usize = 4;
 /// More would hold up lookups even if they all fit into the step.
 const STARTS_MAX: usize = 128;
@@ -22,13 +22,18 @@ impl Default for RepairPace {
 
 impl RepairPace {
     pub(crate) fn starts_per_step(&self) -> usize {
+        self.0.max(STARTS_MIN)
+    }
+
+    /// The count takes half of the leader's time, and finds the chunks that need their repair first.
+    pub(crate) fn starts_while_counting(&self) -> usize {
         self.0
     }
 
     /// `delay` is how late the pause after a step has ended.
     pub(crate) fn note_step(&mut self, started: usize, delay: Duration) {
         let next = if delay > LATE { self.0 * 3 / 4 } else { self.0 + usize::from(started >= self.0) };
-        self.0 = next.clamp(STARTS_MIN, STARTS_MAX);
+        self.0 = next.clamp(1, STARTS_MAX);
     }
 }
 
@@ -47,6 +52,13 @@ mod tests {
             (started, longest) = (started + starts, longest.max(backlog));
         }
         (started, longest)
+    }
+
+    #[test]
+    fn late_leader_leaves_its_time_to_the_count() {
+        let mut pace = RepairPace::default();
+        (0..10).for_each(|_| pace.note_step(STARTS_MIN, 2 * LATE));
+        assert_eq!((pace.starts_while_counting(), pace.starts_per_step()), (1, STARTS_MIN));
     }
 
     #[test]

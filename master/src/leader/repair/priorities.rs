@@ -473,7 +473,11 @@ impl Repairer {
             failures(backoffs, handle).filter(|_| can_be_joined && !cluster.has_repairable_blocks(handle))
         };
         // The slots of a small cluster are too few to overload its leader.
-        let jobs_max = if cluster.is_crowded() { pace.starts_per_step() } else { usize::MAX };
+        let jobs_max = match (cluster.is_crowded(), cluster.is_counted()) {
+            (false, _) => usize::MAX,
+            (true, true) => pace.starts_per_step(),
+            (true, false) => pace.starts_while_counting(),
+        };
         let limit = jobs_max.saturating_mul(LOOKED_AT_PER_START).min(repair::LOOKED_AT_MAX);
         let weak =
             next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, limit, repair_failures);
