@@ -16,7 +16,7 @@ use crate::state::namespace::versions::{self, Arrival};
 use crate::state::namespace::{delegated_directories, links, trash};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{FormerDirectory, Sums};
-use crate::state::schema::command::UNDO_LEVEL;
+use crate::state::schema::command::{RESTORED_LINK_EVENTS_LEVEL, UNDO_LEVEL};
 use crate::state::schema::file_versions::{Edition, EditionKey, refusal};
 use crate::state::schema::format::{Entry, Place, TrashRecord};
 use crate::state::schema::reply::{Applied, Rejected};
@@ -58,11 +58,16 @@ pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) 
         trash::remove_for_good(change, &entry)?;
         entry = linked_file(change, file, target)?;
     }
+    let mode_before = entry.mode();
     if change.level() >= UNDO_LEVEL {
         let present: Vec<_> = slot.ancestors.iter().map(FormerDirectory::of).collect();
         returning::close_if_exposed(change, &mut entry, (&former, &present), target)?;
     }
     if matches!(entry.place, Place::In { .. }) {
+        // The file's other names have the new mode, too.
+        if entry.mode() != mode_before && change.level() >= RESTORED_LINK_EVENTS_LEVEL {
+            note::attributes_changed(change, &entry, std::iter::empty())?;
+        }
         return links::add_name(change, entry, &slot);
     }
     if entry.more.former_version.is_none() {

@@ -24,11 +24,14 @@
 ///   restore begins a new incarnation
 /// - 17: tag 120. Chunks remember that they were shared. Large snapshots freeze nothing. The trash has an index of
 ///   paths
-/// - 18: tag 130
+/// - 18: tag 130. An undeleted hard link that changes the mode of its file gives events for the other names
 pub const LEVEL: u32 = 18;
 
 /// From this cluster version on, one command can change the attributes of many entries.
 pub const CHANGE_ALL_LEVEL: u32 = 18;
+
+/// From this cluster version on, watchers learn that undeleting a hard link has changed the mode of its file.
+pub const RESTORED_LINK_EVENTS_LEVEL: u32 = 18;
 
 /// From this cluster version on, a chunk that a snapshot has shared is copied before it is written, also when the snapshot is gone.
 pub const ONCE_SHARED_LEVEL: u32 = 17;
