@@ -138,6 +138,8 @@ impl Nemesis<'_> {
         let clone = self.cluster.prepare_server(Role::Chunkserver)?;
         self.recorder.nemesis(&format!("start {clone} on another copy of the directory of {name}"))?;
         self.cluster.restore_data(&clone, &copy)?;
+        // If the run ends during the wait below, `empty_unusable` cleans up.
+        self.unusable = Some(clone.clone());
         self.cluster.restart_to_refuse(&clone)?;
         let refused = eventually("the server with a copied identity is refused", CLONE_TIMEOUT, async || {
             let now = self.id_of(&name).await?;
@@ -147,6 +149,7 @@ impl Nemesis<'_> {
             Ok(())
         });
         refused.await?;
+        self.unusable = None;
         self.cluster.retire(&clone)?;
         self.cluster.wait_until_up().await?;
         self.recorder.nemesis(&format!("{clone} was refused, and {name} has stayed"))
