@@ -177,7 +177,7 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) findings: Vec<String>,
     /// Damage done to chunk files.
     pub(crate) corruptions: Vec<Corruption>,
-    /// A server that refuses to start, because a fault has emptied its data directory.
+    /// A server that refuses to start, because a fault has emptied or copied its data directory.
     pub(crate) unusable: Option<String>,
 }
 

@@ -77,6 +77,11 @@ impl Corruption {
         self.handle
     }
 
+    /// The first damaged byte.
+    pub(crate) fn offset(&self) -> u64 {
+        self.at
+    }
+
     /// Finds out what became of the corruption.
     pub(crate) fn fate(&self) -> Result<Fate> {
         if self.is_logged()? {

@@ -188,21 +188,26 @@ pub(crate) async fn read_everything(cluster: &Cluster) -> Result<()> {
     .await
 }
 
+/// The length of each chunk whose replicas were seen to be equal, by its handle.
+type SoundChunks = BTreeMap<u64, u64>;
+
 /// Counts how many injected corruptions the servers found, how many of these were repaired or deleted with
-/// their file, and how many vanished unnoticed. `sound` are the chunks whose replicas were seen to be equal.
-fn count_corruptions(corruptions: &[Corruption], sound: &BTreeSet<u64>, verdict: &mut Verdict) -> Result<()> {
+/// their file, and how many vanished unnoticed.
+fn count_corruptions(corruptions: &[Corruption], sound: &SoundChunks, verdict: &mut Verdict) -> Result<()> {
     for corruption in corruptions {
-        let is_sound = sound.contains(&corruption.handle());
+        let length = sound.get(&corruption.handle());
+        let is_in_chunk = length.is_some_and(|length| corruption.offset() < *length);
         verdict.count("corruptions.put", 1);
         match corruption.fate()? {
             Fate::Found => {
                 verdict.count("corruptions.found", 1);
-                let then = if is_sound { "corruptions.repaired" } else { "corruptions.deleted" };
+                let then = if length.is_some() { "corruptions.repaired" } else { "corruptions.deleted" };
                 verdict.count(then, 1);
             }
             Fate::Gone => verdict.count("corruptions.gone", 1),
-            Fate::Hidden if is_sound => verdict.violation(format!("unnoticed damage: {corruption}")),
-            // The file with the damaged chunk was deleted, so no client reads it.
+            Fate::Hidden if is_in_chunk => verdict.violation(format!("unnoticed damage: {corruption}")),
+            // The file with the damaged chunk was deleted. Or the bytes belong to a copy that shares the chunk's file after a
+            // snapshot, and whose replicas were compared, too.
             Fate::Hidden => verdict.count("corruptions.gone", 1),
         }
     }
@@ -221,9 +226,9 @@ fn count_corruptions(corruptions: &[Corruption], sound: &BTreeSet<u64>, verdict:
 }
 
 /// Compares all replicas of all chunks; returns the chunks whose replicas are equal.
-async fn compare_chunks(cluster: &Cluster, verdict: &mut Verdict) -> Result<BTreeSet<u64>> {
+async fn compare_chunks(cluster: &Cluster, verdict: &mut Verdict) -> Result<SoundChunks> {
     let client = client(cluster).await?;
-    let mut sound = BTreeSet::new();
+    let mut sound = SoundChunks::new();
     let mut compared_count = 0;
     for file in files(&client).await? {
         for index in 0..client.admin().chunks(&file).await?.len() {
@@ -253,11 +258,12 @@ fn all_there(compared: &Comparison) -> Result<()> {
 }
 
 /// Reports a chunk whose replicas differ; adds any other chunk to `sound`.
-fn judge_chunk(path: &str, compared: &Comparison, sound: &mut BTreeSet<u64>, verdict: &mut Verdict) {
+fn judge_chunk(path: &str, compared: &Comparison, sound: &mut SoundChunks, verdict: &mut Verdict) {
     if compared.is_corrupt() {
         verdict.violation(format!("replicas differ: chunk {} of {path}: {compared:?}", compared.chunk.index));
     } else {
-        sound.insert(compared.chunk.handle.raw());
+        let length = compared.replicas.iter().map(|replica| replica.length).max().unwrap_or_default();
+        sound.insert(compared.chunk.handle.raw(), length.into());
     }
 }
 
@@ -307,7 +313,7 @@ mod tests {
     fn a_chunk_with_differing_replicas_is_reported() {
         for (blocks, findings) in [(&[1][..], 0), (&[2], 1), (&[1, 1], 1)] {
             let compared = compared(&[Ok(&[1]), Ok(blocks)]);
-            let mut sound = BTreeSet::new();
+            let mut sound = SoundChunks::new();
             let mut verdict = Verdict::new();
             all_there(&compared).unwrap();
             judge_chunk("/f", &compared, &mut sound, &mut verdict);
