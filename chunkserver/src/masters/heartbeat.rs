@@ -473,13 +473,13 @@ impl MasterConnection {
             self.become_patient();
         }
         let is_validated = server.fence.lock().is_valid(now);
-        // A master that has just started needs its time for reports.
+        // Open the link only after validation, so that handshakes don't delay the reports to a master that has just started.
         if reply.is_crowded && is_validated {
             self.link.request_link();
         }
         let was_very_crowded = self.thrift.lock().is_very_crowded;
         self.thrift.lock().note_answer(&reply, is_validated);
-        // Reports must go by their own ticker again.
+        // Wake `run_reports`, whose ticker is off while the master is very crowded.
         if was_very_crowded && !reply.is_very_crowded {
             self.report_due.notify_one();
         }

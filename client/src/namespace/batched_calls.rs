@@ -132,7 +132,7 @@ impl Core {
     }
 }
 
-/// Whether the changes are of the kinds that are made to whole trees. Other kinds never wait for a group.
+/// Whether only mode, owner, group, replication or trash time change, as in `chmod -R`. Other changes are sent alone.
 fn is_groupable(changes: &pb::Changes) -> bool {
     let &pb::Changes { mode, owner, group, replication, trash_ms, .. } = changes;
     *changes != pb::Changes::default()

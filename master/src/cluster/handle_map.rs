@@ -65,7 +65,7 @@ impl<V: Packable> PackedMap<V> {
         self.get(handle).is_some()
     }
 
-    /// Each look at a healthy chunk asks several maps that are usually empty.
+    /// Has a fast path for an empty map, because the scan looks up every chunk in maps that are usually empty.
     #[inline]
     pub(crate) fn get(&self, handle: ChunkHandle) -> Option<V> {
         if self.is_empty() { None } else { self.search(handle) }
@@ -268,7 +268,7 @@ impl<Kind: Copy + PartialEq> Block<Kind> {
         Self { first, lowest, kinds: kinds.into(), marks, words: words.into(), count, widths }
     }
 
-    /// Inlined, so that the column is a constant.
+    /// Callers pass a constant `column`, so inlining lets the compiler simplify the offset.
     #[inline(always)]
     fn cell(&self, column: usize, row: usize) -> u64 {
         let width = usize::from(self.widths[column]);

@@ -176,7 +176,7 @@ impl Cluster {
         lost_after: Duration,
         now: Moment,
     ) -> impl Iterator<Item = (RepairRank, ChunkHandle)> {
-        // Finding the delay takes a look at each server.
+        // `repair_delay` visits every server, so skip it if no chunk needs repair.
         let delay = (!self.counted.queue.is_empty()).then(|| self.repair_delay(lost_after, now));
         self.counted.queue.iter().flat_map(move |(rank, chunks)| {
             let is_due = move |weak_for| delay.is_some_and(|delay| weak_for >= delay(*rank));

@@ -17,7 +17,7 @@ use crate::leader::busy_error;
 const WAIT_MAX: Duration = Duration::from_secs(1);
 const _: () = assert!(WAIT_MAX.as_millis() < REQUEST_TIMEOUT.as_millis());
 
-/// The limits on connections and on their streams bound the number of waiters.
+/// Needs no length limit: the master already limits its connections and their HTTP/2 streams.
 pub(super) struct AdmissionQueue {
     permits: Semaphore,
     admitted: AtomicUsize,

@@ -97,7 +97,7 @@ impl Acceptor {
         let mut connection = connection.holding(permit);
         let (gate, handshakes, serve_link) =
             (self.gate.clone(), self.handshakes.clone(), self.serve_link.clone());
-        // Heartbeats work without a link, and clients don't work without a connection.
+        // Keep the last quarter of the connections for gRPC. Heartbeat links only save time, and clients have no other way in.
         let has_room_for_link = self.permits.available_permits() >= self.connections_max / 4;
         let accept = timeout(self.silence_max, async move {
             connection.sniff().await.ok()?;

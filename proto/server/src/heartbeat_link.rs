@@ -33,7 +33,7 @@ impl HeartbeatLink {
         Self::greet(net.connect(address).await?.expect_role(Role::Master)?).await
     }
 
-    /// Takes the link, so that a cancelled call can't leave its reply for the next one.
+    /// Sends a heartbeat. Consumes the link and returns it on success, so that no call reads the reply to a cancelled one.
     pub async fn call(mut self, request: &pb::HeartbeatRequest) -> io::Result<(Self, pb::HeartbeatReply)> {
         self.send(request).await?;
         let reply = self.receive(MESSAGE_BYTES_MAX).await?;

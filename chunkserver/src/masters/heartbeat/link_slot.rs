@@ -29,7 +29,7 @@ impl LinkSlot {
         Some(reply)
     }
 
-    /// Call this only between heartbeats.
+    /// Has a link opened if there is none. Don't call this during a heartbeat, which takes the link out of its slot.
     pub(super) fn request_link(&self) {
         if self.link.lock().is_none() {
             self.wanted.notify_waiters();

@@ -26,7 +26,7 @@ use crate::state::incarnation;
 /// No further grant for restored replicas starts while this many grants other than repairs are under way.
 /// It is below the limit for resuming abandoned grants, which would otherwise find no room.
 const RUNNING_MAX: usize = 48;
-/// How long one tick starts further grants as others succeed.
+/// For this long, a tick replaces each grant that succeeds by a new one.
 const REFILL_TIME: Duration = Duration::from_millis(500);
 
 /// Starts the next grants that are needed because a member's data directory or the masters' state was restored

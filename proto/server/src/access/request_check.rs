@@ -192,7 +192,7 @@ impl Service<Request<Body>> for CheckedRoutes {
 type Answer = <CheckedRoutes as Service<Request<Body>>>::Future;
 
 impl CheckedRoutes {
-    /// A refusal is not recorded: the caller then tries gRPC.
+    /// The access check for heartbeat links. It audits no refusal, because the caller repeats a refused call through gRPC.
     pub(crate) async fn check_without_grpc(&self, origin: &Origin, method: Method) -> Result<Call> {
         let (server, mut call) = (&*self.0.server, Call::default());
         let mode = server.gate().mode();
