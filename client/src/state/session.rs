@@ -1,6 +1,7 @@
 //! The client's session at the masters. Its request ids let the client repeat a change safely (trap T30).
 
 mod lock_holding;
+mod permits;
 mod request_ids;
 pub(crate) mod scope;
 
@@ -13,15 +14,15 @@ use gfs_transport::leader::{Master, MasterChannel, log_index_of_refusal};
 use gfs_transport::outcome::mark_in_doubt;
 use gfs_transport::retry::Backoff;
 use gfs_types::id::{ClientId, ClusterId, RequestId};
-use gfs_types::limits::SESSION_REQUESTS_MAX;
 use gfs_types::size::ChunkBytes;
 use gfs_types::time::{Clock, Moment};
 use gfs_types::{Error, Result, pb};
 use lock_holding::LockHolding;
 use parking_lot::Mutex;
+use permits::ChangePermits;
 use request_ids::RequestIds;
 use scope::SessionScope;
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// How many times a session is renewed during its lifetime.
@@ -33,9 +34,6 @@ const RENEWAL_MAX: Duration = Duration::from_secs(60);
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit of one renewal.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of changes that one client requests from the masters at the same time. It is far below the
-/// number of replies that the masters keep for a session.
-const CHANGES_MAX: usize = SESSION_REQUESTS_MAX as usize / 4;
 /// How many times one operation may open a new session because the old one has expired.
 const REOPEN_MAX: u32 = 3;
 /// The future of a call to a master.
@@ -55,7 +53,7 @@ pub(crate) struct Sessions {
     /// Held while opening a session, across the call to the master.
     opening: tokio::sync::Mutex<()>,
     /// Limits the number of concurrent changes at the masters.
-    changes: Semaphore,
+    changes: ChangePermits,
     /// The highest log index seen in any reply. No lookup may return an older state (trap T51).
     min_rev: AtomicU64,
     /// Lifetime of the last session; zero before the first.
@@ -131,7 +129,7 @@ impl Sessions {
             scope,
             window: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
-            changes: Semaphore::new(CHANGES_MAX),
+            changes: ChangePermits::new(),
             min_rev: AtomicU64::new(0),
             life: watch::Sender::new(Duration::ZERO),
             losses: watch::Sender::new(0),
@@ -262,12 +260,6 @@ impl Sessions {
         Ok(RequestGuard { sessions: self.clone(), request })
     }
 
-    /// Waits until fewer than [`CHANGES_MAX`] changes are in progress at the masters.
-    async fn wait_for_change_permit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>> {
-        let (place, _) = acquire_within(&*self.environment.clock, self.changes.acquire(), timeout).await?;
-        place.map_err(Error::internal)
-    }
-
     #[gfs_transport::boxed]
     async fn open_new_session(&self, timeout: Duration) -> Result<(ClusterId, ChunkBytes)> {
         let asked_at = self.environment.clock.moment();
@@ -333,14 +325,14 @@ impl Sessions {
     ) -> Result<T> {
         let mut deadline = Backoff::new(&self.environment, timeout);
         let (mut reopened, losses) = (0, *self.losses.borrow());
-        let _place = self.wait_for_change_permit(timeout).await?;
+        let permit = acquire_within(&*self.environment.clock, self.changes.acquire(), timeout).await?.0?;
         loop {
             let guard = self.begin_request(&mut deadline).await?;
             let unanswered = AtomicU32::new(0);
             let outcome = self
                 .call_leader(deadline.remaining(), |master: Master| {
                     let answer = call(master, guard.id_for_attempt());
-                    let unanswered = &unanswered;
+                    let (unanswered, permit) = (&unanswered, &permit);
                     // Boxed, so that the callers' futures stay small.
                     Box::pin(async move {
                         unanswered.fetch_add(1, Ordering::Relaxed);
@@ -348,7 +340,7 @@ impl Sessions {
                         if answer.as_ref().err().is_none_or(proves_no_effect) {
                             unanswered.fetch_sub(1, Ordering::Relaxed);
                         }
-                        answer
+                        answer.inspect_err(|error| permit.release_if_blocked(error))
                     })
                 })
                 .await;

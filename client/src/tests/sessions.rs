@@ -56,3 +56,23 @@ async fn close_is_quick_if_no_master_answers() {
     client.close().await;
     assert!(began.elapsed() <= Duration::from_secs(1), "{:?}", began.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn blocked_changes_do_not_stop_unrelated_ones() {
+    let (fake, client) = start().await;
+    client.create("/other", 0).await.unwrap();
+    fake.judge(|call, _| match call.contains("create") {
+        true => Verdict::Refuse(Error::NotEnoughServers { wanted: 3, alive: 2 }),
+        false => Verdict::Go,
+    });
+    let paths: Vec<_> = (0..300).map(|at| format!("/{at}")).collect();
+    let blocked = join_all(paths.iter().map(|path| client.create(path, 0)));
+    let unrelated = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        client.delete("/other").await.unwrap();
+        fake.judge(|_, _| Verdict::Go);
+    };
+    let (created, ()) = tokio::join!(blocked, unrelated);
+    assert!(created.iter().all(Result::is_ok));
+    assert_eq!(fake.with(|cluster| cluster.calls("open_session").len()), 1);
+}

@@ -12,7 +12,7 @@ use super::lock_holding::LockHolding;
 const DATA: u64 = 1 << 63;
 /// How many later changes a session may send while an earlier one is unanswered. It leaves a margin to the
 /// number of replies that the masters keep for a session.
-const LATER_MAX: u64 = SESSION_REQUESTS_MAX as u64 / 4 * 3;
+pub(super) const LATER_MAX: u64 = SESSION_REQUESTS_MAX as u64 / 4 * 3;
 
 /// The request ids of one session that are in use.
 #[derive(Debug, Default)]
