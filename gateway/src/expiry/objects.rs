@@ -1,6 +1,6 @@
 //! Removes the objects of a bucket that have expired. They go to the trash, or become older versions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
 use gfs_client::fs::{At, Attributes, Error, Gfs};
@@ -14,8 +14,6 @@ use crate::lifecycle::{Expiry, Object, Rule, start_of_age};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{DIRECTORY, DirectoryKind, TAGS, Tags, decode_record};
 
-/// Maximum number of calls at a time.
-pub(super) const CALLS: usize = 50;
 /// A page ends after so many entries, also if none of them has expired.
 pub(super) const VISITS_MAX: usize = 1000;
 
@@ -112,7 +110,7 @@ async fn look_up_tags(turn: &mut Turn, fs: &Gfs, page: &mut Page) -> Result<(), 
     let look =
         |Candidate { key, entry }| async move { (key, fs.attributes_with_extended(entry.id, &[TAGS]).await) };
     let found: Vec<_> =
-        stream::iter(std::mem::take(&mut page.unsure)).map(look).buffered(CALLS).collect().await;
+        stream::iter(std::mem::take(&mut page.unsure)).map(look).buffered(turn.calls()).collect().await;
     for (key, looked) in found {
         match looked {
             Ok(entry) if has_expired(turn, &key, &entry) => page.expired.push(Candidate { key, entry }),
@@ -137,11 +135,14 @@ async fn remove_page(turn: &mut Turn, gateway: &Gateway, page: Page) -> Result<(
         let removed = fs.remove(format!("{bucket}/{key}")).only_file().if_unchanged(&entry).await;
         (key, removed.map(|_| true))
     };
-    let removed: Vec<_> = stream::iter(files).map(remove).buffered(CALLS).collect().await;
+    let removed: Vec<_> = stream::iter(files).map(remove).buffered(turn.calls()).collect().await;
     for (key, removed) in removed {
         note_removal(turn, &key, removed, &mut directories)?;
     }
-    gateway.remove_empty_implied_directories(directories.into_iter().collect()).await;
+    for level in deepest_first(directories) {
+        let remove = |path: String| gateway.remove_empty_implied_directories(vec![path]);
+        stream::iter(level).for_each_concurrent(turn.calls(), remove).await;
+    }
     for Candidate { key, entry } in folders {
         let mut above = BTreeSet::new();
         let removed = remove_if_empty(fs, &format!("{bucket}/{}", key.trim_end_matches('/')), &entry).await;
@@ -149,6 +150,15 @@ async fn remove_page(turn: &mut Turn, gateway: &Gateway, page: Page) -> Result<(
         gateway.remove_empty_implied_directories(above.into_iter().collect()).await;
     }
     Ok(())
+}
+
+/// Groups paths by their depth. No directory contains another one of its group, so a group can be removed concurrently.
+fn deepest_first(directories: BTreeSet<String>) -> Vec<Vec<String>> {
+    let mut levels: BTreeMap<usize, Vec<String>> = BTreeMap::new();
+    for path in directories {
+        levels.entry(path.matches('/').count()).or_default().push(path);
+    }
+    levels.into_values().rev().collect()
 }
 
 fn note_removal(
@@ -178,4 +188,18 @@ async fn remove_if_empty(fs: &Gfs, path: &str, seen: &Attributes) -> Result<bool
         return Ok(false);
     }
     fs.remove(path).only_directory().if_unchanged(&present).await.map(|_| true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_are_removed_before_their_parents() {
+        let paths = ["/b/a", "/b/a/x", "/b/a/x/y", "/b/long-name", "/b/long-name/z"].map(str::to_owned);
+        assert_eq!(
+            deepest_first(paths.into()),
+            [vec!["/b/a/x/y"], vec!["/b/a/x", "/b/long-name/z"], vec!["/b/a", "/b/long-name"]]
+        );
+    }
 }

@@ -12,6 +12,12 @@ use crate::lifecycle::Calendar;
 const DAY_VARIABLE: &str = "GFS_TEST_DAY_SECONDS";
 /// Most removals between two checks of the rules.
 const PAGE_MAX: u32 = 100;
+/// With a backlog, pages grow with the rate up to this size.
+const BACKLOG_PAGE_MAX: u32 = 1000;
+/// Bounds of the calls that a run makes at a time. The masters commit waiting removals with one sync. The upper bound is
+/// half of the changes that a client sends at a time, because S3 requests use the same client.
+const CALLS_MIN: usize = 50;
+const CALLS_MAX: usize = 128;
 /// With a backlog, a second allows this part of what was removed since the last pause. So the rate doubles every 40 s.
 const BACKLOG_PART: u32 = 60;
 const BACKLOG_PAUSE: Duration = Duration::from_secs(60);
@@ -52,7 +58,18 @@ impl Pace {
 
     /// How many entries a run removes at a time: at most those of a second.
     pub(super) fn page(&self) -> usize {
-        self.rate.get().min(PAGE_MAX) as usize
+        let (busy_until, removed) = *self.busy.lock();
+        let backlog_rate = if self.has_backlog(busy_until) { removed / BACKLOG_PART } else { 0 };
+        let usual = self.rate.get().min(PAGE_MAX);
+        backlog_rate.clamp(usual, BACKLOG_PAGE_MAX) as usize
+    }
+    /// How many calls a run makes at a time.
+    pub(super) fn calls(&self) -> usize {
+        (self.page() / 2).clamp(CALLS_MIN, CALLS_MAX)
+    }
+
+    fn has_backlog(&self, busy_until: Instant) -> bool {
+        self.follows_backlog && busy_until.elapsed() <= BACKLOG_PAUSE
     }
 
     /// Waits until so many removals are allowed.
@@ -62,7 +79,7 @@ impl Pace {
         }
         let start = {
             let (busy_until, removed) = &mut *self.busy.lock();
-            if !self.follows_backlog || busy_until.elapsed() > BACKLOG_PAUSE {
+            if !self.has_backlog(*busy_until) {
                 *removed = 0;
             }
             let rate = self.rate.get().max(*removed / BACKLOG_PART);
@@ -88,6 +105,20 @@ mod tests {
             pace.wait_for(pace.page()).await;
         }
         assert_eq!(began.elapsed().as_secs(), 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn batches_grow_with_a_backlog_unless_the_rate_is_fixed() {
+        for (follows_backlog, grown) in [(true, (1000, 128)), (false, (100, 50))] {
+            let pace = Pace::new(NonZeroU32::new(100).unwrap(), follows_backlog);
+            assert_eq!((pace.page(), pace.calls()), (100, 50));
+            for _ in 0..300 {
+                pace.wait_for(pace.page()).await;
+            }
+            assert_eq!((pace.page(), pace.calls()), grown);
+            tokio::time::sleep(2 * BACKLOG_PAUSE).await;
+            assert_eq!((pace.page(), pace.calls()), (100, 50));
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -196,6 +196,9 @@ impl Turn {
     pub(super) fn page(&self) -> usize {
         self.shared.pace.page()
     }
+    pub(super) fn calls(&self) -> usize {
+        self.shared.pace.calls()
+    }
 
     /// Waits until so many entries may be removed, and makes sure that they still should be.
     pub(super) async fn prepare_removals(&mut self, count: usize) -> Result<(), Stop> {

@@ -3,7 +3,7 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{Attributes, Error, ErrorKind, FileVersion, Gfs, VersionId};
 
-use crate::expiry::objects::{CALLS, VISITS_MAX};
+use crate::expiry::objects::VISITS_MAX;
 use crate::expiry::record::Position;
 use crate::expiry::turn::{Removed, Stop, Turn};
 use crate::expiry::walk::shared_beginning;
@@ -129,7 +129,7 @@ async fn remove_page(turn: &mut Turn, fs: &Gfs, page: Page) -> Result<(), Stop> 
     for versions in [page.older, page.lone_markers] {
         let remove =
             |version: FileVersion| async move { (remove_version(fs, bucket, &version).await, version.key) };
-        let removed: Vec<_> = stream::iter(versions).map(remove).buffered(CALLS).collect().await;
+        let removed: Vec<_> = stream::iter(versions).map(remove).buffered(turn.calls()).collect().await;
         for (removed, key) in removed {
             match removed {
                 Ok(()) => turn.count(Removed::Version),
