@@ -155,7 +155,7 @@ impl Inquiry<'_> {
         if self.repairer.grants.is_running(handle) {
             return RepairStep::Granting;
         }
-        if !self.repairer.context.soft.servers_had_time_to_report() {
+        if !self.repairer.context.soft.is_ready_for_repair(cluster, view, now) {
             return RepairStep::Counting;
         }
         let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);

@@ -199,7 +199,8 @@ impl Repairer {
 
     /// Returns how many repairs it has started.
     pub(crate) fn start_due_repairs(self: &Arc<Self>, reign: &Reign) -> Result<usize> {
-        if !self.context.soft.servers_had_time_to_report() {
+        let soft = &self.context.soft;
+        if !soft.with(|cluster, view, now| soft.is_ready_for_repair(cluster, view, now)) {
             return Ok(0);
         }
         self.repairs.lock().finished.log_if_due(self.context.clock.moment());

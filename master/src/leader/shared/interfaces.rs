@@ -16,7 +16,7 @@ use tokio::sync::broadcast::error::TryRecvError;
 use crate::cluster::{Cluster, SILENCE};
 use crate::raft::{ChangedChunks, Node};
 use crate::state::lookup::read;
-use crate::state::{Applied, Command, Proposal, Rejected, View};
+use crate::state::{Applied, Command, Proposal, Rejected, Server, View, incarnation};
 
 /// The log index at which a command was decided, and the command's result.
 pub(crate) type CommandOutcome = (LogIndex, Result<Applied, Rejected>);
@@ -154,6 +154,22 @@ impl SoftState {
     /// again.
     pub(crate) fn servers_had_time_to_report(&self) -> bool {
         self.clock.moment().since(self.started) >= REPORT_TIME
+    }
+
+    /// Whether repairs may begin. A drain does not wait for [`REPORT_TIME`] once every server has reported.
+    pub(crate) fn is_ready_for_repair(&self, cluster: &Cluster, view: &dyn View, now: Moment) -> bool {
+        if self.servers_had_time_to_report() {
+            return true;
+        }
+        let has_drain = !cluster.drains().is_empty() || !cluster.leaving_chunks().is_empty();
+        let has_reported = |row: &Server| {
+            cluster.server(row.server).is_some_and(|known| known.is_alive(now) && known.has_full_report())
+        };
+        has_drain
+            && cluster.is_counted()
+            // A restored state may not list all servers.
+            && incarnation::is_restoring(view) == Ok(false)
+            && read::servers(view).is_ok_and(|rows| rows.iter().all(|row| row.is_forgotten() || has_reported(row)))
     }
 
     /// Whether every live chunkserver has had time to register at this master. If so, an unregistered one is silent.

@@ -187,3 +187,19 @@ async fn drain_says_what_it_waits_for() {
     work(&stage, 20).await;
     assert_eq!((left(&stage, 3), waits_for(&stage, 3)), (Some(DrainProgress::Left(0)), None));
 }
+
+#[tokio::test(start_paused = true)]
+async fn drain_after_a_restart_waits_only_for_the_reports() {
+    let (mut stage, handles) = stage(5, 3).await;
+    drain(&stage, 3, true);
+    stage.fail_over(4);
+    let whole = ReportedReplica { version: ChunkVersion::from_raw(1), ..ReportedReplica::default() };
+    let replicas: Vec<_> = handles.iter().map(|handle| (*handle, whole)).collect();
+    (1..=3).for_each(|raw| stage.reports_all(raw, replicas.clone(), Vec::new(), 2));
+    work(&stage, 2).await;
+    assert_eq!(left(&stage, 3), Some(DrainProgress::Left(3)), "server 5 has not reported");
+    stage.register(5);
+    work(&stage, 5).await;
+    assert!(!stage.soft.servers_had_time_to_report());
+    assert_eq!(left(&stage, 3), Some(DrainProgress::Left(0)));
+}
