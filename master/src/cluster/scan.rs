@@ -11,6 +11,7 @@ use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 
 use super::{Cluster, ReportedReplica, SILENCE, Server};
+use crate::state::lookup::chunk_rows::ChunkRows;
 use crate::state::lookup::read;
 use crate::state::schema::table::View;
 use crate::state::{Chunk, Rejected};
@@ -25,8 +26,6 @@ const STEP_REPLICAS: usize = 2 * STEP_CHUNKS;
 const SPARSE_STEP_REPLICAS: usize = 256;
 /// Number of rows in a step of the slow scan, which only corrects what other updates have missed.
 const SLOW_STEP_CHUNKS: usize = 256;
-/// Reading this many rows in a row costs as much as looking one up.
-const ROWS_PER_LOOKUP: u64 = 16;
 /// The scan waits at most this long for the next of the reports that are under way. Without them it would need a second round.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 /// It waits while the servers that have reported are fewer than this many times those that still report.
@@ -63,6 +62,8 @@ pub(super) struct Scan {
     width: u64,
     waits_since: Option<Moment>,
     slow_at: ChunkHandle,
+    /// The next step reuses the memory of these rows.
+    rows: ChunkRows,
 }
 
 impl Default for Scan {
@@ -77,6 +78,7 @@ impl Default for Scan {
             width: u64::MAX,
             waits_since: None,
             slow_at: at.handle,
+            rows: ChunkRows::default(),
         }
     }
 }
@@ -291,9 +293,10 @@ impl Cluster {
         if self.scan.is_idle() || (self.is_mass_silence() && self.scan.unexamined.is_empty()) {
             return false;
         }
-        let Ok((window, rows)) = self.read_window(view) else { return false };
+        let mut buffer = std::mem::take(&mut self.scan.rows);
+        let Ok(window) = self.read_window(view, &mut buffer) else { return false };
         let has_all_rows = self.scan.all_rows.is_some();
-        let mut rows = rows.iter().filter(|chunk| window.reaches(chunk.handle)).peekable();
+        let mut rows = buffer.as_slice().iter().filter(|chunk| window.reaches(chunk.handle)).peekable();
         let mut held = Vec::new();
         for replicas in window.held.chunk_by(|one, other| one.0 == other.0) {
             let (handle, ..) = replicas[0];
@@ -305,32 +308,40 @@ impl Cluster {
             let chunk = rows.next_if(|chunk| chunk.handle == handle);
             held.clear();
             held.extend(replicas.iter().map(|(_, server, replica)| (*server, *replica)));
-            self.examine_replicas(handle, chunk, &held, now);
+            self.examine_replicas(handle, chunk, &mut held, now);
             self.rerank_if_undeleted(handle, view);
         }
         rows.filter(|_| has_all_rows).for_each(|chunk| self.examine_row(chunk, view, now));
         self.scan.width = window.until.map_or(u64::MAX, |until| until.raw() - window.from.raw());
         self.move_scan_to(if has_all_rows { window.until } else { window.next });
+        if !self.scan.is_idle() {
+            self.scan.rows = buffer;
+        }
         true
     }
 
-    /// `held` has the replicas of the scan's servers. If there can be no others, none is looked up.
+    /// `held` has the replicas of the scan's servers. Unless the chunk has strays, only those of its other members are looked up.
     fn examine_replicas(
         &mut self,
         handle: ChunkHandle,
         chunk: Option<&Chunk>,
-        held: &[(ServerId, ReportedReplica)],
+        held: &mut Vec<(ServerId, ReportedReplica)>,
         now: Moment,
     ) {
         let members = chunk.map_or(&[][..], |chunk| &chunk.members);
         self.strays.extend(held.iter().filter(|(id, _)| !members.contains(id)).map(|(id, _)| (handle, *id)));
         let has_strays =
             self.strays.range((handle, ServerId::default())..).next().is_some_and(|next| next.0 == handle);
-        if held.len() == members.len() && !has_strays {
-            self.update_chunk_with_replicas(handle, chunk, held, now);
-        } else {
-            self.update_chunk(handle, chunk, now);
+        if has_strays {
+            return self.update_chunk(handle, chunk, now);
         }
+        for member in members {
+            if held.iter().all(|(id, _)| id != member) {
+                let replica = self.servers.get(member).and_then(|server| server.replicas.get(handle));
+                held.extend(replica.map(|replica| (*member, replica)));
+            }
+        }
+        self.update_chunk_with_replicas(handle, chunk, held, now);
     }
 
     fn examine_row(&mut self, chunk: &Chunk, view: &dyn View, now: Moment) {
@@ -338,12 +349,12 @@ impl Cluster {
         self.rerank_if_undeleted(chunk.handle, view);
     }
 
-    /// The next replicas, and at least the rows of their chunks, in order.
-    fn read_window(&self, view: &dyn View) -> Result<(Window, Vec<Chunk>), Rejected> {
+    /// The next replicas. Reads at least the rows of their chunks into `buffer`, in order.
+    fn read_window(&self, view: &dyn View, buffer: &mut ChunkRows) -> Result<Window, Rejected> {
         let from = self.scan.at.handle;
         let rows =
             (STEP_CHUNKS_PER_SERVER * self.scan.unexamined.len()).clamp(STEP_CHUNKS, read::PAGE_ROWS_MAX);
-        let page = self.scan.all_rows.map(|_| read::chunks(view, from, rows)).transpose()?;
+        let has_all_rows = self.scan.all_rows.is_some();
         let guess = || {
             from.raw()
                 .checked_add(self.scan.width.saturating_add(self.scan.width / 2 + 1))
@@ -351,28 +362,30 @@ impl Cluster {
         };
         let mut window = Window {
             from,
-            until: page.as_ref().map_or_else(guess, after_page),
+            until: if has_all_rows { buffer.read_page(view, from, rows)? } else { guess() },
             next: None,
-            held: Vec::with_capacity(4 * rows),
+            held: Vec::with_capacity(if has_all_rows { 4 * rows } else { SPARSE_STEP_REPLICAS }),
             held_max: 4 * rows,
         };
         for (id, server) in self.scan.servers.keys().filter_map(|id| Some((id, self.servers.get(id)?))) {
             window.add(*id, server.replicas.iter_from(from));
         }
         window.sort();
+        if has_all_rows {
+            return Ok(window);
+        }
         let limit = if self.is_crowded() {
             SPARSE_STEP_REPLICAS + 4 * self.scan.servers.len()
         } else {
             STEP_REPLICAS
         };
-        if let Some(&(until, ..)) = window.held.get(limit).filter(|_| page.is_none()) {
+        if let Some(&(until, ..)) = window.held.get(limit) {
             window.end_at(until);
         }
-        let rows = match page {
-            Some(page) => page.items,
-            None => read_rows_of(view, &window.held)?,
-        };
-        Ok((window, rows))
+        let mut handles: Vec<ChunkHandle> = window.held.iter().map(|(handle, ..)| *handle).collect();
+        handles.dedup();
+        buffer.read_existing(view, &handles)?;
+        Ok(window)
     }
 
     fn move_scan_to(&mut self, next: Option<ChunkHandle>) {
@@ -391,16 +404,5 @@ impl Cluster {
             self.plans.mark_counted();
             self.lowest_goal.end_scan();
         }
-    }
-}
-
-fn read_rows_of(view: &dyn View, held: &[HeldReplica]) -> Result<Vec<Chunk>, Rejected> {
-    let mut handles: Vec<ChunkHandle> = held.iter().map(|(handle, ..)| *handle).collect();
-    handles.dedup();
-    match (handles.first(), handles.last()) {
-        (Some(first), Some(last)) if last.raw() - first.raw() < ROWS_PER_LOOKUP * handles.len() as u64 => {
-            read::neighbouring_chunks(view, &handles)
-        }
-        _ => read::existing_chunks(view, &handles),
     }
 }

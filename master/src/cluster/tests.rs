@@ -741,3 +741,27 @@ fn lasting_silence_in_a_crowd_is_counted_and_so_is_its_end() {
         assert_eq!(cluster.weak_chunks().len(), 2);
     }
 }
+
+#[test]
+fn pages_of_rows_reuse_their_memory() {
+    let (state, chunks) = many_rows();
+    let mut rows = crate::state::lookup::chunk_rows::ChunkRows::default();
+    assert_eq!(rows.read_page(&state, handle(0), 6), Ok(Some(handle(7))));
+    let memory = rows.as_slice()[0].members.as_ptr();
+    assert_eq!(rows.read_page(&state, handle(29_999), 2), Ok(None));
+    assert_eq!(rows.as_slice(), &chunks[chunks.len() - 2..]);
+    assert_eq!(rows.as_slice()[0].members.as_ptr(), memory);
+    for wanted in [[2, 7, 9], [2, 7, 9000], [7, 14, 21]] {
+        rows.read_existing(&state, &wanted.map(handle)).unwrap();
+        assert!(rows.as_slice().iter().eq(chunks.iter().filter(|it| wanted.contains(&it.handle.raw()))));
+    }
+}
+
+#[test]
+fn scan_of_a_lost_server_counts_the_other_members() {
+    let rows = many_rows();
+    let mut cluster = examined_crowd(&rows);
+    run_without(&mut cluster, &rows.0, 2, 500..4000);
+    let live = [20_037, 20_038, 20_039].map(|raw| cluster.weak_chunks().get(handle(raw)).map(|it| it.live));
+    assert_eq!(live, [None, Some(2), Some(1)]);
+}

@@ -3,6 +3,7 @@
 //! May use: `schema`.
 
 pub(crate) mod checksum;
+pub(crate) mod chunk_rows;
 pub(crate) mod confinement;
 pub(crate) mod cut;
 pub(crate) mod deleted_chunks;

@@ -474,36 +474,15 @@ pub fn decision_count(view: &dyn View, handle: ChunkHandle) -> Result<u64, Rejec
 /// At most `limit` chunks by handle, from `from` on.
 pub fn chunks(view: &dyn View, from: ChunkHandle, limit: usize) -> Result<Page<Chunk>, Rejected> {
     let limit = limit.min(PAGE_ROWS_MAX);
-    let mut items = chunks_in(view, from, &format::END, limit + 1, |_| true)?;
-    let more = items.len() > limit;
-    items.truncate(limit);
-    Ok(Page { items, more })
-}
-
-/// Like [`existing_chunks`], for sorted handles that are close to each other.
-pub(crate) fn neighbouring_chunks(view: &dyn View, handles: &[ChunkHandle]) -> Result<Vec<Chunk>, Rejected> {
-    let (Some(first), Some(last)) = (handles.first(), handles.last()) else { return Ok(Vec::new()) };
-    let mut wanted = handles.iter().copied().map(format::chunk_key).peekable();
-    chunks_in(view, *first, &[format::chunk_key(*last), vec![0]].concat(), usize::MAX, |key| {
-        while wanted.next_if(|next| **next < *key).is_some() {}
-        wanted.peek().is_some_and(|next| next == key)
-    })
-}
-
-fn chunks_in(
-    view: &dyn View,
-    from: ChunkHandle,
-    until: &[u8],
-    limit: usize,
-    mut is_wanted: impl FnMut(&[u8]) -> bool,
-) -> Result<Vec<Chunk>, Rejected> {
-    let (mut chunks, mut outcome) = (Vec::with_capacity(limit.min(PAGE_ROWS_MAX)), Ok(()));
-    view.visit(Table::Chunk, &format::chunk_key(from), until, limit, &mut |key, value| {
-        if outcome.is_ok() && is_wanted(key) {
-            outcome = decode_value(value).map(|chunk| chunks.push(chunk));
+    let (mut items, mut outcome) = (Vec::<Chunk>::with_capacity(limit + 1), Ok(()));
+    view.visit(Table::Chunk, &format::chunk_key(from), &format::END, limit + 1, &mut |_, value| {
+        if outcome.is_ok() {
+            outcome = decode_value(value).map(|chunk| items.push(chunk));
         }
     });
-    outcome.map(|()| chunks)
+    let more = items.len() > limit;
+    items.truncate(limit);
+    outcome.map(|()| Page { items, more })
 }
 
 pub(crate) fn existing_chunks(view: &dyn View, handles: &[ChunkHandle]) -> Result<Vec<Chunk>, Rejected> {

@@ -42,6 +42,11 @@ pub(crate) trait Encodable: Sized {
     fn encode_into(&self, out: &mut Vec<u8>);
     /// Reads one value from the front of the bytes; `None` if they don't begin with a valid value.
     fn decode_from(bytes: &mut &[u8]) -> Option<Self>;
+    /// Like [`Self::decode_from`], but may reuse the memory of `self`. After `None`, `self` is meaningless.
+    fn overwrite_from(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        *self = Self::decode_from(bytes)?;
+        Some(())
+    }
 }
 
 pub(crate) fn encode(record: &impl Encodable) -> Vec<u8> {
@@ -57,6 +62,13 @@ pub(crate) fn decode<T: Encodable>(bytes: &[u8]) -> Result<T, DecodeError> {
     }
     let record = T::decode_from(&mut rest).ok_or(DecodeError::Malformed)?;
     if rest.is_empty() { Ok(record) } else { Err(DecodeError::Malformed) }
+}
+
+/// Like [`decode`], but reuses the memory of `record`. After `None`, `record` is meaningless.
+pub(crate) fn decode_in_place(record: &mut impl Encodable, bytes: &[u8]) -> Option<()> {
+    let mut rest = bytes.strip_prefix(&[FORMAT])?;
+    record.overwrite_from(&mut rest)?;
+    rest.is_empty().then_some(())
 }
 
 fn take_bytes<'a>(bytes: &mut &'a [u8], count: usize) -> Option<&'a [u8]> {
@@ -166,12 +178,21 @@ impl<T: Encodable> Encodable for Vec<T> {
         self.iter().for_each(|item| item.encode_into(out));
     }
     fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
+        let mut items = Self::new();
+        items.overwrite_from(bytes)?;
+        Some(items)
+    }
+    fn overwrite_from(&mut self, bytes: &mut &[u8]) -> Option<()> {
         let count: usize = u64::decode_from(bytes)?.try_into().ok()?;
         // Every item takes at least one byte: reject a larger count before allocating memory for it.
         if count > bytes.len() {
             return None;
         }
-        (0..count).map(|_| T::decode_from(bytes)).collect()
+        self.clear();
+        for _ in 0..count {
+            self.push(T::decode_from(bytes)?);
+        }
+        Some(())
     }
 }
 
@@ -308,6 +329,11 @@ macro_rules! record {
             }
             fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
                 Some(Self { $($field: $crate::state::schema::codec::Encodable::decode_from(bytes)?,)* })
+            }
+            #[inline]
+            fn overwrite_from(&mut self, bytes: &mut &[u8]) -> Option<()> {
+                $($crate::state::schema::codec::Encodable::overwrite_from(&mut self.$field, bytes)?;)*
+                Some(())
             }
         }
     };
@@ -499,6 +525,15 @@ mod tests {
             assert_eq!(decode::<i64>(&encode(&value)), Ok(value));
         }
         assert_eq!(encode(&-2_i64), [1, 3]);
+    }
+
+    #[test]
+    fn decoding_in_place_accepts_the_same_bytes() {
+        for bytes in [&[1, 1, 7][..], &[1, 0], &[1, 2, 7], &[1, 1, 7, 7], &[2, 0], &[]] {
+            let mut list = vec![4_u64, 5, 6];
+            let outcome = decode_in_place(&mut list, bytes);
+            assert_eq!(outcome.and(Some(list)), decode::<Vec<u64>>(bytes).ok());
+        }
     }
 
     #[test]
