@@ -516,3 +516,13 @@ async fn repair_waits_until_servers_had_time_to_return() {
     }
     assert_eq!(stage.chunk(handle).version.raw(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn unregistered_server_is_described_by_its_row() {
+    let mut stage = Stage::new(2);
+    stage.fail_over(1);
+    stage.set_rack(1, "a");
+    let described = stage.soft.describe_servers([2, 1].into_iter().map(server));
+    let places: Vec<_> = described.iter().map(|it| (it.address.as_str(), it.rack.as_str())).collect();
+    assert_eq!(places, [("s:2", ""), ("s:1", "a")]);
+}

@@ -323,8 +323,10 @@ impl GrantDriver {
         readers: EarlierReaders,
         servers: &[ServerId],
     ) -> Result<(), Setback> {
-        let members: Vec<pb::Replica> =
-            pending.members.iter().map(|server| self.context.soft.describe_server(*server)).collect();
+        if servers.is_empty() {
+            return Ok(());
+        }
+        let members = self.context.soft.describe_servers(pending.members.iter().copied());
         let mut member_uuids = Vec::new();
         for server in &pending.members {
             let row = read::server(&*self.context.log.view(), *server)?;

@@ -210,21 +210,30 @@ impl SoftState {
 
     /// A server's address, from its last registration at this master, or else from the replicated state.
     pub(crate) fn address_of(&self, server: ServerId) -> ServerAddress {
-        let address = self.with(|cluster, view, _| match cluster.server(server) {
-            Some(known) => known.address.clone(),
-            None => read::server(view, server).ok().flatten().map(|row| row.address).unwrap_or_default(),
-        });
-        ServerAddress { server, address }
+        ServerAddress { server, address: self.with(|cluster, view, _| address(cluster, view, server)) }
     }
 
     /// A server's id, address and rack, in the message that members and clients get.
     pub(crate) fn describe_server(&self, server: ServerId) -> pb::Replica {
-        let known = self.with(|cluster, _, _| {
-            cluster.server(server).map(|known| (known.address.clone(), known.rack.clone()))
-        });
-        let (address, rack) = known.unwrap_or_else(|| (self.address_of(server).address, String::new()));
-        pb::Replica { server: server.raw(), address, rack }
+        self.with(|cluster, view, _| describe(cluster, view, server))
     }
+
+    /// Like [`Self::describe_server`], but waits for the lock only once.
+    pub(crate) fn describe_servers(&self, servers: impl Iterator<Item = ServerId>) -> Vec<pb::Replica> {
+        self.with(|cluster, view, _| servers.map(|server| describe(cluster, view, server)).collect())
+    }
+}
+
+fn address(cluster: &Cluster, view: &dyn View, server: ServerId) -> String {
+    match cluster.server(server) {
+        Some(known) => known.address.clone(),
+        None => read::server(view, server).ok().flatten().map(|row| row.address).unwrap_or_default(),
+    }
+}
+
+fn describe(cluster: &Cluster, view: &dyn View, server: ServerId) -> pb::Replica {
+    let rack = cluster.server(server).map(|known| known.rack.clone()).unwrap_or_default();
+    pb::Replica { server: server.raw(), address: address(cluster, view, server), rack }
 }
 
 /// The chunks that have changed; `None` if all chunks may have changed.

@@ -538,7 +538,7 @@ impl Service {
             index: index.raw(),
             handle: chunk.handle.raw(),
             version: chunk.confirmed.raw(),
-            replicas: alive.into_iter().map(|(_, _, server)| self.soft.describe_server(server)).collect(),
+            replicas: self.soft.describe_servers(alive.into_iter().map(|(_, _, server)| server)),
             goal: chunk.goal,
             primary: running.map(|lease| lease.primary.raw()).unwrap_or_default(),
             members: u32::try_from(chunk.members.len()).unwrap_or(u32::MAX),
