@@ -22,7 +22,7 @@ use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::lookup::{cut, read};
 use crate::state::namespace::large_snapshot::{BUILD_ROWS_MAX, writable_chunks_ahead};
 use crate::state::namespace::snapshot::list_snapshot_content;
-use crate::state::namespace::snapshot_cut::{self, DROPPED_ROWS_MAX};
+use crate::state::namespace::snapshot_cut::{DROPPED_ROWS_MAX, LeaseSearch, WATCHED_PAGE_ROWS};
 use crate::state::{Applied, Command, Rejected, SnapshotBuild};
 
 /// Maximum time that one tick spends on a snapshot.
@@ -117,10 +117,9 @@ impl Snapshots {
 
     /// Returns whether another step may follow.
     async fn make_cut(&self, reign: &Reign, build: &SnapshotBuild) -> Result<bool> {
-        let leased =
-            || snapshot_cut::leased_chunks(&*self.context.log.view(), build.source).map(BTreeSet::from_iter);
         let revoke_and_cut = async || loop {
-            if let Err((handle, _)) = self.grants.revoke_leases(reign, leased()?).await {
+            let leased = self.leased_chunks(build.source).await?;
+            if let Err((handle, _)) = self.grants.revoke_leases(reign, leased).await {
                 return Ok::<_, Error>(Some(handle));
             }
             let applied =
@@ -131,7 +130,8 @@ impl Snapshots {
             }
         };
         for wait in (0..CUT_ATTEMPTS).map(|attempt| CUT_WAIT * (1 << attempt)) {
-            let many = Some(leased()?).filter(|leased| leased.len() > CUT_LEASES_MAX).unwrap_or_default();
+            let leased = self.leased_chunks(build.source).await?;
+            let many = Some(leased).filter(|leased| leased.len() > CUT_LEASES_MAX).unwrap_or_default();
             if let Err((handle, _)) = self.grants.revoke_leases(reign, many).await {
                 return self.abandon_if_stuck(build, handle).await;
             }
@@ -150,7 +150,20 @@ impl Snapshots {
                 None => tokio::time::sleep(wait).await,
             }
         }
-        self.abandon_if_stuck(build, leased()?.pop_first().unwrap_or_default()).await
+        let first = self.leased_chunks(build.source).await?.pop_first();
+        self.abandon_if_stuck(build, first.unwrap_or_default()).await
+    }
+
+    /// May miss a lease that is granted meanwhile. The command that makes the cut checks again.
+    async fn leased_chunks(&self, source: EntryId) -> Result<BTreeSet<ChunkHandle>> {
+        let (mut search, mut leased) = (LeaseSearch::new(source), BTreeSet::new());
+        loop {
+            leased.extend(search.next_page(&*self.context.log.view(), WATCHED_PAGE_ROWS)?);
+            if search.is_done() {
+                return Ok(leased);
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Takes one step of a snapshot. Returns whether another step may follow.

@@ -114,8 +114,8 @@ fn make_root(
 /// Makes the cut, unless a client may still write below the source.
 fn make_cut(change: &mut Change<'_>, build: SnapshotBuild) -> Result<Applied, Rejected> {
     // Guard snapshot_under_lease: a write after the cut would show in the copy.
-    if let Some(handle) = snapshot_cut::leased_chunks(change.view(), build.source)?.first() {
-        return Ok(Applied::Built { rows: 0, more: true, still_writable: Some(*handle) });
+    if let Some(handle) = snapshot_cut::first_leased_chunk(change.view(), build.source)? {
+        return Ok(Applied::Built { rows: 0, more: true, still_writable: Some(handle) });
     }
     // The source itself may have changed since the beginning.
     let renewed = change.try_part(|change| {

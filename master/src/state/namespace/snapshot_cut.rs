@@ -13,10 +13,12 @@ use crate::state::lookup::{frozen, read};
 use crate::state::schema::codec::{decode, encode};
 use crate::state::schema::format::{SnapshotBuild, SnapshotCut, system};
 use crate::state::schema::reply::{Applied, Rejected};
-use crate::state::schema::table::{Overlay, Table, View};
+use crate::state::schema::table::{Overlay, Row, Table, View};
 
 /// Maximum number of saved rows that one command drops.
 pub(crate) const DROPPED_ROWS_MAX: u32 = 1024;
+/// Number of watched chunks that a search for leases examines at a time. Each may need the path of its file.
+pub(crate) const WATCHED_PAGE_ROWS: usize = 512;
 
 pub(crate) fn put(change: &mut Change<'_>, build: &SnapshotBuild, is_made: bool) -> Result<(), Rejected> {
     let counters = read::counters(change.view())?;
@@ -31,10 +33,47 @@ pub(crate) fn put(change: &mut Change<'_>, build: &SnapshotBuild, is_made: bool)
     Ok(())
 }
 
-/// The chunks below `source` on which a client may have a lease. A chunk is watched before a client gets one.
-pub(crate) fn leased_chunks(view: &dyn View, source: EntryId) -> Result<Vec<ChunkHandle>, Rejected> {
+/// Searches the watched chunks for those below a source on which a client may have a lease. A chunk is watched before a client
+/// gets one.
+pub(crate) struct LeaseSearch {
+    source: EntryId,
+    /// The key at which the next page begins; `None` at the end.
+    from: Option<Vec<u8>>,
+}
+
+impl LeaseSearch {
+    pub(crate) fn new(source: EntryId) -> Self {
+        Self { source, from: Some(vec![system::WATCHED]) }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.from.is_none()
+    }
+
+    /// The leased chunks among the next `limit` watched ones.
+    pub(crate) fn next_page(&mut self, view: &dyn View, limit: usize) -> Result<Vec<ChunkHandle>, Rejected> {
+        let Some(from) = self.from.take() else { return Ok(Vec::new()) };
+        let mut rows = view.scan(Table::System, &from, &[system::WATCHED + 1], limit + 1);
+        if rows.len() > limit {
+            self.from = rows.pop().map(|(key, _)| key);
+        }
+        leased_chunks(view, self.source, rows)
+    }
+}
+
+pub(crate) fn first_leased_chunk(view: &dyn View, source: EntryId) -> Result<Option<ChunkHandle>, Rejected> {
+    let mut search = LeaseSearch::new(source);
+    while !search.is_done() {
+        if let Some(handle) = search.next_page(view, WATCHED_PAGE_ROWS)?.first() {
+            return Ok(Some(*handle));
+        }
+    }
+    Ok(None)
+}
+
+fn leased_chunks(view: &dyn View, source: EntryId, watched: Vec<Row>) -> Result<Vec<ChunkHandle>, Rejected> {
     let mut leased = Vec::new();
-    for (key, _) in view.scan(Table::System, &[system::WATCHED], &[system::WATCHED + 1], usize::MAX) {
+    for (key, _) in watched {
         let (handle, file) = system::parse_watched_chunk_key(&key).ok_or(Rejected::Damaged {})?;
         let chunk = read::chunk(view, handle).map_err(|_| Rejected::Damaged {})?;
         // The lease before a pending grant works until a member has stored the new version.

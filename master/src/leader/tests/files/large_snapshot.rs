@@ -7,6 +7,7 @@ use crate::leader::files::snapshot::STUCK_MAX;
 use crate::leader::tests::*;
 use crate::state::lookup::read;
 use crate::state::namespace::large_snapshot::BUILD_ROWS_MAX;
+use crate::state::namespace::snapshot_cut::LeaseSearch;
 use crate::state::{Applied, SnapshotBuild};
 
 fn path(text: &str) -> FilePath {
@@ -160,4 +161,21 @@ async fn grant_is_finished_after_steps_that_met_no_lease() {
     }
     let chunk = stage.chunk(handle);
     assert_eq!((build(&stage), chunk.references, chunk.lease, chunk.pending), (None, 2, None, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn search_for_leases_finds_each_once_across_pages() {
+    let (stage, mut handles) = (Stage::new(3), Vec::new());
+    for raw in 0..4 {
+        let (handle, index) = (stage.add_chunk(raw), ChunkIndex::from_raw(raw));
+        stage.parts.leases.lease_chunk(&stage.reign, handle, None).await.unwrap();
+        stage.propose(Command::ExpectWrites { file: stage.file, index, handle }).unwrap();
+        handles.push(handle);
+    }
+    let mut search = LeaseSearch::new(EntryId::ROOT);
+    for page in handles.chunks(2) {
+        assert!(!search.is_done());
+        assert_eq!(search.next_page(&*stage.view(), 2).unwrap(), page);
+    }
+    assert!(search.is_done());
 }
