@@ -88,7 +88,7 @@ impl DiskTask {
             pause = COMPACTION_PERIOD;
             let began = root.now();
             while root.store.is_being_emptied(self.index) && !self.stop.is_cancelled() {
-                let Some((handle, bytes)) = self.move_one_replica(last_moved).await else { break };
+                let Some((handle, bytes)) = self.move_batch(last_moved).await else { break };
                 last_moved = handle;
                 let Some(bytes) = bytes else { break };
                 tokio::time::sleep(Duration::from_secs(bytes.into()) / DRAIN_BYTES_PER_SECOND).await;
@@ -101,14 +101,20 @@ impl DiskTask {
         }
     }
 
-    /// Returns the last replica that was tried, and its length if it has moved.
-    async fn move_one_replica(&self, mut after: ChunkHandle) -> Option<(ChunkHandle, Option<u32>)> {
-        let groups = self.groups.clone();
-        let moved = self.run("draining", move |store, index| {
-            let copied = store.copy_one_off_disk(index, &mut after)?;
-            Ok((after, copied.and_then(|copied| groups.switch_to_copy(copied).ok())))
+    /// Returns the last replica that was tried, and the total length of those that have moved, if any.
+    async fn move_batch(&self, mut after: ChunkHandle) -> Option<(ChunkHandle, Option<u32>)> {
+        let copied = self.run("draining", move |store, index| {
+            let batch = store.copy_batch_off_disk(index, &mut after)?;
+            Ok((after, batch))
         });
-        moved.await
+        let (last, batch) = copied.await?;
+        let mut switches = Vec::new();
+        for copy in batch {
+            let groups = self.groups.clone();
+            switches.push(self.run("draining", move |_, _| Ok(groups.switch_to_copy(copy).ok())));
+        }
+        let lengths = futures::future::join_all(switches).await;
+        Some((last, lengths.into_iter().flatten().flatten().reduce(u32::saturating_add)))
     }
 }
 

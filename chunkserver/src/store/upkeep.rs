@@ -8,6 +8,7 @@ use std::time::Duration;
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::pb;
+use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::UnixMs;
 
 use super::background::{relocate, scrub};
@@ -21,6 +22,8 @@ use super::{DiskSpaceReport, Error, RELOCATE_TRIES, Relocation, Result, Store};
 
 /// A disk takes the replicas of another one while it has this much room.
 const ROOM_BYTES_MIN: u64 = 128 << 20;
+/// This many small replicas leave a disk together, and share their syncs. Each takes a thread meanwhile.
+const DRAIN_BATCH: usize = 16;
 
 /// What the masters have to know of a replica beside its state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -101,13 +104,13 @@ impl Store {
         !is_open
     }
 
-    /// Copies one of a disk's replicas to another disk. If no disk has room, leaves the replicas to
-    /// the masters. `None` if no replica can move now.
-    pub(crate) fn copy_one_off_disk(
+    /// Copies one large replica of a disk, or several small ones, to another disk. If no disk has room, leaves the replicas to
+    /// the masters. Empty if no replica can move now.
+    pub(crate) fn copy_batch_off_disk(
         &self,
         index: usize,
         after: &mut ChunkHandle,
-    ) -> Result<Option<Relocation>> {
+    ) -> Result<Vec<Relocation>> {
         let from = &self.inner.disks[index];
         let open = self.responsive_disks().filter(|disk| disk.health.intake() == Intake::Open);
         let to = open.map(|disk| (disk, disk.last_space_report())).filter(|(_, space)| {
@@ -115,17 +118,26 @@ impl Store {
         });
         let to = to.max_by_key(|(_, space)| space.free_bytes).map(|(disk, _)| disk);
         from.health.set_hands_over(to.is_none());
-        let (Some(to), Some(_)) = (to, self.disk_with_time(index)) else { return Ok(None) };
+        let (Some(to), Some(_)) = (to, self.disk_with_time(index)) else { return Ok(Vec::new()) };
         let next: Vec<_> = from.chunks.read().handles_around(*after).take(RELOCATE_TRIES).collect();
+        let mut batch = Vec::new();
         for chunk in next.into_iter().filter_map(|handle| from.chunk(handle)) {
+            let is_large = chunk.state.lock().length() > BLOCK_BYTES;
+            if batch.len() == DRAIN_BATCH || (is_large && !batch.is_empty()) {
+                break;
+            }
             *after = chunk.handle;
             match relocate::copy_to_disk(from, to, &chunk) {
                 // Repair comes first.
                 Ok(None) | Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => {}
-                copied => return copied,
+                Ok(Some(copied)) if is_large => return Ok(vec![copied]),
+                Ok(Some(copied)) => batch.push(copied),
+                Err(error) if batch.is_empty() => return Err(error),
+                // Keep the finished copies. The next round tries this replica again.
+                Err(_) => break,
             }
         }
-        Ok(None)
+        Ok(batch)
     }
 
     /// Carries out an operator's order at once, for the disk with this directory or for all. Returns the indexes and names

@@ -85,13 +85,13 @@ fn a_drained_disk_gets_nothing_and_gives_up_its_replicas() {
     // With both disks drained, the masters have to move the replicas.
     store.control_disks(Some("/a"), DiskAction::Drain, at(2));
     let mut after = ChunkHandle::default();
-    assert!(store.is_being_emptied(0) && store.copy_one_off_disk(0, &mut after).unwrap().is_none());
+    assert!(store.is_being_emptied(0) && store.copy_batch_off_disk(0, &mut after).unwrap().is_empty());
     assert!(store.condition(handle(1)).is_leaving && store.take_changed_conditions().len() == 4);
     assert!(store.create(handle(5), version(1)).is_err());
 
     store.control_disks(Some("/b"), DiskAction::Undrain, at(3));
     for _ in 1..=4 {
-        assert!(store.copy_one_off_disk(0, &mut after).unwrap().unwrap().finish().unwrap());
+        assert!(store.copy_batch_off_disk(0, &mut after).unwrap().remove(0).finish().unwrap());
     }
     assert_eq!(chunks(), [0, 4]);
     assert!((1..=3).all(|chunk| whole(&store, handle(chunk)).unwrap() == pattern(100_000, chunk)));
@@ -116,4 +116,25 @@ fn a_disk_that_damages_many_replicas_is_the_last_choice() {
     store.control_disks(Some("/b"), DiskAction::Undrain, at(3));
     fill(&store, 34..=36, 1000);
     assert_eq!(store.disks().iter().map(|disk| disk.chunks).collect::<Vec<_>>(), [33, 3]);
+}
+
+#[test]
+fn small_replicas_leave_a_drained_disk_in_batches() {
+    let (_, files) = memory();
+    let store = Store::open(&["/a".into(), "/b".into()], options(), files, &SeededRandom::new(1)).unwrap();
+    store.control_disks(Some("/b"), DiskAction::Drain, at(1));
+    fill(&store, 1..=18, 100);
+    fill(&store, 19..=19, 100_000);
+    fill(&store, 20..=22, 100);
+    store.control_disks(Some("/b"), DiskAction::Undrain, at(2));
+    store.control_disks(Some("/a"), DiskAction::Drain, at(2));
+    assert_eq!(store.disks()[0].chunks, 22);
+    let mut after = ChunkHandle::default();
+    for count in [16, 2, 1, 3, 0] {
+        let batch = store.copy_batch_off_disk(0, &mut after).unwrap();
+        assert_eq!(batch.len(), count);
+        assert!(batch.into_iter().rev().all(|copy| copy.finish().unwrap()));
+    }
+    assert_eq!(store.disks()[1].chunks, 22);
+    assert!((1..=18).all(|chunk| whole(&store, handle(chunk)).unwrap() == pattern(100, chunk)));
 }
