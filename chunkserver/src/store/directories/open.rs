@@ -254,6 +254,8 @@ impl LockedDirectory {
                 continue;
             };
             (chunk.state.lock().restored, chunk.settled.lock().restored) = (true, true);
+            drop(chunk);
+            recovered.chunks.unload(handle);
             left.push((handle, adopted));
         }
         self.history.set_restored_replicas(left);

@@ -97,7 +97,7 @@ impl Disk {
             history.restored_replicas().keys().chain(newly_restored).copied().collect();
         let restored = handles
             .into_iter()
-            .filter_map(|handle| Some(self.chunk(handle)?.replica_state()))
+            .filter_map(|handle| self.replica_state_of(handle))
             .filter(|replica| replica.restored);
         history.set_restored_replicas(restored.map(|replica| (replica.handle, replica.adopted)).collect());
         change(&mut history);

@@ -177,6 +177,15 @@ impl Disk {
         })
     }
 
+    /// The present state of a replica. Does not load it.
+    pub(crate) fn replica_state_of(&self, handle: ChunkHandle) -> Option<ReplicaState> {
+        let loaded = match self.chunks.read().get(handle)? {
+            Slot::Loaded(chunk) => chunk.clone(),
+            Slot::Idle(idle) => return Some(idle.replica_state(handle)),
+        };
+        Some(loaded.replica_state())
+    }
+
     /// The present state of all replicas. Loads none of them.
     pub(crate) fn replica_states(&self) -> impl Iterator<Item = ReplicaState> {
         let look = |handle, slot: Slot<'_>| match slot {

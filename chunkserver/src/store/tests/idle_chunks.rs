@@ -67,3 +67,18 @@ async fn idle_disk_writes_a_checkpoint() {
             && store.inner.disks[0].chunks.read().loaded().is_empty()
     );
 }
+
+#[test]
+fn restored_replica_stays_idle_over_a_restart() {
+    let (_, files) = memory();
+    let store = open_in(&files, 1).unwrap();
+    store.create(handle(1), version(1)).unwrap();
+    let stamp = gfs_proto::id::Uuid::from_bytes([9; 16]);
+    store.mark_directory_outdated(store.directories()[0].uuid, stamp).unwrap();
+    unload_all(&store);
+    drop(store);
+    let store = open_in(&files, 2).unwrap();
+    let disk = &store.inner.disks[0];
+    assert!(disk.replica_state_of(handle(1)).unwrap().restored);
+    assert!(disk.chunks.read().loaded().is_empty());
+}
