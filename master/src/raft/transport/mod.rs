@@ -8,5 +8,6 @@ pub(crate) mod confirmation;
 pub(crate) mod empty_appends;
 pub(crate) mod message;
 pub(crate) mod network;
+mod refusals;
 pub(crate) mod shared_rounds;
 pub(crate) mod spare_members;

@@ -42,6 +42,7 @@ use super::message::{
     AppendBody, AppendReply, GoneBody, GoneReply, SnapshotReply, TransferBody, TransferReply, VoteBody,
     VoteReply,
 };
+use super::refusals::RefusalWarnings;
 use super::spare_members::SpareMembers;
 use crate::identity::MemberIdentity;
 use crate::raft::ReadIndex;
@@ -113,6 +114,7 @@ pub(crate) struct Network {
     left_behind: AtomicU64,
     /// The address of a member, if a master with another id has answered there instead. Locked only briefly.
     replaced: Mutex<Option<String>>,
+    refusal_warnings: RefusalWarnings,
     /// Connections, shared by all clients. A client removes a connection that hangs. Never locked across an await.
     channels: Mutex<BTreeMap<(String, ConnectionPurpose), Channel>>,
     #[cfg(test)]
@@ -166,6 +168,7 @@ impl Network {
             confirmation: Mutex::default(),
             left_behind: AtomicU64::default(),
             replaced: Mutex::default(),
+            refusal_warnings: RefusalWarnings::default(),
             channels: Mutex::default(),
             #[cfg(test)]
             sent: Mutex::default(),
@@ -581,8 +584,11 @@ impl PeerConnection {
         if is_replaced {
             *self.network.replaced.lock() = Some(self.address());
         }
-        if is_replaced || matches!(error, Error::WrongCluster { .. } | Error::UnsupportedVersion { .. }) {
-            let target = MasterId::from_raw(self.target).name();
+        let is_refusal =
+            is_replaced || matches!(error, Error::WrongCluster { .. } | Error::UnsupportedVersion { .. });
+        let target = MasterId::from_raw(self.target);
+        if is_refusal && self.network.refusal_warnings.admit(target, Instant::now()) {
+            let target = target.name();
             tracing::warn!(%target, address = self.address(), %error, "another master refuses this master's messages");
         }
         error
