@@ -35,7 +35,7 @@ async fn until_readable(cluster: &Cluster, number: u8, expected: &[u8]) {
     assert!(read == expected, "/f{number} was read with wrong content, {} bytes long", read.len());
 }
 
-pub(super) async fn until_packs_are_allowed(directory: &Path) {
+pub(crate) async fn until_packs_are_allowed(directory: &Path) {
     let has_format = async || {
         ensure!(std::fs::read(directory.join("identity"))?.starts_with(b"gfs-chunkserver 3"), "not yet");
         Ok(())

@@ -2,6 +2,7 @@
 
 use gfs_tests::{Cluster, Shape, Tree};
 
+use crate::chunkservers::disks::until_packs_are_allowed;
 use crate::{complaint, printed};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,6 +111,8 @@ fn count_shared_files(directory: &std::path::Path) -> usize {
 async fn append_after_a_snapshot_copies_no_chunk_and_survives_kills() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let client = cluster.connect().await.unwrap();
+    // A new chunkserver copies chunks until it has learned the cluster version, and has raised its disk's format.
+    until_packs_are_allowed(&cluster.data_of("chunkserver-1")).await;
     let start = vec![7; 200_000];
     let file = client.create("/log").await.unwrap();
     file.append_padded(start.clone()).await.unwrap();
