@@ -1,5 +1,6 @@
 //! Clients that call the leader at a fixed rate. A call's time counts from when it was due, so a stall shows in full.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +41,12 @@ enum Call {
     List,
     Create,
     Delete,
+}
+
+#[derive(Clone, Copy)]
+struct TimedCall {
+    due: Instant,
+    ended: Instant,
 }
 
 struct Client {
@@ -125,12 +132,12 @@ impl Client {
         Ok(self.masters.call(TIMEOUT, send).await?)
     }
 
-    async fn run(mut self, mix: Mix, period: Duration, stop: CancellationToken) -> Result<Vec<Duration>> {
+    async fn run(mut self, mix: Mix, period: Duration, stop: CancellationToken) -> Result<Vec<TimedCall>> {
         let (mut due, mut times) = (Instant::now() + period.mul_f64(rand::random()), Vec::new());
         while stop.run_until_cancelled(tokio::time::sleep_until(due)).await.is_some() && !stop.is_cancelled()
         {
             self.call(mix).await?;
-            times.push(due.elapsed());
+            times.push(TimedCall { due, ended: Instant::now() });
             due += period;
         }
         Ok(times)
@@ -138,7 +145,7 @@ impl Client {
 }
 
 pub(super) struct Load {
-    times: JoinHandle<Result<Vec<Duration>>>,
+    times: JoinHandle<Result<Vec<TimedCall>>>,
     began: Instant,
     stop: DropGuard,
 }
@@ -175,9 +182,32 @@ impl Load {
     /// Also returns the longest call.
     pub(super) async fn end(self) -> Result<(Rate, Duration)> {
         drop(self.stop);
-        let took = self.began.elapsed();
-        let times = self.times.await??;
-        let longest = times.iter().copied().max().unwrap_or_default();
-        Ok((rate(times, took), longest))
+        let window = self.began..Instant::now();
+        Ok(rate_and_longest(&self.times.await??, window))
+    }
+}
+
+/// Calls that end after the window don't add to the calls per second. The latencies and the count include them: they
+/// are often the slowest, and the leader has worked for them.
+fn rate_and_longest(calls: &[TimedCall], window: Range<Instant>) -> (Rate, Duration) {
+    let latency = |call: &TimedCall| call.ended - call.due;
+    let took = window.end - window.start;
+    let in_window = calls.iter().filter(|call| window.contains(&call.ended));
+    let per_second = rate(in_window.map(latency).collect(), took).per_second;
+    let longest = calls.iter().map(latency).max().unwrap_or_default();
+    (Rate { per_second, ..rate(calls.iter().map(latency).collect(), took) }, longest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_calls_add_to_the_latency_but_not_to_the_rate() {
+        let due = Instant::now();
+        let calls = [1, 3, 9].map(|seconds| TimedCall { due, ended: due + Duration::from_secs(seconds) });
+        let (rate, longest) = rate_and_longest(&calls, due..due + Duration::from_secs(4));
+        assert_eq!((rate.per_second, rate.p99_ms, rate.count), (0.5, 9000.0, 3));
+        assert_eq!(longest, Duration::from_secs(9));
     }
 }
