@@ -5,11 +5,11 @@ use gfs_proto::{Error, Result, pb, trail};
 use tonic::{Request, Response};
 
 use crate::service::messages::attributes;
-use crate::service::messages::convert::{self, check_group_size, trace_of_part};
-use crate::service::{Answer, CommittedCommand, Service};
+use crate::service::messages::convert::check_group_size;
+use crate::service::{Answer, Service};
 use crate::state::namespace::small_files;
 use crate::state::schema::command::ATTRIBUTES_LEVEL;
-use crate::state::{Applied, Command, Condition, Entry, Framed, SmallFile};
+use crate::state::{Command, Condition, Framed, SmallFile};
 
 /// Maximum number of drafts in one answer.
 const DRAFTS_MAX: u32 = gfs_proto::limits::DRAFTS_MAX;
@@ -53,29 +53,13 @@ impl pb::drafts_server::Drafts for Service {
             request.files.into_iter().map(|file| self.parse_small_file(file)).collect::<Result<Vec<_>>>()?;
         let files = mixed_up_if_bug(files);
         let command = Command::PublishAll { files: files.iter().cloned().map(Framed).collect() };
-        let mut unaudited = UnauditedFiles {
-            service: self,
-            files: &files,
-            trails,
-            error: Error::unavailable("the caller has left"),
-        };
-        let committed = self.propose_mutation(request.request, command).await;
-        let CommittedCommand { rev, applied } =
-            committed.inspect_err(|refusal| unaudited.error = refusal.error().clone())?;
-        let Applied::Published { files: made } = applied else {
-            return Err(convert::unexpected_answer_error(&applied).into());
-        };
-        unaudited.files = &[];
-        let published =
-            || files.iter().enumerate().zip(&made).filter(|(_, entry)| entry.is_some()).map(|(file, _)| file);
-        published().for_each(|(at, file)| self.record_publication(file, trace_of_part(trails, at), Ok(rev)));
-        self.parts.drafts.record_published(published().map(|(_, file)| (file.handle, &*file.members)));
+        let batch =
+            self.propose_batch(request.request, command, &files, trails, Self::record_publication).await?;
+        let published = files.iter().zip(&batch.entries).filter(|(_, entry)| entry.is_some());
+        self.parts.drafts.record_published(published.map(|(file, _)| (file.handle, &*file.members)));
         let view = self.caller_view();
-        let describe = |entry: &Option<Framed<Entry>>| {
-            let file = entry.as_ref().map(|entry| attributes::describe_committed_entry(&view, &entry.0));
-            pb::FileReply { file, rev, chunks: Vec::new() }
-        };
-        Ok(Response::new(pb::PublishAllReply { files: made.iter().map(describe).collect() }))
+        let files = batch.replies(|entry| attributes::describe_committed_entry(&view, entry));
+        Ok(Response::new(pb::PublishAllReply { files }))
     }
 
     async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::FileReply> {
@@ -143,23 +127,6 @@ fn mixed_up_if_bug(mut files: Vec<SmallFile>) -> Vec<SmallFile> {
         std::mem::swap(&mut first.at, &mut last.at);
     }
     files
-}
-
-/// Files whose command was proposed. Unless it succeeds, the audit log gets their lines when this is dropped, also if
-/// the caller has disconnected.
-struct UnauditedFiles<'a> {
-    service: &'a Service,
-    files: &'a [SmallFile],
-    trails: &'a [u64],
-    error: Error,
-}
-
-impl Drop for UnauditedFiles<'_> {
-    fn drop(&mut self) {
-        for (at, file) in self.files.iter().enumerate() {
-            self.service.record_publication(file, trace_of_part(self.trails, at), Err(&self.error));
-        }
-    }
 }
 
 impl Service {

@@ -2,6 +2,7 @@
 //!
 //! May use: `admin`, `audit`, `messages`.
 
+mod batches;
 pub(crate) mod caller;
 mod change_all;
 pub(crate) mod chunk_tokens;
