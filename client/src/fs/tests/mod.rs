@@ -306,3 +306,27 @@ fn manual_shows_the_programs_as_they_are() {
         assert!(manual.contains(code), "docs/use/sdk.md lacks this program:\n{code}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn changes_go_alone_if_the_masters_know_no_groups() {
+    let (fake, fs) = start().await;
+    let paths: Vec<String> = (0..20).map(|number| format!("/{number}")).collect();
+    for path in &paths {
+        fs.write(path.as_str(), "a").await.unwrap();
+    }
+    // Calls take time, so that changes wait and form a group.
+    fake.judge(|call, _| match call.contains(" change_all") {
+        true => Verdict::Refuse(Cause::NotUpgraded { what: "m2 runs an older release".into() }),
+        false => Verdict::Late(std::time::Duration::from_millis(2)),
+    });
+    let count = |call: &str| fake.with(|cluster| cluster.calls(call).len());
+    for mode in [0o600, 0o640] {
+        let before = count("m1 change ");
+        let changes =
+            paths.iter().map(|path| fs.change(path.as_str(), Changes::new().mode(mode)).into_future());
+        let changed = futures::future::try_join_all(changes).await.unwrap();
+        assert!(changed.iter().all(|file| file.mode == mode));
+        assert_eq!(count("m1 change ") - before, paths.len());
+        assert_eq!(count("m1 change_all"), 1, "the client remembers the refusal");
+    }
+}
