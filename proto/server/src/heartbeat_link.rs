@@ -46,18 +46,20 @@ impl HeartbeatLink {
         routes: &CheckedRoutes,
         answer: impl Fn(pb::HeartbeatRequest) -> F,
     ) -> io::Result<()> {
+        // The call log has only calls through gRPC. Refuse before the greeting, so that the chunkserver backs off.
+        if call_log::running().is_some() {
+            return Err(io::Error::other("this master logs all calls, and takes no heartbeat links"));
+        }
         let (origin, method) = (connection.connect_info(), Method::RegistryHeartbeat);
         routes.check_without_grpc(&origin, method).await.map_err(io::Error::other)?;
         let mut link = Self::greet(connection).await?;
-        // The call log has only calls through gRPC.
-        while call_log::running().is_none() {
+        loop {
             let request = link.receive(REQUEST_BYTES_MAX).await?;
             // Guard link_checked_once: the server's key may have been revoked since it has connected.
             let call = routes.check_without_grpc(&origin, method).await.map_err(io::Error::other)?;
             let reply = routes.measure(method, call.scope(answer(request))).await;
             link.send(&reply.map_err(io::Error::other)?).await?;
         }
-        Ok(())
     }
 
     async fn greet(mut connection: Connection) -> io::Result<Self> {
