@@ -194,14 +194,12 @@ type Answer = <CheckedRoutes as Service<Request<Body>>>::Future;
 impl CheckedRoutes {
     /// The access check for heartbeat links. It audits no refusal, because the caller repeats a refused call through gRPC.
     pub(crate) async fn check_without_grpc(&self, origin: &Origin, method: Method) -> Result<Call> {
-        let (server, mut call) = (&*self.0.server, Call::default());
-        let mode = server.gate().mode();
-        if mode != Mode::Open {
-            let caller = server.authenticate(&origin.credential).await?;
-            method.check(&caller, mode)?;
-            call = Call { caller, address: origin.address, is_encrypted: origin.is_encrypted };
+        let (mode, metadata) = (self.0.server.gate().mode(), HeaderMap::new());
+        if mode == Mode::Open {
+            return self.0.server.admit(method, &metadata).map(|()| Call::default());
         }
-        server.admit(method, &HeaderMap::new()).map(|()| call)
+        let (call, admitted) = self.0.check_call(Some(origin), method, mode, &metadata).await;
+        admitted.map(|()| call)
     }
 
     /// Adds a call that has not come through gRPC to the metrics.
@@ -259,14 +257,15 @@ impl Front {
         self.routes.answer_page(request).await
     }
 
-    async fn check_and_answer_call(
-        self: Arc<Self>,
+    /// The access check of a cluster that has keys. Returns a refused call, too, for the audit log.
+    async fn check_call(
+        &self,
+        origin: Option<&Origin>,
         method: Method,
         mode: Mode,
-        request: Request<Body>,
-    ) -> Response<Body> {
+        metadata: &HeaderMap,
+    ) -> (Call, Result<()>) {
         let server = &*self.server;
-        let origin = request.extensions().get::<Origin>();
         let address = origin.and_then(|origin| origin.address);
         let is_encrypted = origin.is_some_and(|origin| origin.is_encrypted);
         let mut call = Call { caller: Caller::Stranger, address, is_encrypted };
@@ -277,8 +276,21 @@ impl Front {
             }
             call.caller = caller;
             method.check(&call.caller, mode)?;
-            server.admit(method, request.headers())
+            server.admit(method, metadata)
         });
+        (call, admitted)
+    }
+
+    async fn check_and_answer_call(
+        self: Arc<Self>,
+        method: Method,
+        mode: Mode,
+        request: Request<Body>,
+    ) -> Response<Body> {
+        let server = &*self.server;
+        let origin = request.extensions().get::<Origin>();
+        let metadata = request.headers();
+        let (call, admitted) = self.check_call(origin, method, mode, metadata).await;
         if let Err(error) = admitted {
             server.record_call(&call, method, None, Some(&error));
             return Status::from(error).into_http();
