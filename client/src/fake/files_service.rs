@@ -206,6 +206,13 @@ impl Files for FakeMaster {
         let request = request.into_inner();
         self.change_once("make", request.request, |cluster| {
             let path = cluster.path_of(request.at.as_ref().unwrap())?;
+            if let Some(&id) = cluster.names.get(&path)
+                && request.parents
+                && request.kind() == pb::FileKind::Directory
+                && cluster.attributes[&id].kind() == pb::FileKind::Directory
+            {
+                return Ok(cluster.reply(&Spot { id, path }));
+            }
             let id = cluster.add(&path, request.kind())?;
             let file = cluster.attributes.get_mut(&id).unwrap();
             (file.target, file.device) = (request.target, request.device);

@@ -104,8 +104,8 @@ pub struct CreateDir {
 }
 
 impl CreateDir {
-    /// Also makes the missing directories of the path. If the directory itself exists, that is no error: it gets the
-    /// attributes that are set here.
+    /// Also makes the missing directories of the path. If the directory itself exists, that is no error: it keeps its
+    /// mode, and gets the other attributes that are set here.
     pub fn parents(mut self) -> Self {
         self.parents = true;
         self
@@ -113,13 +113,14 @@ impl CreateDir {
     attribute_options!();
 
     async fn run(self) -> Result<Attributes> {
-        let Self { fs, at, parents, changes } = self;
+        let Self { fs, at, parents, mut changes } = self;
         let mut new = New::directory().changes(changes.clone());
         if parents {
             new = new.parents();
         }
         let made = fs.make(&at, new).await?;
-        // If the directory existed, `make` has not set its attributes.
+        // If the directory existed, `make` has not set its attributes. It keeps its mode, as with `mkdir -p`.
+        changes.0.mode = None;
         if parents && !has_attributes(&made, &changes) { fs.change(&made, changes).await } else { Ok(made) }
     }
 }
@@ -128,7 +129,6 @@ impl_into_future!(CreateDir -> Attributes);
 /// Whether an entry certainly has the attributes that should be set.
 fn has_attributes(entry: &Attributes, changes: &Changes) -> bool {
     let mut same = Changes::new();
-    same.0.mode = changes.0.mode.filter(|mode| *mode == entry.mode);
     same.0.owner = changes.0.owner.filter(|owner| Some(*owner) == entry.owner);
     same.0.group = changes.0.group.filter(|group| Some(*group) == entry.group);
     same.0.replication = changes.0.replication.filter(|replicas| *replicas == entry.replication.unwrap_or(0));
