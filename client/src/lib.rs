@@ -58,6 +58,7 @@ pub use file::directory_usage::Usage;
 pub use file::read::Reader;
 pub use file::unpadded_append::Appending;
 pub use file::write::Writer;
+pub use fs::{ChunkLocation, ReplicaLocation, SeekableReader};
 pub use gfs_types::disk::{Disk, DiskHealth, DiskState, ScrubStatus, ServerDisks};
 pub use legacy::{Claim, File, Held};
 pub use namespace::extended_attributes::Replace;

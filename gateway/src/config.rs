@@ -112,6 +112,6 @@ pub enum CertificateSource {
 }
 
 pub(crate) fn connect(config: &Config, timeout: Duration) -> Connect {
-    let connect = Gfs::connect(&config.masters).patience(timeout).window(WINDOW);
+    let connect = Gfs::connect(&config.masters).patience(timeout).window(WINDOW).write_buffer(config.memory);
     config.token_file.iter().fold(connect, Connect::token_file)
 }

@@ -141,9 +141,6 @@ impl UnsyncedMutations {
     fn has_write_at_offset(&self) -> bool {
         self.units.iter().any(|unit| unit.kind == MutationKind::Write)
     }
-    pub(crate) fn unsynced_bytes(&self) -> u64 {
-        self.units.iter().map(|unit| unit.payload.bytes.len() as u64).sum()
-    }
     /// Adds a mutation to the queue, and sends the queue until all of its mutations are acknowledged at the
     /// same version. If the new mutation syncs, the queue is empty afterwards.
     ///

@@ -38,8 +38,9 @@ impl Core {
     /// server's read-ahead serves a whole stream.
     pub(crate) fn read_order(&self, handle: ChunkHandle, replicas: &[Server]) -> Vec<Server> {
         let mut servers = shuffle_by_seed(replicas, self.seed ^ handle.raw());
-        if let Some(host) = &self.options.host {
-            servers.sort_by_key(|server| server.host() != host);
+        match &self.options.host {
+            Some(host) => servers.sort_by_key(|server| server.host() != host),
+            None => servers.sort_by_key(|server| !self.local_host.is_local(server.host())),
         }
         self.cache.move_avoided_last(&mut servers, self.now());
         servers
@@ -104,6 +105,8 @@ mod tests {
     use gfs_types::id::ServerId;
 
     use super::*;
+    use crate::fake::Fake;
+    use crate::values::client_options::Options;
 
     fn server(id: u64, address: &str, rack: &str) -> Server {
         Server { id: ServerId::from_raw(id), address: address.into(), rack: rack.into() }
@@ -124,6 +127,16 @@ mod tests {
         assert_eq!(ids(&chain_by_distance("10.1.0.2", servers.clone())), [3, 1, 2, 4]);
         assert_eq!(ids(&chain_by_distance("", servers))[0], 1, "without a host the given order decides");
         assert!(chain_by_distance("x", Vec::new()).is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_spread_over_the_local_replicas() {
+        let core = Fake::start().client(Options::default()).await.core;
+        let servers =
+            [server(1, "far.invalid:1", ""), server(2, "127.0.0.2:1", ""), server(3, "127.0.0.3:1", "")];
+        let orders: std::collections::BTreeSet<Vec<u64>> =
+            (1..100).map(|handle| ids(&core.read_order(ChunkHandle::from_raw(handle), &servers))).collect();
+        assert_eq!(Vec::from_iter(orders), [[2, 3, 1], [3, 2, 1]]);
     }
 
     #[test]

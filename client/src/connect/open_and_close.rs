@@ -17,11 +17,13 @@ use tokio_util::sync::CancellationToken;
 use crate::connect::tell;
 use crate::file::hold_open;
 use crate::state::core::{Core, HeldFiles, UnsupportedCallMemo};
+use crate::state::local_host::LocalHost;
 use crate::state::location_cache::Cache;
 use crate::state::session::Sessions;
 use crate::state::session::scope::{Fence, SessionScope};
 use crate::state::spare_drafts::SpareDrafts;
 use crate::state::volume_list::VolumeList;
+use crate::state::write_budget::WriteBudget;
 use crate::values::client_options::Options;
 
 /// Asks the masters for the cluster's id, and starts the tasks that renew the session and the holds on files.
@@ -52,7 +54,16 @@ async fn connect_to_root_group(
     links.set_identity(cluster, None);
     links.set_notebook(masters.notebook());
     let volumes = Arc::new(VolumeList::new(&masters));
-    let shared = Shared { links, options, chunk_bytes, volumes, runtime: Handle::current() };
+    let local_host = Arc::new(LocalHost::new(&environment.workers, tell::host_name()));
+    let shared = Shared {
+        links,
+        options,
+        write_budget: Arc::default(),
+        local_host,
+        chunk_bytes,
+        volumes,
+        runtime: Handle::current(),
+    };
     let (core, stop) = start(sessions, shared, Group::ROOT, cluster, Weak::new());
     tokio::spawn(
         stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), masters.notebook())),
@@ -81,6 +92,8 @@ pub(super) fn start_for_volume(root: &Arc<Core>, volume: &Volume, masters: &Mast
 struct Shared {
     links: Links,
     options: Options,
+    write_budget: Arc<WriteBudget>,
+    local_host: Arc<LocalHost>,
     chunk_bytes: ChunkBytes,
     volumes: Arc<VolumeList>,
     runtime: Handle,
@@ -91,6 +104,8 @@ impl Shared {
         Self {
             links: core.links.clone(),
             options: core.options.clone(),
+            write_budget: core.write_budget.clone(),
+            local_host: core.local_host.clone(),
             chunk_bytes: core.chunk_bytes,
             volumes: core.volumes.clone(),
             runtime: core.runtime.clone(),
@@ -106,7 +121,7 @@ fn start(
     cluster: ClusterId,
     root: Weak<Core>,
 ) -> (Arc<Core>, CancellationToken) {
-    let Shared { links, options, chunk_bytes, volumes, runtime } = shared;
+    let Shared { links, options, write_budget, local_host, chunk_bytes, volumes, runtime } = shared;
     let (environment, masters) = (sessions.environment().clone(), sessions.masters().clone());
     let stop = CancellationToken::new();
     let background = {
@@ -133,6 +148,9 @@ fn start(
         sessions,
         cache: Cache::new(),
         options,
+        write_budget,
+        local_host,
+        limited_uid: Default::default(),
         chunk_bytes,
         seed: environment.random.bits64(),
         cluster,

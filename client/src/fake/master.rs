@@ -21,6 +21,7 @@ pub(super) async fn serve(fake: Fake, id: u64) {
     });
     let door = fake.clone();
     let check = move |request: Request<()>| {
+        door.with(|cluster| cluster.master_requests += 1);
         let meant = request.metadata().get(CLUSTER_KEY).map(|value| value.to_str().unwrap().to_owned());
         let (ours, looks) = door.with(|cluster| (cluster_of(cluster, id), !cluster.answers_everybody));
         let ours = ours.to_string();

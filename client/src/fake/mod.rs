@@ -118,6 +118,8 @@ pub(crate) struct Cluster {
     pub(crate) buffered_max: usize,
     /// For each stat, in order: the lowest log index allowed for its answer.
     pub(crate) floors: Vec<u64>,
+    /// Number of requests to the masters. A group of calls counts once.
+    pub(crate) master_requests: usize,
     /// All calls, in order.
     pub(crate) log: Vec<String>,
     pub(crate) rev: u64,

@@ -18,6 +18,8 @@ use crate::values::entry::{Chunk, Entry, TokensByChunk};
 
 /// Number of chunks that are located when a file is opened: most files have fewer.
 pub(crate) const OPEN_CHUNKS: u32 = 16;
+/// Number of chunks located with one request. The master needs a few milliseconds for them.
+pub(crate) const PAGE_CHUNKS: u32 = 512;
 
 /// An open file. Clones refer to the same file; calls may run concurrently.
 #[derive(Clone, Debug)]
@@ -75,8 +77,6 @@ impl OpenFile {
 
     /// The chunks and the locations of their replicas, fresh from the master.
     pub(crate) async fn chunks(&self) -> Result<Vec<Chunk>> {
-        /// Number of chunks located with one request. The master needs a few milliseconds for them.
-        const PAGE_CHUNKS: u32 = 512;
         let mut all: Vec<Chunk> = Vec::new();
         loop {
             let next = ChunkIndex::from_raw(u32::try_from(all.len()).unwrap_or(u32::MAX));

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -14,19 +16,23 @@ use gfs_types::time::Moment;
 use gfs_types::{Error, Result};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::PollSemaphore;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::chunk::mutations::{ATTEMPT_TIMEOUT, PendingMutation, UnsyncedMutations, push_ahead};
 use crate::file::open_file::OpenFile;
 use crate::file::read::UNIT_BYTES;
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
+use crate::state::write_budget::{Account, MemoryRequest, Reservation};
 use crate::values::client_options::Durability;
 
 /// A stream syncs at this many unsynced bytes. Until then its [`UnsyncedMutations`] keeps them in memory.
 const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
+/// Memory that is reserved for a read from a source while there are many writers: the capacity of a pipe.
+const SOURCE_READ_BYTES: usize = 64 << 10;
 
 impl OpenFile {
     /// Writes at `offset`. The file grows as needed; gaps read as zeros.
@@ -79,7 +85,7 @@ impl OpenFile {
 ///
 /// Units of 1 MiB are pushed to the replicas ahead of time, but written one after the other. So concurrent
 /// readers always see a prefix of the stream. With [`Durability::Synced`] data is synced in large steps and
-/// at [`Writer::flush`]; until then it may be lost.
+/// at [`Writer::flush`]; until then it may be lost. It is synced earlier if the connection's writers run short of memory.
 ///
 /// If a writer is dropped without [`Writer::finish`], any part of its data may have been written.
 #[derive(Debug)]
@@ -89,12 +95,28 @@ pub struct Writer {
     begin: u64,
     /// Offset of the next byte.
     position: u64,
-    /// Bytes of an incomplete unit.
-    buffer: BytesMut,
     stream: Arc<SharedStream>,
+    /// Locked briefly, never across `.await`.
+    tail: Arc<Mutex<Tail>>,
+    window: PollSemaphore,
+    memory_request: Option<MemoryRequest>,
+    /// Runs [`sync_on_demand`] from the first write on.
+    early_syncs: Option<AbortOnDropHandle<()>>,
+}
+
+/// The end of a stream. The writer shares it with a task, which can sync it while nobody polls the writer.
+#[derive(Debug)]
+struct Tail {
+    stream: Arc<SharedStream>,
+    /// Bytes of an incomplete unit. Its whole capacity is reserved in `account`.
+    buffer: BytesMut,
+    /// The chunk of the buffer's first byte, and its position there.
+    start: (ChunkIndex, u32),
+    /// Bytes that were submitted after the last job that syncs.
+    unsynced_bytes: u64,
+    account: Account,
     /// Receives the queue of mutations once the previous unit is written. Only its holder may write.
     turn: oneshot::Receiver<UnsyncedMutations>,
-    window: PollSemaphore,
     /// Tasks that write units. They are aborted when the writer is dropped.
     tasks: JoinSet<()>,
     /// Number of tasks so far.
@@ -134,6 +156,8 @@ struct WriteJob {
     syncs: bool,
     /// Limits the units in flight: held until this unit is acknowledged.
     _permit: Option<OwnedSemaphorePermit>,
+    /// The memory of all units that this job syncs.
+    _memory: Option<Reservation>,
 }
 
 impl Writer {
@@ -145,15 +169,25 @@ impl Writer {
             progress: Mutex::default(),
             unstored: Mutex::default(),
         };
+        let stream = Arc::new(stream);
+        let tail = Tail {
+            stream: stream.clone(),
+            buffer: BytesMut::new(),
+            start: (ChunkIndex::from_raw(0), 0),
+            unsynced_bytes: 0,
+            account: Account::new(&file.core.write_budget),
+            turn: receiver_holding(UnsyncedMutations::new(ChunkIndex::from_raw(0))),
+            tasks: JoinSet::new(),
+            started: 0,
+        };
         Self {
             begin: offset,
             position: offset,
-            buffer: BytesMut::new(),
-            stream: Arc::new(stream),
-            turn: receiver_holding(UnsyncedMutations::new(ChunkIndex::from_raw(0))),
+            stream,
+            tail: Arc::new(Mutex::new(tail)),
             window: PollSemaphore::new(Arc::new(Semaphore::new(file.core.options.window))),
-            tasks: JoinSet::new(),
-            started: 0,
+            memory_request: None,
+            early_syncs: None,
             file: file.clone(),
         }
     }
@@ -185,10 +219,14 @@ impl Writer {
     pub async fn write(&mut self, mut data: &[u8]) -> Result<()> {
         while !data.is_empty() {
             let room = self.submit_if_full_and_get_room().await?;
-            let (now, later) = data.split_at(data.len().min(room));
-            self.buffer.put_slice(now);
-            self.advance(now.len()).await?;
-            data = later;
+            let memory = self.reserve_if_buffer_is_full(data.len(), room).await?;
+            let count = self.fill_buffer(memory, |buffer| {
+                let count = data.len().min(room).min(spare_bytes(buffer));
+                buffer.put_slice(&data[..count]);
+                count
+            })?;
+            self.advance(count).await?;
+            data = &data[count..];
         }
         Ok(())
     }
@@ -202,10 +240,17 @@ impl Writer {
     /// As [`Writer::write`].
     pub async fn write_bytes(&mut self, data: Bytes) -> Result<()> {
         let room = self.submit_if_full_and_get_room().await?;
-        if !self.buffer.is_empty() || data.len() != room {
+        if self.has_buffered_bytes() || data.len() != room {
             return self.write(&data).await;
         }
-        self.buffer = data.into();
+        let start = self.file.locate_offset(self.position)?;
+        let memory = self.reserve(room).await?;
+        {
+            let mut tail = self.tail.lock();
+            tail.start = start;
+            tail.buffer = data.into();
+            tail.account.retain(memory);
+        }
         self.advance(room).await
     }
 
@@ -217,7 +262,7 @@ impl Writer {
             // Flush before changing to another chunk, because an `UnsyncedMutations` covers only one chunk.
             self.flush_data().await?;
             self.begin = position;
-        } else if !self.buffer.is_empty() {
+        } else if self.has_buffered_bytes() {
             self.submit_buffer(false).await?;
         }
         self.position = position;
@@ -229,12 +274,85 @@ impl Writer {
         &mut self,
         source: &mut (impl AsyncRead + Unpin),
     ) -> Result<Result<usize>, std::io::Error> {
-        let room = match self.submit_if_full_and_get_room().await {
-            Ok(room) => room,
-            Err(error) => return Ok(Err(error)),
+        match self.read_into_buffer(source).await {
+            Ok(read) => {
+                let count = read?;
+                Ok(self.advance(count).await.map(|()| count))
+            }
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    async fn read_into_buffer(
+        &mut self,
+        source: &mut (impl AsyncRead + Unpin),
+    ) -> Result<std::io::Result<usize>> {
+        let room = self.submit_if_full_and_get_room().await?;
+        loop {
+            let mut memory = self.reserve_if_buffer_is_full(SOURCE_READ_BYTES, room).await?;
+            let read = poll_fn(|cx| -> Poll<Result<Option<std::io::Result<usize>>>> {
+                let polled = self.fill_buffer(memory.take(), |buffer| {
+                    let spare = spare_bytes(buffer).min(room);
+                    if spare == 0 {
+                        // An early sync has taken the buffer while the source had no data.
+                        return Poll::Ready(None);
+                    }
+                    let mut target = BufMut::limit(buffer, spare);
+                    pin!(source.read_buf(&mut target)).poll(cx).map(Some)
+                })?;
+                polled.map(Ok)
+            });
+            if let Some(read) = read.await? {
+                return Ok(read);
+            }
+        }
+    }
+
+    fn has_buffered_bytes(&self) -> bool {
+        !self.tail.lock().buffer.is_empty()
+    }
+
+    /// The memory by which the buffer must grow to accept bytes. `room` is the rest of the unit.
+    async fn reserve_if_buffer_is_full(&mut self, wanted: usize, room: usize) -> Result<Option<Reservation>> {
+        let buffered = {
+            let tail = self.tail.lock();
+            if spare_bytes(&tail.buffer) > 0 {
+                return Ok(None);
+            }
+            tail.buffer.len()
         };
-        let count = source.read_buf(&mut (&mut self.buffer).limit(room)).await?;
-        Ok(self.advance(count).await.map(|()| count))
+        let bytes =
+            if self.stream.core.write_budget.is_ample() { room } else { wanted.max(buffered).min(room) };
+        self.reserve(bytes).await.map(Some)
+    }
+
+    async fn reserve(&mut self, bytes: usize) -> Result<Reservation> {
+        let budget = &self.stream.core.write_budget;
+        if self.early_syncs.is_none() && budget.is_limited() {
+            let wanted = self.tail.lock().account.sync_wanted.clone();
+            let task = inherit_watch(sync_on_demand(Arc::downgrade(&self.tail), wanted));
+            self.early_syncs = Some(AbortOnDropHandle::new(self.stream.core.runtime.spawn(task)));
+        }
+        budget.reserve(bytes, &mut self.memory_request).await
+    }
+
+    /// Enlarges the buffer by `memory`, and lets `fill` add bytes within its capacity.
+    fn fill_buffer<T>(
+        &self,
+        memory: Option<Reservation>,
+        fill: impl FnOnce(&mut BytesMut) -> T,
+    ) -> Result<T> {
+        let mut tail = self.tail.lock();
+        if tail.buffer.is_empty() {
+            tail.start = self.file.locate_offset(self.position)?;
+        }
+        if let Some(memory) = memory {
+            let mut larger = BytesMut::with_capacity(tail.buffer.len() + memory.num_permits());
+            larger.extend_from_slice(&tail.buffer);
+            tail.buffer = larger;
+            tail.account.retain(memory);
+        }
+        Ok(fill(&mut tail.buffer))
     }
 
     /// Submits the buffer if it is full, and returns the number of bytes that still fit into it; never 0.
@@ -244,11 +362,7 @@ impl Writer {
         let (_, within) = self.file.locate_offset(self.position)?;
         let chunk_bytes = self.stream.core.chunk_bytes.raw();
         let border = (within / UNIT_BYTES + 1).saturating_mul(UNIT_BYTES).min(chunk_bytes);
-        let room = (border - within) as usize;
-        if self.buffer.is_empty() {
-            self.buffer.reserve(room);
-        }
-        Ok(room)
+        Ok((border - within) as usize)
     }
 
     async fn advance(&mut self, count: usize) -> Result<()> {
@@ -258,7 +372,7 @@ impl Writer {
 
     async fn submit_if_full(&mut self) -> Result<()> {
         let within = self.position % u64::from(self.stream.core.chunk_bytes.raw());
-        if self.buffer.is_empty() || !within.is_multiple_of(UNIT_BYTES.into()) {
+        if !within.is_multiple_of(UNIT_BYTES.into()) || !self.has_buffered_bytes() {
             return Ok(());
         }
         // Sync at the end of a chunk, because an `UnsyncedMutations` covers only one chunk.
@@ -269,30 +383,12 @@ impl Writer {
     async fn submit_buffer(&mut self, syncs: bool) -> Result<()> {
         self.check_not_failed()?;
         let permit = poll_fn(|cx| self.window.poll_acquire(cx)).await;
-        let data = std::mem::take(&mut self.buffer).freeze();
-        let (index, within) = self.file.locate_offset(self.position - data.len() as u64)?;
-        assert!(
-            !data.is_empty() && data.len() <= (UNIT_BYTES - within % UNIT_BYTES) as usize,
-            "a unit ends at its border"
-        );
-        self.spawn_job(WriteJob { index, within, data: Some(data), syncs, _permit: permit });
+        self.tail.lock().submit(syncs, permit);
         Ok(())
     }
 
     fn check_not_failed(&self) -> Result<()> {
         self.stream.failed.lock().clone().map_or(Ok(()), Err)
-    }
-
-    fn spawn_job(&mut self, job: WriteJob) {
-        let (next, after) = oneshot::channel();
-        let turn = std::mem::replace(&mut self.turn, after);
-        while self.tasks.try_join_next().is_some() {}
-        self.started += 1;
-        if let Some(data) = &job.data {
-            let offset = self.stream.core.chunk_bytes.start_of(job.index).raw() + u64::from(job.within);
-            self.stream.unstored.lock().insert(self.started, (offset, data.clone()));
-        }
-        self.tasks.spawn(inherit_watch(self.stream.clone().run_job(self.started, job, turn, next)));
     }
 
     /// Waits until everything written so far is acknowledged with the client's durability, then reports the
@@ -315,23 +411,23 @@ impl Writer {
     }
     pub(crate) async fn begin_flush(&mut self) -> Result<()> {
         self.check_not_failed()?;
-        if self.buffer.is_empty() {
-            let index = ChunkIndex::from_raw(0);
-            self.spawn_job(WriteJob { index, within: 0, data: None, syncs: true, _permit: None });
-        } else {
-            self.submit_buffer(true).await?;
+        if self.has_buffered_bytes() {
+            return self.submit_buffer(true).await;
         }
+        self.tail.lock().submit(true, None);
         Ok(())
     }
     pub(crate) async fn wait_for_flush(&mut self) -> Result<()> {
-        match (&mut self.turn).await {
+        // The flush has emptied the account, so no early sync replaces `turn` meanwhile.
+        let turn = poll_fn(|cx| Pin::new(&mut self.tail.lock().turn).poll(cx)).await;
+        match turn {
             Ok(queue) => {
                 assert!(queue.is_synced(), "a flush leaves no unsynced mutation");
                 // If nothing was written, the position does not tell the length of the file.
                 if self.position > self.begin {
                     self.file.state.update_end(queue.file_end_at(self.position));
                 }
-                self.turn = receiver_holding(queue);
+                self.tail.lock().turn = receiver_holding(queue);
                 Ok(())
             }
             Err(_) => {
@@ -346,10 +442,11 @@ impl Writer {
     /// After a failure: the data that the writer accepted but has perhaps not stored, with its offsets. It is safe
     /// to write all of it again.
     pub fn into_unstored(self) -> Vec<(u64, Bytes)> {
+        let buffer = std::mem::take(&mut self.tail.lock().buffer);
         let mut unstored: Vec<(u64, Bytes)> =
             std::mem::take(&mut *self.stream.unstored.lock()).into_values().collect();
-        if !self.buffer.is_empty() {
-            unstored.push((self.position - self.buffer.len() as u64, self.buffer.freeze()));
+        if !buffer.is_empty() {
+            unstored.push((self.position - buffer.len() as u64, buffer.freeze()));
         }
         unstored
     }
@@ -369,6 +466,60 @@ impl Writer {
         self.flush_data().await?;
         Ok(self.position)
     }
+}
+
+impl Tail {
+    /// Starts a task that writes the buffered bytes. Without any, the task only syncs.
+    fn submit(&mut self, syncs: bool, permit: Option<OwnedSemaphorePermit>) {
+        let (index, within) = self.start;
+        let data = std::mem::take(&mut self.buffer).freeze();
+        assert!(data.len() <= (UNIT_BYTES - within % UNIT_BYTES) as usize, "a unit ends at its border");
+        self.unsynced_bytes += data.len() as u64;
+        let syncs = syncs || data.is_empty() || self.unsynced_bytes >= UNSYNCED_BYTES_MAX;
+        let memory = if syncs || self.stream.core.options.durability == Durability::Replicated {
+            self.unsynced_bytes = 0;
+            self.account.take_memory()
+        } else {
+            None
+        };
+        let data = (!data.is_empty()).then_some(data);
+        self.spawn_job(WriteJob { index, within, data, syncs, _permit: permit, _memory: memory });
+    }
+
+    fn spawn_job(&mut self, job: WriteJob) {
+        let (next, after) = oneshot::channel();
+        let turn = std::mem::replace(&mut self.turn, after);
+        while self.tasks.try_join_next().is_some() {}
+        self.started += 1;
+        if let Some(data) = &job.data {
+            let offset = self.stream.core.chunk_bytes.start_of(job.index).raw() + u64::from(job.within);
+            self.stream.unstored.lock().insert(self.started, (offset, data.clone()));
+        }
+        self.tasks.spawn(inherit_watch(self.stream.clone().run_job(self.started, job, turn, next)));
+    }
+
+    fn sync_early(&mut self) {
+        let has_failed = self.stream.failed.lock().is_some();
+        if has_failed {
+            // The data stays for `into_unstored`, but must not block other writers.
+            drop(self.account.take_memory());
+        } else if !self.account.is_empty() {
+            self.submit(true, None);
+        }
+    }
+}
+
+/// Syncs a stream whenever the budget wants its memory back.
+async fn sync_on_demand(tail: Weak<Mutex<Tail>>, wanted: Arc<Notify>) {
+    loop {
+        wanted.notified().await;
+        let Some(tail) = tail.upgrade() else { return };
+        tail.lock().sync_early();
+    }
+}
+
+fn spare_bytes(buffer: &BytesMut) -> usize {
+    buffer.capacity() - buffer.len()
 }
 
 /// A receiver that already holds the queue, so that the next unit need not wait for its turn.
@@ -454,10 +605,9 @@ impl SharedStream {
             assert!(queue.is_synced(), "the last unit of a chunk must sync it");
             *queue = UnsyncedMutations::new(job.index);
         }
-        let waiting = queue.unsynced_bytes() + u64::from(payload.length());
         let durability = match self.core.options.durability {
             Durability::Replicated => pb::Durability::Replicated,
-            Durability::Synced if job.syncs || waiting >= UNSYNCED_BYTES_MAX => pb::Durability::Synced,
+            Durability::Synced if job.syncs => pb::Durability::Synced,
             Durability::Synced => pb::Durability::Deferred,
         };
         let end = job.within + payload.length();
@@ -528,7 +678,8 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(writer.flush().await, Err(Error::bad_argument("no")));
             // After an error no later unit gets its turn. The tasks must end without a panic.
-            while let Some(ended) = writer.tasks.join_next().await {
+            let mut tasks = std::mem::take(&mut writer.tail.lock().tasks);
+            while let Some(ended) = tasks.join_next().await {
                 ended.unwrap();
             }
         }

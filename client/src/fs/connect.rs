@@ -8,6 +8,7 @@ use gfs_transport::Environment;
 use super::{Error, Gfs, Result, Token, impl_into_future, run_read};
 use crate::connect::login::connect_and_log_in;
 use crate::connect::tokens::TokenSource;
+use crate::state::write_budget::BUDGET_BYTES_MIN;
 use crate::values::client_options::{Durability, Options};
 
 /// The addresses of one or more masters, `host:port` each. Made from a text with commas between them, or from a
@@ -70,6 +71,7 @@ impl<T: AsRef<str>> From<Vec<T>> for Masters {
 pub struct Connect {
     masters: Masters,
     options: Options,
+    write_buffer: Option<u64>,
     environment: Option<Environment>,
     tokens: Option<TokenSource>,
     acting_for: Option<String>,
@@ -92,8 +94,14 @@ impl Connect {
         self.options.window = mebibytes;
         self
     }
-    /// The address of this machine, without a port, as its chunkserver uses it. Replicas on this machine are then
-    /// read first.
+    /// How many bytes all [writers](super::Writer) of the connection may keep in memory, at least 4 MiB; 128 MiB if not
+    /// set. Near this limit, those that keep the most sync early, even if they are idle. At the limit, writes wait.
+    pub fn write_buffer(mut self, bytes: u64) -> Self {
+        self.write_buffer = Some(bytes);
+        self
+    }
+    /// The address of this machine, without a port, as its chunkserver uses it. Replicas on this machine are
+    /// read first. If it is not set, the client recognises the machine's IP addresses and host name.
     pub fn host(mut self, address: impl Into<String>) -> Self {
         self.options.host = Some(address.into());
         self
@@ -138,13 +146,22 @@ impl Connect {
                 "the address of a master has no scheme: write {host:?}"
             )));
         }
+        if let Some(bytes) = self.write_buffer.filter(|bytes| *bytes < BUDGET_BYTES_MIN) {
+            return Err(Error::invalid_input(format!(
+                "the option `write_buffer` is {bytes} bytes: give at least {BUDGET_BYTES_MIN}"
+            )));
+        }
         let tokens = self.tokens.unwrap_or_else(|| match self.environment {
             Some(_) => TokenSource::None,
             None => TokenSource::of_this_machine(),
         });
         let environment = self.environment.unwrap_or_else(Environment::real);
         let connecting = connect_and_log_in(&environment, &addresses, self.options, &tokens, self.acting_for);
-        Ok(Gfs::new(run_read("", connecting).await?))
+        let core = run_read("", connecting).await?;
+        if let Some(bytes) = self.write_buffer {
+            core.write_budget.set_limit(bytes);
+        }
+        Ok(Gfs::new(core))
     }
 }
 impl_into_future!(Connect -> Gfs);
@@ -175,6 +192,7 @@ impl Gfs {
         Connect {
             masters: masters.into(),
             options: Options::default(),
+            write_buffer: None,
             environment: None,
             tokens: None,
             acting_for: None,

@@ -34,8 +34,12 @@ impl Door {
         RELEASE.get().unwrap_or(&env!("CARGO_PKG_VERSION"))
     }
 
-    /// Begins to report on this connection.
+    /// Begins to report on this connection. For a mount, also lifts the limit of `write_buffer`.
     pub fn open(fs: &Gfs, kind: DoorKind) -> Self {
+        if kind == DoorKind::Mount {
+            // A mount limits its writers itself. With a second limit, those of a silent volume would block the others.
+            fs.core().write_budget.set_limit(u64::MAX);
+        }
         let (kind, name) = match kind {
             DoorKind::Gateway(port) => ("gateway", format!("{}:{port}", host_name())),
             DoorKind::Mount => ("mount", format!("{}/{}", host_name(), std::process::id())),

@@ -63,9 +63,11 @@ pub use error::{Error, ErrorKind, Result};
 #[doc(hidden)]
 pub use events::WebhookQueues;
 pub use events::{Event, EventBookmark, EventKind, Events, Watch};
+pub use file::locations::{ChunkLocation, ReplicaLocation};
 pub use file::open_file::File;
 pub use file::reader::{Reader, RecordReader};
 pub use file::salvage::{Salvage, SalvagedPart};
+pub use file::seekable_reader::SeekableReader;
 pub use file::writer::Writer;
 #[doc(hidden)]
 pub use interface::{Door, DoorKind};

@@ -27,11 +27,14 @@ use tonic::{Code, Response, Status};
 use crate::state::call_batching::{GroupAnswer, Groups, Turn};
 use crate::state::delegations::DelegatedDirectories;
 use crate::state::file_state::KeyedLocks;
+use crate::state::local_host::LocalHost;
 use crate::state::location_cache::Cache;
 use crate::state::lock_watch::LockWatch;
+use crate::state::recent_answer::RecentAnswer;
 use crate::state::session::{Answer, Sessions};
 use crate::state::spare_drafts::SpareDrafts;
 use crate::state::volume_list::VolumeList;
+use crate::state::write_budget::WriteBudget;
 use crate::values::client_options::Options;
 
 /// The client of one group of masters. A connection is the root group's `Core`, which owns those of the volumes.
@@ -53,6 +56,10 @@ pub(crate) struct Core {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) cache: Cache,
     pub(crate) options: Options,
+    pub(crate) write_budget: Arc<WriteBudget>,
+    pub(crate) local_host: Arc<LocalHost>,
+    /// The uid of this client's user, if the masters hide the deleted files of others from that user.
+    pub(crate) limited_uid: RecentAnswer<Option<u32>>,
     pub(crate) chunk_bytes: ChunkBytes,
     /// Random seed: decides which of several equally good servers this client uses.
     pub(crate) seed: u64,

@@ -44,7 +44,7 @@ pub struct Options {
     /// the stream's memory.
     pub window: usize,
     /// Address of this host without the port, written as in the address of its chunkserver. Replicas on this
-    /// host are read first.
+    /// host are read first. With `None`, the client recognises this host's addresses and name.
     pub host: Option<String>,
     /// How old the answer to a lookup (stat, list, locations) may be. With zero, every lookup goes to the
     /// leader. Otherwise any master or shadow whose state is recent enough answers, even if there is no

@@ -2,8 +2,10 @@
 //!
 //! May use: `content`, `error`, `version`.
 
+pub(super) mod locations;
 pub(super) mod open;
 pub(super) mod open_file;
 pub(super) mod reader;
 pub(super) mod salvage;
+pub(super) mod seekable_reader;
 pub(super) mod writer;

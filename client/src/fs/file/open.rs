@@ -97,10 +97,14 @@ impl Gfs {
         if seen.chunk_count == 0 || !self.core().options.max_staleness.is_zero() {
             return false;
         }
-        let user = self.identity().await.ok().and_then(|identity| identity.user);
-        user.is_some_and(|user| {
-            matches!(user.kind, UserKind::User | UserKind::Host) && seen.owner != Some(user.uid)
-        })
+        let ask = Box::pin(self.ask_for_limited_uid());
+        let uid = self.core().limited_uid.reuse_or_ask(self.core().now(), ask).await;
+        uid.flatten().is_some_and(|uid| seen.owner != Some(uid))
+    }
+    /// `None` if the masters don't answer.
+    async fn ask_for_limited_uid(&self) -> Option<Option<u32>> {
+        let user = self.identity().await.ok()?.user;
+        Some(user.filter(|user| matches!(user.kind, UserKind::User | UserKind::Host)).map(|user| user.uid))
     }
     /// Opens a file, and returns its attributes with up to four extended ones. This takes one request to a master.
     ///

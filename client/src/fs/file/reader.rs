@@ -94,12 +94,17 @@ fn start_of(bound: Bound<u64>) -> u64 {
 
 async fn open_range(file: &File, range: impl RangeBounds<u64>) -> Result<Box<Inner>> {
     let length = file.len().await?;
+    Ok(Box::new(file.inner.reader_within(clamp_to_length(range, length))))
+}
+
+/// Ends a range at the end of a file. Its start may lie beyond that.
+pub(super) fn clamp_to_length(range: impl RangeBounds<u64>, length: u64) -> Range<u64> {
     let end = match range.end_bound().cloned() {
         Bound::Included(last) => last.saturating_add(1).min(length),
         Bound::Excluded(end) => end.min(length),
         Bound::Unbounded => length,
     };
-    Ok(Box::new(file.inner.reader_within(start_of(range.start_bound().cloned())..end)))
+    start_of(range.start_bound().cloned())..end
 }
 
 /// Turns "not found" into "changed" if the file still exists: then another client has truncated it.

@@ -1,7 +1,10 @@
 //! Tests of the SDK against a cluster in memory. Time is virtual.
 
 mod errors;
+mod locations;
 mod logs;
+mod seeking;
+mod write_budget;
 
 use futures::TryStreamExt;
 use gfs_types::Error as Cause;
@@ -329,4 +332,12 @@ async fn changes_go_alone_if_the_masters_know_no_groups() {
         assert_eq!(count("m1 change ") - before, paths.len());
         assert_eq!(count("m1 change_all"), 1, "the client remembers the refusal");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn existing_directory_keeps_its_mode() {
+    let (_fake, fs) = start().await;
+    assert_eq!(fs.create_dir("/d").parents().mode(0o700).await.unwrap().mode, 0o700);
+    let again = fs.create_dir("/d").parents().mode(0o755).changes(Changes::new().owner(7)).await.unwrap();
+    assert_eq!((again.mode, again.owner), (0o700, Some(7)));
 }
