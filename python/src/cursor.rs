@@ -1,23 +1,17 @@
 //! A position in a file, with buffers for reading and writing there. Each call may be dropped without losing bytes.
 
 use bytes::{Buf, Bytes, BytesMut};
-use gfs_client::fs::{Appending, File, Reader, Result, Writer};
+use gfs_client::fs::{Appending, File, Result, SeekableReader, Writer};
 use tokio::io::AsyncWriteExt;
 
-/// A read fetches at least this much, and shorter writes are collected. No cluster limits an append to less.
+/// Shorter writes are collected. No cluster limits an append to less.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Reading ahead starts after this many bytes in sequence. Programs that jump, as in Parquet files, don't pay for it.
-const SEQUENTIAL_BYTES_MIN: u64 = 1 << 20;
 
 pub(crate) struct Cursor {
     pub(crate) file: File,
     position: u64,
-    /// Fetched bytes from `position` on.
-    unread: Bytes,
-    /// Continues after `unread`.
-    reading: Option<Reading>,
-    /// How many bytes were fetched since the last jump.
-    sequential_bytes: u64,
+    /// Is at `position` whenever it has fetched bytes.
+    reader: SeekableReader,
     /// Accepted bytes that end at `position`.
     unsent: BytesMut,
     /// Accepted bytes before `unsent` whose append has not succeeded yet. A repeat stores them once.
@@ -28,20 +22,12 @@ pub(crate) struct Cursor {
     pub(crate) append_bytes_max: Option<usize>,
 }
 
-struct Reading {
-    reader: Reader,
-    /// Where the reader stops although the file may go on.
-    end: u64,
-}
-
 impl Cursor {
     pub(crate) fn new(file: File) -> Self {
         Self {
+            reader: file.seekable_reader(),
             file,
             position: 0,
-            unread: Bytes::new(),
-            reading: None,
-            sequential_bytes: 0,
             unsent: BytesMut::new(),
             appending: None,
             writer: None,
@@ -55,66 +41,34 @@ impl Cursor {
 
     /// Call [`Cursor::flush`] first.
     pub(crate) fn seek(&mut self, position: u64) {
-        match position.checked_sub(self.position).and_then(|ahead| usize::try_from(ahead).ok()) {
-            Some(ahead) if ahead <= self.unread.len() => self.unread.advance(ahead),
-            Some(_) | None => self.forget_reads(),
-        }
+        self.reader.set_position(position);
         self.position = position;
     }
 
     pub(crate) fn forget_reads(&mut self) {
-        self.unread = Bytes::new();
-        self.reading = None;
-        self.sequential_bytes = 0;
+        self.reader.discard_buffer();
     }
 
     /// The bytes that can be read without waiting.
     pub(crate) fn unread(&self) -> &[u8] {
-        &self.unread
+        self.reader.buffer()
     }
 
     /// Reads up to `count` of the bytes that are fetched.
     pub(crate) fn take(&mut self, count: usize) -> Bytes {
-        let taken = self.unread.split_to(count.min(self.unread.len()));
+        let taken = self.reader.take_buffered(count);
         self.position += taken.len() as u64;
         taken
     }
 
     /// Fetches bytes for a caller that wants this many. Afterwards there are none only at the end of the file.
     pub(crate) async fn fetch(&mut self, wanted: usize) -> Result<()> {
-        if !self.unread.is_empty() {
+        if !self.unread().is_empty() {
             return Ok(());
         }
         self.flush().await?;
-        let (start, wanted) = (self.position, wanted as u64);
-        // A reader ends where the file ended when it began. The file may have grown since.
-        if let Some(reading) = self.reading.as_mut().filter(|reading| reading.end != start) {
-            match reading.reader.next().await? {
-                Some(bytes) => {
-                    self.sequential_bytes += bytes.len() as u64;
-                    self.unread = bytes;
-                    return Ok(());
-                }
-                None => self.forget_reads(),
-            }
-        }
-        let end = match self.sequential_bytes >= SEQUENTIAL_BYTES_MIN {
-            true => Some(u64::MAX),
-            false => (wanted > SEQUENTIAL_BYTES_MIN).then(|| start.saturating_add(wanted)),
-        };
-        self.reading = end.map(|end| Reading { reader: self.file.reader(start..end), end });
-        self.unread = match &mut self.reading {
-            Some(reading) => reading.reader.next().await?.unwrap_or_default(),
-            None => {
-                self.file.read_at(start, wanted.max(self.sequential_bytes).max(BUFFER_BYTES as u64)).await?
-            }
-        };
-        self.sequential_bytes += self.unread.len() as u64;
-        if self.unread.is_empty() {
-            // The next read looks whether the file has grown.
-            self.forget_reads();
-        }
-        Ok(())
+        self.reader.set_position(self.position);
+        self.reader.fill_buffer(wanted).await
     }
 
     /// Fills `target`, up to the end of the file, and returns the number of bytes.

@@ -234,6 +234,33 @@ impl Pieces {
     }
 }
 
+/// A chunk and its replicas, as a `dict`.
+#[derive(IntoPyObject)]
+struct ChunkLocation {
+    offset: u64,
+    size: u64,
+    replicas: Vec<ReplicaLocation>,
+}
+
+#[derive(IntoPyObject)]
+struct ReplicaLocation {
+    address: String,
+    host: String,
+    rack: String,
+}
+
+impl From<fs::ChunkLocation> for ChunkLocation {
+    fn from(chunk: fs::ChunkLocation) -> Self {
+        let convert =
+            |at: fs::ReplicaLocation| ReplicaLocation { address: at.address, host: at.host, rack: at.rack };
+        Self {
+            offset: chunk.offset,
+            size: chunk.length,
+            replicas: chunk.replicas.into_iter().map(convert).collect(),
+        }
+    }
+}
+
 #[pyclass(frozen, module = "gfs._native")]
 pub(crate) struct SharedFile(pub(crate) ProcessLocal<fs::File>);
 
@@ -246,6 +273,11 @@ impl SharedFile {
 
     fn read_at(&self, py: Python<'_>, offset: u64, size: u64) -> PyResult<Content> {
         block_on(py, self.0.get()?.read_at(offset, size)).map(Content)
+    }
+
+    fn locations(&self, py: Python<'_>, offset: u64, size: u64) -> PyResult<Vec<ChunkLocation>> {
+        let chunks = block_on(py, self.0.get()?.locations(offset..offset.saturating_add(size)))?;
+        Ok(chunks.into_iter().map(Into::into).collect())
     }
 
     fn write_at(&self, py: Python<'_>, offset: u64, content: Content) -> PyResult<()> {

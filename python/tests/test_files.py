@@ -208,3 +208,13 @@ def test_misuse_raises_what_a_local_file_raises(fs, path):
         with pytest.raises(ValueError, match="closed file"):
             call()
     file.close()
+
+
+def test_locations_name_the_servers_of_a_range(fs, path):
+    fs.write(path, "some bytes")
+    with fs.open(path, "rb") as file:
+        [chunk] = file.locations()
+        assert (chunk.offset, chunk.size) == (0, 10)
+        assert chunk.replicas[0].address.startswith(f"{chunk.replicas[0].host}:")
+        assert file.locations(3, 1) == [chunk]
+        assert file.locations(10) == []

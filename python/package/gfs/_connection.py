@@ -71,7 +71,7 @@ class Gfs(VersionCalls):
         patience: A call fails after so many seconds without progress. With `math.inf` it never does.
         durability: Whether a write returns when all replicas have it on disk, or when they have it in memory.
         window: MiB in flight for each stream, 1 to 64.
-        host: This machine's address as its chunkserver uses it. Replicas there are read first.
+        host: This machine's address as its chunkserver uses it, if not detected. Reads prefer it.
         max_staleness: How many seconds old the answer to a lookup may be. Above 0, shadows answer too.
         token_file: The file with the token for a secured cluster. By default `GFS_TOKEN_FILE`, or the files
             in which `gfs login` saves it.
@@ -381,7 +381,7 @@ class Gfs(VersionCalls):
         return Events(self._connection.get().watch(path, bookmark))
 
     def mkdir(self, path: Location, *, parents: bool = False, **changes: Unpack[Changes]) -> Attributes:
-        """Makes a directory. With `parents` it is like `mkdir -p`: a directory that exists is no error.
+        """Makes a directory. With `parents` it is like `mkdir -p`: one that exists keeps its permissions.
 
         Raises:
             AlreadyExistsError, NotFoundError.

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Protocol, Self, cast
 from . import _native
 from ._errors import ChangedError, InvalidInputError, IsDirectoryError, NotDirectoryError, NotFoundError
 from ._memory import MemoryFile
-from ._values import Attributes, Buffer, Content, parse_attributes
+from ._values import Attributes, Buffer, ChunkLocation, Content, parse_attributes, parse_chunk_location
 
 if TYPE_CHECKING:
     from ._connection import Gfs
@@ -248,6 +248,16 @@ class File(_BinaryFile):
         with self._checked_lock(is_allowed=self._is_readable):
             shared = self._file.shared(will_write=False)
         return shared.read_at(offset, size)
+
+    def locations(self, offset: int = 0, size: int | None = None) -> list[ChunkLocation]:
+        """The whole chunks that overlap these bytes, and their servers. Without a size, up to the end.
+
+        Locations may be a minute old, and may lack what others have written since the file was opened.
+        """
+        with self._checked_lock():
+            shared = self._file.shared(will_write=False)
+        chunks = shared.locations(offset, sys.maxsize if size is None else size)
+        return [parse_chunk_location(chunk) for chunk in chunks]
 
     def write(self, content: Content, /) -> int:
         """Writes all of the content, and returns its number of bytes."""

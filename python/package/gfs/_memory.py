@@ -27,6 +27,9 @@ class MemoryFile:
     def attributes(self) -> dict[str, Any]:
         raise self._refusal
 
+    def locations(self, offset: int, size: int) -> list[dict[str, Any]]:
+        return []
+
     def path(self) -> str:
         return self._path
 

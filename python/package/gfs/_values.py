@@ -212,6 +212,26 @@ class Undeleted:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ReplicaLocation:
+    """A chunkserver that has a replica."""
+
+    address: str
+    """`host:port`, as the server advertises it."""
+    host: str
+    rack: str
+    """Empty if none was configured."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChunkLocation:
+    """The bytes of a file that one chunk covers, and its replicas on live servers, the nearest first."""
+
+    offset: int
+    size: int
+    replicas: tuple[ReplicaLocation, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Usage:
     """What is below a directory, and its quotas. Bytes are not multiplied by their replicas."""
 
@@ -279,6 +299,11 @@ def is_compliance(mode: RetentionMode) -> bool:
 def encode_retention(retention: Retention) -> dict[str, Any]:
     until_ms = max(to_ns(retention.until) // 1_000_000, 0)
     return {"is_compliance": is_compliance(retention.mode), "until_ms": until_ms}
+
+
+def parse_chunk_location(fields: dict[str, Any]) -> ChunkLocation:
+    replicas = tuple(ReplicaLocation(**replica) for replica in fields["replicas"])
+    return ChunkLocation(offset=fields["offset"], size=fields["size"], replicas=replicas)
 
 
 def parse_trashed(fields: dict[str, Any]) -> Trashed:
