@@ -1,0 +1,113 @@
+"""What gfs has and HDFS lacks or does otherwise, seen through the connector."""
+
+import pytest
+
+from shell import JavaError
+
+MIB = 1 << 20
+
+
+def test_names_with_colons_are_listed(cluster, shell, home, url):
+    cluster.gfs("mkdir", f"{home}/a:b")
+    cluster.gfs("put", "-", f"{home}/a:b/12:00.log", text="noon")
+    assert shell("list", url) == ["a:b/"]
+    assert shell("list", f"{url}/a:b") == shell("files", url) == ["12:00.log 4"]
+    assert shell("rename", f"{url}/a:b/12:00.log", url) == ["true"]
+    assert shell("read", f"{url}/12:00.log") == ["noon"]
+
+
+def test_names_are_stored_as_utf_8(cluster, shell, home, url):
+    shell("write", f"{url}/größe 😀%20", "text")
+    assert cluster.gfs("cat", f"{home}/größe 😀%20") == "text"
+
+
+def test_symbolic_links_are_followed(cluster, shell, home, url):
+    shell("write", f"{url}/d/a", "text")
+    cluster.gfs("ln", "-s", "d", f"{home}/current")
+    cluster.gfs("ln", "-s", "d/a", f"{home}/link")
+    assert shell("read", f"{url}/link") == shell("read", f"{url}/current/a") == ["text"]
+    assert shell("list", f"{url}/current") == ["a 4"]
+    # Spark reads as many bytes as the listing says.
+    assert shell("list", url) == ["current/", "d/", "link 4"]
+
+
+def test_deleting_a_link_keeps_its_target(cluster, shell, home, url):
+    shell("write", f"{url}/d/a", "text")
+    cluster.gfs("ln", "-s", "d", f"{home}/current")
+    assert shell("delete", f"{url}/current") == ["true"]
+    assert (shell("list", url), shell("files", url)) == (["d/"], ["a 4"])
+
+
+def test_dangling_link_does_not_break_a_listing(cluster, shell, home, url):
+    shell("write", f"{url}/a", "text")
+    cluster.gfs("ln", "-s", "missing", f"{home}/link")
+    assert "a 4" in shell("list", url)
+    with pytest.raises(JavaError, match="FileNotFoundException"):
+        shell("read", f"{url}/link")
+
+
+def test_hard_links_share_appended_data(cluster, shell, home, url):
+    shell("write", f"{url}/a", "one")
+    cluster.gfs("ln", f"{home}/a", f"{home}/b")
+    shell("append", f"{url}/a", " two")
+    assert shell("rename", f"{url}/a", f"{url}/b") == ["false"]
+    shell("delete", f"{url}/a")
+    assert (shell("list", url), shell("read", f"{url}/b")) == (["b 7"], ["one two"])
+
+
+def test_deleted_tree_comes_back_from_the_trash(cluster, shell, home, url):
+    shell("write", f"{url}/d/a", "text")
+    shell("delete", f"{url}/d")
+    assert shell("list", url) == []
+    cluster.gfs("undelete", f"{home}/d")
+    assert shell("read", f"{url}/d/a") == ["text"]
+
+
+@pytest.mark.parametrize(("call", "result"), [("append", "oldnew"), ("write", "new")])
+def test_snapshot_keeps_the_old_data(cluster, shell, home, url, call, result):
+    shell("write", f"{url}/d/a", "old")
+    cluster.gfs("snapshot", f"{home}/d", f"{home}/copy")
+    shell(call, f"{url}/d/a", "new")
+    assert (shell("read", f"{url}/copy/a"), shell("read", f"{url}/d/a")) == (["old"], [result])
+
+
+def test_replaced_files_stay_as_versions(cluster, shell, home, url):
+    cluster.gfs("set", home, "versions=on")
+    shell("write", f"{url}/a", "1")
+    shell("write", f"{url}/a", "22")
+    shell("write", f"{url}/new", "333")
+    shell("replace", f"{url}/new", f"{url}/a")
+    assert shell("list", url) == ["a 3"]
+    assert [row["bytes"] for row in cluster.rows("ls", "--versions", f"{home}/a")] == [3, 2, 1]
+
+
+@pytest.mark.parametrize("limit", ["max-entries=1", "max-bytes=1KiB"])
+def test_exceeded_quota_is_an_error(cluster, shell, home, url, limit):
+    cluster.gfs("set", home, limit)
+    shell("write", f"{url}/a", "text")
+    with pytest.raises(JavaError, match=r"(Quota|StorageCapacity)ExceededException"):
+        shell("write", f"{url}/b", "x" * 3 * MIB)
+
+
+def test_rename_across_metadata_volumes_throws(shell, home, url):
+    volume = f"gfs:///vol1{home}"
+    shell("write", f"{volume}/a", "text")
+    assert shell("rename", f"{volume}/a", f"{volume}/b") == ["true"]
+    for call in "rename", "replace":
+        with pytest.raises(JavaError, match="volume"):
+            shell(call, f"{volume}/b", f"{url}/b")
+    assert (shell("files", volume), shell("list", url)) == (["b 4"], [])
+    assert "vol1/" in shell("list", "gfs:///")
+
+
+def test_replication_can_be_changed(cluster, shell, home, url):
+    shell("write", f"{url}/a", "text")
+    assert shell("replication", f"{url}/a") == ["3"]
+    assert shell("replicate", f"{url}/a", 2) == ["true"]
+    assert cluster.rows("stat", f"{home}/a")[0]["replication"] == 2
+
+
+def test_each_chunk_of_a_range_is_a_block(cluster, shell, home, url):
+    cluster.gfs("set", home, "replication=1")
+    shell("write", f"{url}/a", "x" * (2 * MIB + 5))
+    assert shell("blocks", f"{url}/a", MIB + 1) == [f"{MIB} {MIB} 127.0.0.1", f"{2 * MIB} 5 127.0.0.1"]
