@@ -39,7 +39,7 @@ pub(super) const GROUPS: [Group; 6] = [
             "detach-disk",
         ],
     },
-    Group { heading: "Other", commands: &["completions", HELP] },
+    Group { heading: "Other", commands: &["hadoop", "completions", HELP] },
 ];
 
 /// Clap adds this command by itself, when it parses.

@@ -11,6 +11,7 @@ mod common_flags;
 mod diagnose;
 mod events;
 mod foreign_syntax;
+mod hadoop;
 mod help_groups;
 mod listing;
 mod locks;
@@ -52,6 +53,7 @@ pub(crate) use common_flags::{
 pub(crate) use diagnose::{Bundle, Calls, DebugCommand, Explain, Log};
 pub(crate) use events::{Watch, Webhook, WebhookAdd, WebhookList, WebhookRemove};
 pub(crate) use foreign_syntax::normalize_arguments;
+pub(crate) use hadoop::{Hadoop, HadoopConfig};
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};
 pub(crate) use locks::{Lock, Locks};
 pub(crate) use namespace::{Ln, Mkdir, Mv, Rm, Snapshot};
@@ -278,6 +280,9 @@ pub(crate) enum Command {
     /// Turn authentication and TLS on or off in a running cluster, and rotate its CA and keys
     #[command(subcommand)]
     Access(Access),
+    /// Set up Spark and Hadoop
+    #[command(subcommand)]
+    Hadoop(Hadoop),
     /// Print completions for a shell
     Completions(Completions),
     /// Write manual pages, one for each command

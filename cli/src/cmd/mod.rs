@@ -10,6 +10,7 @@ pub(crate) mod cluster;
 mod completions_and_man;
 mod diagnose;
 mod events;
+mod hadoop;
 mod listing;
 mod locks;
 mod namespace;
@@ -119,6 +120,9 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::User(args) => user_and_invite::run(&top, args).await,
         Command::Invite(args) => run_connected(&top, &args.settings, user_and_invite::invite, &args).await,
         Command::Access(args) => securing::run(&top, args).await,
+        Command::Hadoop(args::Hadoop::Config(args)) => {
+            run_connected(&top, &args.settings, hadoop::print_config, &args).await
+        }
         Command::Completions(args) => completions_and_man::print_completions(args.shell),
         Command::Man(args) => completions_and_man::write_man_pages(&args.dir),
         Command::Cluster(args::Cluster::Set(args)) => {

@@ -1,0 +1,53 @@
+//! `gfs hadoop config`
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+
+use crate::args::HadoopConfig;
+use crate::connection::session::Session;
+
+type Settings = BTreeMap<&'static str, String>;
+
+pub(crate) async fn print_config(session: &Session, args: &HadoopConfig) -> Result<()> {
+    let members = session.fs.admin().leader().await?.members;
+    let masters: Vec<&str> = members.iter().filter(|one| one.voter).map(|one| one.address.as_str()).collect();
+    let settings = settings(&masters);
+    session.print(&settings, || if args.xml { as_xml(&settings) } else { for_spark(&settings) })
+}
+
+/// Both classes are named: Spark misses the jar's service file with `--jars`, and `FileContext` reads none.
+fn settings(masters: &[&str]) -> Settings {
+    Settings::from([
+        ("fs.gfs.impl", "io.gfs.hadoop.GfsFileSystem".to_owned()),
+        ("fs.AbstractFileSystem.gfs.impl", "io.gfs.hadoop.Gfs".to_owned()),
+        ("fs.gfs.masters", masters.join(",")),
+    ])
+}
+
+fn for_spark(settings: &Settings) -> String {
+    let lines = settings.iter().map(|(name, value)| format!("spark.hadoop.{name} {value}"));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+fn as_xml(settings: &Settings) -> String {
+    let properties = settings.iter().map(|(name, value)| {
+        let value = value.replace('&', "&amp;").replace('<', "&lt;");
+        format!("  <property><name>{name}</name><value>{value}</value></property>\n")
+    });
+    format!("<configuration>\n{}</configuration>", properties.collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hadoop_settings_name_all_masters_in_both_forms() {
+        let settings = settings(&["a&b:7000", "[::1]:7000"]);
+        assert!(for_spark(&settings).ends_with("\nspark.hadoop.fs.gfs.masters a&b:7000,[::1]:7000"));
+        assert!(
+            as_xml(&settings).contains("<name>fs.gfs.masters</name><value>a&amp;b:7000,[::1]:7000</value>")
+        );
+    }
+}
