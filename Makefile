@@ -13,6 +13,7 @@ export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 .PHONY: help setup setup-tests build build-kube python demo install optimised package check-package check-install docs
 .PHONY: test test-all test-secured test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
+.PHONY: hadoop test-hadoop bench-hadoop
 .PHONY: across-features model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
@@ -21,6 +22,7 @@ Build and try
   make build            the program, target/release/gfs
   make build-kube       the controller and the driver for Kubernetes, target/release/gfs-kube
   make python           the wheel of the Python SDK, in target/wheels
+  make hadoop           the connector for Spark and Hadoop, target/gfs-hadoop.jar; needs a JDK and Python
   make install          the program, its man pages and completions, to PREFIX (/usr/local)
   make optimised        a faster program, target/optimised/gfs; needs llvm-profdata (an hour on 2 cores)
   make package          a .deb and a .tar.gz of it in target/package; with OPTIMISE=no, of the program of make build
@@ -42,6 +44,7 @@ Check a release
   make test-releases    builds every earlier release, and upgrades from it
   make test-s3-clients  real S3 clients; needs Python, iproute2 and micromamba (CLIENTS=NAME for one; OPEN=1: unsecured)
   make test-s3-ceph     Ceph's S3 tests; S3_TESTS=DIRECTORY names a clone of them
+  make test-hadoop      the connector with Spark and Iceberg, and against HDFS; needs JDK 17, Python and micromamba
   make test-ui          clicks through the web UI, and takes screenshots; needs Chromium and npm (PARTS=NAME for one)
   make posix            pjdfstest, fsx, fio and a build on the mount while servers are killed; needs root and /dev/fuse
                         (XFSTESTS=DIRECTORY, a clone of xfstests, adds its tests of locks; OPEN=1: unsecured)
@@ -58,6 +61,7 @@ Check a release
   make model            explores the chunk protocol exhaustively: half an hour and 6 GiB
   make bench            the benchmarks, each next to the limit of the machine without gfs, and the timing claims
   make bench-long       the other measurements of docs/benchmarks.md: rivals, ten million files, repair; needs root
+  make bench-hadoop     streams, small files, word count and sort, side by side with HDFS
   make check-package    installs and uses the .deb on a temporary copy of this system; needs root
   make check-install    installs this commit with cargo install --git, and runs the README's tour
 endef
@@ -88,6 +92,9 @@ build-kube:
 # Installs maturin below target/python first.
 python:
 	@python/run wheel
+
+hadoop:
+	@hadoop/build
 
 demo: setup
 	$(BUILD) --bin gfs --bin demo
@@ -157,6 +164,13 @@ test-s3-clients: setup-tests build
 test-s3-ceph: setup-tests build
 	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/s3_clients/ceph
 
+# Spark, Iceberg and HDFS come from PyPI and conda-forge, and are kept in target/hadoop.
+test-hadoop: build hadoop
+	@GFS_BIN=$(abspath $(TARGET))/release/gfs hadoop/run test
+
+bench-hadoop: build hadoop
+	@GFS_BIN=$(abspath $(TARGET))/release/gfs hadoop/run bench
+
 # tests/web_ui/run describes the parts. The screenshots go to target/page.
 test-ui: setup
 	$(BUILD) --bin gfs --example page_fixtures
@@ -177,6 +191,7 @@ posix: setup-tests build
 lint = if command -v $(1) >/dev/null; then $(1) $(2); else tests/prerequisites/skip $(1) "needs the program $(1)"; fi
 SCRIPTS = .ci/run .ci/rustc .ci/setup tests/run tests/release-check tests/runner/one-test tests/runner/results.sh
 SCRIPTS += tests/prerequisites/skip tests/releases/build tests/s3_clients/ceph deploy/check-install deploy/run-tour docs/site/build
+SCRIPTS += hadoop/build hadoop/install hadoop/run
 # The cheapest checks come first.
 verify:
 	@.ci/setup lints

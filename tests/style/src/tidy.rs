@@ -78,6 +78,7 @@ pub(crate) fn all_sources() -> Vec<(String, String)> {
         "fuzz",
         "object_store",
         "python",
+        "hadoop",
         "kubernetes",
     ]);
     crates.flat_map(sources).collect()

@@ -1,0 +1,89 @@
+package io.gfs.hadoop;
+
+import java.io.IOException;
+import java.net.URI;
+import java.util.Locale;
+import java.util.concurrent.TimeUnit;
+import java.util.function.ToLongFunction;
+import org.apache.hadoop.conf.Configuration;
+
+/** The settings for one URI. For gfs://NAME/, fs.gfs.NAME.KEY comes before fs.gfs.KEY. */
+final class Settings {
+  private static final String PREFIX = "fs.gfs.";
+
+  /** Empty if the token must name them. */
+  final String masters;
+  /** Empty for the SDK's usual files. */
+  final String tokenFile;
+  final long timeoutMs;
+  final long writeBufferBytes;
+  final String libraryDirectory;
+  final Locations.Hosts hosts;
+
+  private final Configuration configuration;
+  private final String authority;
+
+  Settings(URI uri, Configuration configuration) throws IOException {
+    this.configuration = configuration;
+    authority = uri.getAuthority();
+    if (configuration.get(key("token")) != null) {
+      throw new IOException(key("token")
+          + " is refused, because settings reach logs: save the token in a file, and set fs.gfs.token.file");
+    }
+    masters = findMasters();
+    tokenFile = text("token.file", "");
+    libraryDirectory = text("library.dir", System.getProperty("java.io.tmpdir"));
+    timeoutMs = positive("timeout", "a time such as 30s",
+        key -> configuration.getTimeDuration(key, 30, TimeUnit.SECONDS, TimeUnit.MILLISECONDS));
+    writeBufferBytes =
+        positive("write.buffer", "a size such as 128m", key -> configuration.getLongBytes(key, 128 << 20));
+    try {
+      hosts = Locations.Hosts.valueOf(text("locations", "addresses").toUpperCase(Locale.ROOT));
+    } catch (IllegalArgumentException unknown) {
+      throw refusal("locations", "addresses, names or none");
+    }
+  }
+
+  private String findMasters() throws IOException {
+    if (authority == null) {
+      return text("masters", System.getenv().getOrDefault("GFS_MASTERS", ""));
+    }
+    if (authority.contains(",")) {
+      throw new IOException("gfs://" + authority + " names several masters, but Hadoop splits paths at commas: "
+          + "set fs.gfs.masters and write gfs:///path, or set fs.gfs.NAME.masters and write gfs://NAME/path");
+    }
+    String key = PREFIX + authority + ".masters";
+    String named = configuration.getTrimmed(key, authority.contains(":") ? authority : "");
+    if (named.isEmpty()) {
+      throw new IOException("no cluster is named " + authority + ": write gfs:///" + authority
+          + " if it is a directory, or gfs://" + authority + ":PORT if it is a master, or set " + key);
+    }
+    return named;
+  }
+
+  private String key(String name) {
+    String ofCluster = PREFIX + authority + "." + name;
+    return authority != null && configuration.get(ofCluster) != null ? ofCluster : PREFIX + name;
+  }
+
+  private String text(String name, String otherwise) {
+    return configuration.getTrimmed(key(name), otherwise);
+  }
+
+  private long positive(String name, String expected, ToLongFunction<String> parse) throws IOException {
+    long value;
+    try {
+      value = parse.applyAsLong(key(name));
+    } catch (IllegalArgumentException | IndexOutOfBoundsException malformed) {
+      throw refusal(name, expected);
+    }
+    if (value <= 0) {
+      throw refusal(name, expected);
+    }
+    return value;
+  }
+
+  private IOException refusal(String name, String expected) {
+    return new IOException(key(name) + " is \"" + text(name, "") + "\": set it to " + expected);
+  }
+}
