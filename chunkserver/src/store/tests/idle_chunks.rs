@@ -73,7 +73,7 @@ fn restored_replica_stays_idle_over_a_restart() {
     let (_, files) = memory();
     let store = open_in(&files, 1).unwrap();
     store.create(handle(1), version(1)).unwrap();
-    let stamp = gfs_proto::id::Uuid::from_bytes([9; 16]);
+    let stamp = Uuid::from_bytes([9; 16]);
     store.mark_directory_outdated(store.directories()[0].uuid, stamp).unwrap();
     unload_all(&store);
     drop(store);
