@@ -1,6 +1,8 @@
 //! The service `Files`: files, directories and links with their attributes. Lookups work at any cluster
 //! version. Changes need cluster version 2, because older masters don't know the commands.
 
+use std::time::Duration;
+
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ClientId, EntryId};
 use gfs_proto::path::Name;
 use gfs_proto::pattern::{PathPattern, Pattern};
@@ -25,6 +27,9 @@ use crate::state::metadata::directory_sums::{inherited_replication, nearest_tras
 use crate::state::metadata::{extended_attributes, quota};
 use crate::state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
 use crate::state::{Address, Applied, Command, Condition, Entry};
+
+/// How long setting a modification time waits for silent chunkservers.
+const EARLIER_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
 impl pb::files_server::Files for Service {
@@ -145,7 +150,11 @@ impl pb::files_server::Files for Service {
         let condition = attributes::parse_condition(request.condition);
         self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let file = self.file_with_undecided_condition(request.request, &at, condition).await?;
-        let command = Command::Change { at, condition, changes: attributes::parse_changes(request.changes) };
+        let changes = attributes::parse_changes(request.changes);
+        if changes.modified.is_some() {
+            self.record_writes_to_earlier_chunks(&at).await?;
+        }
+        let command = Command::Change { at, condition, changes };
         if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
             self.parts.lengths.record_latest_writes(&self.leader.require_leadership()?, file).await?;
         }
@@ -336,6 +345,14 @@ impl Service {
             tracing::debug!(%file, %error, "the attributes of a file may miss its last writes");
         }
         Ok(())
+    }
+
+    /// A writer reports only its last chunk. The heartbeats for the others would replace a modification time that is set now.
+    async fn record_writes_to_earlier_chunks(&self, at: &Address) -> Result<()> {
+        if !path_walk::look_up(&self.node.view(), at).is_ok_and(|entry| entry.chunk_count > 1) {
+            return Ok(());
+        }
+        tokio::time::timeout(EARLIER_WRITES_TIMEOUT, self.record_latest_writes(at)).await.unwrap_or(Ok(()))
     }
 
     async fn move_entry(

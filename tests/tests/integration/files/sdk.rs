@@ -183,3 +183,16 @@ async fn each_kind_of_error_says_what_is_so() {
     cluster.resume(&master).unwrap();
     fs.open_or_create("/c").await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn time_that_is_set_after_a_long_write_stays() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let file = fs.create("/copy").await.unwrap();
+    file.write_at(0, vec![1; 4 << 20]).await.unwrap();
+    file.report_length().await.unwrap();
+    fs.change("/copy", Changes::new().modified(std::time::UNIX_EPOCH)).await.unwrap();
+    // Records all writes, as the next heartbeats would.
+    fs.exact_version("/copy").await.unwrap();
+    assert_eq!(fs.attributes("/copy").await.unwrap().modified, std::time::UNIX_EPOCH);
+}
