@@ -1,9 +1,12 @@
 """BOOM's experiment: word count and sort on gfs, on HDFS, and on gfs while its leading master is killed."""
 
+import contextlib
 import itertools
+import os
+import signal
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -76,6 +79,7 @@ class Experiment:
     results: Results
 
     def run(self, mib: int) -> None:
+        self._write_probe()
         text = random_text(self.spark, mib)
         for url in self.urls.values():
             text.write.text(f"{url}/text")
@@ -100,25 +104,40 @@ class Experiment:
             f"or {100 * added / usual:.1f} %."
         )
 
+    @contextlib.contextmanager
+    def _leader_killed(self, after_seconds: float) -> Iterator[None]:
+        """The master stays down during the block, because its restart would take the job's processors."""
+        leader = self.cluster.leader()
+        waits: list[float] = []
+
+        def kill() -> None:
+            os.kill(leader, signal.SIGKILL)
+            waits.append(self._write_probe())
+
+        killer = threading.Timer(after_seconds, kill)
+        with self.cluster.restart_held_back(leader):
+            killer.start()
+            try:
+                yield
+            finally:
+                killer.cancel()
+                killer.join()
+            assert waits, "the job ended before the kill"
+        self.results.add("write of 1 MiB that begins at the kill, s", GFS, waits[0])
+
+    def _write_probe(self) -> float:
+        return float(self.stopwatch.ask("write-stream", f"{self.urls[GFS]}/probe-{time.monotonic_ns()}", 1))
+
     def _time(
         self, job: Callable[[DataFrame], DataFrame], system: str, expected: object, kill_after: float = 0
     ) -> float:
         """Runs a job, checks its output, and returns its seconds."""
         url = self.urls[system]
         output = f"{url}/{job.__name__}"
-        leader = self.cluster.leader()
-        killer = threading.Timer(kill_after, self.cluster.kill_master, [leader])
-        start = time.monotonic()
-        if kill_after:
-            killer.start()
-        try:
+        with self._leader_killed(kill_after) if kill_after else contextlib.nullcontext():
+            start = time.monotonic()
             job(self.spark.read.text(f"{url}/text")).write.text(output)
-        finally:
-            killer.cancel()
-        seconds = time.monotonic() - start
-        if kill_after:
-            killer.join()
-            assert leader not in self.cluster.process_ids("master"), "the job ended before the kill"
+            seconds = time.monotonic() - start
 
         stored = self.spark.read.text(output)
         assert digest(stored) == expected, f"{output} is wrong"

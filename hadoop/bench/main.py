@@ -28,7 +28,7 @@ def parse_flags() -> argparse.Namespace:
         prog="hadoop/run bench", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
     )
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS, help="what to measure")
-    parser.add_argument("--rounds", type=positive, default=3, help="measurements after one for warming up")
+    parser.add_argument("--rounds", type=positive, default=5, help="measurements after one for warming up")
     parser.add_argument("--stream-mib", type=positive, default=256, help="size of a stream")
     parser.add_argument("--small-files", type=positive, default=200, help="small files in each round")
     parser.add_argument("--listed-files", type=positive, default=1000, help="files in the listing")

@@ -1,9 +1,11 @@
 """The cluster of the Python SDK's tests, with what the tests of the connector need besides."""
 
+import contextlib
 import json
 import os
 import signal
 import subprocess
+from collections.abc import Iterator
 from typing import Any
 
 from cluster import TIMEOUT_SECONDS, Cluster, wait_until
@@ -44,6 +46,16 @@ class GfsCluster(Cluster):
 
     def kill_master(self, process_id: int) -> None:
         """Kills a master, and waits until it is started again."""
+        with self.restart_held_back(process_id):
+            os.kill(process_id, signal.SIGKILL)
+
+    @contextlib.contextmanager
+    def restart_held_back(self, process_id: int) -> Iterator[None]:
+        """This master, which the block kills, starts again only at the end of the block."""
         count = len(self.process_ids("master"))
-        os.kill(process_id, signal.SIGKILL)
+        self._dev.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._dev.send_signal(signal.SIGCONT)
         wait_until(lambda: len(set(self.process_ids("master")) - {process_id}) == count, "the master is back")
