@@ -1,5 +1,7 @@
 """What gfs has and HDFS lacks or does otherwise, seen through the connector."""
 
+import time
+
 import pytest
 
 from shell import JavaError
@@ -51,7 +53,7 @@ def test_hard_links_share_appended_data(cluster, shell, home, url):
     cluster.gfs("ln", f"{home}/a", f"{home}/b")
     shell("append", f"{url}/a", " two")
     assert shell("rename", f"{url}/a", f"{url}/b") == ["false"]
-    shell("delete", f"{url}/a")
+    shell("replace", f"{url}/a", f"{url}/b")
     assert (shell("list", url), shell("read", f"{url}/b")) == (["b 7"], ["one two"])
 
 
@@ -111,3 +113,17 @@ def test_each_chunk_of_a_range_is_a_block(cluster, shell, home, url):
     cluster.gfs("set", home, "replication=1")
     shell("write", f"{url}/a", "x" * (2 * MIB + 5))
     assert shell("blocks", f"{url}/a", MIB + 1) == [f"{MIB} {MIB} 127.0.0.1", f"{2 * MIB} 5 127.0.0.1"]
+
+
+def test_closed_file_of_several_chunks_keeps_its_time(shell, url):
+    shell("write-dated", f"{url}/a", 1000)
+    # Long enough for the chunkservers' heartbeats.
+    time.sleep(2)
+    assert shell("modified", f"{url}/a") == ["1000"]
+
+
+def test_stream_that_has_synced_keeps_appenders_out(shell, url):
+    with pytest.raises(JavaError, match="lock"):
+        shell("append-while-synced", f"{url}/a")
+    shell("append", f"{url}/a", "x")
+    assert shell("list", url) == ["a 2"]

@@ -13,6 +13,8 @@ CALLS = 10_000
 DIFFERENCES = [
     # Below a file, HDFS 2.7 fails an internal check or throws another class than Hadoop specifies.
     r".*below file \| (IllegalState|FileAlreadyExists)Exception \| ParentNotDirectoryException",
+    r".*far below file \| FileNotFoundException \| ParentNotDirectoryException",
+    r"context.create\(\[OVERWRITE\].* \| below file \| ParentNotDirectoryException \| FileNotFoundException",
     r"rename \| .* -> below file \| IllegalStateException \| false",
     # HDFS 2.7 doesn't notice that an attribute is missing if the entry has none at all.
     r"getXAttr.* \| unset \| (null|value) \| IOException",

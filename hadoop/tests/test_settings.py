@@ -31,6 +31,18 @@ def test_each_form_of_url_finds_its_masters(cluster, shell, home, url, dead_addr
         assert named("rename", cluster.url(f"{home}/b", name), cluster.url(f"{home}/a", name)) == ["true"]
 
 
+def test_url_without_a_name_means_the_default_cluster(cluster, shell, home, url, dead_address):
+    shell("write", f"{url}/a", "text")
+    usual = shell.having({"fs.gfs.masters": dead_address, "fs.defaultFS": cluster.url("", cluster.masters)})
+    usual("replace", f"{url}/a", f"{url}/b")
+    assert f"{home[1:]}/" in usual("list", cluster.url("", cluster.masters))
+
+
+def test_name_that_file_context_fails_on_is_refused(cluster, shell):
+    with pytest.raises(JavaError, match="hyphens"):
+        shell.having({"fs.gfs.my_lake.masters": cluster.masters})("list", "gfs://my_lake/")
+
+
 def test_unknown_name_says_which_setting_it_needs(shell):
     with pytest.raises(JavaError, match=r"fs\.gfs\.lake\.masters"):
         shell("list", "gfs://lake/")

@@ -145,3 +145,16 @@ def test_token_in_place_of_its_file_is_not_shown(secured, token_file, shell):
     with pytest.raises(JavaError, match="token") as raised:
         shell.having(secured.settings() | {"fs.gfs.token.file": token})("list", "gfs:///lake")
     assert token not in str(raised.value)
+
+
+def test_plain_user_moves_lists_and_deletes_as_on_hdfs(secured, token_file, shell):
+    alice = shell.having(secured.settings() | {"fs.gfs.token.file": token_file})
+    secured.gfs("mkdir", "-p", "/lake/own/shared")
+    secured.gfs("chown", f"{UID}:{UID}", "/lake/own")
+    secured.gfs("chmod", "777", "/lake/own/shared")
+    secured.gfs("ln", "-s", "/other", "/lake/own/outside")
+    for name in "moved", "deleted":
+        alice("write", f"gfs:///lake/own/shared/{name}", "text")
+    assert alice("rename", "gfs:///lake/own/shared/moved", "gfs:///lake") == ["true"]
+    assert alice("delete", "gfs:///lake/own/shared") == ["true"]
+    assert (alice("list", "gfs:///lake/own"), alice("read", "gfs:///lake/moved")) == ([], ["text"])

@@ -20,13 +20,16 @@ pub(crate) async fn connect(mut arguments: Arguments) -> Result<Reply> {
     if masters.is_empty() {
         masters = masters_of_token(token_file.as_deref())?;
     }
-    let mut connect = Gfs::connect(masters)
+    let mut connect = Gfs::connect(&masters)
         .patience(Duration::from_millis(arguments.number()?))
         .write_buffer(arguments.number()?);
     if let Some(path) = token_file {
         connect = connect.token_file(path);
     }
-    let fs = connect.await?;
+    let fs = connect.await.map_err(|error| match error.is_timeout() {
+        true => Failure::other(format!("can't reach gfs at {masters}: {error}: check `gfs cluster status`")),
+        false => error.into(),
+    })?;
     let user = fs.identity().await?.user;
     let groups: Vec<u32> =
         user.iter().flat_map(|user| [user.gid].into_iter().chain(user.groups.clone())).collect();

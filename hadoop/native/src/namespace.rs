@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use gfs_client::fs::{self, At, Attributes, Changes, ErrorKind, Gfs, New};
+use gfs_client::fs::{self, At, Attributes, Cause, Changes, ErrorKind, Gfs, New};
 
 use crate::connection::without_reply;
 use crate::failure::{Failure, Result};
@@ -55,7 +55,7 @@ pub(crate) async fn list(fs: &Gfs, path: &str, mut arguments: Arguments) -> Resu
     Ok(reply.list(&shown, |reply, entry| add_status(reply.text(&entry.name), entry)))
 }
 
-/// Hadoop knows only files and directories. A link is listed as its target, and left out if it leads nowhere.
+/// Hadoop knows only files and directories. A link is listed as its target, and left out if this user can't follow it.
 async fn as_listed(fs: &Gfs, directory: &str, entry: Attributes) -> fs::Result<Option<Attributes>> {
     if entry.name.starts_with(HIDDEN_PREFIX) {
         return Ok(None);
@@ -68,9 +68,12 @@ async fn as_listed(fs: &Gfs, directory: &str, entry: Attributes) -> fs::Result<O
         target.name = entry.name;
         with_length(fs, target).await
     };
-    let leads_nowhere = [ErrorKind::NotFound, ErrorKind::WrongType, ErrorKind::InvalidInput];
+    let leads_nowhere =
+        [ErrorKind::NotFound, ErrorKind::WrongType, ErrorKind::InvalidInput, ErrorKind::PermissionDenied];
     match complete.await {
         Ok(entry) => Ok((entry.is_file() || entry.is_directory()).then_some(entry)),
+        // A revoked token must not shorten a listing.
+        Err(error) if matches!(error.cause(), Some(Cause::NotLoggedIn { .. })) => Err(error),
         Err(error) if leads_nowhere.contains(&error.kind()) && !error.is_timeout() => Ok(None),
         Err(error) => Err(error),
     }
@@ -83,14 +86,22 @@ pub(crate) async fn make_directory(fs: &Gfs, path: &str, mut arguments: Argument
 
 pub(crate) async fn rename(fs: &Gfs, source: &str, mut arguments: Arguments) -> Result<Reply> {
     let target = &arguments.text()?;
-    let id_at = async |path: &str| fs.attributes(At::from(path).itself()).await.map(|entry| entry.id);
-    let moved = id_at(source).await?;
+    let may_replace = arguments.flag()?;
+    let moved = fs.attributes(At::from(source).itself()).await?;
+    let at_target =
+        async || fs.attributes(At::from(target).itself()).await.ok().filter(|it| it.id == moved.id);
+    // As POSIX says, the masters do nothing for two names of one file. Hadoop expects that the source is gone after a success.
+    if !moved.is_directory()
+        && moved.links > 1
+        && at_target().await.is_some_and(|other| (other.parent, &other.name) != (moved.parent, &moved.name))
+    {
+        let taken = || Err(Cause::AlreadyExists { path: target.clone() }.into());
+        return without_reply(if may_replace { fs.remove(source).if_id(moved.id).await } else { taken() });
+    }
     let rename = fs.rename(source, target);
-    match if arguments.flag()? { rename.replace().await } else { rename.await } {
+    match if may_replace { rename.replace().await } else { rename.await } {
         // After an exception, an engine may delete the data of a commit that has landed.
-        Err(error) if error.may_have_happened() && id_at(target).await.ok() == Some(moved) => {
-            Ok(Reply::new())
-        }
+        Err(error) if error.may_have_happened() && at_target().await.is_some() => Ok(Reply::new()),
         renamed => without_reply(renamed),
     }
 }

@@ -11,9 +11,10 @@ use crate::handles::{self, Object};
 use crate::message::{Arguments, Reply};
 
 pub(crate) struct Output {
+    fs: Gfs,
     file: File,
     writer: Writer,
-    /// Keeps other appenders out.
+    /// Keeps appenders out. Most new files are closed soon, so they are locked only at their first sync.
     lock: Option<Lock>,
 }
 
@@ -23,6 +24,10 @@ impl Output {
     }
 
     pub(crate) async fn sync(&mut self) -> Result<Reply> {
+        if self.lock.is_none() {
+            let lock = self.fs.lock(self.file.id()).wait(Duration::ZERO).await;
+            self.lock = Some(lock.map_err(|error| error.named(self.file.path()))?);
+        }
         self.writer.flush_data().await?;
         without_reply(self.file.report_progress().await)
     }
@@ -34,6 +39,10 @@ impl Output {
             self.writer.flush_data().await?;
             // `Writer::finish` waits only a second for this. Spark would skip the end of a file that is listed too short.
             self.file.report_length().await?;
+            if self.writer.position() > self.fs.chunk_bytes().raw().into() {
+                // Records the writes to earlier chunks. Their heartbeats would change the modification time later, and YARN compares it.
+                self.fs.exact_version(self.file.id()).await?;
+            }
         }
         if let Some(lock) = self.lock.take() {
             // The data is stored. An exception would make the program append it again.
@@ -43,8 +52,8 @@ impl Output {
     }
 }
 
-fn register(file: File, offset: u64, lock: Option<Lock>) -> Reply {
-    let output = Output { writer: file.writer(offset), file, lock };
+fn register(fs: &Gfs, file: File, offset: u64, lock: Option<Lock>) -> Reply {
+    let output = Output { fs: fs.clone(), writer: file.writer(offset), file, lock };
     Reply::new().number(handles::add(Object::Output(Box::new(output.into())))).number(offset)
 }
 
@@ -52,11 +61,14 @@ pub(crate) async fn create(fs: &Gfs, path: &str, mut arguments: Arguments) -> Re
     let (mode, may_replace) = (arguments.number()?, arguments.flag()?);
     let file = match fs.create(path).mode(mode).await {
         Err(error) if may_replace && error.kind() == ErrorKind::AlreadyExists => {
-            fs.file_from_attributes(&fs.write(path, "").fresh().mode(mode).await?)?
+            let mut made = fs.write(path, "").fresh().mode(mode).await?;
+            // Errors of the file then name its whole path.
+            (made.name, made.parent) = (path.to_owned(), None);
+            fs.file_from_attributes(&made)?
         }
         created => created?,
     };
-    Ok(register(file, 0, None))
+    Ok(register(fs, file, 0, None))
 }
 
 /// Opens a file under its lock, so that its changes land only while the lock is held.
@@ -74,7 +86,7 @@ async fn open_locked(fs: &Gfs, path: &str) -> Result<(File, Lock)> {
 pub(crate) async fn append(fs: &Gfs, path: &str) -> Result<Reply> {
     let (file, lock) = open_locked(fs, path).await?;
     let end = file.len().await?;
-    Ok(register(file, end, Some(lock)))
+    Ok(register(fs, file, end, Some(lock)))
 }
 
 /// Shortens a file that is longer, and returns the length that it had.

@@ -26,7 +26,6 @@ import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.FsStatus;
 import org.apache.hadoop.fs.LocatedFileStatus;
 import org.apache.hadoop.fs.Options;
-import org.apache.hadoop.fs.ParentNotDirectoryException;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.PathFilter;
 import org.apache.hadoop.fs.PathIsDirectoryException;
@@ -56,7 +55,6 @@ public final class GfsFileSystem extends FileSystem {
   private URI uri;
   private Connection connection;
   private Namespace namespace;
-  private Locations locations;
   private volatile Path workingDirectory;
 
   @Override
@@ -66,8 +64,8 @@ public final class GfsFileSystem extends FileSystem {
     Settings settings = new Settings(name, configuration);
     uri = URI.create(SCHEME + "://" + (name.getAuthority() == null ? "/" : name.getRawAuthority()));
     connection = Connection.of(settings);
-    namespace = new Namespace(connection, UserGroupInformation.getCurrentUser().getShortUserName());
-    locations = new Locations(connection, settings.hosts);
+    String user = UserGroupInformation.getCurrentUser().getShortUserName();
+    namespace = new Namespace(connection, new Locations(connection, settings.hosts), user);
     workingDirectory = getHomeDirectory();
   }
 
@@ -100,6 +98,13 @@ public final class GfsFileSystem extends FileSystem {
   @Override
   public void setWorkingDirectory(Path directory) {
     workingDirectory = makeQualified(directory);
+  }
+
+  /** gfs://NAME without a path is the root. */
+  @Override
+  public Path makeQualified(Path path) {
+    boolean isBare = path.toUri().getAuthority() != null && path.toUri().getPath().isEmpty();
+    return super.makeQualified(isBare ? new Path(path, "/") : path);
   }
 
   @Override
@@ -135,7 +140,7 @@ public final class GfsFileSystem extends FileSystem {
 
   @Override
   public RemoteIterator<FileStatus> listStatusIterator(Path path) throws IOException {
-    return new Listing(namespace, locations, beginRead(path));
+    return new Listing(namespace, beginRead(path));
   }
 
   @Override
@@ -174,7 +179,7 @@ public final class GfsFileSystem extends FileSystem {
       throw new HadoopIllegalArgumentException("the offset or length of a range of " + file + " is negative");
     }
     // For an empty range, HDFS returns the block at its start.
-    return locations.ofRange(beginRead(file), start, Math.max(length, 1));
+    return namespace.locations.ofRange(beginRead(file), start, Math.max(length, 1));
   }
 
   @Override
@@ -235,6 +240,7 @@ public final class GfsFileSystem extends FileSystem {
       return append(file);
     }
     if (!flags.contains(CreateFlag.CREATE)) {
+      // Throws unless the file exists.
       namespace.status(file);
     }
     Object[] arguments = {mode.toShort(), flags.contains(CreateFlag.OVERWRITE)};
@@ -244,18 +250,16 @@ public final class GfsFileSystem extends FileSystem {
       if (!withParents) {
         throw missingParent;
       }
-      namespace.makeParents(file, masked(null, FsPermission.getDirDefault()).toShort());
+      namespace.makeParentsOfFile(file);
       return openOutput("create", file, arguments);
     }
   }
 
   @Override
   public FSDataOutputStream append(Path path, int bufferSize, Progressable progress) throws IOException {
-    try {
-      return openOutput("append", beginChange(path));
-    } catch (ParentNotDirectoryException belowFile) {
-      throw new FileNotFoundException(belowFile.getMessage());
-    }
+    // The masters would refuse only the first write.
+    access(path, FsAction.WRITE);
+    return openOutput("append", beginChange(path));
   }
 
   private FSDataOutputStream openOutput(String method, Path file, Object... arguments) throws IOException {

@@ -183,6 +183,10 @@ final class GfsInputStream extends FSInputStream
 
   /** Adds exactly these bytes to the target. The caller counts them in the statistics. */
   void readRange(long from, ByteBuffer target, int length) throws IOException {
+    if (length == 0) {
+      return;
+    }
+    checkOpen();
     if (length > fileLength - from) {
       throw outside(from + length);
     }
@@ -201,7 +205,6 @@ final class GfsInputStream extends FSInputStream
 
   @Override
   public void readVectored(List<? extends FileRange> ranges, IntFunction<ByteBuffer> allocate) throws IOException {
-    checkOpen();
     // Spark takes a task's input size from the statistics of the task's own thread.
     statistics.incrementBytesRead(VectoredRead.startAll(this, fileLength, ranges, allocate));
   }

@@ -14,15 +14,13 @@ import org.apache.hadoop.fs.RemoteIterator;
 /** The entries of a directory, page by page. A file lists itself. */
 final class Listing implements RemoteIterator<FileStatus> {
   private final Namespace namespace;
-  private final Locations locations;
   private final Path path;
   private Iterator<FileStatus> entries;
   /** The name after which the next page begins; empty before the first page and after the last. */
   private String after = "";
 
-  Listing(Namespace namespace, Locations locations, Path path) throws IOException {
+  Listing(Namespace namespace, Path path) throws IOException {
     this.namespace = namespace;
-    this.locations = locations;
     this.path = path;
     try {
       fetchPage();
@@ -34,7 +32,7 @@ final class Listing implements RemoteIterator<FileStatus> {
   private void fetchPage() throws IOException {
     Message reply = namespace.connection.call("list", path, after);
     after = reply.text();
-    ListedStatus.Page page = new ListedStatus.Page(locations, path);
+    ListedStatus.Page page = new ListedStatus.Page(namespace.locations, path);
     List<FileStatus> fetched = new ArrayList<>();
     for (int left = reply.count(); left > 0; left--) {
       fetched.add(new ListedStatus(namespace.decodeStatus(Namespace.child(path, reply.text()), reply), page));

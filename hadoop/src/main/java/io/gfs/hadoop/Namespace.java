@@ -12,7 +12,9 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.PathIOException;
 import org.apache.hadoop.fs.PathIsDirectoryException;
 import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
+import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.AccessControlException;
 
 /**
  * The calls on names, with the results and exceptions of HDFS. Paths are absolute.
@@ -25,11 +27,13 @@ final class Namespace {
   private static final int OWNER_WRITES_AND_ENTERS = 0300;
 
   final Connection connection;
+  final Locations locations;
   /** Hadoop's name for the user. */
   final String user;
 
-  Namespace(Connection connection, String user) {
+  Namespace(Connection connection, Locations locations, String user) {
     this.connection = connection;
+    this.locations = locations;
     this.user = user;
   }
 
@@ -89,7 +93,18 @@ final class Namespace {
     }
   }
 
-  void makeParents(Path path, int mode) throws IOException {
+  /** As on HDFS, they get the mode of the nearest directory that exists. */
+  void makeParentsOfFile(Path file) throws IOException {
+    for (Path above = file.getParent(); above != null; above = above.getParent()) {
+      Optional<FileStatus> found = find(above);
+      if (found.isPresent()) {
+        makeParents(file, found.get().getPermission().toShort() & 0777);
+        return;
+      }
+    }
+  }
+
+  private void makeParents(Path path, int mode) throws IOException {
     try {
       makeDirectory(path.getParent(), mode | OWNER_WRITES_AND_ENTERS, true);
     } catch (FileAlreadyExistsException file) {
@@ -109,8 +124,15 @@ final class Namespace {
     if (source.isRoot() || isBelow(target, source)) {
       return false;
     }
-    if (!target.isRoot() && tryRename(source, target)) {
-      return true;
+    try {
+      if (!target.isRoot() && tryRename(source, target)) {
+        return true;
+      }
+    } catch (AccessControlException denied) {
+      // Moving into a directory needs no rights on its parent.
+      if (!isDirectory(target)) {
+        throw denied;
+      }
     }
     Path inside = child(target, source.getName());
     return isSame(source, inside) ? find(source).isPresent() : isDirectory(target) && tryRename(source, inside);
@@ -169,7 +191,24 @@ final class Namespace {
     } catch (PathIsNotEmptyDirectoryException notEmpty) {
       // This class takes a path, and has its own message.
       throw new PathIsNotEmptyDirectoryException(path.toString());
+    } catch (AccessControlException denied) {
+      if (!recursive || !isSharedTree(path)) {
+        throw denied;
+      }
+      for (Listing entries = new Listing(this, path); entries.hasNext(); ) {
+        delete(entries.next().getPath(), true);
+      }
+      return delete(path, false);
     }
+  }
+
+  /** Whether this user may remove a directory of another one. The masters remove only one's own trees in one step. */
+  private boolean isSharedTree(Path path) throws IOException {
+    FileStatus top = status(path);
+    FileStatus parent = status(path.getParent());
+    return top.isDirectory() && !top.getOwner().equals(user)
+        && connection.identity.rightsOn(parent, user).implies(FsAction.WRITE_EXECUTE)
+        && (!parent.getPermission().getStickyBit() || parent.getOwner().equals(user));
   }
 
   /** Space is counted with the directory's replication factor. */

@@ -6,6 +6,7 @@ import java.util.Locale;
 import java.util.concurrent.TimeUnit;
 import java.util.function.ToLongFunction;
 import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FileSystem;
 
 /** The settings for one URI. For gfs://NAME/, fs.gfs.NAME.KEY comes before fs.gfs.KEY. */
 final class Settings {
@@ -25,18 +26,24 @@ final class Settings {
 
   Settings(URI uri, Configuration configuration) throws IOException {
     this.configuration = configuration;
-    authority = uri.getAuthority();
+    // FileSystem takes gfs:/// for the default file system. FileContext must go to the same cluster.
+    URI usual = FileSystem.getDefaultUri(configuration);
+    URI cluster = uri.getAuthority() == null && GfsFileSystem.SCHEME.equals(usual.getScheme()) ? usual : uri;
+    authority = cluster.getAuthority();
     if (configuration.get(key("token")) != null) {
       throw new IOException(key("token")
           + " is refused, because settings reach logs: save the token in a file, and set fs.gfs.token.file");
     }
     masters = findMasters();
+    if (authority != null && cluster.getHost() == null) {
+      throw new IOException("FileContext fails on gfs://" + authority + ": use only letters, digits and hyphens");
+    }
     tokenFile = text("token.file", "");
     libraryDirectory = text("library.dir", System.getProperty("java.io.tmpdir"));
-    timeoutMs = positive("timeout", "a time such as 30s",
+    timeoutMs = atLeast(1, "timeout", "a time such as 30s",
         key -> configuration.getTimeDuration(key, 30, TimeUnit.SECONDS, TimeUnit.MILLISECONDS));
-    writeBufferBytes =
-        positive("write.buffer", "a size such as 128m", key -> configuration.getLongBytes(key, 128 << 20));
+    writeBufferBytes = atLeast(4 << 20, "write.buffer", "a size of at least 4m",
+        key -> configuration.getLongBytes(key, 128 << 20));
     try {
       hosts = Locations.Hosts.valueOf(text("locations", "addresses").toUpperCase(Locale.ROOT));
     } catch (IllegalArgumentException unknown) {
@@ -70,14 +77,14 @@ final class Settings {
     return configuration.getTrimmed(key(name), otherwise);
   }
 
-  private long positive(String name, String expected, ToLongFunction<String> parse) throws IOException {
+  private long atLeast(long min, String name, String expected, ToLongFunction<String> parse) throws IOException {
     long value;
     try {
       value = parse.applyAsLong(key(name));
     } catch (IllegalArgumentException | IndexOutOfBoundsException malformed) {
       throw refusal(name, expected);
     }
-    if (value <= 0) {
+    if (value < min) {
       throw refusal(name, expected);
     }
     return value;

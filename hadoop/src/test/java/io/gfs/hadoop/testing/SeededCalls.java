@@ -292,7 +292,8 @@ public final class SeededCalls {
       case 1 -> both.ask("context.getFileStatus", kind,
           side -> side.describe(side.context.getFileStatus(side.path(name))));
       case 2 -> both.ask("exists", kind, side -> side.fs.exists(side.path(name)));
-      case 3 -> both.ask("listStatus", kind, side -> side.describe(side.fs.listStatus(side.path(name))));
+      case 3 -> both.ask("listStatus", kind,
+          side -> side.describe(side.fs.listStatus(side.path(name))).stream().sorted().toList());
       case 4 -> both.ask("listStatusIterator", kind, side -> sorted(side, side.fs.listStatusIterator(side.path(name))));
       case 5 -> both.ask("listLocatedStatus", kind, side -> sorted(side, side.fs.listLocatedStatus(side.path(name))));
       case 6 -> both.ask("listFiles", kind, side -> sorted(side, side.fs.listFiles(side.path(name), deep)));

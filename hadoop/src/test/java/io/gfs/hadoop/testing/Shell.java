@@ -60,6 +60,20 @@ public final class Shell {
         }
         yield blocks;
       }
+      case "append-while-synced" -> {
+        try (var out = fs.create(path)) {
+          out.write(1);
+          out.hsync();
+          fs.append(path).close();
+        }
+        yield List.of();
+      }
+      case "write-dated" -> {
+        Programs.write(fs, path, new byte[3 * Programs.MIB]);
+        fs.setTimes(path, Long.parseLong(argument), -1);
+        yield List.of();
+      }
+      case "modified" -> List.of(fs.getFileStatus(path).getModificationTime());
       case "read" -> List.of(new String(Programs.read(fs, path), UTF_8));
       case "exists" -> List.of(fs.exists(path));
       case "rename" -> List.of(fs.rename(path, new Path(argument)));
