@@ -307,10 +307,6 @@ async fn serve_until(
             error = node.until_failed() => Err(error),
         };
         ending.cancel();
-        // A removed master gets no more commits. Its background work would wait for them until it times out.
-        if node.is_removed() {
-            node.stop_raft().await;
-        }
         served
     };
     // Guard served_until_handed_over: until another master leads, only this leader can serve clients. So hand over the

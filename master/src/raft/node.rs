@@ -520,12 +520,6 @@ impl Node {
         self.inner.members.removed_while_running.cancelled().await;
     }
 
-    /// Whether this node has learned that it is no longer a member.
-    pub(crate) fn is_removed(&self) -> bool {
-        let members = &self.inner.members;
-        members.removed_while_running.is_cancelled() || members.removed_before_start.is_cancelled()
-    }
-
     /// Waits until the node has failed permanently, for example after a disk error. The process must then exit.
     pub async fn until_failed(&self) -> Error {
         self.inner.until_failed().await
@@ -534,9 +528,7 @@ impl Node {
     /// Hands over leadership if this node has it, stops, and closes the log. The state is closed when the
     /// last clone and the last view are dropped.
     pub async fn shutdown(&self) {
-        if !self.is_removed() {
-            self.hand_over_to_best_voter().await;
-        }
+        self.hand_over_to_best_voter().await;
         self.stop_without_hand_over().await;
     }
 
@@ -570,16 +562,11 @@ impl Node {
         self.inner.network.examined.is_far_behind(master, can_lead, self.inner.clock.moment())
     }
 
-    /// Stops sending messages, and fails all waiting proposals and reads. May be called again.
-    pub(crate) async fn stop_raft(&self) {
+    pub(super) async fn stop_without_hand_over(&self) {
         self.inner.stop.cancel();
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(%error, "raft did not stop cleanly");
         }
-    }
-
-    pub(super) async fn stop_without_hand_over(&self) {
-        self.stop_raft().await;
         let closed = async {
             // Wait until both stores are unused: the log's writer may still be writing its queue, and
             // openraft's state machine task may still run.

@@ -220,7 +220,6 @@ async fn surviving_master_founds_a_new_group() {
         let ended = tokio::time::timeout(TIMEOUT, futures::future::select_all(ends)).await;
         let (was_removed, at, _) = ended.expect("a former master stops");
         assert!(was_removed && !formers[at].node.leadership().borrow().leading, "a former master leads");
-        assert!(formers[at].node.is_removed() && !first.node.is_removed());
         formers.remove(at).kill().await;
     }
     let second = start(first.joining(false)).await;

@@ -321,7 +321,7 @@ impl Service {
                 .map_err(Error::unavailable)
         };
         every("overview", PERIOD, stop.clone(), tick).await;
-        if self.node.is_removed() || self.node.until_failed().now_or_never().is_none() {
+        if self.node.until_failed().now_or_never().is_none() {
             self.mark_stopped().await;
         }
     }

@@ -33,7 +33,6 @@ async fn former_masters_stop_when_they_wake_up() {
     for name in former {
         let (_, told) = cluster.wait_for_end(name).await.unwrap();
         assert!(told.contains("removed from the group"), "{told}");
-        assert!(!told.contains("no master took over"), "a replaced group needs no leader: {told}");
     }
 }
 
