@@ -120,6 +120,7 @@ def test_tasks_run_where_their_data_is(secured, job_directory):
     stored = Counter(
         secured.rows("chunks", path)[0]["replicas"][0]["address"].split(":")[0] for path in paths
     )
+    print(f"{(local & stored).total()} of {FILES} tasks were local")
     assert (local & stored).total() >= 0.9 * FILES, (local, stored)
 
 
