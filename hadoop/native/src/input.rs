@@ -25,7 +25,7 @@ impl Input {
 
     /// Frees what was read ahead.
     pub(crate) async fn unbuffer(&self) -> Reply {
-        *self.reader.lock().await = self.file.seekable_reader();
+        self.reader.lock().await.discard_buffer();
         Reply::new()
     }
 }

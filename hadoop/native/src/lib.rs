@@ -111,7 +111,7 @@ pub fn native_read_range<'local>(
     });
 }
 
-/// Writes more bytes. With `is_last`, it waits until the file is complete.
+/// Adds bytes to an output stream. With `is_last`, it also syncs them and reports the file's length, for `close`.
 #[jni_mangle("io.gfs.hadoop.Handle")]
 pub fn native_write<'local>(
     env: EnvUnowned<'local>,

@@ -45,7 +45,7 @@ pub(crate) async fn status(fs: &Gfs, path: &str) -> Result<Reply> {
     Ok(add_status(Reply::new(), &with_length(fs, fs.attributes(path).await?).await?))
 }
 
-/// A page of a directory, after the name at which the next page continues. That name is empty on the last page.
+/// Replies with the cursor for the next page, which is empty on the last one, and then with the entries.
 pub(crate) async fn list(fs: &Gfs, path: &str, mut arguments: Arguments) -> Result<Reply> {
     let entries = fs.list(path).after(arguments.text()?).page_size(PAGE_ENTRIES).stream();
     let page: Vec<Attributes> = entries.take(PAGE_ENTRIES as usize).try_collect().await?;
@@ -90,7 +90,7 @@ pub(crate) async fn rename(fs: &Gfs, source: &str, mut arguments: Arguments) -> 
     let moved = fs.attributes(At::from(source).itself()).await?;
     let at_target =
         async || fs.attributes(At::from(target).itself()).await.ok().filter(|it| it.id == moved.id);
-    // As POSIX says, the masters do nothing for two names of one file. Hadoop expects that the source is gone after a success.
+    // In POSIX, renaming one hard link onto another of the same file succeeds and keeps both. Hadoop expects the source to go.
     if !moved.is_directory()
         && moved.links > 1
         && at_target().await.is_some_and(|other| (other.parent, &other.name) != (moved.parent, &moved.name))

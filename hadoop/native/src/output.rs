@@ -89,7 +89,7 @@ pub(crate) async fn append(fs: &Gfs, path: &str) -> Result<Reply> {
     Ok(register(fs, file, end, Some(lock)))
 }
 
-/// Shortens a file that is longer, and returns the length that it had.
+/// Returns the old length. Never extends the file: the Java side reports that request as an error.
 pub(crate) async fn truncate(fs: &Gfs, path: &str, mut arguments: Arguments) -> Result<Reply> {
     let wanted = arguments.number()?;
     let (file, lock) = open_locked(fs, path).await?;

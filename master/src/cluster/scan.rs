@@ -320,7 +320,8 @@ impl Cluster {
         true
     }
 
-    /// `held` has the replicas of the scan's servers. Unless the chunk has strays, only those of its other members are looked up.
+    /// `held` lists the chunk's replicas on the scanned servers. This adds those of its other members. If a server that is no
+    /// member has a replica (a stray), all replicas are looked up instead.
     fn examine_replicas(
         &mut self,
         handle: ChunkHandle,

@@ -71,7 +71,7 @@ impl File {
             ChunkLocation { offset, length, replicas }
         };
         if last.raw() < OPEN_CHUNKS && core.cache.location(state.id, next, core.now()).is_none() {
-            // A lookup fills the cache. Unlike a request for locations, it shares its message with other lookups.
+            // Fetching the attributes caches the first locations too. Such requests are batched, and those for locations are not.
             self.inner.attributes().await?;
         }
         let mut locations = Vec::new();

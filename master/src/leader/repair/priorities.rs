@@ -472,7 +472,7 @@ impl Repairer {
             // Bad blocks are repaired first: a new replica would need them.
             failures(backoffs, handle).filter(|_| can_be_joined && !cluster.has_repairable_blocks(handle))
         };
-        // The slots of a small cluster are too few to overload its leader.
+        // In a small cluster, the limit of repairs per server already protects the leader.
         let jobs_max = match (cluster.is_crowded(), cluster.is_counted()) {
             (false, _) => usize::MAX,
             (true, true) => pace.starts_per_step(),
