@@ -16,6 +16,9 @@ use prost::Message;
 const HEAD: &[u8] = b"GFSK\x01";
 const DIRECTORY: &str = "tls";
 const FILE: &str = "credentials";
+/// A command may read the credentials while a new master creates first their directory and then their file. Each of the two
+/// can appear between a failed read and the listing that checks it.
+const REREADS_MAX: usize = 2;
 
 fn encode(saved: &pb::SavedCredentials) -> Vec<u8> {
     let mut bytes = [HEAD, &saved.encode_to_vec()].concat();
@@ -38,6 +41,16 @@ pub(crate) fn fuzz_credentials(data: &[u8]) {
     }
 }
 
+fn read_if_present(path: &Path, read: impl Fn() -> io::Result<Vec<u8>>) -> io::Result<Option<Vec<u8>>> {
+    for _ in 0..REREADS_MAX {
+        match none_if_absent(path, read()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => return result,
+        }
+    }
+    none_if_absent(path, read())
+}
+
 /// Loads the newest copy of the credentials; empty if no directory has one. Fails if there are copies but none can be
 /// read, because the server would otherwise start without access control.
 pub(super) fn load(dirs: &[PathBuf]) -> Result<pb::SavedCredentials> {
@@ -47,7 +60,7 @@ pub(super) fn load(dirs: &[PathBuf]) -> Result<pb::SavedCredentials> {
         let tls = dir.join(DIRECTORY);
         let path = tls.join(FILE);
         let error = |why: &str| Some(Error::bad_argument(format!("can't read {}: {why}", path.display())));
-        match none_if_absent(&path, fs::read(&path)).map(|bytes| bytes.map(|bytes| decode(&bytes))) {
+        match read_if_present(&path, || fs::read(&path)).map(|bytes| bytes.map(|bytes| decode(&bytes))) {
             Ok(Some(Some(copy))) => copies.push(copy),
             Ok(Some(None)) => {
                 failure = error(
@@ -112,6 +125,15 @@ mod tests {
     fn credentials_keep_their_golden_bytes() {
         expect_test::expect!["[47, 46, 53, 4b, 01, 0a, 02, 01, 02, 30, 03, b8, 23, c6, 9f]"]
             .assert_eq(&format!("{:02x?}", encode(&saved(3))));
+    }
+
+    #[test]
+    fn file_that_appears_during_a_read_is_no_disk_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(DIRECTORY).join(FILE);
+        let read_and_store = || fs::read(&path).inspect_err(|_| store(dir.path(), &saved(1)).unwrap());
+        assert_eq!(read_if_present(&path, read_and_store).unwrap(), Some(encode(&saved(1))));
+        assert!(read_if_present(&path, || Err(io::ErrorKind::NotFound.into())).is_err());
     }
 
     #[test]
