@@ -15,9 +15,11 @@ use crate::cluster::Report;
 
 /// Number of long reports at a time. Each waits for the answer to its last batch, so a few would not keep the master busy.
 const LONG_REPORTS_MAX: usize = 64;
-/// A report loses its place if it pauses for this long. It may still go on.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How often a first batch waits for [`PAUSE_MAX`]. Then it is refused, well before its server gives up.
+/// A report loses its place if it pauses for this long. It may still go on, so this must be longer than the pauses that an
+/// overload causes: otherwise the limit would end just when it is needed.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+const WAIT: Duration = Duration::from_secs(1);
+/// How often a first batch waits for [`WAIT`]. Then it is refused, well before its server gives up.
 const WAITS_MAX: usize = 6;
 /// Smaller batches, such as those that make a new chunk readable, wait for no other.
 const SMALL_BATCH: usize = 64;
@@ -66,7 +68,7 @@ impl ReportAdmission {
         let mut place = std::pin::pin!(self.places.clone().acquire_owned());
         for _ in 0..WAITS_MAX {
             self.running.lock().retain(|_, (_, last_batch)| last_batch.elapsed() < PAUSE_MAX);
-            if let Ok(Ok(place)) = timeout(PAUSE_MAX, &mut place).await {
+            if let Ok(Ok(place)) = timeout(WAIT, &mut place).await {
                 return Ok(place);
             }
         }
@@ -102,6 +104,8 @@ mod tests {
         assert!(!is_taken_at_once(90, part(true, false)));
         assert!(is_taken_at_once(91, part(true, true)) && is_taken_at_once(92, part(false, false)));
         assert!(is_taken_at_once(1, part(false, true)) && is_taken_at_once(90, part(true, false)));
+        // The others are slow, and keep their places.
+        assert!(admission.admit(ServerId::from_raw(93), &part(true, false)).await.is_err());
         // The others have died in the middle of their reports.
         assert!(admission.admit(ServerId::from_raw(93), &part(true, false)).await.is_ok());
     }
