@@ -29,5 +29,7 @@ pub fn generate_files(
         store.write(&writes.map_err(Error::from)?, last, None).map_err(failed)?;
     }
     store.build_checkpoint().map_err(failed)?;
+    // Otherwise each master would compact these rows at its start, which a cluster that grew slowly does not.
+    store.wait_for_compactions().map_err(failed)?;
     Ok(ids)
 }

@@ -416,6 +416,11 @@ impl StateStore {
         Ok(checkpoint)
     }
 
+    pub(crate) fn wait_for_compactions(&self) -> io::Result<()> {
+        let options = rocksdb::WaitForCompactOptions::default();
+        self.live_database().db.wait_for_compact(&options).map_err(io::Error::other)
+    }
+
     /// Builds a checkpoint in a temporary directory. If a crash leaves it behind, the next start deletes it.
     fn write_checkpoint(&self) -> io::Result<(PathBuf, SnapshotMeta)> {
         fault::try_at("raft::checkpoint::before_build")?;
