@@ -110,7 +110,7 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
         let reply = Reply { decided_at: index, result: reply.clone() };
         session::store_reply(&mut overlay, request, proposal.command.tag(), reply);
     }
-    snapshot_cut::save_old_rows(view, &mut overlay)?;
+    snapshot_cut::note_changes(view, &mut overlay)?;
     let members_of = |chunk: Chunk| chunk.members.into_iter().map(move |server| (chunk.handle, server));
     let former_members = read::existing_chunks(view, &touched)?.into_iter().flat_map(members_of).collect();
     Ok(Outcome { writes: overlay.into_writes(), decided_at: index, reply, touched, former_members })

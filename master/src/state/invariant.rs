@@ -160,7 +160,7 @@ fn check_build(view: &dyn View, entries: &BTreeMap<u64, Entry>) -> Result<(), St
         format!("hidden entries: {hidden:?}, but the snapshot is {build:?}")
     })?;
     let has_saved_rows =
-        !view.scan(Table::System, &[system::SAVED_ROWS], &[system::SAVED_CHUNKS + 1], 1).is_empty();
+        !view.scan(Table::System, &system::CUT_SEARCH, &[system::SAVED_CHUNKS + 1], 1).is_empty();
     ensure(!has_saved_rows || view.get(Table::System, &system::CUT).is_some(), || {
         "rows are saved for no snapshot".to_owned()
     })?;

@@ -37,6 +37,8 @@ const CUT_WAIT: Duration = Duration::from_millis(700);
 const CUT_ATTEMPTS: u32 = 5;
 /// With more leases in the source than this, they are revoked once while writers go on. Most of them are idle.
 const CUT_LEASES_MAX: usize = 128;
+/// Number of watched chunks that one command examines before the cut. All other changes wait for that command.
+const CUT_STEP_ROWS: u32 = 2048;
 
 /// Prepares snapshots, and builds the large ones.
 pub(crate) struct Snapshots {
@@ -117,26 +119,27 @@ impl Snapshots {
 
     /// Returns whether another step may follow.
     async fn make_cut(&self, reign: &Reign, build: &SnapshotBuild) -> Result<bool> {
-        let revoke_and_cut = async || loop {
+        let revoke_and_cut = async |limit: u32| loop {
             let leased = self.leased_chunks(build.source).await?;
             if let Err((handle, _)) = self.grants.revoke_leases(reign, leased).await {
                 return Ok::<_, Error>(Some(handle));
             }
-            let applied =
-                self.context.log.propose(Command::BuildSnapshot { root: build.root, limit: 1 }).await?;
             // A lease that was on its way may have come meanwhile.
-            if !matches!(applied, Ok(Applied::Built { still_writable: Some(_), .. })) {
+            if self.propose_cut(build.root, limit).await?.is_none() {
                 return Ok(None);
             }
         };
-        for wait in (0..CUT_ATTEMPTS).map(|attempt| CUT_WAIT * (1 << attempt)) {
+        for attempt in 0..CUT_ATTEMPTS {
+            let wait = CUT_WAIT * (1 << attempt);
+            // Each directory that is moved into the source restarts the search, so the last attempt takes a single step.
+            let limit = if attempt + 1 < CUT_ATTEMPTS { CUT_STEP_ROWS } else { u32::MAX };
             let leased = self.leased_chunks(build.source).await?;
             let many = Some(leased).filter(|leased| leased.len() > CUT_LEASES_MAX).unwrap_or_default();
             if let Err((handle, _)) = self.grants.revoke_leases(reign, many).await {
                 return self.abandon_if_stuck(build, handle).await;
             }
             let block = self.writers.block_tree(build.source);
-            let outcome = tokio::time::timeout(wait, revoke_and_cut()).await;
+            let outcome = tokio::time::timeout(wait, revoke_and_cut(limit)).await;
             drop(block);
             match outcome.ok().transpose()? {
                 Some(None) => {
@@ -152,6 +155,17 @@ impl Snapshots {
         }
         let first = self.leased_chunks(build.source).await?.pop_first();
         self.abandon_if_stuck(build, first.unwrap_or_default()).await
+    }
+
+    /// Takes steps until the cut is made or the snapshot has ended, or returns a chunk whose lease is in the way.
+    async fn propose_cut(&self, root: EntryId, limit: u32) -> Result<Option<ChunkHandle>> {
+        loop {
+            let applied = self.context.log.propose(Command::BuildSnapshot { root, limit }).await?;
+            let Ok(Applied::Built { more: true, still_writable, .. }) = applied else { return Ok(None) };
+            if still_writable.is_some() || cut::active(&*self.context.log.view())?.is_some() {
+                return Ok(still_writable);
+            }
+        }
     }
 
     /// May miss a lease that is granted meanwhile. The command that makes the cut checks again.

@@ -22,6 +22,7 @@ use crate::state::lookup::{read, volumes};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
+use crate::state::namespace::cut_search::{self, Found};
 use crate::state::namespace::entries::NameSlot;
 use crate::state::namespace::snapshot_cut;
 use crate::state::namespace::versions::{self, Arrival};
@@ -111,11 +112,15 @@ fn make_root(
     Ok((original.id, root))
 }
 
-/// Makes the cut, unless a client may still write below the source.
-fn make_cut(change: &mut Change<'_>, build: SnapshotBuild) -> Result<Applied, Rejected> {
+/// Continues the search for leases in the source, and makes the cut if it ends without finding one.
+fn make_cut(change: &mut Change<'_>, build: SnapshotBuild, limit: u32) -> Result<Applied, Rejected> {
     // Guard snapshot_under_lease: a write after the cut would show in the copy.
-    if let Some(handle) = snapshot_cut::first_leased_chunk(change.view(), build.source)? {
-        return Ok(Applied::Built { rows: 0, more: true, still_writable: Some(handle) });
+    match cut_search::take_step(change, build.source, limit)? {
+        Found::Lease(handle) => {
+            return Ok(Applied::Built { rows: 0, more: true, still_writable: Some(handle) });
+        }
+        Found::NoLeaseYet => return Ok(Applied::Built { rows: 0, more: true, still_writable: None }),
+        Found::NoLease => {}
     }
     // The source itself may have changed since the beginning.
     let renewed = change.try_part(|change| {
@@ -170,7 +175,7 @@ pub(crate) fn continue_snapshot(
         return end_build(change, build, Err(Rejected::NotFound { path }));
     }
     if is_cut == Some(false) {
-        return make_cut(change, build);
+        return make_cut(change, build, limit);
     }
     let limit = limit.clamp(1, BUILD_ROWS_MAX);
     let mut taken = 0;

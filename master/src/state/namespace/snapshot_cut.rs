@@ -6,9 +6,10 @@
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
 
+use super::cut_search;
 use crate::state::change::Change;
 use crate::state::chunks::{copy_on_write, write_tracking};
-use crate::state::lookup::cut::{active, current, saved_key};
+use crate::state::lookup::cut::{current, saved_key};
 use crate::state::lookup::{frozen, read};
 use crate::state::schema::codec::{decode, encode};
 use crate::state::schema::format::{SnapshotBuild, SnapshotCut, system};
@@ -38,7 +39,7 @@ pub(crate) fn put(change: &mut Change<'_>, build: &SnapshotBuild, is_made: bool)
 pub(crate) struct LeaseSearch {
     source: EntryId,
     /// The key at which the next page begins; `None` at the end.
-    from: Option<Vec<u8>>,
+    pub(super) from: Option<Vec<u8>>,
 }
 
 impl LeaseSearch {
@@ -61,17 +62,11 @@ impl LeaseSearch {
     }
 }
 
-pub(crate) fn first_leased_chunk(view: &dyn View, source: EntryId) -> Result<Option<ChunkHandle>, Rejected> {
-    let mut search = LeaseSearch::new(source);
-    while !search.is_done() {
-        if let Some(handle) = search.next_page(view, WATCHED_PAGE_ROWS)?.first() {
-            return Ok(Some(*handle));
-        }
-    }
-    Ok(None)
-}
-
-fn leased_chunks(view: &dyn View, source: EntryId, watched: Vec<Row>) -> Result<Vec<ChunkHandle>, Rejected> {
+pub(super) fn leased_chunks(
+    view: &dyn View,
+    source: EntryId,
+    watched: Vec<Row>,
+) -> Result<Vec<ChunkHandle>, Rejected> {
     let mut leased = Vec::new();
     for (key, _) in watched {
         let (handle, file) = system::parse_watched_chunk_key(&key).ok_or(Rejected::Damaged {})?;
@@ -109,11 +104,21 @@ impl SnapshotCut {
     }
 }
 
-/// Adds to the changes of a command the old values of the rows that it is the first to change.
-pub(crate) fn save_old_rows(before: &dyn View, after: &mut Overlay<'_>) -> Result<(), Rejected> {
-    let Some(cut) = active(before)?.filter(|_| after.get(Table::System, &system::BUILD).is_some()) else {
+/// Call this after each command, to add what a running snapshot must know of its changes.
+pub(crate) fn note_changes(before: &dyn View, after: &mut Overlay<'_>) -> Result<(), Rejected> {
+    let is_building = |view: &dyn View| view.get(Table::System, &system::BUILD).is_some();
+    let Some(cut) = current(before)?.filter(|_| is_building(before) && is_building(&*after)) else {
         return Ok(());
     };
+    if !cut.is_made {
+        return cut_search::rewind(before, after);
+    }
+    save_old_rows(&cut, before, after);
+    Ok(())
+}
+
+/// Adds to the changes of a command the old values of the rows that it is the first to change.
+fn save_old_rows(cut: &SnapshotCut, before: &dyn View, after: &mut Overlay<'_>) {
     let changed = after.writes().iter().filter(|(table, key, _)| cut.covers(*table, key));
     let old = changed
         .map(|(table, key, _)| (saved_key(table, key), table, key))
@@ -123,7 +128,6 @@ pub(crate) fn save_old_rows(before: &dyn View, after: &mut Overlay<'_>) -> Resul
     {
         after.put(Table::System, key, value);
     }
-    Ok(())
 }
 
 /// Cleans up after a snapshot that has ended. The next one can begin when all is dropped.
@@ -145,6 +149,7 @@ pub(crate) fn drop_saved_rows(change: &mut Change<'_>, limit: u32) -> Result<App
     }
     if !more {
         change.remove_system_row(system::CUT.to_vec());
+        change.remove_system_row(system::CUT_SEARCH.to_vec());
     }
     Ok(Applied::Stepped { more })
 }

@@ -508,6 +508,8 @@ pub(crate) mod system {
     pub(crate) const INCARNATION: [u8; 1] = [0x2f];
     /// A [`SnapshotCut`](super::SnapshotCut). This and the following rows begin with cluster version 17.
     pub(crate) const CUT: [u8; 1] = [0x44];
+    /// The key in `WATCHED` at which the search before a cut continues. Needs cluster version 18.
+    pub(crate) const CUT_SEARCH: [u8; 2] = [0x44, 0x01];
     /// Followed by a table's number and a key: that row at the cut, as an `Option`.
     pub(crate) const SAVED_ROWS: u8 = 0x45;
     /// Followed by a handle: the running snapshot has the last reference to this chunk.

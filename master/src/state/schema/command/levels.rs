@@ -24,8 +24,12 @@
 ///   restore begins a new incarnation
 /// - 17: tag 120. Chunks remember that they were shared. Large snapshots freeze nothing. The trash has an index of
 ///   paths
-/// - 18: tag 130. An undeleted hard link that changes the mode of its file gives events for the other names
+/// - 18: tag 130. An undeleted hard link that changes the mode of its file gives events for the other names.
+///   The search for leases before the cut of a snapshot takes steps
 pub const LEVEL: u32 = 18;
+
+/// From this cluster version on, one command examines a limited number of leases before the cut of a large snapshot.
+pub const CUT_SEARCH_LEVEL: u32 = 18;
 
 /// From this cluster version on, one command can change the attributes of many entries.
 pub const CHANGE_ALL_LEVEL: u32 = 18;

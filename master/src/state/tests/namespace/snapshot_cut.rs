@@ -10,6 +10,7 @@ use rand::{Rng, SeedableRng};
 use crate::state::chunks::copy_on_write;
 use crate::state::lookup::cut;
 use crate::state::lookup::read;
+use crate::state::namespace::snapshot_cut::WATCHED_PAGE_ROWS;
 use crate::state::tests::script::path;
 use crate::state::tests::{Counting, World};
 use crate::state::{Applied, Command, Entry, Proposal, apply};
@@ -134,4 +135,51 @@ fn reads_for_a_copied_file_are_few_at_any_depth() {
     let built = apply(&view, LogIndex::from_raw(9999), &proposal).reply;
     assert_eq!(built, Ok(Applied::Built { rows: 200, more: true, still_writable: None }));
     assert!(view.rows.get() <= 20 * FILES, "{} rows", view.rows.get());
+}
+
+/// Makes the list of watched chunks longer than one step of the search.
+fn lease_a_page_elsewhere(world: &mut World) {
+    world.run_lines("create /busy");
+    for _ in 0..=WATCHED_PAGE_ROWS {
+        add_leased_chunk(world, "/busy").unwrap();
+    }
+}
+
+fn is_cut(world: &World) -> bool {
+    cut::active(&world.memory).unwrap().is_some()
+}
+
+#[test]
+fn search_in_steps_finds_leases_that_arrive_behind_it() {
+    let mut world = world();
+    world.run_lines("level 18; mkdir /x; create /x/f; create /a/idle");
+    let [outside, idle] = ["/x/f", "/a/idle"].map(|at| add_leased_chunk(&mut world, at).unwrap());
+    world.run_lines(&format!("revoke {idle} v1 1,2 1,2 1; confirm {idle} v2 0"));
+    lease_a_page_elsewhere(&mut world);
+    let step = begin(&mut world);
+    let grant = format!("grant {idle} v2 1,2 1,2 1; confirm {idle} v3 9");
+    for (arrival, handle, departure) in [
+        ("mv /x/f /a/f", &outside, "mv /a/f /x/f"),
+        ("mv /x /a/d", &outside, "mv /a/d /x"),
+        ("link /x/f /a/g", &outside, "rm /a/g"),
+        (grant.as_str(), &idle, "mv /a/idle /idle"),
+    ] {
+        assert_eq!(world.line(&step), "built 0 rows");
+        assert!(!is_cut(&world), "{arrival}");
+        world.run_lines(arrival);
+        assert_eq!(world.line(&step), format!("built 0 rows, {handle} may still be written"), "{arrival}");
+        world.run_lines(departure);
+    }
+    // Changes that bring no lease don't set the search back.
+    world.run_lines(&format!("{step}; mkdir /a/e; create /z; mv /z /a/z; mv /x /y; {step}"));
+    assert!(is_cut(&world));
+}
+
+#[test]
+fn search_takes_one_step_at_cluster_version_17() {
+    let mut world = world();
+    lease_a_page_elsewhere(&mut world);
+    let step = begin(&mut world);
+    world.run_lines(&step);
+    assert!(is_cut(&world));
 }
