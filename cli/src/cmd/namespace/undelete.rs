@@ -1,10 +1,12 @@
 //! `gfs undelete`
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::Result;
 use gfs_client::fs::{Cause, Error, Gfs, UndeleteOutcome, Undeleted, UndeletedPath, VersionId};
 use gfs_proto::text::{count_of, escape_controls, shell_quote};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::trash::{find_in_trash, not_in_trash_error, trash_id};
@@ -13,8 +15,11 @@ use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, print_to_stderr};
 use crate::files::for_each_path::PathTally;
 use crate::files::remote_path::normalize_path;
-use crate::output::{ProgressLine, print_line};
+use crate::output::{ProgressLine, print_above_progress, print_line, print_value};
 use crate::values::date::TimeArgument;
+
+/// Number of deletions that are kept in memory. Each page reads the list of all deletions again.
+const PAGE_SIZE: usize = 1_000_000;
 
 pub(crate) async fn run(session: &Session, args: &Undelete) -> Result<()> {
     let (fs, path) = (&session.fs, &*normalize_path(&args.path));
@@ -41,10 +46,15 @@ pub(crate) async fn run(session: &Session, args: &Undelete) -> Result<()> {
         undelete = undelete.dry_run();
     }
     let progress = ProgressLine::show(session.json, "{pos} paths done");
+    let report = Report { is_json: session.json, is_dry_run: args.dry_run, ..Report::default() };
+    let report = Arc::new(Mutex::new(report));
+    let shared = Arc::clone(&report);
+    let undelete = undelete.in_pages(PAGE_SIZE, move |page| shared.lock().add_page(&page));
     let undone = undelete.progress(progress.callback()).await;
+    let report = std::mem::take(&mut *report.lock());
     drop(progress);
     match undone {
-        Ok(undone) => report(session, args, (path, target), &undone),
+        Ok(undone) => finish_report(report, args, (path, target), &undone),
         Err(error) if is_not_in_trash(&error) => Err(nothing_found(session, path, args.id).await?),
         Err(error) => {
             let has_versions =
@@ -85,34 +95,63 @@ async fn nothing_found(session: &Session, path: &str, id: Option<VersionId>) -> 
     ))
 }
 
-fn report(
-    session: &Session,
+/// Prints the paths page by page, and counts them for the summary.
+#[derive(Default)]
+struct Report {
+    is_json: bool,
+    is_dry_run: bool,
+    tally: PathTally,
+    below: usize,
+    restored: usize,
+    hidden: usize,
+    existing: usize,
+    /// A closed output ends the printing, but not the restore.
+    output_error: Option<anyhow::Error>,
+}
+
+impl Report {
+    fn add_page(&mut self, page: &Undeleted) {
+        let count =
+            |is: fn(&UndeleteOutcome) -> bool| page.below.iter().filter(|one| is(&one.outcome)).count();
+        self.below += page.below.len();
+        self.restored += count(|it| matches!(it, UndeleteOutcome::Restored | UndeleteOutcome::WrittenSince));
+        self.hidden += count(|it| matches!(it, UndeleteOutcome::RestoredAsVersion));
+        self.existing += count(|it| matches!(it, UndeleteOutcome::Exists));
+        if self.output_error.is_none() {
+            self.output_error =
+                page.named.iter().chain(&page.below).try_for_each(|one| report_path(self, one)).err();
+        }
+    }
+}
+
+fn finish_report(
+    mut report: Report,
     args: &Undelete,
     (path, target): (&str, &str),
     undone: &Undeleted,
 ) -> Result<()> {
-    let mut tally = PathTally::default();
-    undone.named.iter().try_for_each(|named| report_path(session, args, named, &mut tally))?;
-    undone.below.iter().try_for_each(|one| report_path(session, args, one, &mut tally))?;
+    report.add_page(undone);
+    let Report { is_json, mut tally, below, restored, hidden, existing, output_error, .. } = report;
+    if let Some(error) = output_error {
+        return Err(error);
+    }
     if undone.untried > 0 {
         tally.mark_rest_skipped();
     }
-    let count = |is: fn(&UndeleteOutcome) -> bool| undone.below.iter().filter(|one| is(&one.outcome)).count();
-    let restored = count(|it| matches!(it, UndeleteOutcome::Restored | UndeleteOutcome::WrittenSince));
     let mut summary = format!(
         "{restored} {} below {}",
         if args.dry_run { "would be restored" } else { "restored" },
         escape_controls(target)
     );
-    if let hidden @ 1.. = count(|it| matches!(it, UndeleteOutcome::RestoredAsVersion)) {
+    if hidden > 0 {
         summary += &format!("; {hidden} were deleted before, and are old versions again");
     }
-    if let existing @ 1.. = count(|it| matches!(it, UndeleteOutcome::Exists)) {
+    if existing > 0 {
         summary += &format!(
             "; {existing} exist already, and their deleted versions stay in the trash (--dry-run names them)"
         );
     }
-    if !undone.below.is_empty() && !session.json {
+    if below > 0 && !is_json {
         print_line(&summary)?;
     }
     if undone.earlier > 0 && args.since.is_none() {
@@ -125,7 +164,7 @@ fn report(
     tally.into_result()
 }
 
-fn report_path(session: &Session, args: &Undelete, one: &UndeletedPath, tally: &mut PathTally) -> Result<()> {
+fn report_path(report: &mut Report, one: &UndeletedPath) -> Result<()> {
     let UndeletedPath { path, target, id, outcome, .. } = one;
     let shown = escape_controls(path);
     match outcome {
@@ -141,18 +180,21 @@ fn report_path(session: &Session, args: &Undelete, one: &UndeletedPath, tally: &
             return Ok(());
         }
         UndeleteOutcome::Failed(error) => {
-            tally.report_failure(path, &explain(path, target, error.clone()));
+            report.tally.report_failure(path, &explain(path, target, error.clone()));
             return Ok(());
         }
-        UndeleteOutcome::Exists if args.dry_run => {
+        UndeleteOutcome::Exists if report.is_dry_run => {
             print_to_stderr(&format!("gfs: {shown} exists, so what was deleted there would stay deleted"));
             return Ok(());
         }
         UndeleteOutcome::Exists | UndeleteOutcome::RestoredAsVersion | _ => return Ok(()),
     }
-    tally.count_success();
+    report.tally.count_success();
     let json = json!({"path": path, "target": target, "id": id.map(|id| id.raw())});
-    session.print(&json, || if args.dry_run { escape_controls(target) } else { String::new() })
+    if !report.is_json && !report.is_dry_run {
+        return Ok(());
+    }
+    print_above_progress(|| print_value(report.is_json, &json, || escape_controls(target)))
 }
 
 /// Checks the error's text, because a missing target directory gives `NotFound` too.

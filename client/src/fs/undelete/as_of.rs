@@ -125,7 +125,8 @@ impl Undelete {
     /// What was there at that time, but has gone to the trash: links, and files that were replaced while versions were suspended.
     async fn find_without_versions(&self, past: &Past) -> Result<Vec<UndeletedPath>> {
         let paths = run_read(&self.path, self.fs.core().trash_paths(&self.path, Duration::ZERO)).await?;
-        let (all, _) = self.read_deletions(&Sources { paths, has_trash: true, has_versions: false }).await?;
+        let sources = Sources { paths, has_trash: true, has_versions: false };
+        let all = self.read_deletions(&sources, String::new(), &mut |_: &Deletion| true).await?.deletions;
         let time_ms = to_ms(past.time);
         let was_there = |it: &&Deletion| {
             matches!(it.remains, Remains::File | Remains::HardLink)

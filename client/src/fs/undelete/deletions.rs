@@ -7,6 +7,7 @@ use futures::TryStreamExt;
 use gfs_types::id::EntryId;
 use gfs_types::versions::VersionId;
 
+use super::page::Page;
 use super::tree::Sources;
 use super::{PATHS_MAX, Undelete, key_below};
 use crate::fs::{Cause, Result, run_read};
@@ -76,18 +77,21 @@ impl Undelete {
         Err(Cause::TooLarge { what, size: count as u64, limit: PATHS_MAX as u64 })
     }
 
-    /// Also returns the number of those that `since` leaves out.
-    pub(super) async fn read_deletions(&self, sources: &Sources) -> Result<(Deletions, u64)> {
-        let since_ms = self.since.map_or(0, to_ms);
-        let (mut all, mut count, mut earlier) = (Deletions::new(), 0, 0);
-        let mut add = |all: &mut Deletions, key: &str, deletion: Deletion| {
-            if deletion.deleted_ms < since_ms {
-                earlier += 1;
-            } else {
-                all.entry(key.to_owned()).or_default().push(deletion);
+    /// Reads the page that begins at the path `first`. `is_wanted` sees the deletions of all pages.
+    pub(super) async fn read_deletions(
+        &self,
+        sources: &Sources,
+        first: String,
+        is_wanted: &mut (dyn FnMut(&Deletion) -> bool + Send),
+    ) -> Result<Page> {
+        let size = self.pages.as_ref().filter(|_| self.as_of.is_none()).map(|pages| pages.size);
+        let (mut page, mut count) = (Page::new(first, size.unwrap_or(PATHS_MAX)), 0);
+        let mut add = |page: &mut Page, key: &str, deletion: Deletion| {
+            if is_wanted(&deletion) {
+                page.offer(key, deletion);
                 count += 1;
             }
-            self.check_count(count)
+            if size.is_some() { Ok(()) } else { self.check_count(count) }
         };
         let mut trash =
             self.fs.core().trash_at(sources.paths.clone(), VolumesBelow::Included, Duration::ZERO);
@@ -95,7 +99,7 @@ impl Undelete {
             && let Some(deleted) = run_read(&self.path, trash.try_next()).await?
         {
             if let Some(key) = key_below(&self.path, &deleted.path) {
-                add(&mut all, key, Deletion::from(&deleted))?;
+                add(&mut page, key, Deletion::from(&deleted))?;
             }
         }
         let (mut versions, mut marker) = (self.fs.old_versions(&self.path).stream(), None);
@@ -110,7 +114,7 @@ impl Undelete {
             };
             let Some(marker) = marker.take().filter(|marker| marker.key == version.key) else { continue };
             let deleted_in = marker.order / 2;
-            if let Some(others) = all.get_mut(&marker.key) {
+            if let Some(others) = page.deletions.get_mut(&marker.key) {
                 // Versions that were removed on purpose stay so. The marker `null` may stand for a file in the trash.
                 others.retain(|other| {
                     !matches!(other.remains, Remains::Version { .. })
@@ -125,7 +129,7 @@ impl Undelete {
             let (created_ms, modified_ms) = (to_ms(file.created), to_ms(file.modified));
             let deleted_ms = to_ms(marker.modified);
             add(
-                &mut all,
+                &mut page,
                 &marker.key,
                 Deletion {
                     remains: Remains::Marker,
@@ -137,7 +141,7 @@ impl Undelete {
                 },
             )?;
         }
-        all.retain(|_, deletions| !deletions.is_empty());
-        Ok((all, earlier))
+        page.deletions.retain(|_, deletions| !deletions.is_empty());
+        Ok(page)
     }
 }

@@ -5,11 +5,12 @@
 mod as_of;
 mod deletions;
 mod one_path;
+mod page;
 mod removal;
 mod transient;
 mod tree;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use gfs_types::id::EntryId;
@@ -17,7 +18,7 @@ use gfs_types::versions::VersionId;
 
 use crate::fs::{Error, Gfs, Result, impl_into_future};
 
-/// Maximum number of deletions or files that one call looks at. Their paths are kept in memory.
+/// Maximum number of deletions or files whose paths are kept in memory.
 const PATHS_MAX: usize = 1_000_000;
 /// Number of files that are restored at the same time. The masters commit waiting requests with one sync.
 const AT_A_TIME: usize = 64;
@@ -64,8 +65,10 @@ pub struct Undeleted {
     pub below: Vec<UndeletedPath>,
     /// Number of paths that were deleted before the removal, and stay deleted.
     pub earlier: u64,
-    /// Number of paths that were not tried, because the cluster stopped answering.
+    /// Number of paths that were not tried, because the cluster stopped answering. In later pages, each deletion counts.
     pub untried: u64,
+    /// Number of paths below the directory that [`Undelete::in_pages`] has handed over.
+    in_earlier_pages: u64,
 }
 
 /// [`Gfs::undelete`] with its options.
@@ -82,6 +85,32 @@ pub struct Undelete {
     /// Whether a directory that exists gets its deleted files back.
     fills_existing: bool,
     progress: Progress,
+    pages: Option<Pages>,
+}
+
+#[derive(Clone)]
+struct Pages {
+    size: usize,
+    take: Arc<dyn Fn(Undeleted) + Send + Sync>,
+}
+
+impl std::fmt::Debug for Pages {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Pages({})", self.size)
+    }
+}
+
+impl Undeleted {
+    fn take_paths(&mut self) -> Self {
+        self.in_earlier_pages += self.below.len() as u64;
+        Self { named: self.named.take(), below: std::mem::take(&mut self.below), ..Self::default() }
+    }
+
+    fn into_first_failure(self) -> Option<Error> {
+        self.below.into_iter().find_map(|path| {
+            if let UndeleteOutcome::Failed(error) = path.outcome { Some(error) } else { None }
+        })
+    }
 }
 
 #[derive(Clone)]
@@ -89,7 +118,7 @@ struct Progress(Arc<dyn Fn(u64) + Send + Sync>);
 
 impl Progress {
     fn report(&self, undone: &Undeleted) {
-        self.0(undone.below.len() as u64);
+        self.0(undone.in_earlier_pages + undone.below.len() as u64);
     }
 }
 
@@ -136,6 +165,15 @@ impl Undelete {
         self
     }
 
+    /// Works on `size` deletions at a time, in the order of their paths. Without this, more than a million are refused.
+    ///
+    /// `take` gets the paths of each page but the last. The result has those of the last page, and the counts of all.
+    /// Each page reads the list of deletions again, so make pages large. [`Undelete::as_of`] has no pages.
+    pub fn in_pages(mut self, size: usize, take: impl Fn(Undeleted) + Send + Sync + 'static) -> Self {
+        self.pages = Some(Pages { size, take: Arc::new(take) });
+        self
+    }
+
     async fn run(self) -> Result<Undeleted> {
         match self.as_of {
             Some(time) => Box::pin(self.copy_as_of(time)).await,
@@ -175,12 +213,15 @@ impl Restore {
     }
 
     async fn run(self) -> Result<()> {
-        for path in self.0.run().await?.below {
-            if let UndeleteOutcome::Failed(error) = path.outcome {
-                return Err(error);
+        let first_failure = Arc::new(OnceLock::<Error>::new());
+        let noted = Arc::clone(&first_failure);
+        let note_failure = move |page: Undeleted| {
+            if let Some(error) = page.into_first_failure() {
+                noted.get_or_init(|| error);
             }
-        }
-        Ok(())
+        };
+        let last = self.0.in_pages(PATHS_MAX, note_failure).run().await?;
+        first_failure.get().cloned().or_else(|| last.into_first_failure()).map_or(Ok(()), Err)
     }
 }
 impl_into_future!(Restore -> ());
@@ -214,6 +255,7 @@ impl Gfs {
             is_dry_run: false,
             fills_existing: true,
             progress: Progress(Arc::new(|_| {})),
+            pages: None,
         }
     }
 }

@@ -57,11 +57,13 @@ impl Undelete {
             (None, None) => {
                 let undone = match present {
                     Some(_) if !self.fills_existing => Undeleted::default(),
-                    Some(_) => self.restore_below(&sources, Span::Everything).await?,
-                    None => self.restore_below(&sources, Span::LastRemoval(None)).await?,
+                    Some(_) => self.restore_below(&sources, Span::Everything, Undeleted::default()).await?,
+                    None => {
+                        self.restore_below(&sources, Span::LastRemoval(None), Undeleted::default()).await?
+                    }
                 };
                 let is_taken = |one: &UndeletedPath| matches!(one.outcome, UndeleteOutcome::Exists);
-                let error = match undone.below.iter().all(is_taken) {
+                let error = match undone.in_earlier_pages == 0 && undone.below.iter().all(is_taken) {
                     true if deleted.is_some() || !undone.below.is_empty() => {
                         Cause::AlreadyExists { path: self.target.clone() }
                     }
@@ -174,10 +176,7 @@ impl Undelete {
         let mut undone = self.only(Some(id));
         if goes_below {
             sources.has_versions |= self.since.is_some() && self.path == self.target;
-            undone = Undeleted {
-                named: undone.named,
-                ..self.restore_below(&sources, Span::LastRemoval(Some(deleted))).await?
-            };
+            undone = self.restore_below(&sources, Span::LastRemoval(Some(deleted)), undone).await?;
         }
         Ok(undone)
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use gfs_types::id::EntryId;
 
+use super::PATHS_MAX;
 use super::deletions::{Deletion, Deletions, Remains};
 use crate::namespace::trash::Deleted;
 
@@ -38,6 +39,47 @@ pub(super) struct End {
     pub(super) began: u64,
 }
 
+impl End {
+    /// Other deletions belong to another directory at this path.
+    fn covers(&self, it: &Deletion) -> bool {
+        let directory = &self.directory;
+        match self.began {
+            0 => {
+                (it.deleted_ms, it.deleted_in) <= (directory.deleted_ms, directory.deleted_in)
+                    && it.deleted_ms >= directory.created_ms
+            }
+            began => (began..directory.deleted_in).contains(&it.deleted_in),
+        }
+    }
+}
+
+/// What the deletions of all pages say about the last removal. One page alone would see pauses that other pages fill.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// The first and the last deletion time in each period of `PAUSE_MAX_MS`. No pause fits between them.
+    periods: BTreeMap<u64, [u64; 2]>,
+    /// When the newest of the deleted files was made.
+    made_ms: u64,
+}
+
+impl Survey {
+    pub(super) fn note(&mut self, deletion: &Deletion, end: Option<End>) {
+        if end.is_some_and(|end| !end.covers(deletion)) {
+            return;
+        }
+        if deletion.remains != Remains::Directory {
+            self.made_ms = self.made_ms.max(deletion.created_ms);
+        }
+        for time in times_of(*deletion) {
+            let period = self.periods.entry(time / PAUSE_MAX_MS).or_insert([time; 2]);
+            *period = [period[0].min(time), period[1].max(time)];
+            if self.periods.len() > PATHS_MAX {
+                self.periods.pop_first();
+            }
+        }
+    }
+}
+
 /// The last deletion of each path.
 pub(super) fn choose_all(all: &Deletions) -> Choices {
     all.iter()
@@ -47,23 +89,18 @@ pub(super) fn choose_all(all: &Deletions) -> Choices {
         .collect()
 }
 
-/// The last deletion of each path that the last removal took.
-pub(super) fn choose_last_removal(mut all: Deletions, end: Option<End>) -> Choices {
-    if let Some(End { directory, began }) = end {
-        // Others belong to another directory at this path.
-        let is_in_time = |it: &Deletion| match began {
-            0 => {
-                (it.deleted_ms, it.deleted_in) <= (directory.deleted_ms, directory.deleted_in)
-                    && it.deleted_ms >= directory.created_ms
-            }
-            _ => (began..directory.deleted_in).contains(&it.deleted_in),
-        };
-        all.values_mut().for_each(|deletions| deletions.retain(is_in_time));
-        if began > 0 {
+/// The last deletion of each path that the last removal took. Needs a `survey` if `all` is one of several pages.
+pub(super) fn choose_last_removal(mut all: Deletions, end: Option<End>, survey: Option<&Survey>) -> Choices {
+    if let Some(end) = end {
+        all.values_mut().for_each(|deletions| deletions.retain(|it| end.covers(it)));
+        if end.began > 0 {
             return choose_all(&all);
         }
     }
-    let start_ms = start_of_last_burst(all.values().flatten());
+    let start_ms = match survey {
+        Some(survey) => first_after_last_pause(survey.periods.values().flatten().copied().collect()),
+        None => start_of_last_burst(all.values().flatten()),
+    };
     let mut choices: Choices =
         all.into_iter().filter_map(|(key, deletions)| Some((key, choose(&deletions, start_ms)?))).collect();
     // What was deleted before one of these files was made has never been there together with it.
@@ -71,22 +108,24 @@ pub(super) fn choose_last_removal(mut all: Deletions, end: Option<End>) -> Choic
         .values()
         .filter(|choice| choice.newest.remains != Remains::Directory)
         .map(|choice| choice.newest.created_ms)
+        .chain(survey.map(|survey| survey.made_ms))
         .max();
     choices.retain(|_, choice| choice.newest.deleted_ms >= made.unwrap_or(0));
     choices
 }
 
 fn start_of_last_burst<'a>(deletions: impl Iterator<Item = &'a Deletion>) -> u64 {
-    let mut times = Vec::new();
-    for deletion in deletions {
-        times.push(deletion.deleted_ms);
-        // The removal of a marker leaves no other trace.
-        if let Remains::Version { hidden_until_ms: until, .. } = deletion.remains
-            && (1..u64::MAX).contains(&until)
-        {
-            times.push(until);
-        }
-    }
+    first_after_last_pause(deletions.copied().flat_map(times_of).collect())
+}
+
+fn times_of(deletion: Deletion) -> impl Iterator<Item = u64> {
+    // The removal of a marker leaves no other trace.
+    let until =
+        if let Remains::Version { hidden_until_ms, .. } = deletion.remains { hidden_until_ms } else { 0 };
+    std::iter::once(deletion.deleted_ms).chain((1..u64::MAX).contains(&until).then_some(until))
+}
+
+fn first_after_last_pause(mut times: Vec<u64>) -> u64 {
     times.sort_unstable();
     let after_pause =
         times.windows(2).rev().find(|pair| pair[1] - pair[0] > PAUSE_MAX_MS).map(|pair| pair[1]);
@@ -133,10 +172,17 @@ mod tests {
         Deletion { remains: Remains::Version { order, hidden_until_ms }, ..file(order, 1, deleted_ms) }
     }
 
+    /// Also checks that pages of one path give the same result.
     fn chosen(files: &[(&str, Deletion)], end: Option<End>) -> Vec<String> {
-        choose_last_removal(files.iter().map(|(key, it)| ((*key).to_owned(), vec![*it])).collect(), end)
-            .into_keys()
-            .collect()
+        let keys = |page: &[(&str, Deletion)], survey: Option<&Survey>| -> Vec<String> {
+            let all = page.iter().map(|(key, it)| ((*key).to_owned(), vec![*it])).collect();
+            choose_last_removal(all, end, survey).into_keys().collect()
+        };
+        let mut survey = Survey::default();
+        files.iter().for_each(|(_, it)| survey.note(it, end));
+        let in_pages: Vec<_> = files.chunks(1).flat_map(|page| keys(page, Some(&survey))).collect();
+        assert_eq!(in_pages, keys(files, None));
+        in_pages
     }
 
     #[test]

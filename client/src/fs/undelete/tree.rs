@@ -4,9 +4,9 @@ use futures::stream::{self, StreamExt};
 use gfs_types::id::EntryId;
 use gfs_types::versions::VersionRule;
 
-use super::deletions::Remains;
+use super::deletions::{Deletion, Remains, to_ms};
 use super::one_path::if_present;
-use super::removal::{self, Choice, Choices, End, Span};
+use super::removal::{self, Choice, Choices, End, Span, Survey};
 use super::transient::{WRITE_AHEAD_LOG, database_of, is_lock_file};
 use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, join};
 use crate::fs::{At, Cause, ErrorKind, Result, run_change};
@@ -23,28 +23,79 @@ pub(super) struct Sources {
 struct Plan<'a> {
     sources: &'a Sources,
     choices: Choices,
+    /// The choices of earlier pages that may be the database of a journal in this page.
+    carried: Choices,
     /// Whether exactly these entries were there before the removal, so that a journal among them is a live one.
     is_exact: bool,
 }
 
-impl Undelete {
-    pub(super) async fn restore_below(&self, sources: &Sources, span: Span<'_>) -> Result<Undeleted> {
-        let (all, before_since) = self.read_deletions(sources).await?;
-        let paths = all.len();
-        let (choices, is_exact) = match span {
-            Span::LastRemoval(directory) if self.since.is_none() => {
-                let end = directory.map(|it| End { directory: it.into(), began: it.removal_began });
-                (removal::choose_last_removal(all, end), end.is_some_and(|end| end.began > 0))
-            }
-            Span::LastRemoval(_) | Span::Everything => (removal::choose_all(&all), false),
-        };
-        if choices.values().any(|choice| choice.newest.remains == Remains::Marker) {
-            self.check_stays_at_path()?;
-        }
-        let mut undone =
-            Undeleted { earlier: before_since + (paths - choices.len()) as u64, ..Undeleted::default() };
-        let plan = &Plan { sources, choices, is_exact };
+impl Plan<'_> {
+    fn choice(&self, key: &str) -> Option<&Choice> {
+        self.choices.get(key).or_else(|| self.carried.get(key))
+    }
 
+    /// All paths between a database and its journal begin with the path of the database.
+    fn end_page(&mut self, next: &str) {
+        self.carried.append(&mut self.choices);
+        self.carried.retain(|key, _| next.starts_with(key.as_str()));
+    }
+}
+
+impl Undelete {
+    /// Adds the paths below the directory to `undone`.
+    ///
+    /// A hard link may be in an earlier page than its file. The file then returns under the link's name, and the masters
+    /// leave a link in the trash for the later page.
+    pub(super) async fn restore_below(
+        &self,
+        sources: &Sources,
+        span: Span<'_>,
+        mut undone: Undeleted,
+    ) -> Result<Undeleted> {
+        let (is_last_removal, end) = match span {
+            Span::LastRemoval(directory) if self.since.is_none() => {
+                (true, directory.map(|it| End { directory: it.into(), began: it.removal_began }))
+            }
+            Span::LastRemoval(_) | Span::Everything => (false, None),
+        };
+        let since_ms = self.since.map_or(0, to_ms);
+        let (mut survey, mut last_ms) = (Survey::default(), 0_u64);
+        let mut note = |it: &Deletion| {
+            survey.note(it, end);
+            last_ms = last_ms.max(it.deleted_ms);
+            undone.earlier += u64::from(it.deleted_ms < since_ms);
+            it.deleted_ms >= since_ms
+        };
+        let mut page = self.read_deletions(sources, String::new(), &mut note).await?;
+        let survey = page.next.is_some().then_some(&survey);
+        let is_exact = end.is_some_and(|end| end.began > 0);
+        let mut plan = Plan { sources, choices: Choices::new(), carried: Choices::new(), is_exact };
+        loop {
+            let paths = page.deletions.len();
+            plan.choices = if is_last_removal {
+                removal::choose_last_removal(page.deletions, end, survey)
+            } else {
+                removal::choose_all(&std::mem::take(&mut page.deletions))
+            };
+            if plan.choices.values().any(|choice| choice.newest.remains == Remains::Marker) {
+                self.check_stays_at_path()?;
+            }
+            undone.earlier += (paths - plan.choices.len()) as u64;
+            if !self.restore_page(&plan, &mut undone).await {
+                undone.untried = (plan.choices.len() - undone.below.len()) as u64 + page.later;
+                return Ok(undone);
+            }
+            let (Some(next), Some(pages)) = (page.next, &self.pages) else { return Ok(undone) };
+            (pages.take)(undone.take_paths());
+            plan.end_page(&next);
+            // Files that are deleted during the restore stay deleted.
+            let mut is_wanted = |it: &Deletion| (since_ms..=last_ms).contains(&it.deleted_ms);
+            page = self.read_deletions(sources, next, &mut is_wanted).await?;
+        }
+    }
+
+    /// Returns whether the cluster still answers.
+    async fn restore_page(&self, plan: &Plan<'_>, undone: &mut Undeleted) -> bool {
         // A directory comes before its entries, and a file before its other names.
         let turn_of = |(key, choice): &(&String, &Choice)| match choice.newest.remains {
             Remains::Directory => key.matches('/').count(),
@@ -54,7 +105,7 @@ impl Undelete {
         let mut ordered: Vec<_> = plan.choices.iter().collect();
         ordered.sort_by_key(turn_of);
         let turns: Vec<_> = ordered.chunk_by(|one, other| turn_of(one) == turn_of(other)).collect();
-        'turns: for turn in turns {
+        for turn in turns {
             let mut restores = stream::iter(0..turn.len())
                 .map(|at| self.restore_path(plan, turn[at].0, turn[at].1))
                 .buffered(AT_A_TIME)
@@ -63,14 +114,13 @@ impl Undelete {
                 let outcome = outcome.unwrap_or_else(UndeleteOutcome::Failed);
                 let is_given_up = self.is_cluster_gone(&outcome).await;
                 undone.below.push(self.outcome_below(turn[at].0, turn[at].1.newest.id, outcome));
-                self.progress.report(&undone);
+                self.progress.report(undone);
                 if is_given_up {
-                    break 'turns;
+                    return false;
                 }
             }
         }
-        undone.untried = (plan.choices.len() - undone.below.len()) as u64;
-        Ok(undone)
+        true
     }
 
     /// Whether the other paths would only wait for their timeouts, too.
@@ -127,7 +177,7 @@ impl Undelete {
             return Ok(is_lock_file(key));
         };
         if if_present(self.fs.attributes(join(&self.target, database)).await)?
-            .is_some_and(|it| plan.choices.get(database).is_none_or(|chosen| chosen.newest.id != it.id))
+            .is_some_and(|it| plan.choice(database).is_none_or(|chosen| chosen.newest.id != it.id))
         {
             return Ok(true);
         }
@@ -135,7 +185,7 @@ impl Undelete {
         let is_last_log = |database: &Choice| {
             key.ends_with(WRITE_AHEAD_LOG) && database.newest.modified_ms <= choice.newest.deleted_ms
         };
-        Ok(plan.choices.get(database).is_some_and(|database| !is_last_log(database)))
+        Ok(plan.choice(database).is_some_and(|database| !is_last_log(database)))
     }
 
     async fn put_back_with_directories(&self, plan: &Plan<'_>, id: EntryId, key: &str) -> Result<()> {

@@ -287,3 +287,38 @@ async fn progress_counts_the_restored_paths() {
     fs.undelete("/plain").progress(move |count| sender.send(count).unwrap()).await.unwrap();
     assert_eq!(counts.try_iter().collect::<Vec<_>>(), [1, 2]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_keep_links_and_journals_with_their_files() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    for top in ["/plain", "/versions"] {
+        let mut files = vec!["z", "db-journal", "m", "db-a", "db"];
+        for name in &files {
+            fs.write(format!("{top}/{name}"), *name).await.unwrap();
+        }
+        if top == "/plain" {
+            fs.hard_link("/plain/z", "/plain/a").await.unwrap();
+            files.insert(0, "a");
+        }
+        for name in &files {
+            fs.remove(format!("{top}/{name}")).await.unwrap();
+        }
+        files.sort_unstable();
+        let (sender, pages) = std::sync::mpsc::channel();
+        let undelete = fs.undelete(top).in_pages(1, move |page| sender.send(page).unwrap());
+        for undelete in [undelete.clone().dry_run(), undelete] {
+            let last = undelete.await.unwrap();
+            let all: Vec<_> = pages.try_iter().chain([last]).collect();
+            assert_eq!(all.len(), files.len(), "{all:?}");
+            for (page, name) in all.iter().zip(&files) {
+                let found: Vec<_> =
+                    page.below.iter().map(|it| format!("{} {:?}", it.path, it.outcome)).collect();
+                let outcome = if *name == "db-journal" { "Transient" } else { "Restored" };
+                assert_eq!(found, [format!("{top}/{name} {outcome}")]);
+            }
+        }
+        files.retain(|name| *name != "db-journal");
+        assert_eq!(names(&fs, top).await, files);
+    }
+    assert_eq!(fs.attributes("/plain/z").await.unwrap().links, 2);
+}
