@@ -43,6 +43,8 @@ pub(super) struct Chunkserver {
     #[serde(rename = "server")]
     pub(super) id: u64,
     pub(super) address: String,
+    #[serde(default)]
+    pub(super) rack: String,
     pub(super) alive: bool,
     /// `None` if this leader has never heard from it.
     pub(super) last_heartbeat_ms: Option<u64>,

@@ -1,4 +1,4 @@
-//! Asks `gfs ok-to-stop` whether files would keep enough replicas without a chunkserver.
+//! Asks `gfs ok-to-stop` whether files would keep enough replicas without a chunkserver, or without a rack.
 //!
 //! A drain evicts a pod right after it has cordoned the node, so the budget needs the answers beforehand.
 
@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::plan::Facts;
+use super::plan::racks::{self, RackPlan};
+use super::plan::{Facts, Step};
 use crate::error::Result;
 use crate::gfs::Gfs;
 
@@ -18,6 +19,11 @@ const REST_MIN: Duration = Duration::from_secs(20);
 const REST_FACTOR: u32 = 20;
 /// No further question begins after this time in a tick: the budgets must follow the cluster closely.
 const TICK_SHARE: Duration = Duration::from_secs(1);
+/// Maximum number of chunkservers that an upgrade stops together. A zone can have hundreds, and all report their replicas
+/// when they return.
+const RACK_PODS_MAX: usize = 40;
+/// The budgets don't follow the cluster during a question about a rack.
+const RACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// An Event has room for a few paths.
 const NAMED_FILES_MAX: usize = 3;
 const PATH_CHARACTERS_MAX: usize = 150;
@@ -99,12 +105,67 @@ impl StopChecks {
     }
 }
 
+/// Decides how many chunkservers of a rack an upgrade stops together.
+#[derive(Default)]
+pub(super) struct RackChecks {
+    /// Half as many as in the last question of this upgrade that got no "yes" in time.
+    pods_max: Option<usize>,
+}
+
+impl RackChecks {
+    /// The plan for a whole rack if that is safe, or else `for_one`.
+    pub(super) async fn widen(&mut self, gfs: &Gfs, facts: &Facts, for_one: Vec<Step>) -> Vec<Step> {
+        if facts.groups.chunkservers.outdated().next().is_none() {
+            self.pods_max = None;
+        }
+        let Some(rack) = racks::plan(facts, &for_one, self.pods_max.unwrap_or(RACK_PODS_MAX)) else {
+            return for_one;
+        };
+        let answer = may_rack_stop(gfs, &rack).await;
+        self.choose(answer, rack, for_one)
+    }
+
+    fn choose(&mut self, answer: Result<bool>, rack: RackPlan, for_one: Vec<Step>) -> Vec<Step> {
+        match answer {
+            Ok(true) => rack.steps,
+            answer => {
+                tracing::info!(servers = ?rack.servers, ?answer, "stopping one chunkserver instead of its rack");
+                self.pods_max = Some(rack.servers.len() / 2);
+                for_one
+            }
+        }
+    }
+}
+
+async fn may_rack_stop(gfs: &Gfs, rack: &RackPlan) -> Result<bool> {
+    let names: Vec<String> = rack.servers.iter().map(|server| format!("s{server}")).collect();
+    let enough = rack.keep_replicas.to_string();
+    let mut command = vec!["ok-to-stop", "--enough", &enough];
+    command.extend(names.iter().map(String::as_str));
+    let reply: Reply = gfs.with_time_limit(RACK_TIMEOUT).output(&command).await?.one()?;
+    Ok(reply.ok)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn text_of(json: &str) -> Option<String> {
         describe(&serde_json::from_str(json).unwrap(), 4, 2)
+    }
+
+    #[test]
+    fn rack_stops_only_after_a_yes() {
+        let timeout = crate::error::Error::TimedOut { what: "ok-to-stop".to_owned(), limit: RACK_TIMEOUT };
+        for (answer, stopped, pods_max) in
+            [(Ok(true), 4, None), (Ok(false), 1, Some(2)), (Err(timeout), 1, Some(2))]
+        {
+            let steps = (0..4).map(|ordinal| Step::DeletePod { ordinal }).collect();
+            let rack = RackPlan { servers: vec![10, 11, 12, 13], keep_replicas: 2, steps };
+            let mut checks = RackChecks::default();
+            assert_eq!(checks.choose(answer, rack, vec![Step::Evict { ordinal: 0 }]).len(), stopped);
+            assert_eq!(checks.pods_max, pods_max);
+        }
     }
 
     #[test]

@@ -17,7 +17,7 @@ use super::plan::version::{self, Hold};
 use super::plan::{Facts, Settings, Step, disks, images, maintenance, scaling, upgrades};
 use super::status::Status;
 use super::steps::Site;
-use super::stop_checks::StopChecks;
+use super::stop_checks::{RackChecks, StopChecks};
 use crate::error::Result;
 use crate::release::Role;
 use crate::topic::{Context, Topic};
@@ -38,6 +38,7 @@ struct Chart {
 #[derive(Default)]
 pub(crate) struct Care {
     stop_checks: StopChecks,
+    rack_checks: RackChecks,
     hold: Hold,
     chart: Option<Chart>,
     paused_until: BTreeMap<(&'static str, Role), Instant>,
@@ -104,7 +105,11 @@ impl Care {
         for (role, verdict) in [(Role::Chunkserver, chunkservers), (Role::Master, masters)] {
             self.follow(context, facts, "DiskSize", role, disks::plan_sizes(facts, role)).await;
             self.follow(context, facts, "Scaling", role, scaling::plan(facts, role)).await;
-            self.follow(context, facts, "Upgrade", role, upgrades::plan(facts, role, &verdict)).await;
+            let mut steps = upgrades::plan(facts, role, &verdict);
+            if role == Role::Chunkserver && !self.is_paused("Upgrade", role) {
+                steps = self.rack_checks.widen(&context.gfs, facts, steps).await;
+            }
+            self.follow(context, facts, "Upgrade", role, steps).await;
         }
         Ok(())
     }
@@ -119,6 +124,10 @@ impl Care {
         Ok(())
     }
 
+    fn is_paused(&self, subject: &'static str, role: Role) -> bool {
+        self.paused_until.get(&(subject, role)).is_some_and(|until| Instant::now() < *until)
+    }
+
     /// Returns whether all steps were taken. A failure becomes an Event, and holds up no other plan.
     async fn follow(
         &mut self,
@@ -128,7 +137,7 @@ impl Care {
         role: Role,
         steps: Vec<Step>,
     ) -> bool {
-        if self.paused_until.get(&(subject, role)).is_some_and(|until| Instant::now() < *until) {
+        if self.is_paused(subject, role) {
             return false;
         }
         let site = Site { context, facts, group: facts.groups.of(role), subject };

@@ -9,6 +9,7 @@ pub(super) mod disks;
 pub(super) mod example;
 pub(super) mod images;
 pub(super) mod maintenance;
+pub(super) mod racks;
 pub(super) mod scaling;
 pub(super) mod upgrades;
 pub(super) mod version;
@@ -53,7 +54,7 @@ pub(super) enum Step {
     Evict {
         ordinal: u32,
     },
-    /// Deletes a pod that serves nobody. Its budget would refuse an eviction.
+    /// Deletes a pod that serves nobody, or that stops together with an evicted pod of its rack. Its budget would refuse an eviction.
     DeletePod {
         ordinal: u32,
     },

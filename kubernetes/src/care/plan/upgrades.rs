@@ -1,4 +1,5 @@
 //! Replaces outdated pods one at a time, in the order of `docs/run/upgrades.md`: followers, the leader, chunkservers.
+//! `racks.rs` adds other chunkservers of the same rack.
 
 use super::budgets::Verdict;
 use super::{Facts, Step, maintenance};
