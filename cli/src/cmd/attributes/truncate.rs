@@ -10,6 +10,7 @@ use crate::files::entry_json::print_if_json;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::umask::{FILE_MODE, NewModes};
+use crate::output::ProgressLine;
 
 pub(crate) async fn run(session: &Session, args: &Truncate) -> Result<()> {
     let fs = &session.fs;
@@ -27,6 +28,7 @@ pub(crate) async fn run(session: &Session, args: &Truncate) -> Result<()> {
             NewLength::Exactly(length) => length,
             NewLength::More(_) | NewLength::Less(_) => args.size.applied_to(file.len().await?),
         };
+        let _progress = ProgressLine::show(session.json, "changing the length");
         print_if_json(session, path, &file.truncate(length).await?)
     })
     .await

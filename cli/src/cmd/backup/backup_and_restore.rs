@@ -21,7 +21,7 @@ use crate::connection::session::Session;
 use crate::exit::{self, Interrupted, error_with_advice, failed_with, usage_error};
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile, already_exists_error};
 use crate::files::remote_path::normalize_path;
-use crate::output::{print_json, print_line};
+use crate::output::{ProgressLine, print_json, print_line};
 use crate::process::stop_signal::StopSignal;
 use crate::values::date::show_date_from_ms;
 use crate::values::{address, local_path};
@@ -132,6 +132,7 @@ fn volumes_to_back_up(session: &Session) -> Vec<Volume> {
 async fn write_file(session: &Session, part: &Part, keys: &[PublicKey], force: bool) -> Result<()> {
     let file = &part.file;
     let written = async {
+        let _progress = ProgressLine::show(session.json, "writing the backup");
         // Only this user may read a backup: it contains all file names, and the secrets of access keys.
         let (temporary, mut sink) = TemporaryFile::create(file, PRIVATE_MODE)?;
         let bytes = write_backup_with_retries(session, &part.admin, keys, &mut sink).await?;

@@ -188,6 +188,7 @@ async fn long_commands_show_progress_only_on_a_terminal() {
         ("chmod -R 750 /a", "entries done"),
         ("set -R /a replication=2", "deleted files done"),
         ("snapshot /a /s", "chunks copied"),
+        ("truncate -s 0 /f", "changing the length"),
         ("ok-to-stop s1", "checking the chunks"),
         ("cluster compare", "rows compared"),
     ] {
