@@ -1,10 +1,11 @@
 //! Users, invitations, and securing a cluster: the values, and the requests to the masters.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use gfs_transport::leader::Master;
-use gfs_types::access::{Invitation, Token};
+use gfs_types::access::expiry::{to_system_time, to_unix_ms};
+use gfs_types::access::{Invitation, Monitors, Token};
 use gfs_types::id::ServerId;
 use gfs_types::pb::change_access_request::Change;
 use gfs_types::{Error, Result, pb};
@@ -98,6 +99,8 @@ pub struct User {
     /// For the kinds `User` and `Host`: the path of the only directory that the token reaches. It must exist when the token is
     /// made, and the token reaches nothing while that directory has another path.
     pub directory: Option<String>,
+    /// When the token expires, by the clocks of the masters; `None` for never. A date needs cluster version 18.
+    pub expires: Option<SystemTime>,
 }
 
 impl User {
@@ -115,12 +118,14 @@ impl User {
             pb::UserKind::Monitor => UserKind::Monitor,
             pb::UserKind::Backup => UserKind::Backup,
         };
-        let pb::UserRecord { name, uid, gid, groups, root, confinement, .. } = record;
-        Self { name, kind, uid, gid, groups, root, directory: confinement.map(|to| to.path) }
+        let pb::UserRecord { name, uid, gid, groups, root, confinement, expires_ms, .. } = record;
+        let expires = expires_ms.map(to_system_time);
+        Self { name, kind, uid, gid, groups, root, directory: confinement.map(|to| to.path), expires }
     }
 
     fn to_wire(&self, confinement: Option<pb::Confinement>) -> pb::UserRecord {
-        let Self { name, kind, uid, gid, groups, root, directory: _ } = self.clone();
+        let Self { name, kind, uid, gid, groups, root, directory: _, expires } = self.clone();
+        let expires_ms = expires.map(|date| to_unix_ms(date).raw());
         let kind = match kind {
             UserKind::User => pb::UserKind::User,
             UserKind::Admin => pb::UserKind::Admin,
@@ -129,7 +134,7 @@ impl User {
             UserKind::Monitor => pb::UserKind::Monitor,
             UserKind::Backup => pb::UserKind::Backup,
         };
-        pb::UserRecord { name, kind: kind.into(), uid, gid, groups, root, id: 0, confinement }
+        pb::UserRecord { name, kind: kind.into(), uid, gid, groups, root, id: 0, confinement, expires_ms }
     }
 }
 
@@ -146,14 +151,14 @@ pub struct Identity {
     /// Whether `/metrics` needs no token.
     pub open_metrics: bool,
     /// The hashes of the tokens of all users of the kind `Monitor`.
-    monitors: Vec<gfs_types::access::Fingerprint>,
+    monitors: Monitors,
 }
 
 impl Identity {
-    /// Whether a token belongs to a user of the kind `Monitor`. Always false unless this client is a gateway or
-    /// administrator.
+    /// Whether a token belongs to a user of the kind `Monitor`, and has not expired. Always false unless this client is a
+    /// gateway or administrator.
     pub fn is_monitor(&self, token: &Token) -> bool {
-        self.monitors.contains(&token.hash())
+        self.monitors.is_valid(token.hash(), to_unix_ms(SystemTime::now()))
     }
 }
 
@@ -242,6 +247,18 @@ pub enum AccessChange {
     EndInvitations,
 }
 
+/// Puts a user into a field that masters read only if they know all its limits.
+fn request_with(user: pb::UserRecord) -> pb::PutUserRequest {
+    let request = pb::PutUserRequest { knows_confinements: true, knows_expiry: true, ..Default::default() };
+    if user.expires_ms.is_some() {
+        pb::PutUserRequest { expiring_user: Some(user), ..request }
+    } else if user.confinement.is_some() {
+        pb::PutUserRequest { confined_user: Some(user), ..request }
+    } else {
+        pb::PutUserRequest { user: Some(user), ..request }
+    }
+}
+
 /// Sends a request of the service `Access`.
 macro_rules! ask {
     ($core:ident.$call:ident($request:expr)) => {{
@@ -272,7 +289,7 @@ impl Core {
             user: reply.user.map(User::from_wire),
             authorities: reply.contact.unwrap_or_default().authorities.into_iter().map(Vec::from).collect(),
             open_metrics: reply.open_metrics,
-            monitors: gfs_types::access::Fingerprint::from_wire(&reply.monitors),
+            monitors: Monitors::from_wire(&reply.monitors, &reply.expiring_monitors),
         })
     }
 
@@ -354,10 +371,7 @@ impl Core {
     }
 
     async fn request_to_put(self: &Arc<Self>, user: &User) -> Result<pb::PutUserRequest> {
-        let request = pb::PutUserRequest { knows_confinements: true, ..Default::default() };
-        let Some(path) = &user.directory else {
-            return Ok(pb::PutUserRequest { user: Some(user.to_wire(None)), ..request });
-        };
+        let Some(path) = &user.directory else { return Ok(request_with(user.to_wire(None))) };
         let path = parse_path(path)?;
         let (mut way, mut directory) = (String::new(), 0);
         // The masters follow no link on the way to a token's directory.
@@ -372,7 +386,7 @@ impl Core {
             directory = found.id.raw();
         }
         let confinement = pb::Confinement { path: path.to_string(), directory };
-        Ok(pb::PutUserRequest { confined_user: Some(user.to_wire(Some(confinement))), ..request })
+        Ok(request_with(user.to_wire(Some(confinement))))
     }
 
     /// Stores a user. The token is made here, so the masters see only its hash, and a retry is harmless.
@@ -383,6 +397,14 @@ impl Core {
         let reply = ask!(self.put_user(pb::PutUserRequest { token_hash, ..request }))?;
         self.observe_rev(reply.rev);
         Ok(token.with_contact(&reply.contact.unwrap_or_default()))
+    }
+
+    #[gfs_transport::boxed]
+    pub(crate) async fn renew_user(&self, name: &str, expires: Option<SystemTime>) -> Result<()> {
+        let expires_ms = expires.map(|date| to_unix_ms(date).raw());
+        let reply = ask!(self.renew_user(pb::RenewUserRequest { name: name.to_owned(), expires_ms }))?;
+        self.observe_rev(reply.rev);
+        Ok(())
     }
 
     #[gfs_transport::boxed]
@@ -428,5 +450,20 @@ impl Core {
         let reply = ask!(self.revoke(pb::RevokeServerRequest { server: server.raw() }))?;
         self.observe_rev(reply.rev);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_masters_get_no_user_whose_token_expires() {
+        let user = User { expires: Some(to_system_time(9)), ..User::default() };
+        for confinement in [None, Some(pb::Confinement::default())] {
+            let request = request_with(user.to_wire(confinement));
+            assert_eq!((request.user, request.confined_user), (None, None));
+            assert_eq!(User::from_wire(request.expiring_user.unwrap()).expires, user.expires);
+        }
     }
 }

@@ -13,8 +13,10 @@ use gfs_transport::Environment;
 use gfs_transport::leader::{Master, MasterChannel};
 use gfs_transport::net::{Connection, Listener, Net};
 use gfs_transport::tls::{TokenNet, token_net};
+use gfs_types::access::expiry::WARNING_PERIOD;
 use gfs_types::access::{Credential, Fingerprint, Role, Token};
-use gfs_types::time::Moment;
+use gfs_types::text::show_rough_duration;
+use gfs_types::time::{Moment, UnixMs};
 use gfs_types::{Error, Result, pb};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -159,11 +161,17 @@ impl Login {
     async fn keep_fresh(self: Arc<Self>, core: Weak<Core>) {
         let file = self.established.get().and_then(|established| established.file.as_deref());
         let mut was_refused = false;
+        let mut warned_of = None;
         loop {
             tokio::time::sleep(IDENTIFY_PERIOD).await;
             let Some(core) = core.upgrade() else { return };
             match self.refresh(&core, file).await {
-                Ok(_) => was_refused = false,
+                Ok(user) => {
+                    was_refused = false;
+                    if let Some(user) = user.filter(|_| self.acting_for.is_none()) {
+                        self.warn_before_expiry(&user, &mut warned_of);
+                    }
+                }
                 // A gateway's connection for a removed user is refused too, and needs no advice.
                 Err(error @ Error::NotLoggedIn { .. }) if !was_refused && self.acting_for.is_none() => {
                     was_refused = true;
@@ -180,6 +188,16 @@ impl Login {
                 }
                 Err(error) => tracing::debug!(%error, "asking for the CAs failed"),
             }
+        }
+    }
+
+    /// Warns once for each date that the token gets.
+    fn warn_before_expiry(&self, user: &pb::UserRecord, warned_of: &mut Option<UnixMs>) {
+        let Some(date) = user.expires_ms.map(UnixMs::from_raw) else { return };
+        let left = date.since(self.environment.clock.wall());
+        if left <= WARNING_PERIOD && warned_of.replace(date) != Some(date) {
+            let step = format!("ask an administrator to run `gfs user renew {} --expires 90d`", user.name);
+            tracing::warn!(left = show_rough_duration(left), step, "the token expires soon");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Calls for operators.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use gfs_transport::outcome::mark_in_doubt;
 use gfs_types::Error as Cause;
@@ -291,6 +291,9 @@ impl Admin {
         /// while a volume is silent. [`Admin::await_volumes`] says whether the old one has ended in all volumes.
         replace_user(user: &User) -> Token,
             fails "`InvalidInput` for a bad name; `NotFound` or `WrongType` for its directory; `Unsupported`.";
+        /// Sets when a user's token expires, also if it has expired; `None` for never. The token stays the same, so its
+        /// connections and locks are not interrupted.
+        renew_user(name: &str, expires: Option<SystemTime>) -> (), fails "`NotFound`; `Unsupported`.";
         /// Removes a user and revokes its token. The user's files stay.
         remove_user(name: &str) -> (), fails "`NotFound`; `Unsupported`.";
         /// An invitation for masters and shadows, and how long it lasts.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::access::certificate::{self, PrivateKey};
+use gfs_proto::access::expiry::has_expired;
 use gfs_proto::access::{Caller, Credential, Fingerprint, Gate, Mode, Role, User, UserKind};
 use gfs_proto::id::{LogIndex, ServerId, Uuid};
 use gfs_proto::net::Net;
@@ -65,6 +66,7 @@ struct Cache {
 }
 
 pub(crate) fn policy_of(view: &dyn View, settings: &AccessSettings) -> Result<pb::AccessPolicy> {
+    let monitors = access::monitors(view)?;
     Ok(pb::AccessPolicy {
         serial: settings.serial.raw(),
         mode: settings.mode().to_wire(),
@@ -77,7 +79,8 @@ pub(crate) fn policy_of(view: &dyn View, settings: &AccessSettings) -> Result<pb
         open_metrics: settings.open_metrics,
         plain_data: settings.plain_data,
         is_temporary: settings.is_temporary(),
-        monitors: access::monitor_tokens(view)?.iter().map(Fingerprint::to_bytes).collect(),
+        monitors: monitors.permanent(),
+        expiring_monitors: monitors.expiring(),
     })
 }
 
@@ -181,15 +184,17 @@ impl Access {
         let Credential::Secret { hash, acting_for } = credential else {
             return self.gate.identify(credential);
         };
-        if let Some(caller) = self.look_up_secret(*hash, acting_for.as_ref())? {
+        if let Some(caller) = self.look_up_secret(*hash, acting_for.as_ref())?
+            && self.check_expiry(&caller, acting_for.is_some()).is_ok()
+        {
             return Ok(caller);
         }
-        // The secret may have been issued after this master's last applied entry: catch up, then look again. The
-        // error does not name the leader, because the caller is not authenticated.
+        // The secret may have been issued or renewed after this master's last applied entry: catch up, then look again.
+        // The error does not name the leader, because the caller is not authenticated.
         if Box::pin(self.node.read_index()).await.is_err() {
             return Err(Error::unavailable("this master can't check the token: it has no leader"));
         }
-        self.look_up_secret(*hash, acting_for.as_ref())?.ok_or_else(|| {
+        let caller = self.look_up_secret(*hash, acting_for.as_ref())?.ok_or_else(|| {
             let what = match acting_for {
                 Some(name) => {
                     format!("the gateway's token is not valid any more, or there is no user {name:?}")
@@ -198,7 +203,26 @@ impl Access {
                     .to_owned(),
             };
             Error::NotLoggedIn { what }
-        })
+        })?;
+        self.check_expiry(&caller, acting_for.is_some())?;
+        Ok(caller)
+    }
+
+    /// Uses this machine's clock. The state's clock never goes back, so one wrong date would end tokens for good.
+    fn check_expiry(&self, caller: &Caller, is_gateway_acting: bool) -> Result<()> {
+        let Caller::User(user) = caller else { return Ok(()) };
+        if !has_expired(user.expires, self.environment.clock.wall()) {
+            return Ok(());
+        }
+        let (holder, name) =
+            if is_gateway_acting { ("the gateway", "NAME") } else { (&*user.name, &*user.name) };
+        let mut what = format!(
+            "the token of {holder} has expired: ask an administrator to run `gfs user renew {name} --expires 90d`"
+        );
+        if user.kind == UserKind::Admin {
+            what.push_str(", or run `gfs login --data DIRECTORY` on the machine of a master");
+        }
+        Err(Error::NotLoggedIn { what })
     }
 
     fn look_up_secret(&self, hash: Fingerprint, acting_for: Option<&Arc<str>>) -> Result<Option<Caller>> {
@@ -220,7 +244,8 @@ impl Access {
         let user = match acting_for {
             Some(name) => {
                 let Some(row) = access::user(&view, name)? else { return Ok(None) };
-                act_for(&holder, row.user)?
+                // The gateway's token is the one in use. The user's S3 keys have their own dates.
+                User { expires: holder.expires, ..act_for(&holder, row.user)? }
             }
             None => holder,
         };

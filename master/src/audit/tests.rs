@@ -47,6 +47,7 @@ fn call_of_ann() -> Call {
         groups: vec![],
         root: false,
         confinement: None,
+        expires: None,
     };
     let address = "[::ffff:10.0.0.9]:5000".parse().ok();
     Call { caller: Caller::User(user.into()), address, ..Call::default() }

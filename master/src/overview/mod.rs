@@ -6,6 +6,7 @@
 
 pub(crate) mod crashes;
 pub(crate) mod disk_drains;
+pub(crate) mod expiry_scan;
 pub(crate) mod full_quotas;
 pub(crate) mod health_check_history;
 pub(crate) mod master_reports;
@@ -21,7 +22,7 @@ use gfs_proto::time::Moment;
 use gfs_proto::volume::Group;
 use parking_lot::Mutex;
 
-use crate::plan::health_checks::{HeardVolume, WebhookFacts};
+use crate::plan::health_checks::{ExpiryFacts, HeardVolume, WebhookFacts};
 
 /// An overview, and the details from which the leader has made it.
 #[derive(Debug)]
@@ -34,6 +35,7 @@ pub(crate) struct Measured {
     pub(crate) webhooks: BTreeMap<String, WebhookFacts>,
     /// The size of all events of this group.
     pub(crate) event_bytes: u64,
+    pub(crate) expiry: ExpiryFacts,
 }
 
 #[derive(Default)]
@@ -53,5 +55,6 @@ pub(crate) struct OverviewState {
     pub(crate) reports: Mutex<master_reports::MasterReports>,
     pub(crate) crashes: Mutex<crashes::CrashCounts>,
     pub(crate) disk_drains: Mutex<disk_drains::DiskDrains>,
+    pub(crate) expiry: Mutex<expiry_scan::ExpiryScan>,
     pub(crate) quotas: Mutex<full_quotas::RefusingQuotas>,
 }

@@ -68,6 +68,7 @@ fn audited(method: Method) -> Audited {
         | AccessPrepare
         | AccessChange
         | AccessPutUser
+        | AccessRenewUser
         | AccessRemoveUser
         | AccessInvite
         | AccessRevoke

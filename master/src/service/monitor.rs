@@ -141,6 +141,10 @@ fn update_cluster_metrics(measured: &Measured) {
     let is_counted = |heard: &HeardVolume| heard.current().is_some_and(|now| now.chunks_below_goal.is_some());
     gauge!("gfs_replicas_counted")
         .set(gauge_value((status.counted && volumes.iter().all(is_counted)).into()));
+    for (kind, counts) in [("token", measured.expiry.tokens), ("key", measured.expiry.keys)] {
+        gauge!("gfs_credentials_expiring", "kind" => kind).set(gauge_value(counts.expiring));
+        gauge!("gfs_credentials_expired", "kind" => kind).set(gauge_value(counts.expired));
+    }
     gauge!("gfs_lock_holders").set(overview.lock_holders);
     gauge!("gfs_lock_waits").set(overview.lock_waits);
     gauge!("gfs_files").set(gauge_value(overview.files));

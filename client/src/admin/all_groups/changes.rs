@@ -2,7 +2,7 @@
 //! the client.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use gfs_transport::leader::Master;
 use gfs_types::access::Token;
@@ -33,6 +33,7 @@ impl Scope {
         set_repair_rate(bytes_per_second: u64);
         set_min_replicas(replicas: u32);
         change_access(change: AccessChange);
+        renew_user(name: &str, expires: Option<SystemTime>);
         remove_user(name: &str);
         revoke_server(server: ServerId);
     }

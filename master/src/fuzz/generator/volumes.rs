@@ -77,6 +77,7 @@ fn user(pick: &mut Pick<'_, '_>) -> UserRow {
         groups: Vec::new(),
         root: false,
         confinement: None,
+        expires: None,
     };
     UserRow { user, token: Fingerprint([pick.dice.byte() & 3; 32]) }
 }

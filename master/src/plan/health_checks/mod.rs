@@ -8,6 +8,7 @@ mod chunks;
 mod chunkservers;
 mod crashes;
 mod disks;
+mod expiry;
 mod interfaces;
 mod masters;
 mod others;
@@ -28,6 +29,7 @@ use gfs_proto::text::{escape_controls, shell_quote, show_rough_duration};
 use gfs_proto::volume::Volume;
 
 pub(crate) use chunks::ChunkFaults;
+pub(crate) use expiry::{ExpiryCounts, ExpiryFacts};
 pub(crate) use masters::{FailingTask, MasterFaults};
 pub(crate) use volumes::figures::calls_at_masters;
 pub(crate) use volumes::{HeardVolume, ServedVolume};
@@ -61,6 +63,8 @@ pub(crate) struct Facts {
     /// For each disk that is being emptied, by its server's id and its directory: how long no replica has left it.
     pub(crate) idle_drains: BTreeMap<(u64, String), Duration>,
     pub(crate) full_quotas: u64,
+    /// Counted only in the root group.
+    pub(crate) expiry: ExpiryFacts,
     /// By the webhook's name.
     pub(crate) webhooks: BTreeMap<String, WebhookFacts>,
     pub(crate) checks: CheckStatus,
@@ -104,6 +108,7 @@ pub(crate) fn judge(overview: &mut ClusterOverview, facts: &Facts) {
     checks::judge(overview, facts, &mut found);
     interfaces::judge(facts, &mut found);
     webhooks::judge(facts, &mut found);
+    expiry::judge(facts, &mut found);
     others::judge(overview, facts, &mut found);
     volumes::judge(overview, facts, &mut found);
     volumes::figures::add_verdicts(overview, facts, &found);

@@ -4,11 +4,12 @@ use futures::future::BoxFuture;
 use gfs_proto::access::certificate::{self, PublicKey};
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{
-    Authenticator, Call, CallNotes, Caller, Credential, Fingerprint, Gate, Mode, Role, ServerIdentity,
-    Subject, User, UserKind, current_call, parse_https_names, proof_path, server_pass_key,
+    Authenticator, Call, CallNotes, Caller, Credential, Fingerprint, Gate, Mode, Monitors, Role,
+    ServerIdentity, Subject, User, UserKind, current_call, parse_https_names, proof_path, server_pass_key,
 };
 use gfs_proto::id::{EntryId, ServerId, Uuid};
 use gfs_proto::net::Origin;
+use gfs_proto::time::UnixMs;
 use gfs_proto::volume::{Group, VolumeState};
 use gfs_proto::{Error, Result, pb};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::state::Command;
 use crate::state::admin::access::{self, INVITATION_LIFETIME};
 use crate::state::lookup::{path_permissions, read};
 use crate::state::schema::access::{AccessChange, AccessRefusal, AccessSettings, KeyProof};
-use crate::state::schema::command::CONFINEMENT_LEVEL;
+use crate::state::schema::command::{CONFINEMENT_LEVEL, EXPIRY_LEVEL};
 
 const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of groups of a user. It is limited because each of the user's sessions stores the list.
@@ -76,13 +77,13 @@ impl pb::access_server::Access for Service {
             return Err(Error::unavailable("this master is catching up").into());
         }
         let mut user = None;
-        let mut monitors = Vec::new();
+        let mut monitors = Monitors::default();
         if let Caller::User(caller) = current_call().caller {
             if let (Some(origin), Some(settings)) = (request.extensions().get::<Origin>(), &settings) {
                 self.note_saved_cas(origin, request.get_ref(), settings).await?;
             }
             if matches!(caller.kind, UserKind::Gateway | UserKind::Admin) {
-                monitors = policy.monitors.iter().map(Fingerprint::to_bytes).collect();
+                monitors = policy.monitors.clone();
             }
             user = Some(User::clone(&caller).into());
         }
@@ -93,7 +94,8 @@ impl pb::access_server::Access for Service {
             contact,
             plain_data: policy.plain_data,
             open_metrics: policy.open_metrics,
-            monitors,
+            monitors: monitors.permanent(),
+            expiring_monitors: monitors.expiring(),
         }))
     }
 
@@ -124,14 +126,26 @@ impl pb::access_server::Access for Service {
 
     async fn put_user(&self, request: Request<pb::PutUserRequest>) -> Answer<pb::PutUserReply> {
         self.require_keys(Method::AccessPutUser).await?;
-        let pb::PutUserRequest { user, token_hash, replace, confined_user, knows_confinements } =
-            request.into_inner();
-        let user = parse_user(confined_user.or(user))?;
+        let pb::PutUserRequest {
+            user,
+            token_hash,
+            replace,
+            confined_user,
+            knows_confinements,
+            expiring_user,
+            knows_expiry,
+        } = request.into_inner();
+        let user = parse_user(expiring_user.or(confined_user).or(user))?;
         if replace && !knows_confinements {
             self.check_has_no_newer_limits(&user.name)?;
         }
-        if user.has_newer_limits() {
-            self.check_volumes_know_confinements()?;
+        if replace && !knows_expiry {
+            self.check_never_expires(&user.name)?;
+        }
+        if user.expires.is_some() {
+            self.check_volumes_have_version(EXPIRY_LEVEL)?;
+        } else if user.has_newer_limits() {
+            self.check_volumes_have_version(CONFINEMENT_LEVEL)?;
         }
         let change = AccessChange::PutUser { user, token: parse_hash(&token_hash)?, replace };
         let rev = self.change_access(change).await?;
@@ -142,6 +156,18 @@ impl pb::access_server::Access for Service {
         // Read the CAs after the change, which counts as a confirmation of them.
         let contact = Some(self.access.contact(self.access.settings()?.as_deref()));
         Ok(Response::new(pb::PutUserReply { contact, rev }))
+    }
+
+    async fn renew_user(&self, request: Request<pb::RenewUserRequest>) -> Answer<pb::RevReply> {
+        self.require_keys(Method::AccessRenewUser).await?;
+        let pb::RenewUserRequest { name, expires_ms } = request.into_inner();
+        check_name(&name)?;
+        // Only a token's first date needs the check. A silent volume must not prevent a renewal.
+        if expires_ms.is_some() && !self.has_expiry(&name)? {
+            self.check_volumes_have_version(EXPIRY_LEVEL)?;
+        }
+        let change = AccessChange::RenewUser { name, expires: expires_ms.map(UnixMs::from_raw) };
+        Ok(Response::new(pb::RevReply { rev: self.change_access(change).await? }))
     }
 
     async fn remove_user(&self, request: Request<pb::RemoveUserRequest>) -> Answer<pb::RevReply> {
@@ -264,21 +290,35 @@ impl Service {
         Ok(())
     }
 
+    fn has_expiry(&self, name: &str) -> Result<bool> {
+        Ok(access::user(&self.node.view(), name)?.is_some_and(|row| row.user.expires.is_some()))
+    }
+
+    /// An older program would replace a token that expires by one that doesn't.
+    fn check_never_expires(&self, name: &str) -> Result<()> {
+        if self.has_expiry(name)? {
+            return Err(Error::bad_argument(format!(
+                "the token of {name} expires, which this program does not know: use gfs 0.12.0 or later"
+            )));
+        }
+        Ok(())
+    }
+
     /// Volumes copy all users. One that can't read a user takes no more updates, and soon stops serving.
-    fn check_volumes_know_confinements(&self) -> Result<()> {
+    fn check_volumes_have_version(&self, needed: u32) -> Result<()> {
         for answer in
             self.volume_answers()?.into_iter().filter(|answer| answer.volume.state != VolumeState::Leaving)
         {
             let path = answer.volume.path;
             match answer.overview.map_or(0, |overview| overview.version) {
-                CONFINEMENT_LEVEL.. => {}
+                version if version >= needed => {}
                 0 => {
                     let why = "its cluster version is unknown: see `gfs volume list`".to_owned();
                     return Err(Error::VolumeUnavailable { volume: path.to_string(), why });
                 }
                 version => {
                     let what = format!(
-                        "such a token needs cluster version {CONFINEMENT_LEVEL}, and the volume {path} has {version}: upgrade its masters, or, if it is new, wait until `gfs volume list` shows the higher version"
+                        "such a token needs cluster version {needed}, and the volume {path} has {version}: upgrade its masters, or, if it is new, wait until `gfs volume list` shows the higher version"
                     );
                     return Err(Error::NotUpgraded { what });
                 }

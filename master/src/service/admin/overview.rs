@@ -100,8 +100,17 @@ impl Service {
                 }
                 answer => answer?,
             };
-            let (details, checks, volumes, webhooks, event_bytes) = Default::default();
-            Ok(Measured { at: self.moment(), overview, details, checks, volumes, webhooks, event_bytes })
+            let (details, checks, volumes, webhooks, event_bytes, expiry) = Default::default();
+            Ok(Measured {
+                at: self.moment(),
+                overview,
+                details,
+                checks,
+                volumes,
+                webhooks,
+                event_bytes,
+                expiry,
+            })
         };
         let measured = match self.leader.require_leadership() {
             Ok(_) => self.measure_as_leader().await,
@@ -171,6 +180,9 @@ impl Service {
         facts.checks = self.check_status()?;
         self.add_facts_of_interfaces(&mut overview, &mut facts);
         self.add_facts_of_volumes(&mut facts, now)?;
+        if facts.served_volume.is_none() {
+            facts.expiry = self.overview.expiry.lock().advance(&self.node.view(), date)?;
+        }
         health_checks::judge(&mut overview, &facts);
         let changes = self.overview.history.lock().update(&mut overview.findings, date);
         changes.iter().filter_map(|change| change.finding.as_ref()).for_each(log_change);
@@ -182,6 +194,7 @@ impl Service {
             volumes: facts.volumes,
             webhooks: facts.webhooks,
             event_bytes: stored.watched_bytes + stored.webhook_bytes,
+            expiry: facts.expiry,
         })
     }
 

@@ -57,6 +57,7 @@ fn is_for_root_group(method: Method) -> bool {
             | AccessStatus
             | AccessChange
             | AccessPutUser
+            | AccessRenewUser
             | AccessRemoveUser
             | AccessListUsers
             | AccessInvite

@@ -6,7 +6,7 @@ mod invitations;
 use std::collections::BTreeMap;
 
 use gfs_proto::access::certificate::AUTHORITIES_MAX;
-use gfs_proto::access::{Fingerprint, User, UserKind};
+use gfs_proto::access::{Fingerprint, Monitors, User, UserKind};
 use gfs_proto::id::Uuid;
 
 use crate::state::change::Change;
@@ -38,6 +38,18 @@ pub(crate) fn revoked_keys(view: &dyn View) -> Result<Vec<Fingerprint>, Rejected
 }
 pub(crate) fn monitor_tokens(view: &dyn View) -> Result<Vec<Fingerprint>, Rejected> {
     Ok(read::row(view, Table::System, &system::MONITORS)?.unwrap_or_default())
+}
+pub(crate) fn monitors(view: &dyn View) -> Result<Monitors, Rejected> {
+    let mut monitors = Monitors::default();
+    for token in monitor_tokens(view)? {
+        if let Some(user) = user_with_token(view, token)? {
+            monitors.insert(token, user.expires);
+        }
+    }
+    Ok(monitors)
+}
+fn existing_user(view: &dyn View, name: &str) -> Result<UserRow, Rejected> {
+    user(view, name)?.ok_or_else(|| AccessRefusal::NoSuchUser { name: name.to_owned() }.into())
 }
 pub(crate) fn user(view: &dyn View, name: &str) -> Result<Option<UserRow>, Rejected> {
     read::row(view, Table::System, &key_of(system::USERS, name.as_bytes()))
@@ -108,9 +120,13 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
                 ca_rotation::confirm(change, &settings, *token, authority)?;
             }
         }
+        AccessChange::RenewUser { name, expires } => {
+            let mut row = existing_user(change.view(), name)?;
+            row.user.expires = *expires;
+            change.put_system_row(key_of(system::USERS, name.as_bytes()), &row);
+        }
         AccessChange::RemoveUser { name } => {
-            let row =
-                user(change.view(), name)?.ok_or_else(|| AccessRefusal::NoSuchUser { name: name.clone() })?;
+            let row = existing_user(change.view(), name)?;
             remove_user(change, &row)?;
         }
         &AccessChange::Invite { secret, for_masters } => invitations::invite(change, secret, for_masters)?,

@@ -60,6 +60,8 @@ const KINDS: [UserKind; 6] =
 /// Stands before the kind of a confined user or actor, and is followed by the confinement. No kind has this number, so
 /// an older master can't read such a row, and never takes it for that of a user without a confinement.
 const CONFINED: u8 = 0x80;
+/// Like [`CONFINED`], and before it, for a token that expires. The date follows.
+const EXPIRING: u8 = 0x81;
 
 pub(crate) fn encode_confinement(confinement: Option<&Confinement>, out: &mut Vec<u8>) {
     if let Some(Confinement { path, directory }) = confinement {
@@ -77,6 +79,13 @@ pub(crate) fn decode_confinement(bytes: &mut &[u8]) -> Option<Option<Arc<Confine
     Some(Some(Arc::new(Confinement { path, directory })))
 }
 
+/// Reads a token's date if the bytes begin with one. The outer `None` means that they are malformed.
+fn decode_expiry(bytes: &mut &[u8]) -> Option<Option<UnixMs>> {
+    let Some(rest) = bytes.strip_prefix(&[EXPIRING]) else { return Some(None) };
+    *bytes = rest;
+    UnixMs::decode_from(bytes).map(Some)
+}
+
 impl Encodable for UserKind {
     fn encode_into(&self, out: &mut Vec<u8>) {
         out.extend((1..).zip(KINDS).find(|(_, kind)| kind == self).map(|(number, _): (u8, _)| number));
@@ -89,6 +98,10 @@ impl Encodable for User {
     fn encode_into(&self, out: &mut Vec<u8>) {
         self.id.encode_into(out);
         self.name.encode_into(out);
+        if let Some(date) = self.expires {
+            out.push(EXPIRING);
+            date.encode_into(out);
+        }
         encode_confinement(self.confinement.as_deref(), out);
         self.kind.encode_into(out);
         (self.uid, self.gid).encode_into(out);
@@ -99,6 +112,7 @@ impl Encodable for User {
         Some(Self {
             id: Encodable::decode_from(bytes)?,
             name: Encodable::decode_from(bytes)?,
+            expires: decode_expiry(bytes)?,
             confinement: decode_confinement(bytes)?,
             kind: Encodable::decode_from(bytes)?,
             uid: Encodable::decode_from(bytes)?,
@@ -216,6 +230,11 @@ tagged! {
         }
         /// Ends all invitations, and revokes the keys of chunkservers that are no members.
         13 EndInvitations {}
+        /// Changes only the date at which a token expires. It keeps its id, and so its sessions and locks.
+        14 RenewUser {
+            name: String,
+            expires: Option<UnixMs>,
+        }
     }
 }
 
@@ -304,8 +323,13 @@ impl std::fmt::Display for AccessChange {
                     "give a token to {:?}: {:?}, uid {}, gid {}",
                     user.name, user.kind, user.uid, user.gid
                 )?;
+                user.expires.map_or(Ok(()), |date| write!(f, ", until {date} ms"))?;
                 user.confinement.as_ref().map_or(Ok(()), |to| write!(f, ", confined to {:?}", to.path))
             }
+            Self::RenewUser { name, expires: Some(date) } => {
+                write!(f, "renew the token of {name:?} until {date} ms")
+            }
+            Self::RenewUser { name, expires: None } => write!(f, "renew the token of {name:?} for ever"),
             Self::RemoveUser { name } => write!(f, "remove the user {name:?}"),
             Self::Invite { for_masters: true, .. } => f.write_str("invite masters"),
             Self::Invite { .. } => f.write_str("invite chunkservers"),

@@ -11,6 +11,8 @@ use super::compatibility::golden_version_1::golden_enum;
 use super::script::World;
 use crate::state::admin::access::{self, ca_rotation};
 use crate::state::schema::access::{AccessChange, AccessRefusal, KeyProof, SecretBytes};
+use crate::state::schema::codec::{decode, encode};
+use crate::state::schema::volumes::{RootNews, RootPosition};
 use crate::state::{Command, Proposal, Rejected, Table, View};
 
 const LISTED: Uuid = Uuid::from_bytes([1; 16]);
@@ -37,8 +39,12 @@ fn put_user(token: u8, replace: bool) -> AccessChange {
         groups: vec![5],
         root: false,
         confinement: None,
+        expires: None,
     };
     AccessChange::PutUser { user, token: hash(token), replace }
+}
+fn renew(expires_ms: Option<u64>) -> AccessChange {
+    AccessChange::RenewUser { name: "al".to_owned(), expires: expires_ms.map(UnixMs::from_raw) }
 }
 fn note_key(uuid: Uuid, key: u8, proof: KeyProof) -> AccessChange {
     AccessChange::NoteKey { uuid, key: hash(key), proof }
@@ -227,6 +233,7 @@ fn changes_and_rows_of_access_keep_their_golden_bytes() {
         AccessChange::Revoke { uuid: OTHER },
         AccessChange::ConfirmAuthority { token: hash(1), authority: hash(2) },
         AccessChange::EndInvitations {},
+        renew(Some(9)),
     ];
     let mut text = golden_enum(AccessChange::TAGS, &changes, AccessChange::tag);
     let mut world = prepared();
@@ -256,6 +263,7 @@ fn changes_and_rows_of_access_keep_their_golden_bytes() {
         Revoke               010b02020202020202020202020202020202
         ConfirmAuthority     010c01010101010101010101010101010101010101010101010101010101010101010202020202020202020202020202020202020202020202020202020202020202
         EndInvitations       010d
+        RenewUser            010e02616c0109
         0d 0117010001010102017700017806
         0d01 0100
         0d02 01010101010101010101010101010101010101010101010101010101010101010101
@@ -281,5 +289,32 @@ fn each_closing_decides_whether_metrics_are_open() {
     for open_metrics in [true, false] {
         apply(&mut world, AccessChange::SetClosed { is_closed: true, open_metrics }).unwrap();
         assert_eq!(access::settings(&world.memory).unwrap().unwrap().open_metrics, open_metrics);
+    }
+}
+
+#[test]
+fn renewal_changes_only_the_date_and_needs_its_version() {
+    let mut world = prepared();
+    apply(&mut world, put_user(1, false)).unwrap();
+    let stored = |world: &World| access::user(&world.memory, "al").unwrap().unwrap();
+    let mut row = stored(&world);
+    assert_eq!(apply(&mut world, renew(Some(9))), Err(Rejected::TooEarly {}));
+    world.line("level 18");
+    for expires_ms in [None, Some(9)] {
+        apply(&mut world, renew(expires_ms)).unwrap();
+        row.user.expires = expires_ms.map(UnixMs::from_raw);
+        assert_eq!(stored(&world), row);
+    }
+
+    let user = User { id: 3, ..row.user.clone() };
+    assert_eq!(hex(&encode(&user)), "010302616c810905e80764010500");
+    assert_eq!(decode(&encode(&user)), Ok(user.clone()));
+    let news = RootNews::Users { after: String::new(), is_last: true, users: vec![row] };
+    for command in [
+        Command::ChangeAccess { change: renew(None) },
+        Command::ChangeAccess { change: AccessChange::PutUser { user, token: hash(1), replace: true } },
+        Command::FollowRoot { position: RootPosition::default(), news },
+    ] {
+        assert_eq!(command.required_level(), 18);
     }
 }

@@ -15,7 +15,7 @@ use futures::stream::FuturesUnordered;
 use gfs_transport::Environment;
 use gfs_transport::net::{Connection, Listener, Net};
 use gfs_transport::tls::{HANDSHAKE, ServerTls, chain, login_error};
-use gfs_types::access::{Caller, Credential, Fingerprint, Invitation, Mode};
+use gfs_types::access::{Caller, Credential, Fingerprint, Invitation, Mode, Monitors};
 use gfs_types::time::{Clock, UnixMs};
 use gfs_types::{Error, Result, pb};
 use parking_lot::{Mutex, RwLock};
@@ -39,7 +39,7 @@ pub struct Policy {
     pub revoked: BTreeSet<Fingerprint>,
     pub open_metrics: bool,
     pub plain_data: bool,
-    pub monitors: BTreeSet<Fingerprint>,
+    pub monitors: Monitors,
     pub is_temporary: bool,
 }
 
@@ -52,7 +52,7 @@ impl From<&pb::AccessPolicy> for Policy {
             revoked: Fingerprint::from_wire(&policy.revoked),
             open_metrics: policy.open_metrics,
             plain_data: policy.plain_data,
-            monitors: Fingerprint::from_wire(&policy.monitors),
+            monitors: Monitors::from_wire(&policy.monitors, &policy.expiring_monitors),
             is_temporary: policy.is_temporary,
         }
     }
@@ -133,6 +133,10 @@ impl Gate {
     }
     pub fn mode(&self) -> Mode {
         self.current.read().policy.mode
+    }
+    /// Whether this is the hash of a monitor's token that has not expired.
+    pub fn is_monitor(&self, token: Fingerprint) -> bool {
+        self.policy().monitors.is_valid(token, self.clock.wall())
     }
     /// The CAs from which this server has a certificate.
     pub fn certified_by(&self) -> Vec<Fingerprint> {

@@ -312,8 +312,7 @@ fn may_read_metrics(gate: &Gate, request: &Request<Body>) -> bool {
     let is_local = origin.address.is_some_and(|address| address.ip().to_canonical().is_loopback());
     let bearer = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let token = bearer.and_then(|value| Token::parse(value.split_once(' ')?.1).ok());
-    let is_monitor =
-        origin.is_encrypted && token.is_some_and(|token| policy.monitors.contains(&token.hash()));
+    let is_monitor = origin.is_encrypted && token.is_some_and(|token| gate.is_monitor(token.hash()));
     if is_local || is_monitor || policy.open_metrics {
         return true;
     }

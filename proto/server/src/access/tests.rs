@@ -248,6 +248,7 @@ fn each_kind_of_caller_may_make_only_its_calls() {
             groups: vec![],
             root: false,
             confinement: None,
+            expires: None,
         };
         Caller::User(user.into())
     };

@@ -113,6 +113,7 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | AccessStatus
         | AccessChange
         | AccessPutUser
+        | AccessRenewUser
         | AccessRemoveUser
         | AccessListUsers
         | AccessInvite

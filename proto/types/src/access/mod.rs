@@ -3,10 +3,12 @@
 //! A connection presents a [`Credential`] once, during or right after its TLS handshake. At each call the server
 //! resolves the credential to a [`Caller`] again, and asks the [`table`] whether this caller may make the call.
 //!
-//! <!-- May use: `error`, `id`, `wire`. -->
+//! <!-- May use: `error`, `id`, `units`, `wire`. -->
 
 pub mod chunk_token;
 mod credential;
+pub mod expiry;
+mod monitors;
 mod secret;
 mod secret_text;
 pub mod table;
@@ -18,9 +20,11 @@ use std::sync::Arc;
 use ring::hmac;
 
 use crate::id::{EntryId, ServerId};
+use crate::time::UnixMs;
 use crate::{Error, pb};
 
 pub use credential::{Credential, Fingerprint, Role, ServerIdentity};
+pub use monitors::Monitors;
 pub use secret::{Invitation, Token, random_secret};
 pub use secret_text::{EncodedText, SavedPart, SecretLines, decode_saved_text, split_saved_text};
 
@@ -134,6 +138,8 @@ pub struct User {
     /// Whether a host token may also act for root and the other ids below 1000.
     pub root: bool,
     pub confinement: Option<Arc<Confinement>>,
+    /// When the token expires. If a gateway acts for the user, this is the date of the gateway's token.
+    pub expires: Option<UnixMs>,
 }
 
 impl User {
@@ -146,18 +152,20 @@ impl User {
 impl From<pb::UserRecord> for User {
     fn from(record: pb::UserRecord) -> Self {
         let kind = record.kind().into();
-        let pb::UserRecord { id, name, uid, gid, groups, root, confinement, .. } = record;
+        let pb::UserRecord { id, name, uid, gid, groups, root, confinement, expires_ms, .. } = record;
         let confinement = confinement.map(|pb::Confinement { path, directory }| {
             Arc::new(Confinement { path, directory: EntryId::from_raw(directory) })
         });
-        Self { id, name, kind, uid, gid, groups, root, confinement }
+        let expires = expires_ms.map(UnixMs::from_raw);
+        Self { id, name, kind, uid, gid, groups, root, confinement, expires }
     }
 }
 impl From<User> for pb::UserRecord {
-    fn from(User { id, name, kind, uid, gid, groups, root, confinement }: User) -> Self {
+    fn from(User { id, name, kind, uid, gid, groups, root, confinement, expires }: User) -> Self {
         let confinement =
             confinement.map(|to| pb::Confinement { path: to.path.clone(), directory: to.directory.raw() });
-        Self { id, name, kind: pb::UserKind::from(kind).into(), uid, gid, groups, root, confinement }
+        let (kind, expires_ms) = (pb::UserKind::from(kind).into(), expires.map(UnixMs::raw));
+        Self { id, name, kind, uid, gid, groups, root, confinement, expires_ms }
     }
 }
 

@@ -137,6 +137,7 @@ impl Method {
             | Self::AccessStatus
             | Self::AccessChange
             | Self::AccessPutUser
+            | Self::AccessRenewUser
             | Self::AccessRemoveUser
             | Self::AccessListUsers
             | Self::AccessInvite

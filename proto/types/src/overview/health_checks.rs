@@ -81,6 +81,8 @@ lights! {
     OldBackup = "old_backup",
     /// A chunkserver does not renew its certificate.
     Certificate = "certificate",
+    /// A token or an S3 key expires soon, or has just expired.
+    Expiry = "expiry",
     /// A master can't write its audit log.
     AuditLinesLost = "audit_lines_lost",
     /// A quota refuses writes.

@@ -2,7 +2,9 @@
 
 use gfs_proto::access::certificate::PrivateKey;
 use gfs_proto::access::pass::{PassIssuer, Right, Terms};
-use gfs_proto::access::{Call, Caller, Fingerprint, Role, ServerIdentity, User, UserKind, server_pass_key};
+use gfs_proto::access::{
+    Call, Caller, Credential, Fingerprint, Role, ServerIdentity, User, UserKind, server_pass_key,
+};
 use gfs_proto::id::{ClientId, RequestId, Uuid};
 use gfs_proto::pb::access_server::Access;
 
@@ -30,6 +32,7 @@ fn holder(kind: UserKind, uid: u32) -> User {
         groups: Vec::new(),
         root: false,
         confinement: None,
+        expires: None,
     }
 }
 fn user(uid: u32) -> Caller {
@@ -292,6 +295,7 @@ async fn calls_that_were_admitted_before_the_keys_are_checked_again() {
     let answers = [
         service.put_user(Request::new(put)).await.err(),
         service.remove_user(Request::new(pb::RemoveUserRequest { name: "u1".into() })).await.err(),
+        service.renew_user(Request::new(pb::RenewUserRequest::default())).await.err(),
         service.list_users(Request::new(pb::ListUsersRequest::default())).await.err(),
         service.invite(Request::new(pb::InviteRequest { master: true, secret_hash: hash() })).await.err(),
         service.revoke(Request::new(pb::RevokeServerRequest { server: 1 })).await.err(),
@@ -330,4 +334,48 @@ async fn temporary_ca_certifies_nobody() {
     alone.change(prepare_with_temporary_ca(vec![LISTED]).unwrap()).await;
     let refused = alone.enroll(Caller::Stranger, &application(LISTED).0).await;
     assert!(matches!(refused, Err(Error::Unavailable { .. })), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_date_of_the_presented_token_counts() {
+    let alone = Alone::with_keys(true).await;
+    for (kind, number) in [(UserKind::User, 1_u8), (UserKind::Gateway, 2), (UserKind::Monitor, 3)] {
+        let (user, token) = (holder(kind, number.into()), Fingerprint([number; 32]));
+        alone.change(AccessChange::PutUser { user, token, replace: false }).await;
+    }
+    let renew = async |name: &str, ms: u64| {
+        alone
+            .change(AccessChange::RenewUser { name: name.to_owned(), expires: Some(UnixMs::from_raw(ms)) })
+            .await;
+    };
+    let is_accepted = async |number: u8, acting_for: Option<&str>| {
+        let credential =
+            Credential::Secret { hash: Fingerprint([number; 32]), acting_for: acting_for.map(Arc::from) };
+        alone.service.access.authenticate(&credential).await.is_ok()
+    };
+    assert!(is_accepted(1, None).await);
+    renew("u1", 1).await;
+    assert!(!is_accepted(1, None).await);
+    assert!(!is_accepted(1, None).await, "the cache has the user by now");
+    assert!(is_accepted(2, Some("u1")).await);
+    renew("u1", u64::MAX).await;
+    renew("u2", 1).await;
+    assert!(is_accepted(1, None).await);
+    assert!(!is_accepted(2, Some("u1")).await);
+    for (ms, is_valid) in [(1, false), (u64::MAX, true)] {
+        renew("u3", ms).await;
+        assert_eq!(alone.service.access.gate.is_monitor(Fingerprint([3; 32])), is_valid);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_program_cannot_replace_a_token_that_expires() {
+    let alone = Alone::with_keys(true).await;
+    let user = User { expires: Some(UnixMs::from_raw(1)), ..holder(UserKind::User, BOB) };
+    alone.change(AccessChange::PutUser { user, token: Fingerprint([1; 32]), replace: false }).await;
+    for knows_expiry in [false, true] {
+        let (user, token_hash) = (Some(holder(UserKind::User, BOB).into()), vec![2; 32].into());
+        let put = pb::PutUserRequest { user, token_hash, replace: true, knows_expiry, ..Default::default() };
+        assert_eq!(by(admin(), alone.service.put_user(Request::new(put))).await.is_ok(), knows_expiry);
+    }
 }

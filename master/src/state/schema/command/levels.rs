@@ -25,8 +25,11 @@
 /// - 17: tag 120. Chunks remember that they were shared. Large snapshots freeze nothing. The trash has an index of
 ///   paths
 /// - 18: tag 130. An undeleted hard link that changes the mode of its file gives events for the other names.
-///   The search for leases before the cut of a snapshot takes steps
+///   The search for leases before the cut of a snapshot takes steps. Tokens can expire
 pub const LEVEL: u32 = 18;
+
+/// From this cluster version on, a token can expire.
+pub const EXPIRY_LEVEL: u32 = 18;
 
 /// From this cluster version on, one command examines a limited number of leases before the cut of a large snapshot.
 pub const CUT_SEARCH_LEVEL: u32 = 18;

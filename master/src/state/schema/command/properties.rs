@@ -5,8 +5,8 @@ use gfs_proto::id::ClientId;
 
 use super::{
     ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHANGE_ALL_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, CONFINEMENT_LEVEL,
-    COPIES_LEVEL, Command, EVENTS_LEVEL, GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL,
-    UNDO_LEVEL, VERSIONS_LEVEL, VOLUMES_LEVEL,
+    COPIES_LEVEL, Command, EVENTS_LEVEL, EXPIRY_LEVEL, GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL,
+    MOVE_IF_LEVEL, UNDO_LEVEL, VERSIONS_LEVEL, VOLUMES_LEVEL,
 };
 use crate::state::schema::access::AccessChange;
 use crate::state::schema::attributes::Condition;
@@ -152,6 +152,13 @@ impl Command {
                 if users.iter().any(|row| row.user.has_newer_limits()))
     }
 
+    fn sets_expiry(&self) -> bool {
+        matches!(self, Self::ChangeAccess { change: AccessChange::RenewUser { .. } })
+            || matches!(self, Self::ChangeAccess { change: AccessChange::PutUser { user, .. } } if user.expires.is_some())
+            || matches!(self, Self::FollowRoot { news: RootNews::Users { users, .. }, .. }
+                if users.iter().any(|row| row.user.expires.is_some()))
+    }
+
     /// The lowest cluster version at which the command may be proposed.
     pub fn required_level(&self) -> u32 {
         if let Self::Move { changes, .. } | Self::MoveIf { changes, .. } | Self::Publish { changes, .. } =
@@ -176,6 +183,7 @@ impl Command {
             return VERSIONS_LEVEL;
         }
         match self.tag() {
+            82 | 99 if self.sets_expiry() => EXPIRY_LEVEL,
             82 | 85 | 99 if self.has_confinement_or_backup_user() => CONFINEMENT_LEVEL,
             0..=25 => 0,
             26..=49 => 1,

@@ -276,8 +276,17 @@ fn newer_limits_keep_their_golden_bytes_and_need_their_version() {
     assert_eq!(encode(&actor), [1, 5, 0x80, 2, b'/', b'a', 9, 1, 5, 5, 0]);
     assert_eq!(decode(&encode(&actor)), Ok(actor.clone()));
     let (name, confinement) = ("u".to_owned(), actor.confinement.clone());
-    let host =
-        User { id: 3, name, kind: UserKind::Host, uid: 0, gid: 0, groups: vec![], root: true, confinement };
+    let host = User {
+        id: 3,
+        name,
+        kind: UserKind::Host,
+        uid: 0,
+        gid: 0,
+        groups: vec![],
+        root: true,
+        confinement,
+        expires: None,
+    };
     assert_eq!(encode(&host), [1, 3, 1, b'u', 0x80, 2, b'/', b'a', 9, 3, 0, 0, 0, 1]);
     assert_eq!(decode(&encode(&host)), Ok(host.clone()));
     let backup = User { kind: UserKind::Backup, root: false, confinement: None, ..host.clone() };

@@ -59,6 +59,7 @@ fn news() -> [RootNews; 4] {
         groups: vec![],
         root: false,
         confinement: None,
+        expires: None,
     };
     let server = Server {
         server: ServerId::from_raw(1),

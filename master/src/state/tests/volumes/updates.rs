@@ -23,6 +23,7 @@ fn user(name: &str, token: u8, kind: UserKind) -> UserRow {
         groups: vec![],
         root: false,
         confinement: None,
+        expires: None,
     };
     UserRow { user, token: Fingerprint([token; 32]) }
 }
