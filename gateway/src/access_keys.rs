@@ -12,6 +12,7 @@ use std::time::SystemTime;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use gfs_client::fs::{At, Attributes, Cause, Changes, Error, Gfs, New, Result, User, UserKind};
+use gfs_proto::access::expiry::{EXPIRING_KEY_RECORD, KEY_DIRECTORIES, to_system_time, to_unix_ms};
 use gfs_proto::path::FilePath;
 use gfs_proto::random::{Random, SystemRandom};
 use serde::{Deserialize, Serialize};
@@ -21,8 +22,8 @@ use crate::mapping::stored_metadata::{decode_record, encode_record};
 use crate::policy::document::{self, Subject};
 
 /// The reserved directory that contains the keys, until a bucket's policy has a `Deny`.
-pub const DIRECTORY: &str = "/.gfs/keys";
-const HIDDEN_DIRECTORY: &str = "/.gfs/keys-under-policies";
+pub const DIRECTORY: &str = KEY_DIRECTORIES[0];
+const HIDDEN_DIRECTORY: &str = KEY_DIRECTORIES[1];
 /// In the order in which keys move, so that a search misses none.
 const DIRECTORIES: [&str; 2] = [DIRECTORY, HIDDEN_DIRECTORY];
 /// How often a change of the directories is tried while other programs change them too.
@@ -35,6 +36,8 @@ const RECORD: &str = "trusted.gfs.key";
 /// Used instead of [`RECORD`] for a key that belongs to a user, so that older gateways don't find the key. They
 /// would ignore its user, and serve its requests with the gateway's own rights.
 const USER_RECORD: &str = "trusted.gfs.key.user";
+/// A key is in one of these attributes. The others are missing or empty.
+const RECORDS: [&str; 3] = [EXPIRING_KEY_RECORD, USER_RECORD, RECORD];
 /// Letters for ids and secrets. None needs quotes in a shell, and no two look alike.
 const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 const ID_PREFIX: &str = "GFS";
@@ -97,11 +100,17 @@ pub struct FullKey {
     pub managed: Vec<String>,
     /// The JSON of a policy that the key has in place of grants.
     pub policy: Option<String>,
+    /// When the key expires, by the clock of each gateway; `None` for never.
+    pub expires: Option<SystemTime>,
     /// Whether older gateways can't find the key, because some bucket has had a `Deny`.
     pub(crate) is_hidden: bool,
 }
 
 impl FullKey {
+    pub fn has_expired(&self) -> bool {
+        self.expires.is_some_and(|date| date <= SystemTime::now())
+    }
+
     /// Whether the grants let the key change the settings of the bucket at this path.
     pub(crate) fn manages(&self, bucket: &str) -> bool {
         self.key.grants.iter().any(|grant| grant.write && grant.path == "/")
@@ -118,6 +127,7 @@ pub struct NewKey {
     pub policy: Option<String>,
     /// The name of the user for whom the key acts.
     pub user: Option<String>,
+    pub expires: Option<SystemTime>,
 }
 
 /// Older gateways skip `managed` and `policy`. Both only add to the grants, so these gateways allow no more.
@@ -132,13 +142,31 @@ pub(crate) struct KeyRecord {
     pub(crate) managed: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) policy: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) expires_ms: Option<u64>,
 }
 
 impl KeyRecord {
+    /// The attribute that gateways read only if they know all limits of this key.
+    fn attribute(&self) -> &'static str {
+        match (self.expires_ms, &self.user) {
+            (Some(_), _) => EXPIRING_KEY_RECORD,
+            (None, Some(_)) => USER_RECORD,
+            (None, None) => RECORD,
+        }
+    }
+
+    fn of_file(file: &Attributes) -> Option<Self> {
+        RECORDS.into_iter().find_map(|name| {
+            decode_record(file, name).filter(|record: &Self| name == RECORD || name == record.attribute())
+        })
+    }
+
     fn into_key(self, id: String, created: SystemTime, directory: &str) -> FullKey {
-        let Self { secret, grants, user, managed, policy } = self;
+        let Self { secret, grants, user, managed, policy, expires_ms } = self;
+        let expires = expires_ms.map(to_system_time);
         let key = Key { id, secret, grants, user, created };
-        FullKey { key, managed, policy, is_hidden: directory == HIDDEN_DIRECTORY }
+        FullKey { key, managed, policy, expires, is_hidden: directory == HIDDEN_DIRECTORY }
     }
 }
 
@@ -159,7 +187,7 @@ pub async fn create_for_user(fs: &Gfs, grants: Vec<Grant>, name: &str) -> Result
 
 /// Makes a key with grants, or with a policy.
 pub async fn create_with(fs: &Gfs, new: NewKey) -> Result<FullKey> {
-    let NewKey { mut grants, managed, policy, user } = new;
+    let NewKey { mut grants, managed, policy, user, expires } = new;
     grants.extend(managed.iter().map(|path| Grant { path: path.clone(), write: true }));
     match &policy {
         Some(_) if !grants.is_empty() => {
@@ -182,7 +210,9 @@ pub async fn create_with(fs: &Gfs, new: NewKey) -> Result<FullKey> {
         None => None,
     };
     let policy = policy.map(|text| document::without_bom(&text).to_owned());
-    store_key(fs, random_id(), KeyRecord { secret: random_secret(), grants, user, managed, policy }).await
+    let expires_ms = expires.map(|date| to_unix_ms(date).raw());
+    let record = KeyRecord { secret: random_secret(), grants, user, managed, policy, expires_ms };
+    store_key(fs, random_id(), record).await
 }
 
 /// Makes a key whose id and secret the caller has chosen.
@@ -214,8 +244,7 @@ async fn find_ordinary_user(fs: &Gfs, name: &str) -> Result<KeyUser> {
 }
 
 async fn store_key(fs: &Gfs, id: String, record: KeyRecord) -> Result<FullKey> {
-    let attribute = if record.user.is_some() { USER_RECORD } else { RECORD };
-    let changes = Changes::new().mode(0o600).extended(attribute, encode_record(&record));
+    let changes = Changes::new().mode(0o600).extended(record.attribute(), encode_record(&record));
     let (created, directory) = retry_on_conflict(ATTEMPTS, keys_keep_changing, || async {
         let directory = match make_private_directory(fs, DIRECTORY).await {
             Err(error) if failed_with!(error, AlreadyExists | NotADirectory) => {
@@ -277,13 +306,19 @@ async fn move_keys_and_remove_directory(fs: &Gfs) -> Result<()> {
     fs.remove(DIRECTORY).only_directory().forever().await
 }
 
+/// The key with this id, unless it has expired.
 pub async fn find(fs: &Gfs, id: &str) -> Result<Option<Key>> {
     Ok(find_full(fs, id).await?.map(|full| full.key))
 }
 
+/// Like [`find`], with all rights. A caller that keeps the key must ask [`FullKey::has_expired`] before each use.
 pub async fn find_full(fs: &Gfs, id: &str) -> Result<Option<FullKey>> {
+    Ok(find_even_if_expired(fs, id).await?.filter(|key| !key.has_expired()))
+}
+
+pub(crate) async fn find_even_if_expired(fs: &Gfs, id: &str) -> Result<Option<FullKey>> {
     for directory in DIRECTORIES.into_iter().filter(|_| is_valid_key_id(id)) {
-        let found = fs.attributes_with_extended(format!("{directory}/{id}"), &[RECORD, USER_RECORD]).await;
+        let found = fs.attributes_with_extended(format!("{directory}/{id}"), &RECORDS).await;
         if let Some(key) = key_from_lookup(found, directory)? {
             return Ok(Some(key));
         }
@@ -297,11 +332,11 @@ fn key_from_lookup(found: Result<Attributes>, directory: &str) -> Result<Option<
         Err(error) if failed_with!(error, NotFound | NotADirectory) => return Ok(None),
         found => found?,
     };
-    let of_user = decode_record(&file, USER_RECORD).filter(|record: &KeyRecord| record.user.is_some());
-    let record = of_user.or_else(|| decode_record(&file, RECORD));
+    let record = KeyRecord::of_file(&file);
     Ok(record.map(|record| record.into_key(file.name, file.created, directory)))
 }
 
+/// All keys, also those that have expired.
 pub fn list(fs: &Gfs) -> BoxStream<'static, Result<Key>> {
     list_full(fs).map_ok(|full| full.key).boxed()
 }
@@ -314,13 +349,36 @@ pub fn list_full(fs: &Gfs) -> BoxStream<'static, Result<FullKey>> {
         async move {
             match file {
                 // Look up each key separately, because a listing leaves out long attributes.
-                Ok(file) => find_full(&fs, &file.name).await.transpose(),
+                Ok(file) => find_even_if_expired(&fs, &file.name).await.transpose(),
                 Err(error) if failed_with!(error, NotFound | NotADirectory) => None,
                 Err(error) => Some(Err(error)),
             }
         }
     });
     keys.boxed()
+}
+
+/// Sets when a key expires, also if it has expired; `None` for never. Its secret stays.
+pub async fn renew(fs: &Gfs, id: &str, expires: Option<SystemTime>) -> Result<()> {
+    for directory in DIRECTORIES.into_iter().filter(|_| is_valid_key_id(id)) {
+        match renew_file(fs, format!("{directory}/{id}"), expires).await {
+            Err(error) if failed_with!(error, NotFound | NotADirectory) => {}
+            renewed => return renewed,
+        }
+    }
+    Err(Cause::NotFound { what: format!("key {id:?}") }.into())
+}
+
+async fn renew_file(fs: &Gfs, path: String, expires: Option<SystemTime>) -> Result<()> {
+    let file = fs.attributes_with_extended(path.clone(), &RECORDS).await?;
+    let mut record = KeyRecord::of_file(&file).ok_or_else(|| Cause::NotFound { what: path.clone() })?;
+    record.expires_ms = expires.map(|date| to_unix_ms(date).raw());
+    // Empty the other attributes in the same step, so that no older gateway finds the key without its date.
+    let mut changes = Changes::new().extended(record.attribute(), encode_record(&record));
+    for other in RECORDS.into_iter().filter(|name| *name != record.attribute()) {
+        changes = changes.extended(other, "");
+    }
+    fs.change(path, changes).if_id(file.id).await.map(drop)
 }
 
 /// Removes a key for good. Gateways still accept the key for some seconds.
@@ -398,6 +456,9 @@ mod tests {
         let later =
             KeyRecord { managed: vec!["/b".into()], policy: Some("{}".into()), ..KeyRecord::default() };
         assert_eq!(encode_record(&later), r#"{"secret":"","grants":[],"managed":["/b"],"policy":"{}"}"#);
+        let expiring = KeyRecord { expires_ms: Some(9), ..KeyRecord::default() };
+        assert_eq!(encode_record(&expiring), r#"{"secret":"","grants":[],"expires_ms":9}"#);
+        assert_eq!(expiring.attribute(), "trusted.gfs.key.expiring");
     }
 
     #[test]

@@ -135,7 +135,7 @@ async fn find_principals(fs: &Gfs, rules: &Policy) -> Result<BTreeMap<String, u3
     for name in names {
         if let Some(user) = users.iter().find(|user| user.name == *name) {
             found.insert(name.clone(), user.uid);
-        } else if access_keys::find(fs, name).await?.is_none() {
+        } else if access_keys::find_even_if_expired(fs, name).await?.is_none() {
             return Err(PolicyError::Malformed(format!(
                 "the principal {name:?} is neither a key nor a user who has one: `gfs key list` shows both"
             )));

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use gfs_client::fs::{Error, Gfs, Identity};
-use hyper::{Method, Uri};
+use hyper::{HeaderMap, Method, Uri};
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
@@ -15,12 +15,12 @@ use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use crate::access_keys;
 use crate::auth::audit::Audit;
 use crate::auth::decision::Asked;
-use crate::auth::operations::{Need, Operation};
-use crate::auth::request_context::{RequestContext, access_denied};
+use crate::auth::operations::Operation;
+use crate::auth::request_context::{RequestContext, access_denied, unsigned_refusal};
 use crate::auth::ruling::KnownKey;
 use crate::auth::signed_headers::parameters_of;
 use crate::auth::user_connections::UserConnections;
-use crate::error::{failed_with, no_such_key, to_s3_error};
+use crate::error::{bucket_exists, failed_with, no_such_key, to_s3_error};
 use crate::mapping::volumes;
 use crate::policy::actions::Action;
 use crate::policy::network::Network;
@@ -47,8 +47,35 @@ impl OperationName {
     }
 }
 
-/// The time of a lookup, and the key that it found, if any.
-type CachedKey = (Instant, Option<Arc<KnownKey>>);
+/// What the masters had for an id.
+#[derive(Clone)]
+enum Lookup {
+    Valid(Arc<KnownKey>),
+    Expired,
+    Unknown,
+}
+
+impl Lookup {
+    /// A key that has expired in the cache is looked up again, because it may have been renewed.
+    fn is_current(&self, age: Duration) -> bool {
+        match self {
+            Self::Valid(key) => age < KNOWN_FOR && !key.full.has_expired(),
+            Self::Expired | Self::Unknown => age < UNKNOWN_FOR,
+        }
+    }
+
+    fn into_key(self) -> S3Result<Arc<KnownKey>> {
+        let why = match self {
+            Self::Valid(key) => return Ok(key),
+            Self::Expired => "this access key has expired: ask an administrator to run `gfs key renew`",
+            Self::Unknown => "The AWS Access Key Id you provided does not exist in our records.",
+        };
+        Err(S3Error::with_message(S3ErrorCode::InvalidAccessKeyId, why))
+    }
+}
+
+/// The time of a lookup, and its result.
+type CachedKey = (Instant, Lookup);
 
 #[derive(Clone)]
 pub(crate) struct KeyCache {
@@ -65,29 +92,32 @@ impl KeyCache {
     }
 
     pub(crate) async fn find_key(&self, id: &str) -> S3Result<Arc<KnownKey>> {
-        let unknown = || {
-            s3_error!(InvalidAccessKeyId, "The AWS Access Key Id you provided does not exist in our records.")
-        };
         let cache = self.cache.lock().get(id).cloned();
         if let Some((since, key)) = cache
-            && since.elapsed() < if key.is_some() { KNOWN_FOR } else { UNKNOWN_FOR }
+            && key.is_current(since.elapsed())
         {
-            return key.ok_or_else(unknown);
+            return key.into_key();
         }
-        let key = access_keys::find_full(&self.fs, id).await.map_err(|error| self.lookup_error(error))?;
+        let key = access_keys::find_even_if_expired(&self.fs, id)
+            .await
+            .map_err(|error| self.lookup_error(error))?;
         let key = key.map(KnownKey::new).transpose().map_err(|_| {
             s3_error!(
                 ServiceUnavailable,
                 "the policy of this access key is of a newer release: upgrade this gateway"
             )
         })?;
-        let key = key.map(Arc::new);
+        let key = match key {
+            Some(key) if key.full.has_expired() => Lookup::Expired,
+            Some(key) => Lookup::Valid(Arc::new(key)),
+            None => Lookup::Unknown,
+        };
         let mut cache = self.cache.lock();
         if cache.len() >= KNOWN_MAX {
             cache.clear();
         }
         cache.insert(id.to_owned(), (Instant::now(), key.clone()));
-        key.ok_or_else(unknown)
+        key.into_key()
     }
 
     /// The S3 error for a failed lookup of an access key. If the gateway has a token, the error hides details,
@@ -138,13 +168,8 @@ impl S3Access for RequestCheck {
         let mut shared =
             request.extensions_mut().remove::<Arc<RequestContext>>().ok_or_else(access_denied)?;
         let context = Arc::get_mut(&mut shared).ok_or_else(access_denied)?;
-        let refuse_unsupported = || {
-            unsupported_headers::refuse_unsupported(
-                &name,
-                request.method(),
-                request.headers(),
-                request.uri().query(),
-            )
+        let refuse_unsupported = |headers: &HeaderMap| {
+            unsupported_headers::refuse_unsupported(&name, request.method(), headers, request.uri().query())
         };
         match (request.s3_path().get_bucket_name(), Operation::named(&name)) {
             (None, _) if name == "ListBuckets" => {
@@ -153,9 +178,9 @@ impl S3Access for RequestCheck {
             (Some(bucket), Some(operation)) => {
                 admit(context, operation, bucket, request.s3_path().get_object_key(), request.uri()).await?;
             }
-            _ if !context.is_signed() => return Err(context.no_right(Need::Bucket)),
+            _ if !context.is_signed() => return Err(unsigned_refusal()),
             _ => {
-                refuse_unsupported()?;
+                refuse_unsupported(request.headers())?;
                 return Err(s3_error!(NotImplemented, "{name} is not supported"));
             }
         }
@@ -164,7 +189,15 @@ impl S3Access for RequestCheck {
             let store = &context.gateway.store;
             volumes::check_changeable(&store.fs, &store.root.address_of(bucket, key))?;
         }
-        refuse_unsupported()?;
+        let is_acl_redundant = context.header("x-amz-acl") == Some("public-read")
+            && request.s3_path().get_object_key().is_some_and(|key| context.is_public(key));
+        if is_acl_redundant {
+            let mut others = request.headers().clone();
+            others.remove("x-amz-acl");
+            refuse_unsupported(&others)?;
+        } else {
+            refuse_unsupported(request.headers())?;
+        }
         request.extensions_mut().insert(shared);
         Ok(())
     }
@@ -203,11 +236,17 @@ async fn admit(
     context.settings = context.caller.gateway.settings.of_bucket(bucket).await?;
     bucket.clone_into(&mut context.bucket);
     let [prefix, delimiter] = [&prefix, &delimiter].map(|text| text.as_deref().unwrap_or_default());
-    let asked =
-        Asked { operation: operation.of_version(version.as_deref()), bucket, object, prefix, delimiter };
-    let decision = match (context.decide(asked, context.settings.as_ref()).await, object) {
+    let asked = Asked { operation, bucket, object, prefix, delimiter };
+    let version = version.as_deref();
+    let decision = match (context.decide_version(asked, version, context.settings.as_ref()).await, object) {
+        // rclone creates the bucket before it copies a file, and gives up if that is denied.
+        (Err(error), None) if operation.is(Action::CreateBucket) => {
+            let exists = Box::pin(context.may_know_bucket_exists(operation)).await;
+            return Err(if exists { bucket_exists() } else { error });
+        }
         (Err(error), Some(key))
-            if asked.operation.is(Action::GetObject) && *error.code() == S3ErrorCode::AccessDenied =>
+            if operation.of_version(version).is(Action::GetObject)
+                && *error.code() == S3ErrorCode::AccessDenied =>
         {
             return Err(if Box::pin(context.may_know_it_is_missing(bucket, key)).await {
                 no_such_key()
@@ -227,4 +266,23 @@ async fn admit(
         return Err(s3_error!(AccessDenied, "the bucket's public access block forbids public ACLs"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use super::*;
+    use crate::access_keys::{FullKey, Key};
+
+    #[test]
+    fn cache_does_not_outlast_the_date_of_a_key() {
+        for expires in [None, Some(UNIX_EPOCH)] {
+            let (id, secret) = (String::new(), String::new());
+            let key = Key { id, secret, grants: Vec::new(), user: None, created: UNIX_EPOCH };
+            let full = FullKey { key, managed: Vec::new(), policy: None, expires, is_hidden: false };
+            let cached = Lookup::Valid(Arc::new(KnownKey::new(full).unwrap()));
+            assert_eq!(cached.is_current(Duration::ZERO), expires.is_none());
+        }
+    }
 }

@@ -31,8 +31,14 @@ fn callers() -> Vec<Option<KnownKey>> {
         let key = Key { id: "KEY".to_owned(), secret: String::new(), grants, user, created: UNIX_EPOCH };
         let managed = managed.iter().map(|path| (*path).to_owned()).collect();
         Some(
-            KnownKey::new(FullKey { key, managed, policy: policy.map(str::to_owned), is_hidden: true })
-                .unwrap(),
+            KnownKey::new(FullKey {
+                key,
+                managed,
+                policy: policy.map(str::to_owned),
+                expires: None,
+                is_hidden: true,
+            })
+            .unwrap(),
         )
     };
     vec![
