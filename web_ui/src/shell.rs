@@ -1,5 +1,6 @@
 //! The web UI's only way to change a cluster: it hands a command line to the shell, which parses it and makes its calls.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::SystemTime;
 
@@ -20,6 +21,33 @@ pub trait Shell: Send + Sync {
     /// The settings of the bucket with this directory. Only for administrators and gateways.
     fn bucket<'a>(&'a self, directory: &'a Attributes) -> BoxFuture<'a, Result<BucketSettings, Failure>>;
     fn is_bucket_name(&self, name: &str) -> bool;
+    /// Fails if the user has logged in with a key that does not reach this path. The masters know only tokens.
+    fn check_reach<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<(), Failure>>;
+    fn object_metadata<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ObjectMetadata, Failure>>;
+    /// The rows of `gfs slow`.
+    fn slow_requests(&self) -> BoxFuture<'_, Result<Vec<SlowRequest>, Failure>>;
+    /// The output of `gfs trace`.
+    fn explain_trace<'a>(&'a self, trace_id: &'a str) -> BoxFuture<'a, Result<String, Failure>>;
+    /// Names the masters that are missing for a quorum.
+    fn quorum_advice(&self) -> BoxFuture<'_, Option<String>>;
+}
+
+/// What S3 clients see of a file beside its content.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObjectMetadata {
+    pub content_type: String,
+    pub tags: BTreeMap<String, String>,
+}
+
+/// A slow or failed operation, in words.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SlowRequest {
+    pub trace_id: String,
+    pub began: String,
+    pub took: String,
+    pub operation: String,
+    pub by: String,
+    pub cause: String,
 }
 
 /// A command of `gfs`, and what it must find.
@@ -98,6 +126,7 @@ pub(crate) fn quote(word: &str) -> String {
 /// What a command returns. It has no `Debug`, because it holds secrets.
 pub enum Outcome {
     Done,
+    ShareLink(String),
     Token(String),
     Key { id: String, secret: String },
 }
@@ -136,6 +165,7 @@ pub struct ListedKey {
     pub has_policy: bool,
     pub user: Option<String>,
     pub created: SystemTime,
+    pub expires: Option<SystemTime>,
 }
 
 /// What gateways know of a bucket.

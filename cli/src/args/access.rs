@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::ClientSettings;
+use crate::values::expiry::Expiry;
 use crate::values::owners::find_group;
 
 /// A command that has only the flags of all user commands.
@@ -59,6 +60,8 @@ pub(crate) enum User {
     Add(UserAdd),
     /// List the users
     List(Plain),
+    /// Change when a user's token expires
+    Renew(UserRenew),
     /// Remove a user: its token ends with its next call
     Remove(UserRemove),
 }
@@ -68,11 +71,12 @@ The token is printed once: the cluster keeps only its hash. A plain user has the
 machine, unless flags give them.
 
 With --replace, a user keeps what no flag changes. A flag for another kind makes the user anew, and so does --uid \
-without such a flag: it makes a plain user. Only --no-directory ends a confinement.
+without such a flag: it makes a plain user. Only --no-directory ends a confinement, and only --expires changes the date.
 
 Examples:
   gfs user add alice                         alice then runs `gfs login`
   gfs user add bob --uid 1001 --gid 1001 --groups staff,2000
+  gfs user add carol --expires 90d
   gfs user add web --host --root --directory /sites/web
   (umask 077; gfs user add nightly --backup > nightly.token)
   gfs user add alice --replace               a new token; the old one ends";
@@ -118,9 +122,31 @@ pub(crate) struct UserAdd {
     /// No further groups
     #[arg(long, conflicts_with = "groups")]
     pub(crate) no_groups: bool,
+    /// When the token expires: a time such as 90d, a date in UTC, or never
+    #[arg(long, value_name = "WHEN", value_parser = Expiry::parse)]
+    pub(crate) expires: Option<Expiry>,
     /// If the user exists, give it a new token, and end the old one
     #[arg(long)]
     pub(crate) replace: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const USER_RENEW_HELP: &str = "\
+The token stays the same, so mounts and locks are not interrupted. A token that has expired becomes valid again. A time \
+counts from now. For a new secret, use `gfs user add NAME --replace`.
+
+Example:
+  gfs user renew alice --expires 90d";
+
+#[derive(Args, Debug)]
+#[command(after_help = USER_RENEW_HELP)]
+pub(crate) struct UserRenew {
+    /// The user, as `gfs user list` shows it
+    pub(crate) name: String,
+    /// When the token expires: a time such as 90d, a date in UTC, or never
+    #[arg(long, value_name = "WHEN", value_parser = Expiry::parse)]
+    pub(crate) expires: Expiry,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }
@@ -275,7 +301,7 @@ Examples:
   gfs key create --read /photos --write /photos/new
   gfs key create --manage /photos
   gfs key create --policy readonly.json
-  gfs key create --user alice";
+  gfs key create --user alice --expires 90d";
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Key {
@@ -283,6 +309,8 @@ pub(crate) enum Key {
     Create(KeyCreate),
     /// List the keys and their rights
     List(KeyList),
+    /// Change when a key expires
+    Renew(KeyRenew),
     /// Remove keys
     Remove(KeyRemove),
 }
@@ -299,12 +327,31 @@ pub(crate) struct KeyCreate {
     /// The key may write this path, and change the settings of its buckets: policies, CORS, lifecycles, versions
     #[arg(long, value_name = "PATH")]
     pub(crate) manage: Vec<String>,
-    /// The key may do what this policy allows; JSON, as for a user of MinIO
+    /// The key may do what this policy allows; JSON, as for a user of MinIO. With -, read the standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["read", "write", "manage"])]
     pub(crate) policy: Option<PathBuf>,
     /// The key acts for this user: owners and modes hold, too
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,
+    /// When the key expires: a time such as 90d, a date in UTC, or never
+    #[arg(long, value_name = "WHEN", value_parser = Expiry::parse)]
+    pub(crate) expires: Option<Expiry>,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const KEY_RENEW_HELP: &str = "\
+The secret stays the same. A key that has expired becomes valid again, with its presigned URLs. A time counts from now. \
+Gateways before 0.12.0 refuse every key that has a date.";
+
+#[derive(Args, Debug)]
+#[command(after_help = KEY_RENEW_HELP)]
+pub(crate) struct KeyRenew {
+    /// Id of the key, as `gfs key list` shows it
+    pub(crate) key: String,
+    /// When the key expires: a time such as 90d, a date in UTC, or never
+    #[arg(long, value_name = "WHEN", value_parser = Expiry::parse)]
+    pub(crate) expires: Expiry,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

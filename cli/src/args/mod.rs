@@ -33,8 +33,8 @@ use std::sync::OnceLock;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub(crate) use access::{
-    Access, AccessPrepare, Invite, InvitedRole, Key, KeyCreate, KeyList, KeyRemove, Login, Logout, Plain,
-    Transport, User, UserAdd, UserRemove,
+    Access, AccessPrepare, Invite, InvitedRole, Key, KeyCreate, KeyList, KeyRemove, KeyRenew, Login, Logout,
+    Plain, Transport, User, UserAdd, UserRemove, UserRenew,
 };
 pub(crate) use attributes::{Chmod, Chown, NewLength, Set, Touch, Truncate};
 pub(crate) use backup::{Backup, BackupKey, Restore};
@@ -51,7 +51,7 @@ pub(crate) use common_flags::{
     ClientSettings, LogFormat, ReadFrom, TopSettings, parse_log_format, parse_read_from,
 };
 pub(crate) use diagnose::{Bundle, Calls, DebugCommand, Explain, Log};
-pub(crate) use events::{Watch, Webhook, WebhookAdd, WebhookList, WebhookRemove};
+pub(crate) use events::{Watch, Webhook, WebhookAdd, WebhookList, WebhookRemove, WebhookSkip};
 pub(crate) use foreign_syntax::normalize_arguments;
 pub(crate) use hadoop::{Hadoop, HadoopConfig};
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};

@@ -48,6 +48,8 @@ const GAUGES: &[(&str, &str)] = &[
     ("gfs_chunkserver_total_bytes", "Size of the chunkserver's disks."),
     ("gfs_chunkserver_volume_chunks", "Replicas of the volume on this chunkserver."),
     ("gfs_chunkserver_volume_ready", "1 if the volume's leader answers this chunkserver."),
+    ("gfs_credentials_expired", "Tokens or S3 keys that have expired."),
+    ("gfs_credentials_expiring", "Tokens or S3 keys that expire within 14 days."),
     ("gfs_date_ahead_seconds", "How far the date of the trash is ahead of the masters' clocks."),
     ("gfs_deletions_stopped", "1 while nothing is deleted for good."),
     ("gfs_directories", "Directories in the cluster."),

@@ -7,6 +7,7 @@ pub(crate) mod address;
 pub(crate) mod data_directories;
 pub(crate) mod date;
 pub(crate) mod entry_setting;
+pub(crate) mod expiry;
 pub(crate) mod local_path;
 pub(crate) mod mode;
 pub(crate) mod owners;

@@ -1,6 +1,9 @@
 //! The keys for S3, and the users. Neither screen ever gets a secret.
 
+use std::time::SystemTime;
+
 use gfs_client::fs::{User, UserKind};
+use gfs_proto::access::expiry::{WARNING_PERIOD, to_system_time};
 use maud::{Markup, html};
 
 use crate::address::{Fields, Link};
@@ -30,6 +33,18 @@ pub(super) async fn keys(context: &Context<'_>, query: &Fields) -> Result<Markup
     })
 }
 
+fn expiry_tag(expires: Option<SystemTime>, now_ms: u64) -> Markup {
+    let now = to_system_time(now_ms);
+    html! {
+        @if let Some(date) = expires {
+            span.tag.beside.yellow[date <= now + WARNING_PERIOD] {
+                @if date <= now { "expired " } @else { "expires " }
+                (moment(ms_of(date), now_ms))
+            }
+        }
+    }
+}
+
 fn key_row(key: &ListedKey, now_ms: u64) -> Markup {
     let rights = html! {
         @if key.has_policy { div.right { span.tag.accent { "policy" } " " code { "gfs key list" } " shows it" } }
@@ -39,9 +54,9 @@ fn key_row(key: &ListedKey, now_ms: u64) -> Markup {
     };
     html! {
         tr {
-            td.main { span.row { (Icon::Key) code { (name(&key.id)) } } div.narrow { (rights) } }
+            td.main { span.row { (Icon::Key) code { (name(&key.id)) } } (expiry_tag(key.expires, now_ms)) div.narrow { (rights) } }
             td.grow.cut.wide { (rights) }
-            td.extra { @if let Some(user) = &key.user { span.short { (name(user)) } } @else { span.muted { "nobody" } } }
+            td.extra { @if let Some(user) = &key.user { span.short { (name(user)) } } @else { span.muted { "itself" } } }
             td.number.extra.muted { (moment(ms_of(key.created), now_ms)) }
             td.actions { (parts::row_button(Icon::Trash, "Remove", &key.id, &Link::ask("remove-key").with("key-id", &key.id))) }
         }
@@ -68,7 +83,7 @@ pub(super) async fn users(context: &Context<'_>, query: &Fields) -> Result<Marku
             @if users.is_empty() { p.padded.muted { "No user matches." } } @else {
                 table {
                     thead { tr { th.grow { "Name" } th { "Kind" } th.number.wide { "uid" } th.number.wide { "gid" } th.extra { "Further groups" } th.actions { span.unseen { "Actions" } } } }
-                    tbody { @for user in users[skipped..].iter().take(ROWS_MAX) { (user_row(user, context.viewer.name() == Some(&user.name))) } }
+                    tbody { @for user in users[skipped..].iter().take(ROWS_MAX) { (user_row(user, context.viewer.name() == Some(&user.name), context.now_ms)) } }
                 }
             }
             (parts::counted_pager(&Link::to("users").with("find", query.text("find")), skipped, users.len() - skipped))
@@ -76,12 +91,12 @@ pub(super) async fn users(context: &Context<'_>, query: &Fields) -> Result<Marku
     })
 }
 
-fn user_row(user: &User, is_viewer: bool) -> Markup {
+fn user_row(user: &User, is_viewer: bool, now_ms: u64) -> Markup {
     let ask = |action| Link::ask(action).with("user", &user.name);
     let groups: Vec<String> = user.groups.iter().map(u32::to_string).collect();
     html! {
         tr {
-            td.grow.cut { span.row { (Icon::User) (name(&user.name)) } @if is_viewer { span.tag.beside { "you" } } }
+            td.grow.cut { span.row { (Icon::User) (name(&user.name)) } @if is_viewer { span.tag.beside { "you" } } (expiry_tag(user.expires, now_ms)) }
             td { span.tag.accent[user.kind == UserKind::Admin] { (user.kind.name()) @if user.root { ", also for root" } @if let Some(path) = &user.directory { ", only in " (name(path)) } } }
             td.number.wide { (user.uid) }
             td.number.wide { (user.gid) }

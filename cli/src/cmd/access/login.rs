@@ -104,7 +104,7 @@ pub(crate) async fn make_administrator(
 async fn replace_administrator(fs: &Gfs, name: &str) -> Result<NewLogin> {
     let old = user_and_invite::find(fs, name).await?;
     let has_replaced = old.is_some();
-    let administrator = match old {
+    let mut administrator = match old {
         Some(other) if other.kind != UserKind::Admin => {
             let what = format!(
                 "{name} exists, and is no administrator: {}",
@@ -117,6 +117,8 @@ async fn replace_administrator(fs: &Gfs, name: &str) -> Result<NewLogin> {
         Some(administrator) => administrator,
         None => User::new(name, UserKind::Admin, 0, 0),
     };
+    // This is the way back in after the token of the last administrator has expired.
+    administrator.expires = None;
     Ok(NewLogin { token: fs.admin().replace_user(&administrator).await?, has_replaced })
 }
 

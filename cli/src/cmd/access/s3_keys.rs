@@ -1,22 +1,26 @@
-//! `gfs key create`, `gfs key list` and `gfs key remove`
+//! `gfs key create`, `gfs key list`, `gfs key renew` and `gfs key remove`
 
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use futures::TryStreamExt;
 use gfs_client::fs::{Error, Gfs};
 use gfs_gateway::keys::{self, FullKey, Grant, NewKey};
+use gfs_gateway::root_key;
 use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
-use crate::args::{self, KeyCreate, KeyList, KeyRemove, TopSettings};
+use crate::args::{self, KeyCreate, KeyList, KeyRemove, KeyRenew, TopSettings};
+use crate::cmd::access::user_and_invite::explain_missing_user;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
 use crate::output::print_line;
+use crate::values::date::to_unix_ms;
+use crate::values::expiry::{expiry_suffix, show_expiry};
 
 /// How much of a file is read as a policy. It is more than a policy may have, so that a larger one is refused.
 const POLICY_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -25,6 +29,7 @@ pub(crate) async fn run(top: &TopSettings, args: args::Key) -> Result<()> {
     match args {
         args::Key::Create(args) => run_connected(top, &args.settings, create, &args).await,
         args::Key::List(args) => run_connected(top, &args.settings, list, &args).await,
+        args::Key::Renew(args) => run_connected(top, &args.settings, renew, &args).await,
         args::Key::Remove(args) => run_connected(top, &args.settings, remove, &args).await,
     }
 }
@@ -36,6 +41,7 @@ pub(crate) async fn create_key(fs: &Gfs, args: &KeyCreate) -> Result<FullKey> {
     new.managed = args.manage.iter().map(|path| normalize_path(path)).collect();
     new.policy = args.policy.as_deref().map(read_policy).transpose()?;
     new.user = args.user.as_ref().map(|name| name.trim().to_owned());
+    new.expires = args.expires.and_then(|expiry| expiry.date);
     if new.grants.is_empty() && new.managed.is_empty() && new.policy.is_none() {
         new.grants.push(Grant { path: "/".to_owned(), write: true });
     }
@@ -75,6 +81,19 @@ async fn list(session: &Session, _: &KeyList) -> Result<()> {
     Ok(())
 }
 
+async fn renew(session: &Session, args: &KeyRenew) -> Result<()> {
+    let (id, date) = (&args.key, args.expires.date);
+    if date.is_some() && root_key::find(&session.fs).await?.is_some_and(|root| root.id == *id) {
+        return Err(usage_error(
+            "the root key can't expire, because `gfs single` would make it again: use `gfs key create --expires`",
+        ));
+    }
+    keys::renew(&session.fs, id, date).await.map_err(|error| explain_missing_key(id, error))?;
+    session.print(&json!({"key": id, "expires_ms": date.map(to_unix_ms)}), || {
+        format!("the key {id} {}", show_expiry(date, SystemTime::now()))
+    })
+}
+
 pub(crate) async fn remove_key(fs: &Gfs, id: &str) -> Result<()> {
     keys::remove(fs, id).await.map_err(|error| explain_missing_key(id, error))
 }
@@ -85,13 +104,6 @@ async fn remove(session: &Session, args: &KeyRemove) -> Result<()> {
         session.print(&json!({"key": id, "removed": true}), String::new)?;
     }
     Ok(())
-}
-
-fn explain_missing_user(error: Error) -> anyhow::Error {
-    match failed_with!(error, NotFound) {
-        true => exit::with_advice(error, "`gfs user list` shows the users"),
-        false => error.into(),
-    }
 }
 
 fn explain_missing_key(id: &str, error: Error) -> anyhow::Error {
@@ -110,7 +122,7 @@ fn as_line(full: &FullKey) -> String {
     let policy = policy_of(full).map(|policy| format!("policy {policy}"));
     let rights: Vec<String> = full.key.grants.iter().map(describe).chain(policy).collect();
     let user = full.key.user.as_ref().map(|user| format!("  as {}", user.name)).unwrap_or_default();
-    format!("{}  {}{user}", full.key.id, rights.join(", "))
+    format!("{}  {}{user}{}", full.key.id, rights.join(", "), expiry_suffix(full.expires))
 }
 
 fn manages(full: &FullKey, grant: &Grant) -> bool {
@@ -129,5 +141,5 @@ fn as_json(full: &FullKey) -> Value {
         key.grants.iter().map(|grant| json!({"path": grant.path, "write": grant.write})).collect();
     let user = key.user.as_ref().map(|user| &user.name);
     json!({"key": key.id, "rights": grants, "manages": full.managed, "policy": policy_of(full), "user": user,
-        "created_ms": u64::try_from(created.as_millis()).ok()})
+        "created_ms": u64::try_from(created.as_millis()).ok(), "expires_ms": full.expires.map(to_unix_ms)})
 }

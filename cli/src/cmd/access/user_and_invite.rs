@@ -1,21 +1,25 @@
 //! `gfs user ..` and `gfs invite`
 
 use std::ffi::CString;
+use std::time::SystemTime;
 
 use anyhow::Result;
-use gfs_client::fs::{Gfs, Token, User, UserKind};
+use gfs_client::fs::{Error, Gfs, Token, User, UserKind};
 use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
-use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserRemove};
+use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserRemove, UserRenew};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
+use crate::values::date::to_unix_ms;
+use crate::values::expiry::{expiry_suffix, show_expiry};
 
 pub(crate) async fn run(top: &TopSettings, args: args::User) -> Result<()> {
     match args {
         args::User::Add(args) => run_connected(top, &args.settings, add, &args).await,
         args::User::List(args) => run_connected(top, &args.settings, list, &args).await,
+        args::User::Renew(args) => run_connected(top, &args.settings, renew, &args).await,
         args::User::Remove(args) => run_connected(top, &args.settings, remove, &args).await,
     }
 }
@@ -82,7 +86,9 @@ fn wanted_kind(args: &UserAdd) -> Option<UserKind> {
 /// Builds the user to store. If it replaces an `old` one of the same kind, it keeps what no flag changes.
 fn describe_user(args: &UserAdd, old: Option<User>) -> Result<User> {
     let kept = old.as_ref().and_then(|old| old.directory.clone()).filter(|_| !args.no_directory);
+    let expires = choose_expiry(args, old.as_ref())?;
     let mut user = describe_kind_and_ids(args, old)?;
+    user.expires = expires;
     user.directory = args.directory.as_deref().map(normalize_path).or(kept);
     if let Some(path) =
         user.directory.as_ref().filter(|_| !matches!(user.kind, UserKind::User | UserKind::Host))
@@ -93,6 +99,17 @@ fn describe_user(args: &UserAdd, old: Option<User>) -> Result<User> {
         )));
     }
     Ok(user)
+}
+
+fn choose_expiry(args: &UserAdd, old: Option<&User>) -> Result<Option<SystemTime>> {
+    match (args.expires, old.and_then(|old| old.expires)) {
+        (Some(given), _) => Ok(given.date),
+        (None, Some(kept)) if kept <= SystemTime::now() => Err(usage_error(format!(
+            "the token of {} has expired, and a new one would keep its date: add --expires 90d, or --expires never",
+            args.name
+        ))),
+        (None, kept) => Ok(kept),
+    }
 }
 
 fn describe_kind_and_ids(args: &UserAdd, old: Option<User>) -> Result<User> {
@@ -153,16 +170,28 @@ async fn list(session: &Session, _: &Plain) -> Result<()> {
     })
 }
 
+async fn renew(session: &Session, args: &UserRenew) -> Result<()> {
+    let date = args.expires.date;
+    session.fs.admin().renew_user(&args.name, date).await.map_err(explain_missing_user)?;
+    session.print(&json!({"user": args.name, "expires_ms": date.map(to_unix_ms)}), || {
+        format!("the token of {} {}", args.name, show_expiry(date, SystemTime::now()))
+    })
+}
+
 pub(crate) async fn remove_user(fs: &Gfs, args: &UserRemove) -> Result<()> {
     // Remove the user's S3 keys, so that a later user with this name doesn't inherit them. Do that before removing
     // the user, who may be the caller. Callers that are not administrators fail at `find`, before any change.
     if find(fs, &args.name).await?.is_some() {
         gfs_gateway::keys::remove_of_user(fs, &args.name).await?;
     }
-    fs.admin().remove_user(&args.name).await.map_err(|error| match failed_with!(error, NotFound) {
+    fs.admin().remove_user(&args.name).await.map_err(explain_missing_user)
+}
+
+pub(super) fn explain_missing_user(error: Error) -> anyhow::Error {
+    match failed_with!(error, NotFound) {
         true => exit::with_advice(error, "`gfs user list` shows the users"),
         false => error.into(),
-    })
+    }
 }
 
 async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
@@ -175,13 +204,13 @@ async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
 pub(crate) fn as_json(user: &User) -> Value {
     json!({
         "user": user.name, "kind": user.kind.name(), "uid": user.uid, "gid": user.gid, "groups": user.groups,
-        "root": user.root, "directory": user.directory,
+        "root": user.root, "directory": user.directory, "expires_ms": user.expires.map(to_unix_ms),
     })
 }
 
 pub(crate) fn describe_rights(user: &User) -> String {
     let only = user.directory.as_ref().map(|path| format!("; only in {}", escape_controls(path)));
-    describe_kind(user) + &only.unwrap_or_default()
+    describe_kind(user) + &only.unwrap_or_default() + &expiry_suffix(user.expires)
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the name of the other kinds says all")]
@@ -270,6 +299,16 @@ mod tests {
         assert_eq!(after(" --no-directory").unwrap(), None);
         assert!(after(" --admin").unwrap_err().to_string().contains("--no-directory"));
         assert!(new_user("a --backup --directory /b").is_err());
+    }
+
+    #[test]
+    fn only_its_own_flag_changes_the_date_of_a_token() {
+        let mut old = new_user("a --host --expires 90d").unwrap();
+        assert!(old.expires.is_some());
+        assert_eq!(user_after("a --replace --admin", Some(old.clone())).unwrap().expires, old.expires);
+        old.expires = Some(SystemTime::UNIX_EPOCH);
+        assert!(user_after("a --replace", Some(old.clone())).unwrap_err().to_string().contains("--expires"));
+        assert_eq!(user_after("a --replace --expires never", Some(old)).unwrap().expires, None);
     }
 
     #[test]

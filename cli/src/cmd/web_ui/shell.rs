@@ -115,14 +115,14 @@ fn failure_of(error: &anyhow::Error) -> Failure {
 }
 
 fn without_secret(full: FullKey) -> ListedKey {
-    let FullKey { key, managed: manages, policy, .. } = full;
+    let FullKey { key, managed: manages, policy, expires, .. } = full;
     let paths = |write: bool| {
         let grants = key.grants.iter().filter(|grant| grant.write == write && !manages.contains(&grant.path));
         grants.map(|grant| grant.path.clone()).collect()
     };
     let (reads, writes, has_policy) = (paths(false), paths(true), policy.is_some());
     let user = key.user.map(|user| user.name);
-    ListedKey { id: key.id, reads, writes, manages, has_policy, user, created: key.created }
+    ListedKey { id: key.id, reads, writes, manages, has_policy, user, created: key.created, expires }
 }
 
 fn in_words(bucket: Bucket) -> BucketSettings {

@@ -1,6 +1,7 @@
 //! What the access keys of the S3 gateway allow: their grants, their users, and their end. The objects are empty, so
 //! that these tests are quick enough for `make mutants`.
 
+mod expiry;
 mod older_gateways;
 mod policies;
 

@@ -128,3 +128,19 @@ async fn older_gateway_cannot_get_around_a_deny() {
     operate(&cluster, &["key", "remove", &key.id]);
     assert_eq!(operate(&cluster, &["key", "list"]).lines().count(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_gateway_finds_no_key_that_expires() {
+    let release = Release::with_cluster_version(8);
+    require!(release);
+    let program = release.program().unwrap();
+    let cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
+    let older = Gateway::start_by(command_of(&program, &cluster, &["gateway"])).await;
+    let [expiring, limited, freed] =
+        ["90d", "never", "90d"].map(|when| Key::new(&cluster, &["--expires", when]));
+    operate(&cluster, &["key", "renew", &limited.id, "--expires", "90d"]);
+    operate(&cluster, &["key", "renew", &freed.id, "--expires", "never"]);
+    older.refuses(&expiring, "GET /", NO_KEY);
+    older.refuses(&limited, "GET /", NO_KEY);
+    older.allows(&freed, "GET /");
+}
