@@ -4,6 +4,7 @@
 
 pub(crate) mod append;
 pub(crate) mod cat;
+pub(crate) mod content;
 pub(crate) mod get;
 pub(crate) mod jobs_and_progress;
 pub(crate) mod preserve;

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::values::date::to_timespec;
 use anyhow::{Context, Result};
-use gfs_client::fs::{At, Attributes, Changes, Error, Gfs, Kind, New};
+use gfs_client::fs::{At, Attributes, Cause, Changes, Error, Gfs, Kind, New};
 use rustix::fs::{
     AtFlags, CWD, FileType, Mode, Timespec, Timestamps, UTIME_OMIT, makedev, mknodat, utimensat,
 };
@@ -104,6 +104,20 @@ pub(crate) fn special_entry_for(path: &Path, local: &Metadata) -> Result<Option<
     } else {
         return Ok(None);
     }))
+}
+
+pub(crate) fn new_special_like(original: &Attributes) -> Result<New> {
+    let (major, minor) = original.device.unwrap_or_default();
+    Ok(match original.kind {
+        Kind::Symlink => New::symlink(&original.target),
+        Kind::Fifo => New::fifo(),
+        Kind::Socket => New::socket(),
+        Kind::CharacterDevice => New::character_device(major, minor),
+        Kind::BlockDevice => New::block_device(major, minor),
+        Kind::File | Kind::Directory | _ => {
+            return Err(Cause::internal("an entry has an unknown kind").into());
+        }
+    })
 }
 
 /// Whether a local path is a link, FIFO, socket or device that equals this entry.

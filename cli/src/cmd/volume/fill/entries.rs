@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use gfs_client::fs::{At, Attributes, Cause, EntryId, Kind, New};
+use gfs_client::fs::{At, Attributes, EntryId};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::Named;
 use super::attributes::{Adjustment, can_be_adjusted, changes_for_copy};
-use super::content::MeasuredFile;
 use super::round::Round;
+use crate::cmd::transfer::content::MeasuredFile;
+use crate::cmd::transfer::preserve::new_special_like;
 
 /// Maximum number of entries that are remembered as equal, in about 600 MB. Each round compares the others again.
 const EQUAL_MAX: usize = 12_000_000;
@@ -169,18 +170,4 @@ impl Round<'_> {
         }
         Ok(())
     }
-}
-
-fn new_special_like(original: &Attributes) -> Result<New> {
-    let (major, minor) = original.device.unwrap_or_default();
-    Ok(match original.kind {
-        Kind::Symlink => New::symlink(&original.target),
-        Kind::Fifo => New::fifo(),
-        Kind::Socket => New::socket(),
-        Kind::CharacterDevice => New::character_device(major, minor),
-        Kind::BlockDevice => New::block_device(major, minor),
-        Kind::File | Kind::Directory | _ => {
-            return Err(Cause::internal("an entry has an unknown kind").into());
-        }
-    })
 }

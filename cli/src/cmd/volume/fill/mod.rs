@@ -6,7 +6,6 @@
 //! May use: nothing beside it.
 
 mod attributes;
-mod content;
 mod entries;
 mod round;
 mod top;

@@ -8,13 +8,13 @@ use indicatif::ProgressBar;
 const SMALL_BYTES: u64 = 1 << 20;
 
 /// A file with its exact length.
-pub(super) struct MeasuredFile {
+pub(crate) struct MeasuredFile {
     file: File,
-    pub(super) length: u64,
+    pub(crate) length: u64,
 }
 
 impl MeasuredFile {
-    pub(super) async fn open(fs: &Gfs, entry: &Attributes) -> Result<Self> {
+    pub(crate) async fn open(fs: &Gfs, entry: &Attributes) -> Result<Self> {
         let file = fs.file_by_id(entry.id);
         let length = match entry.length.filter(|_| entry.settled) {
             Some(length) => length,
@@ -28,7 +28,7 @@ impl MeasuredFile {
     }
 
     /// Makes a new file with this content. It gets its name when it is complete.
-    pub(super) async fn copy_to(
+    pub(crate) async fn copy_to(
         &self,
         fs: &Gfs,
         at: At,
@@ -69,7 +69,7 @@ impl MeasuredFile {
         }
     }
 
-    pub(super) async fn is_equal_to(&self, other: &Self, bar: &ProgressBar) -> Result<bool> {
+    pub(crate) async fn is_equal_to(&self, other: &Self, bar: &ProgressBar) -> Result<bool> {
         if self.length != other.length || self.length == 0 {
             return Ok(self.length == other.length);
         }
