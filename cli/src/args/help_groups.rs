@@ -13,7 +13,7 @@ pub(super) const GROUPS: [Group; 6] = [
     Group {
         heading: "Files",
         commands: &[
-            "ls", "put", "get", "cat", "append", "mkdir", "mv", "ln", "snapshot", "rm", "undelete", "trash",
+            "ls", "put", "get", "sync", "cat", "append", "mkdir", "mv", "ln", "snapshot", "rm", "undelete", "trash",
             "stat", "find", "du", "chmod", "chown", "touch", "truncate", "set", "retain", "lock", "locks", "watch",
             "mount",
         ],

@@ -19,6 +19,7 @@ mod locks;
 mod manual_tables;
 mod namespace;
 mod serve;
+mod sync;
 mod traces;
 mod transfer;
 mod trash;
@@ -63,6 +64,7 @@ pub(crate) use serve::master_and_chunkserver::{Chunkserver, DetachDisk, Master, 
 pub(crate) use serve::mount::Mount;
 pub(crate) use serve::single::{Health, Single};
 pub(crate) use serve::web_ui::WebUi;
+pub(crate) use sync::SyncTrees;
 pub(crate) use traces::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
@@ -111,7 +113,7 @@ Exit codes:
   7  not allowed: no valid token, its user may not do this, or an object lock forbids it
   75  lock: another client has the lock
   76  lock: the lock was lost while the command ran
-  130  put, get or backup was interrupted: incomplete files were removed
+  130  put, get, sync or backup was interrupted: incomplete files were removed
 
 Environment:
   GFS_MASTERS     addresses of masters, for every command that talks to a cluster
@@ -179,6 +181,8 @@ pub(crate) enum Command {
     Put(Put),
     /// Fetch a file or tree
     Get(Get),
+    /// Make a directory like another one: local, in the cluster, or in a second cluster
+    Sync(Box<SyncTrees>),
     /// Print files to the standard output
     Cat(Cat),
     /// Append one record to a file and print its offset

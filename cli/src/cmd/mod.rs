@@ -15,6 +15,7 @@ mod listing;
 mod locks;
 mod namespace;
 pub(crate) mod serve;
+mod sync;
 mod traces;
 mod transfer;
 mod versions;
@@ -64,6 +65,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
                 .await
         }
         Command::Get(args) => run_allowing_stale_reads(&top, &args.settings, get::run, &args).await,
+        Command::Sync(args) => Box::pin(sync::run(&top, *args)).await,
         Command::Cat(args) => run_allowing_stale_reads(&top, &args.settings, cat::run, &args).await,
         Command::Append(args) => {
             Session::connect_with_durability(&top, &args.settings, args.durability)

@@ -21,6 +21,11 @@ pub(crate) fn temporary_path_beside(local: &Path) -> PathBuf {
     local.with_file_name(format!("{TEMPORARY_PREFIX}{:016x}", SystemRandom.bits64()))
 }
 
+pub(crate) fn is_temporary_name(name: &str) -> bool {
+    let digits = name.strip_prefix(TEMPORARY_PREFIX).unwrap_or_default();
+    digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
 /// A temporary file beside the final path. Dropping this value removes the file if it was not renamed.
 pub(crate) struct TemporaryFile(pub(crate) PathBuf);
 

@@ -1,15 +1,39 @@
-//! Copies and compares the content of files.
+//! Copies and compares the content of files, in a cluster or on this machine.
 
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use anyhow::Result;
 use bytes::{Buf, Bytes};
-use gfs_client::fs::{At, Attributes, Changes, File, Gfs, Reader, Result, Writer};
-use indicatif::ProgressBar;
+use gfs_client::fs::{At, Attributes, Changes, File, Gfs, Reader, Writer};
+use tokio::io::{AsyncSeekExt, AsyncWriteExt};
 
-/// Files of up to this size are stored in one step.
-const SMALL_BYTES: u64 = 1 << 20;
+use super::get::fetch::write_with_holes;
+use super::meter::Meter;
+use super::put::holes::find_holes;
+
+/// Size of one read. Files of up to this size are stored in one step.
+pub(crate) const PIECE_BYTES: u64 = 1 << 20;
+
+/// What a copy does if its name is taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfTaken {
+    Fail,
+    /// A symbolic link is replaced, not followed.
+    Replace,
+}
+
+enum Source {
+    Cluster(Box<File>),
+    Local(Arc<std::fs::File>),
+}
 
 /// A file with its exact length.
 pub(crate) struct MeasuredFile {
-    file: File,
+    source: Source,
+    /// The holes that are known without reading, in order.
+    holes: Vec<Range<u64>>,
     pub(crate) length: u64,
 }
 
@@ -20,11 +44,16 @@ impl MeasuredFile {
             Some(length) => length,
             None => file.len().await?,
         };
-        Ok(Self { file, length })
+        Ok(Self { source: Source::Cluster(Box::new(file)), holes: Vec::new(), length })
     }
 
-    fn reader(&self) -> Reader {
-        self.file.reader_within(0..self.length)
+    pub(crate) fn from_local(file: std::fs::File, length: u64) -> Result<Self> {
+        let holes = if length > PIECE_BYTES { find_holes(&file)? } else { Vec::new() };
+        Ok(Self { source: Source::Local(Arc::new(file)), holes, length })
+    }
+
+    fn pieces<'a>(&'a self, skipped: &'a [Range<u64>]) -> Pieces<'a> {
+        Pieces { file: self, skipped, reader: None, position: 0 }
     }
 
     /// Makes a new file with this content. It gets its name when it is complete.
@@ -33,49 +62,80 @@ impl MeasuredFile {
         fs: &Gfs,
         at: At,
         changes: Changes,
-        bar: &ProgressBar,
+        if_taken: IfTaken,
+        meter: &Meter,
     ) -> Result<Attributes> {
-        if self.length <= SMALL_BYTES {
-            let content =
-                if self.length == 0 { Bytes::new() } else { self.file.read_at(0, self.length).await? };
-            bar.inc(self.length);
-            return fs.write(at, content).changes(changes).only_new().await;
+        let replaces = if_taken == IfTaken::Replace;
+        if self.length <= PIECE_BYTES {
+            let content = match &self.source {
+                _ if self.length == 0 => Bytes::new(),
+                Source::Cluster(file) => file.read_at(0, self.length).await?,
+                Source::Local(file) => read_local(file.clone(), 0..self.length).await?,
+            };
+            meter.admit(content.len()).await?;
+            let write = fs.write(at, content).changes(changes);
+            let write = if replaces { write.fresh() } else { write.only_new() };
+            return Ok(write.await?);
         }
-        let new = fs.begin_file(at).changes(changes).only_new().await?;
-        match self.write_without_holes(&new, bar).await {
-            Ok(()) => new.finish().await,
+        let begin = fs.begin_file(at).changes(changes);
+        let begin = if replaces { begin.fresh() } else { begin.only_new() };
+        let new = begin.await?;
+        match Box::pin(self.write_without_holes(&new, meter)).await {
+            Ok(()) => Ok(Box::pin(new.finish()).await?),
             Err(error) => {
-                new.discard().await;
+                Box::pin(new.discard()).await;
                 Err(error)
             }
         }
     }
 
     /// The cluster does not say where the holes of a file are, so each piece of zeros becomes one.
-    async fn write_without_holes(&self, copy: &File, bar: &ProgressBar) -> Result<()> {
-        let (mut reader, mut writer) = (self.reader(), None::<Writer>);
-        while let Some(piece) = reader.next().await? {
-            let offset = reader.position() - piece.len() as u64;
-            bar.inc(piece.len() as u64);
-            if piece.iter().any(|byte| *byte != 0) {
-                writer.get_or_insert_with(|| copy.writer(offset)).write_bytes(piece).await?;
-            } else if let Some(writer) = writer.take() {
+    async fn write_without_holes(&self, copy: &File, meter: &Meter) -> Result<()> {
+        let (mut pieces, mut writer, mut end) = (self.pieces(&self.holes), None::<Writer>, 0);
+        while let Some(piece) = pieces.next().await? {
+            let offset = pieces.position - piece.len() as u64;
+            meter.admit(piece.len()).await?;
+            if piece.iter().all(|byte| *byte == 0) {
+                continue;
+            }
+            if let Some(writer) = writer.take_if(|_| offset != end) {
                 writer.finish().await?;
             }
+            writer.get_or_insert_with(|| copy.writer(offset)).write_bytes(piece).await?;
+            end = pieces.position;
         }
-        match writer {
-            Some(writer) => writer.finish().await.map(drop),
-            None => copy.truncate(self.length).await.map(drop),
+        if let Some(writer) = writer {
+            writer.finish().await?;
         }
+        if end < self.length {
+            copy.truncate(self.length).await?;
+        }
+        Ok(())
     }
 
-    pub(crate) async fn is_equal_to(&self, other: &Self, bar: &ProgressBar) -> Result<bool> {
-        if self.length != other.length || self.length == 0 {
-            return Ok(self.length == other.length);
+    /// Fills an empty local file.
+    pub(crate) async fn copy_to_local(&self, sink: &mut tokio::fs::File, meter: &Meter) -> Result<()> {
+        let (mut pieces, mut end) = (self.pieces(&self.holes), 0);
+        while let Some(piece) = pieces.next().await? {
+            let offset = pieces.position - piece.len() as u64;
+            meter.admit(piece.len()).await?;
+            if offset != end {
+                sink.seek(std::io::SeekFrom::Start(offset)).await?;
+            }
+            write_with_holes(sink, &piece).await?;
+            end = pieces.position;
         }
-        let (mut ours, mut theirs, mut rest) = (self.reader(), other.reader(), Bytes::new());
+        sink.flush().await?;
+        Ok(sink.set_len(self.length).await?)
+    }
+
+    pub(crate) async fn is_equal_to(&self, other: &Self, meter: &Meter) -> Result<bool> {
+        if self.length != other.length {
+            return Ok(false);
+        }
+        let (mut ours, mut theirs, mut rest) = (self.pieces(&[]), other.pieces(&[]), Bytes::new());
         while let Some(mut piece) = ours.next().await? {
-            bar.inc(piece.len() as u64);
+            meter.admit(piece.len()).await?;
             while !piece.is_empty() {
                 if rest.is_empty() {
                     let Some(next) = theirs.next().await? else { return Ok(false) };
@@ -89,6 +149,44 @@ impl MeasuredFile {
                 rest.advance(count);
             }
         }
-        Ok(ours.position() == self.length)
+        Ok(ours.position == self.length)
     }
+}
+
+/// Reads a file in order.
+struct Pieces<'a> {
+    file: &'a MeasuredFile,
+    skipped: &'a [Range<u64>],
+    reader: Option<Reader>,
+    /// The end of the last piece.
+    position: u64,
+}
+
+impl Pieces<'_> {
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        while let [hole, rest @ ..] = self.skipped
+            && hole.start <= self.position
+        {
+            (self.position, self.skipped) = (hole.end, rest);
+        }
+        let length = self.file.length;
+        let piece = match &self.file.source {
+            _ if self.position >= length => None,
+            Source::Cluster(file) => {
+                self.reader.get_or_insert_with(|| file.reader_within(0..length)).next().await?
+            }
+            Source::Local(file) => {
+                let end = self.skipped.first().map_or(length, |hole| hole.start.min(length));
+                Some(read_local(file.clone(), self.position..end.min(self.position + PIECE_BYTES)).await?)
+            }
+        };
+        self.position += piece.as_ref().map_or(0, Bytes::len) as u64;
+        Ok(piece)
+    }
+}
+
+async fn read_local(file: Arc<std::fs::File>, range: Range<u64>) -> Result<Bytes> {
+    let mut bytes = vec![0; usize::try_from(range.end - range.start)?];
+    let read = move || file.read_exact_at(&mut bytes, range.start).map(|()| Bytes::from(bytes));
+    Ok(tokio::task::spawn_blocking(read).await??)
 }

@@ -1,7 +1,7 @@
 //! `gfs get`: copies files and directories from the cluster to this machine, or to the standard output.
 
 mod directory;
-mod fetch;
+pub(super) mod fetch;
 pub(super) mod salvage;
 
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@ pub(crate) mod cat;
 pub(crate) mod content;
 pub(crate) mod get;
 pub(crate) mod jobs_and_progress;
+pub(crate) mod meter;
 pub(crate) mod preserve;
 pub(crate) mod put;
 pub(crate) mod resume;

@@ -16,9 +16,9 @@ use rustix::fs::{
 
 use crate::exit::{failed_with, usage_error};
 
-const MODE_BITS: u32 = 0o7777;
+pub(crate) const MODE_BITS: u32 = 0o7777;
 /// Bits that let a program run with the rights of its owner or group.
-const SET_ID: u32 = 0o6000;
+pub(crate) const SET_ID: u32 = 0o6000;
 
 pub(crate) fn owner_mode_and_times(local: &Metadata) -> Changes {
     times_of(local).mode(local.mode() & MODE_BITS).owner(local.uid()).group(local.gid())
@@ -76,12 +76,15 @@ pub(crate) fn apply_attributes(path: &Path, entry: &Attributes) -> io::Result<()
         let mode = if is_owned { entry.mode } else { entry.mode & !SET_ID };
         std::fs::set_permissions(path, Permissions::from_mode(mode))?;
     }
+    Ok(utimensat(CWD, path, &timestamps_of(entry), AtFlags::SYMLINK_NOFOLLOW)?)
+}
+
+pub(crate) fn timestamps_of(entry: &Attributes) -> Timestamps {
     let omit = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
-    let times = Timestamps {
+    Timestamps {
         last_access: entry.accessed.map_or(omit, to_timespec),
         last_modification: to_timespec(entry.modified),
-    };
-    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+    }
 }
 
 /// How to store a local link, FIFO, socket or device; `None` for a file or directory.

@@ -1,7 +1,7 @@
 //! `gfs put`: copies local files, directories and the standard input to the cluster.
 
 mod directory;
-mod holes;
+pub(super) mod holes;
 mod store;
 
 use std::collections::BTreeMap;

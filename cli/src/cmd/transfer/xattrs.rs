@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 64 << 10;
 /// By how much the clocks of this machine and the masters may differ.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
 
-type ExtendedAttributes = BTreeMap<String, Bytes>;
+pub(crate) type ExtendedAttributes = BTreeMap<String, Bytes>;
 
 /// Whether this command created the entry. A new entry has no extended attributes to look up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -111,13 +111,18 @@ async fn read_remote_xattrs(fs: &Gfs, entry: &Attributes) -> Result<ExtendedAttr
     }
 }
 
-/// The extended attributes of a local file or directory; none if its filesystem does not support them.
-fn read_local_xattrs(path: &Path) -> Result<ExtendedAttributes, Errno> {
+/// The names of all extended attributes of a local file, each ended by a zero byte.
+pub(crate) fn list_local_xattrs(path: &Path) -> Result<Vec<u8>, Errno> {
     let mut names = Vec::with_capacity(BYTES_MAX);
     match listxattr(path, spare_capacity(&mut names)) {
-        Err(Errno::NOTSUP) => return Ok(ExtendedAttributes::new()),
-        listed => listed?,
-    };
+        Ok(_) | Err(Errno::NOTSUP) => Ok(names),
+        Err(error) => Err(error),
+    }
+}
+
+/// The extended attributes of a local file or directory; none if its filesystem does not support them.
+pub(crate) fn read_local_xattrs(path: &Path) -> Result<ExtendedAttributes, Errno> {
+    let names = list_local_xattrs(path)?;
     let mut found = ExtendedAttributes::new();
     for name in names.split(|byte| *byte == 0) {
         let Some(name) = std::str::from_utf8(name).ok().filter(|name| name.starts_with(PREFIX)) else {
@@ -135,7 +140,7 @@ fn read_local_xattrs(path: &Path) -> Result<ExtendedAttributes, Errno> {
 }
 
 /// Sets the extended attributes of a local file or directory, and removes all others.
-fn replace_local_xattrs(path: &Path, wanted: &ExtendedAttributes) -> Result<(), Errno> {
+pub(crate) fn replace_local_xattrs(path: &Path, wanted: &ExtendedAttributes) -> Result<(), Errno> {
     let existing = read_local_xattrs(path)?;
     for (name, value) in wanted.iter().filter(|(name, value)| existing.get(*name) != Some(value)) {
         setxattr(path, name.as_str(), value, XattrFlags::empty())?;

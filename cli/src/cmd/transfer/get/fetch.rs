@@ -221,7 +221,7 @@ async fn copy_content(
 }
 
 /// Writes bytes, but skips whole blocks of zeros.
-pub(super) async fn write_with_holes(sink: &mut tokio::fs::File, bytes: &[u8]) -> io::Result<()> {
+pub(crate) async fn write_with_holes(sink: &mut tokio::fs::File, bytes: &[u8]) -> io::Result<()> {
     let is_hole = |block: &[u8]| block.len() == HOLE_BYTES && block.iter().all(|byte| *byte == 0);
     let mut rest = bytes;
     while !rest.is_empty() {

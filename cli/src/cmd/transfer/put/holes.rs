@@ -18,7 +18,7 @@ const HOLE_BYTES_MIN: u64 = 1 << 20;
 const SECTOR_BYTES: u64 = 512;
 
 /// The holes of a file, in order. Moves the file's position to 0.
-pub(super) fn find_holes(file: &File) -> io::Result<Vec<Range<u64>>> {
+pub(crate) fn find_holes(file: &File) -> io::Result<Vec<Range<u64>>> {
     let metadata = file.metadata()?;
     let length = metadata.len();
     let mut holes = Vec::new();

@@ -11,7 +11,7 @@ use tokio::sync::OnceCell;
 use super::Named;
 use super::attributes::{Adjustment, can_be_adjusted, changes_for_copy};
 use super::round::Round;
-use crate::cmd::transfer::content::MeasuredFile;
+use crate::cmd::transfer::content::{IfTaken, MeasuredFile};
 use crate::cmd::transfer::preserve::new_special_like;
 
 /// Maximum number of entries that are remembered as equal, in about 600 MB. Each round compares the others again.
@@ -109,7 +109,7 @@ impl Round<'_> {
         let at = At::from((directory, entry.name.as_str()));
         let (copy, bytes) = if entry.is_file() {
             let file = MeasuredFile::open(fs, entry).await?;
-            (file.copy_to(fs, at, changes, &self.bar).await?, file.length)
+            (file.copy_to(fs, at, changes, IfTaken::Fail, &self.meter).await?, file.length)
         } else {
             (fs.make(at, new_special_like(entry)?.changes(changes)).await?, 0)
         };
@@ -129,7 +129,7 @@ impl Round<'_> {
         if entry.is_file() {
             let (ours, theirs) =
                 tokio::try_join!(MeasuredFile::open(fs, entry), MeasuredFile::open(fs, copy))?;
-            if !ours.is_equal_to(&theirs, &self.bar).await? {
+            if !ours.is_equal_to(&theirs, &self.meter).await? {
                 return Ok(false);
             }
         }

@@ -9,11 +9,13 @@ use gfs_proto::volume::Group;
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use super::attributes::{Quota, can_be_adjusted, changes_for_copy};
 use super::entries::{EqualEntries, HardLinks};
 use super::top::ClosedTop;
 use super::{Named, holds_volume_error};
+use crate::cmd::transfer::meter::Meter;
 use crate::exit::{IfFound, failed_with};
 use crate::files::remote_path::join_path;
 
@@ -58,6 +60,7 @@ pub(super) struct Round<'a> {
     pub(super) top: &'a ClosedTop,
     pub(super) equal: &'a EqualEntries,
     pub(super) bar: ProgressBar,
+    pub(super) meter: Meter,
     pub(super) links: Mutex<HardLinks>,
     pub(super) found: Mutex<RoundOutcome>,
     waiting: Mutex<Vec<DirectoryPair>>,
@@ -77,6 +80,7 @@ impl<'a> Round<'a> {
             fs,
             top,
             equal,
+            meter: Meter::new(&bar, None, CancellationToken::new()),
             bar,
             links: Mutex::default(),
             found: Mutex::default(),
