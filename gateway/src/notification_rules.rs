@@ -30,7 +30,9 @@ const NAMES: [&str; 8] = [
     DELETE_MARKER,
 ];
 /// The masters can't tell these from [`PUT`], so a rule may have them only beside it.
-const SENT_AS_PUT: [&str; 2] = ["s3:ObjectCreated:Post", "s3:ObjectCreated:Copy"];
+const SENT_AS_PUT: [&str; 2] = ["s3:ObjectCreated:Post", COPY];
+/// A copy keeps the ETag of a multipart upload, so this name also selects [`COMPLETE_UPLOAD`].
+const COPY: &str = "s3:ObjectCreated:Copy";
 /// Maximum number of rules of a bucket. Each event is compared with all of them.
 const RULES_MAX: usize = 32;
 /// An error repeats at most so many characters of the request.
@@ -98,8 +100,10 @@ impl Notifications {
 
     /// The first rule that sends this event to this webhook. It is sent once, even if several match.
     pub(crate) fn rule_for(&self, webhook: &str, event: &str, key: &str) -> Option<&NotificationRule> {
-        let covers =
-            |name: &String| name.strip_suffix('*').map_or(name == event, |start| event.starts_with(start));
+        let covers = |name: &String| match name.strip_suffix('*') {
+            Some(start) => event.starts_with(start),
+            None => name == event || (name == COPY && event == COMPLETE_UPLOAD),
+        };
         self.rules.iter().find(|rule| {
             rule.webhook == webhook
                 && rule.events.iter().any(covers)
@@ -253,6 +257,14 @@ mod tests {
             ("a", PUT, "in/x.jpg.txt", false),
         ] {
             assert_eq!(rules.rule_for(webhook, event, key).is_some(), is_sent, "{webhook} {event} {key}");
+        }
+    }
+
+    #[test]
+    fn rule_for_copies_gets_those_of_multipart_uploads() {
+        for (events, is_sent) in [(&[PUT, COPY][..], true), (&[PUT][..], false)] {
+            let rules = parse(vec![queue(&arn_of("a"), events, &[])]).unwrap();
+            assert_eq!(rules.rule_for("a", COMPLETE_UPLOAD, "k").is_some(), is_sent);
         }
     }
 

@@ -45,6 +45,8 @@ pub(crate) enum Webhook {
     Add(WebhookAdd),
     /// List the webhooks with their buckets, waiting events and last errors
     List(WebhookList),
+    /// Drop the one event that a receiver refuses, so that the later ones are sent
+    Skip(WebhookSkip),
     /// Remove a webhook
     Remove(WebhookRemove),
 }
@@ -82,6 +84,16 @@ pub(crate) struct WebhookAdd {
 
 #[derive(Args, Debug)]
 pub(crate) struct WebhookList {
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct WebhookSkip {
+    /// The name, as `gfs webhook list` shows it
+    pub(crate) name: String,
+    /// The path of the bucket whose events wait
+    pub(crate) bucket: String,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

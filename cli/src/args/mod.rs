@@ -37,7 +37,7 @@ pub(crate) use access::{
     Access, AccessPrepare, Invite, InvitedRole, Key, KeyCreate, KeyList, KeyRemove, KeyRenew, Login, Logout,
     Plain, Transport, User, UserAdd, UserRemove, UserRenew,
 };
-pub(crate) use attributes::{Chmod, Chown, NewLength, Set, Touch, Truncate};
+pub(crate) use attributes::{Chmod, Chown, NewLength, Set, Tag, Touch, Truncate};
 pub(crate) use backup::{Backup, BackupKey, Restore};
 pub(crate) use cluster::chunkservers::{
     ClusterForget, Df, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke,
@@ -207,6 +207,8 @@ pub(crate) enum Command {
     Truncate(Truncate),
     /// Show or change the replication factor, time in the trash, versions, and the quotas of a directory
     Set(Set),
+    /// Show or change the tags and the content type of a file
+    Tag(Tag),
     /// Copy a file or directory at once; both share their data until one of them is changed
     Snapshot(Snapshot),
     /// Remove files or directories (to the trash)

@@ -8,5 +8,6 @@ pub(crate) mod empty_directories;
 pub(crate) mod object_paths;
 pub(crate) mod stored_metadata;
 pub(crate) mod symlinks;
+pub(crate) mod user_metadata;
 pub(crate) mod versions;
 pub(crate) mod volumes;

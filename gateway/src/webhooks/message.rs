@@ -7,14 +7,19 @@ use gfs_client::fs::{Attributes, EntryId, VersionId};
 use gfs_proto::pb::{self, EventKind, FileKind};
 use s3s::dto::{Timestamp, TimestampFormat};
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::mapping::content_type;
 use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, DIRECTORY, DirectoryKind, EMPTY_MD5, HEADERS, StoredHeaders, TAGS, Tags,
     etag_of_foreign_file,
 };
+use crate::mapping::user_metadata::user_metadata;
 use crate::notification_rules::{COMPLETE_UPLOAD, DELETE, DELETE_MARKER, DELETE_TAGGING, PUT, PUT_TAGGING};
+
+/// Added to each sequencer. MinIO's are times in nanoseconds, which stay below this until the year 2116. So a receiver that
+/// keeps the highest one of each key goes on after a move from MinIO.
+const SEQUENCER_BASE: u64 = 1 << 62;
 
 /// One event about one object.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,9 +94,10 @@ fn content_of(event: &pb::Event) -> Content {
         None if event.entry_kind() == FileKind::Directory => EMPTY_MD5.to_owned(),
         None => etag_of_foreign_file(EntryId::from_raw(event.entry), modified, event.length),
     };
-    let StoredHeaders { content_type, metadata, .. } = record(event, HEADERS).unwrap_or_default();
+    let headers: StoredHeaders = record(event, HEADERS).unwrap_or_default();
     let guess = content_type::from_extension(&event.path).filter(|_| valid_record(event).is_none());
-    let content_type = content_type.unwrap_or_else(|| guess.unwrap_or(content_type::UNKNOWN).to_owned());
+    let content_type = headers.content_type.as_deref().or(guess).unwrap_or(content_type::UNKNOWN).to_owned();
+    let metadata = user_metadata(headers, &content_type);
     Content { size: event.length.unwrap_or(0), etag, content_type, metadata }
 }
 
@@ -126,18 +132,18 @@ impl Message {
         drop(Timestamp::from(self.time).format(TimestampFormat::DateTime, &mut time));
         let mut object = json!({
             "key": urlencoding::encode(&self.key).replace("%20", "+"),
-            "sequencer": format!("{:016X}", self.sequencer),
+            "sequencer": format!("{:016X}", SEQUENCER_BASE.saturating_add(self.sequencer)),
         });
         if let Some(version) = &self.version {
             object["versionId"] = version.as_str().into();
         }
         if let Some(Content { size, etag, content_type, metadata }) = &self.content {
-            let named = |(name, value): (&String, &String)| (metadata_name(name), value.as_str().into());
-            let mut metadata: Map<String, Value> = metadata.iter().map(named).collect();
-            metadata.insert("content-type".to_owned(), content_type.as_str().into());
             (object["size"], object["eTag"]) = ((*size).into(), etag.as_str().into());
-            (object["contentType"], object["userMetadata"]) = (content_type.as_str().into(), metadata.into());
+            (object["contentType"], object["userMetadata"]) = (content_type.as_str().into(), json!(metadata));
         }
+        let response = json!({
+            "x-amz-id-2": "", "x-amz-request-id": "", "x-minio-deployment-id": "", "x-minio-origin-endpoint": "",
+        });
         let record = json!({
             "eventVersion": "2.0",
             "eventSource": "minio:s3",
@@ -146,7 +152,7 @@ impl Message {
             "eventName": self.name,
             "userIdentity": {"principalId": ""},
             "requestParameters": {"principalId": "", "region": "", "sourceIPAddress": ""},
-            "responseElements": {},
+            "responseElements": response,
             "s3": {
                 "s3SchemaVersion": "1.0",
                 "configurationId": if rule.is_empty() { "Config" } else { rule },
@@ -157,15 +163,6 @@ impl Message {
         });
         json!({"EventName": self.name, "Key": format!("{bucket}/{}", self.key), "Records": [record]})
     }
-}
-
-/// The name of a header as Go writes it, such as `X-Amz-Meta-Order-Id`.
-fn metadata_name(name: &str) -> String {
-    let capitalize = |word: &str| {
-        let mut letters = word.chars();
-        letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect::<String>()
-    };
-    format!("X-Amz-Meta-{}", name.split('-').map(capitalize).collect::<Vec<_>>().join("-"))
 }
 
 #[cfg(test)]
@@ -194,14 +191,14 @@ mod tests {
 
     #[test]
     fn message_has_the_format_of_minio() {
-        let headers = r#"{"content_type":"text/x","metadata":{"order-id":"7"}}"#;
+        let headers = r#"{"content_type":"text/x","cache_control":"no-cache","metadata":{"order-id":"7"}}"#;
         let records = [(CONTENT, r#"{"etag":"ab","modified":7,"call":"c"}"#), (HEADERS, headers)];
         let json = messages_of(&event(EventKind::Created, FileKind::File, &records))[0].to_json("b", "");
         assert_eq!((&json["EventName"], &json["Key"]), (&json!(PUT), &json!("b/in/a b+é")));
         assert_eq!(json["Records"][0]["eventTime"], "2027-01-15T08:00:00.123Z");
         let object = json!({
-            "key": "in%2Fa+b%2B%C3%A9", "size": 5, "eTag": "ab", "contentType": "text/x", "sequencer": "000000000000012C",
-            "userMetadata": {"content-type": "text/x", "X-Amz-Meta-Order-Id": "7"},
+            "key": "in%2Fa+b%2B%C3%A9", "size": 5, "eTag": "ab", "contentType": "text/x", "sequencer": "400000000000012C",
+            "userMetadata": {"cache-control": "no-cache", "content-type": "text/x", "X-Amz-Meta-Order-Id": "7"},
         });
         assert_eq!(json["Records"][0]["s3"]["object"], object);
     }

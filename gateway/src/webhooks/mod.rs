@@ -7,9 +7,11 @@ pub(crate) mod duties;
 mod message;
 mod registry;
 mod sender;
+mod skips;
 pub(crate) mod subscriptions;
 
 pub use registry::{Webhook, add, find, list};
+pub use skips::skip_failing_event;
 pub use subscriptions::remove;
 
 pub use crate::notification_rules::arn_of;

@@ -16,6 +16,7 @@ use crate::notification_rules::Notifications;
 use crate::settings::{self, files::if_present};
 use crate::webhooks::message::{Message, event_below, messages_of};
 use crate::webhooks::registry::{self, Webhook};
+use crate::webhooks::skips::{self, Skip};
 
 /// The duty lasts 20 seconds. A sender takes it again after this time, so that it outlasts each post.
 const RENEWAL: Duration = Duration::from_secs(5);
@@ -80,6 +81,8 @@ struct Sender {
     metrics: Arc<Metrics>,
     sent: pb::EventPosition,
     made_up_for: u64,
+    /// The last request that was carried out. Each drops one message.
+    skipped: Option<Skip>,
     /// When the call began that last took the duty.
     noted_at: Instant,
     /// The error says why nothing can be sent.
@@ -88,8 +91,17 @@ struct Sender {
 
 pub(super) async fn send_queue(queues: WebhookQueues, queue: pb::EventQueue, id: u64, metrics: Arc<Metrics>) {
     let (sent, noted_at) = (queue.first.unwrap_or_default(), Instant::now());
-    let mut sender =
-        Sender { queues, queue, id, metrics, sent, made_up_for: 0, noted_at, route: Err(String::new()) };
+    let mut sender = Sender {
+        queues,
+        queue,
+        id,
+        metrics,
+        sent,
+        made_up_for: 0,
+        skipped: None,
+        noted_at,
+        route: Err(String::new()),
+    };
     if let Err(error) = Box::pin(sender.run()).await {
         tracing::debug!(webhook = sender.queue.webhook, %error, "stopped sending events");
     }
@@ -257,6 +269,18 @@ impl Sender {
             while Instant::now() < until {
                 tokio::time::sleep_until(until.min(self.noted_at + RENEWAL)).await;
                 self.note_if_due().await?;
+                let skip = skips::find(&self.queues.0, &self.queue).await?;
+                if skip.is_some() && skip != self.skipped {
+                    self.skipped = skip;
+                    tracing::warn!(
+                        webhook = self.queue.webhook,
+                        bucket = ?self.queue.path,
+                        key = ?message.key,
+                        event = message.name,
+                        "skipped an event on request"
+                    );
+                    return self.note(Some("")).await;
+                }
             }
             pause = (2 * pause).min(PAUSE_MAX);
             self.look_up_route().await;

@@ -1,4 +1,4 @@
-//! `gfs webhook add`, `gfs webhook list` and `gfs webhook remove`
+//! `gfs webhook add`, `gfs webhook list`, `gfs webhook skip` and `gfs webhook remove`
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use gfs_proto::pb::EventQueue;
 use gfs_proto::text::{escape_controls, show_rough_duration};
 use serde_json::{Value, json};
 
-use crate::args::{self, TopSettings, WebhookAdd, WebhookList, WebhookRemove};
+use crate::args::{self, TopSettings, WebhookAdd, WebhookList, WebhookRemove, WebhookSkip};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{EXISTS, NOT_FOUND, USAGE, error_with_advice, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
@@ -22,6 +22,7 @@ pub(crate) async fn run(top: &TopSettings, args: args::Webhook) -> Result<()> {
     match args {
         args::Webhook::Add(args) => run_connected(top, &args.settings, add, &args).await,
         args::Webhook::List(args) => run_connected(top, &args.settings, list, &args).await,
+        args::Webhook::Skip(args) => run_connected(top, &args.settings, skip, &args).await,
         args::Webhook::Remove(args) => run_connected(top, &args.settings, remove, &args).await,
     }
 }
@@ -100,6 +101,25 @@ fn describe_queue(queue: &EventQueue) -> Vec<String> {
         lines.push("    a volume lies inside this bucket, and its changes are not sent".to_owned());
     }
     lines
+}
+
+async fn skip(session: &Session, args: &WebhookSkip) -> Result<()> {
+    let (name, path) = (&args.name, normalize_path(&args.bucket));
+    let queues = WebhookQueues(session.fs.clone()).all().await?;
+    let failing =
+        queues.iter().find(|queue| queue.webhook == *name && queue.path == path && !queue.error.is_empty());
+    let Some(queue) = failing else {
+        let what = format!("the webhook {name:?} has no failing event of {path:?}");
+        return Err(error_with_advice(
+            NOT_FOUND,
+            what,
+            "`gfs webhook list` shows the buckets and their errors",
+        ));
+    };
+    webhooks::skip_failing_event(&session.fs, queue).await?;
+    session.print(&json!({"webhook": name, "bucket": path, "skip_requested": true}), || {
+        "The gateway drops the failing event in a few seconds, and logs its key.".to_owned()
+    })
 }
 
 async fn remove(session: &Session, args: &WebhookRemove) -> Result<()> {
