@@ -165,6 +165,10 @@ fn parse_statement(json: &Json, number: usize, subject: Subject<'_>) -> Result<S
             return Err(Malformed("the policy of a key has no Principal: leave it out".to_owned()));
         }
     };
+    // Before the resources: MinIO's statements for `admin:..` and `kms:..` have none.
+    for text in texts(required("Action")?, "Action")? {
+        parse_action(text)?;
+    }
     let resources =
         texts(required("Resource")?, "Resource")?.into_iter().map(|text| parse_resource(text, subject));
     let name = match field("Sid") {
@@ -226,8 +230,8 @@ fn parse_principals(json: &Json) -> Result<Principals> {
 fn parse_action(text: &str) -> Result<Actions> {
     let lower = text.to_ascii_lowercase();
     let name = if lower == "*" { Some("*") } else { lower.strip_prefix("s3:") };
-    let name =
-        name.ok_or_else(|| Unsupported(format!("the action {text:?} is not supported, only s3:..")))?;
+    let name = name
+        .ok_or_else(|| Unsupported(format!("the action {text:?} is not supported, only s3:..; remove it")))?;
     let pattern = parse_pattern(name, Wildcards::On)?;
     let named = NAMES.iter().filter(|(_, name)| pattern.matches(&name.to_ascii_lowercase(), None));
     let actions = named.fold(Actions::NONE, |all, (action, _)| all.and((*action).into()));

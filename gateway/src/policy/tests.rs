@@ -105,6 +105,7 @@ fn rules_that_would_do_nothing_are_refused_by_name() {
         (true, "Service", format!("'Effect':'Deny','Principal':{{'AWS':'ann','Service':'x'}},{all}")),
         (true, "1:root", format!("'Effect':'Deny','Principal':{{'AWS':'arn:aws:iam::1:root'}},{all}")),
         (true, "admin:*", format!("{deny},'Action':'admin:*','Resource':'*'")),
+        (true, "kms:*", format!("{deny},'Action':'kms:*'")),
         (true, "${jwt:sub}", format!("{deny},'Action':'s3:*','Resource':'@b/${{jwt:sub}}'")),
         (
             true,

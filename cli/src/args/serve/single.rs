@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Arg, Args};
+use gfs_page::PublicUrl;
 
 use super::gateway::Gateway;
 use crate::values::units::{parse_number, parse_scrub_period};
@@ -53,8 +54,12 @@ pub(crate) struct MinioServer {
     pub(crate) directories: Vec<PathBuf>,
     #[arg(long, conflicts_with = "s3")]
     pub(crate) address: Option<String>,
-    #[arg(long)]
+    /// Serve the web UI at HOST:PORT or :PORT; log in with the root key or a token
+    #[arg(long, value_name = "ADDR")]
     pub(crate) console_address: Option<String>,
+    /// The address of the web UI in browsers, if it is that of a proxy or has another name
+    #[arg(long, value_name = "URL")]
+    pub(crate) console_url: Option<PublicUrl>,
     #[arg(long, short = 'S', conflicts_with_all = ["tls_cert", "tls_key", "tls_names"])]
     pub(crate) certs_dir: Option<PathBuf>,
     #[arg(long, conflicts_with = "log")]
@@ -62,12 +67,18 @@ pub(crate) struct MinioServer {
     /// gfs prints no banner anyway.
     #[arg(long = "quiet")]
     _quiet: bool,
+    #[arg(long)]
+    pub(crate) anonymous: bool,
+    /// ETags are always those of S3.
+    #[arg(long = "compat", alias = "no-compat")]
+    _compat: bool,
 }
 
 /// Keeps the help short: it points to that of `gfs gateway` instead.
 fn hide_flag_of_gateway(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "data" | "advertise" | "master_port" | "chunkserver_port" | "scrub_period" | "log" => flag,
+"console_address" | "console_url" => flag,
         "s3" => flag
             .help("Address for S3: HOST:PORT, or :PORT for every address of this machine [default: :9000]"),
         "config" => {

@@ -3,6 +3,7 @@
 //! May use: nothing beside it.
 
 pub(crate) mod login;
+mod policy_file;
 pub(crate) mod s3_keys;
 pub(crate) mod securing;
 pub(crate) mod user_and_invite;

@@ -1,11 +1,8 @@
 //! `gfs key create`, `gfs key list`, `gfs key renew` and `gfs key remove`
 
-use std::fs::File;
-use std::io::Read;
-use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::{Error, Gfs};
 use gfs_gateway::keys::{self, FullKey, Grant, NewKey};
@@ -14,6 +11,7 @@ use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
 use crate::args::{self, KeyCreate, KeyList, KeyRemove, KeyRenew, TopSettings};
+use crate::cmd::access::policy_file::read_policy;
 use crate::cmd::access::user_and_invite::explain_missing_user;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
@@ -21,9 +19,6 @@ use crate::files::remote_path::normalize_path;
 use crate::output::print_line;
 use crate::values::date::to_unix_ms;
 use crate::values::expiry::{expiry_suffix, show_expiry};
-
-/// How much of a file is read as a policy. It is more than a policy may have, so that a larger one is refused.
-const POLICY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) async fn run(top: &TopSettings, args: args::Key) -> Result<()> {
     match args {
@@ -46,15 +41,6 @@ pub(crate) async fn create_key(fs: &Gfs, args: &KeyCreate) -> Result<FullKey> {
         new.grants.push(Grant { path: "/".to_owned(), write: true });
     }
     keys::create_with(fs, new).await.map_err(explain_missing_user)
-}
-
-fn read_policy(path: &Path) -> Result<String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(POLICY_FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.with_context(|| format!("can't read {}", path.display()))?;
-    let not_text =
-        |_| usage_error(format!("{} is not text in UTF-8: save it in this encoding", path.display()));
-    String::from_utf8(bytes).map_err(not_text)
 }
 
 async fn create(session: &Session, args: &KeyCreate) -> Result<()> {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-pub(crate) use self::variables::{Variables, WantedBucket, WantedKey, is_variable_of_single};
+pub(crate) use self::variables::{Variables, WantedBucket, WantedConsole, WantedKey, is_variable_of_single};
 use crate::args::{self, LogFormat};
 use crate::exit::usage_error;
 use crate::values::{address, local_path};
@@ -32,6 +32,7 @@ pub(crate) struct SingleSettings {
     pub(crate) gateway: args::Gateway,
     pub(crate) key: WantedKey,
     pub(crate) buckets: Vec<WantedBucket>,
+    pub(crate) console: Option<WantedConsole>,
     pub(crate) ignored: Vec<IgnoredSetting>,
 }
 
@@ -59,26 +60,40 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
     if master_port == chunkserver_port {
         return Err(usage_error("--master-port and --chunkserver-port must differ"));
     }
+    variables.add_from_file()?;
     let data = choose_data_directory(data.map_or(minio.directories, |data| vec![data]), &mut variables)?;
     gateway.s3 = gateway.s3.or(minio.address).or_else(|| variables.take_s3_address());
     gateway.s3_default = Some(S3_DEFAULT);
     if gateway.domain.is_empty() {
         gateway.domain.extend(variables.take("MINIO_DOMAIN"));
     }
-    if let Some(directory) = minio.certs_dir {
+    if minio.anonymous {
+        variables.ignore("--anonymous", "logs contain paths and addresses, but no secrets");
+    }
+    if minio.certs_dir.as_deref().is_some_and(has_no_certificate) {
+        variables.ignore(
+            "--certs-dir",
+            "it is empty, so S3 is served WITHOUT TLS; add public.crt and private.key",
+        );
+    } else if let Some(directory) = minio.certs_dir {
         gateway.tls_cert = Some(directory.join("public.crt"));
         gateway.tls_key = Some(directory.join("private.key"));
     }
     gateway.log = gateway.log.or(minio.json.then_some(LogFormat::Json));
     let (key, buckets) = (variables.take_key()?, variables.take_buckets()?);
     let scrub_period = scrub_period.or(variables.take_scrub_period()?);
-    let mut ignored = variables.into_ignored();
-    if minio.console_address.is_some() {
-        ignored.push(IgnoredSetting { name: "--console-address".to_owned(), advice: variables::NO_CONSOLE });
-    }
+let console = variables.take_console(minio.console_address, minio.console_url);
+let ignored = variables.into_ignored();
     let host = advertise.as_deref().map_or("127.0.0.1", str::trim);
     let (master, chunkserver) = (server_address(host, master_port)?, server_address(host, chunkserver_port)?);
-    Ok(SingleSettings { data, master, chunkserver, scrub_period, gateway, key, buckets, ignored })
+    Ok(SingleSettings { data, master, chunkserver, scrub_period, gateway, key, buckets, console, ignored })
+}
+
+/// MinIO makes `CAs` by itself. A missing directory, or one with other files, is a mistake that must not turn TLS off.
+fn has_no_certificate(directory: &Path) -> bool {
+    directory
+        .read_dir()
+        .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "CAs")))
 }
 
 fn choose_data_directory(mut given: Vec<PathBuf>, variables: &mut Variables) -> Result<PathBuf> {

@@ -32,7 +32,8 @@ fn command_lines_of_minio_are_understood() {
             (Some("/export"), Some(":9002")),
             "{line}"
         );
-        assert_eq!(ignored(&found), ["--console-address"]);
+        assert!(found.ignored.is_empty());
+assert_eq!(found.console.unwrap().listen, ":9001");
     }
     assert!(settings("server data", &[]).unwrap().data.ends_with("data"));
     assert!(settings("server d2 --console-address :9001", &[]).unwrap().data.ends_with("d2"));
@@ -41,6 +42,15 @@ fn command_lines_of_minio_are_understood() {
     for line in ["server /data{1...4}", "server /a /b", "server http://minio1/data"] {
         assert!(refusal(line, &[]).contains("`single --data /data`"), "{line}");
     }
+}
+
+#[test]
+fn web_ui_is_served_only_when_asked_for() {
+    assert!(settings("single", &[]).unwrap().console.is_none());
+    assert!(settings("single --console-address :9001", &[("MINIO_BROWSER", "off")]).unwrap().console.is_none());
+    let with_url = |url: &str| settings("single", &[("MINIO_CONSOLE_ADDRESS", ":9001"), ("MINIO_BROWSER_REDIRECT_URL", url)]).unwrap();
+    assert_eq!(with_url("https://a.example").console.unwrap().url.unwrap().to_string(), "https://a.example/");
+    assert_eq!(ignored(&with_url("no URL")), ["MINIO_BROWSER_REDIRECT_URL"]);
 }
 
 #[test]
@@ -74,6 +84,32 @@ fn variables_without_effect_are_named() {
     assert_eq!(ignored(&found), ["MINIO_ROOT_USER", "GFS_S3_BUCKET", "MINIO_KMS_SECRET_KEY"]);
     let shown = format!("{found:?}");
     assert!(!shown.contains("hidden") && !shown.contains("pass word"), "{shown}");
+}
+
+#[test]
+fn file_of_variables_wins_over_the_environment() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("config.env");
+    let variables = [("MINIO_ROOT_USER", "other"), ("MINIO_CONFIG_ENV_FILE", file.to_str().unwrap())];
+    assert_eq!(ignored(&settings("single", &variables).unwrap()), ["MINIO_CONFIG_ENV_FILE"]);
+    let text =
+        "# MINIO_A=1\r\nexport MINIO_ROOT_USER=admin\r\nMINIO_ROOT_PASSWORD=\"pass#=word\"\nMINIO_B='1'";
+    std::fs::write(&file, text).unwrap();
+    let found = settings("single", &variables).unwrap();
+    assert_eq!(found.key, WantedKey { id: Some("admin".into()), secret: Some("pass#=word".into()) });
+    assert_eq!(ignored(&found), ["MINIO_B"]);
+}
+
+#[test]
+fn only_an_empty_directory_of_certificates_means_http() {
+    let directory = tempfile::tempdir().unwrap();
+    let line = format!("server /data --anonymous --compat --certs-dir {}", directory.path().display());
+    std::fs::create_dir(directory.path().join("CAs")).unwrap();
+    let found = settings(&line, &[]).unwrap();
+    assert_eq!(ignored(&found), ["--anonymous", "--certs-dir"]);
+    assert!(found.gateway.tls_cert.is_none());
+    std::fs::write(directory.path().join("tls.crt"), "").unwrap();
+    assert!(settings(&line, &[]).unwrap().gateway.tls_cert.is_some());
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use gfs_gateway::keys::is_valid_key_id;
+use gfs_page::PublicUrl;
 use gfs_proto::access::decode_saved_text;
 
 use super::IgnoredSetting;
@@ -24,10 +25,13 @@ const SCRUB_PERIOD_NAME: &str = "GFS_SCRUB_PERIOD";
 const SECRET_BYTES: std::ops::RangeInclusive<usize> = 8..=256;
 /// This much of a file is read: enough for the longest secret in UTF-16.
 const FILE_BYTES_MAX: u64 = 4096;
+const ENV_FILE_NAME: &str = "MINIO_CONFIG_ENV_FILE";
+/// This much of a file of variables is read. Real ones have a few KiB.
+const ENV_FILE_BYTES_MAX: u64 = 1 << 20;
 /// Docker mounts secrets here, and MinIO looks here for a file whose name is relative.
 const SECRETS_DIRECTORY: &str = "/run/secrets";
 
-pub(super) const NO_CONSOLE: &str = "there is no console; `gfs ui` shows the cluster in a browser";
+const CONSOLE_FLAGS: &str = "the web UI has only --console-address :9001 and --console-url https://HOST";
 /// What to do instead of the variables whose names begin like this. The first match counts.
 const ADVICE: [(&str, &str); 16] = [
     (
@@ -36,12 +40,12 @@ const ADVICE: [(&str, &str); 16] = [
     ),
     ("MINIO_API_CORS", "set CORS rules for each bucket, or add --cors all"),
     ("MINIO_AUDIT", "the audit log is in master/audit of the data directory"),
-    ("MINIO_BROWSER", NO_CONSOLE),
-    ("MINIO_CONSOLE", NO_CONSOLE),
+    ("MINIO_BROWSER", CONSOLE_FLAGS),
+    ("MINIO_CONSOLE", CONSOLE_FLAGS),
     ("MINIO_IDENTITY", "there is no LDAP or OpenID; `gfs key create` makes further keys"),
     ("MINIO_KMS", "objects are NOT encrypted; encrypt the disk, and add --disks-encrypted"),
     ("MINIO_NOTIFY", "`gfs webhook add` names a receiver of events"),
-    ("MINIO_PROMETHEUS", "--metrics :9001 serves metrics"),
+    ("MINIO_PROMETHEUS", "--metrics :9002 serves metrics"),
     ("MINIO_REGION", "every region works"),
     ("MINIO_SITE_REGION", "every region works"),
     ("MINIO_SCHEME", "add --tls-cert and --tls-key for HTTPS"),
@@ -71,6 +75,13 @@ pub(crate) struct WantedBucket {
     pub(crate) is_public: Option<bool>,
 }
 
+/// Where the web UI is served.
+#[derive(Debug)]
+pub(crate) struct WantedConsole {
+    pub(crate) listen: String,
+    pub(crate) url: Option<PublicUrl>,
+}
+
 /// A value, and the variable that gave it.
 struct Setting {
     name: String,
@@ -98,12 +109,49 @@ impl Variables {
         Self { unused, ignored: Vec::new() }
     }
 
+    /// As in MinIO, the variables in the file win over those of the environment, and the file may be missing.
+    pub(super) fn add_from_file(&mut self) -> Result<()> {
+        let Some(path) = self.take(ENV_FILE_NAME) else { return Ok(()) };
+        match read_text(Path::new(&path), ENV_FILE_BYTES_MAX) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                self.ignore(ENV_FILE_NAME, "its file does not exist");
+            }
+            read => {
+                let text = read.with_context(|| format!("can't read {path}, which {ENV_FILE_NAME} names"))?;
+                self.unused.extend(Self::new(text.lines().filter_map(parse_assignment)).unused);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn ignore(&mut self, name: &str, advice: &'static str) {
+        self.ignored.push(IgnoredSetting { name: name.to_owned(), advice });
+    }
+
     pub(super) fn take(&mut self, name: &str) -> Option<String> {
         self.unused.remove(name)
     }
 
     pub(super) fn take_s3_address(&mut self) -> Option<String> {
         self.take("MINIO_ADDRESS").or_else(|| Some(format!(":{}", self.take("MINIO_API_PORT_NUMBER")?)))
+    }
+
+    /// The arguments are the flags, which win over variables.
+    pub(super) fn take_console(&mut self, listen: Option<String>, url: Option<PublicUrl>) -> Option<WantedConsole> {
+        const URL_NAME: &str = "MINIO_BROWSER_REDIRECT_URL";
+        let listen = listen.or_else(|| self.take("MINIO_CONSOLE_ADDRESS"))
+            .or_else(|| Some(format!(":{}", self.take("MINIO_CONSOLE_PORT_NUMBER")?)))?;
+        let is_off = |value: String| ["off", "false", "0"].contains(&value.to_ascii_lowercase().as_str());
+        if self.take("MINIO_BROWSER").is_some_and(is_off) {
+            return None;
+        }
+        let url = url.or_else(|| {
+            // A wrong value stays, and is reported as ignored.
+            let parsed: PublicUrl = self.unused.get(URL_NAME)?.parse().ok()?;
+            self.unused.remove(URL_NAME);
+            Some(parsed)
+        });
+        Some(WantedConsole { listen, url })
     }
 
     pub(super) fn take_scrub_period(&mut self) -> Result<Option<Duration>> {
@@ -126,7 +174,7 @@ impl Variables {
         match self.take_first(forms) {
             Some(Setting { name, value }) if name.ends_with("_FILE") => {
                 // The error leaves out the path: it may be the secret itself, in the wrong variable.
-                let value = read_value(Path::new(&value))
+                let value = read_text(Path::new(&value), FILE_BYTES_MAX)
                     .with_context(|| format!("can't read the file that {name} names"))?;
                 Ok(Some(Setting { name, value }))
             }
@@ -208,9 +256,17 @@ fn asks_for_nothing(name: &str, value: &str) -> bool {
     is_off || name.contains("_SERVICE_") || name.contains("_TCP") || value.starts_with("tcp://")
 }
 
-fn read_value(path: &Path) -> std::io::Result<String> {
+/// Reads `NAME=VALUE`, also with `export` and quotes. A comment gives a name that no variable has.
+fn parse_assignment(line: &str) -> Option<(OsString, OsString)> {
+    let (name, value) = line.trim().trim_start_matches("export ").split_once('=')?;
+    let value = value.trim();
+    let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+    Some((name.trim().into(), unquoted.unwrap_or(value).into()))
+}
+
+fn read_text(path: &Path, bytes_max: u64) -> std::io::Result<String> {
     let path: PathBuf = if path.exists() { path.into() } else { Path::new(SECRETS_DIRECTORY).join(path) };
     let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    std::fs::File::open(path)?.take(bytes_max).read_to_end(&mut bytes)?;
     Ok(decode_saved_text(&bytes).trim_start_matches('\u{feff}').trim().to_owned())
 }
