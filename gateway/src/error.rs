@@ -96,6 +96,8 @@ pub(crate) fn to_s3_error(error: impl Into<gfs_client::fs::Error>) -> S3Error {
         // Choose status codes that S3 clients don't retry: space does not become free by itself.
         Cause::OverQuota { .. } => quota_exceeded(text),
         Cause::MastersFull { .. } | Cause::DiskFull { .. } => {
+            let text =
+                format!("{text}. Deleted objects keep their space in the trash: see `gfs cluster status`");
             custom_error("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, text)
         }
         Cause::Internal { .. } => {
@@ -125,6 +127,13 @@ fn version_error(rule: VersionRule, text: String) -> S3Error {
 
 pub(crate) fn no_such_version() -> S3Error {
     s3_error!(NoSuchVersion, "The specified version does not exist.")
+}
+
+pub(crate) fn bucket_exists() -> S3Error {
+    s3_error!(
+        BucketAlreadyOwnedByYou,
+        "Your previous request to create the named bucket succeeded and you already own it."
+    )
 }
 
 pub(crate) fn bucket_has_no_lock() -> S3Error {

@@ -20,6 +20,7 @@ pub mod lifecycle;
 mod mapping;
 mod metrics;
 mod notification_rules;
+pub mod object_metadata;
 mod operations;
 mod policy;
 pub mod public_access;
@@ -44,7 +45,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use crate::access_keys as keys;
 pub use crate::config::{CertificateSource, Config, CorsDefault, TlsVersion};
-pub use crate::http::https::tls_from_files;
+pub use crate::http::https::{tls_from_files, tls_from_source};
 pub use crate::mapping::object_paths::is_bucket_name;
 pub use crate::policy::network::Network;
 
@@ -117,7 +118,8 @@ pub async fn run(
         new_objects_in_a_row: 0.into(),
     };
     let settings = SettingsCache::new(&fs, &root);
-    let gateway = Arc::new(Gateway { store, metrics: metrics.clone(), settings });
+    let gateway =
+        Arc::new(Gateway { store, metrics: metrics.clone(), settings, missing_version_action: None });
     let users = Arc::new(UserConnections::new(config.clone(), gateway.clone()));
     let keys = KeyCache::new(&fs, &identity);
     let router = Arc::new(Router {
@@ -180,6 +182,8 @@ fn service_builder(config: &Config, keys: KeyCache) -> S3ServiceBuilder {
     limits.xml_max_body_size = XML_BYTES_MAX;
     // No form reaches s3s: `forms` turns each into a `PutObject`.
     limits.post_object_max_file_size = 0;
+    // As in MinIO, the key `/a` means `a`. This happens before the request is decided.
+    limits.normalize_forward_slash_path = true;
     let mut builder = S3ServiceBuilder::new(S3Api { disks_encrypted: config.disks_encrypted });
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
     builder.set_auth(keys);

@@ -29,10 +29,12 @@ enum RefusalReason {
     Encryption,
     Lock,
     Rights,
+    Purge,
+    Unpacking,
 }
 
 use HeaderRule::{Harmless, LockIn, Refused, Served, ServedIn};
-use RefusalReason::{Condition, Encryption, Lock, Part, Rights};
+use RefusalReason::{Condition, Encryption, Lock, Part, Purge, Rights, Unpacking};
 
 pub(crate) const ENCRYPTION: &str = "x-amz-server-side-encryption";
 /// The one accepted encryption: that of the disks.
@@ -92,6 +94,7 @@ const HEADERS: &[(&str, HeaderRule)] = &[
     ("x-amz-grant-*", Refused(Rights, &[])),
     ("x-amz-id-2", Harmless),
     ("x-amz-if-match-*", Refused(Condition, &[])),
+    ("x-amz-meta-snowball-auto-extract", Refused(Unpacking, &["false"])),
     ("x-amz-meta-*", Served),
     ("x-amz-metadata-directive", Served),
     // The multi-factor code only confirms a deletion, and deleted objects can be restored from the trash.
@@ -124,6 +127,7 @@ const HEADERS: &[(&str, HeaderRule)] = &[
     ("x-amz-user-agent", Harmless),
     ("x-amz-website-redirect-location", Served),
     ("x-amz-write-offset-bytes", Refused(Part, &[])),
+    ("x-minio-force-delete", Refused(Purge, &["false"])),
 ];
 
 /// The operations that s3s falls back to if it recognizes none of a request's parameters.
@@ -171,6 +175,8 @@ fn check_header(operation: &str, name: &str, value: &str) -> S3Result<()> {
         Some(LockIn(_)) => Err(refusal_error(Lock, name)),
         Some(ServedIn(_)) => Err(refusal_error(Condition, name)),
         Some(Refused(_, allowed)) if allowed.contains(&value) => Ok(()),
+        // A bucket that is not empty is refused anyway, with a better message.
+        Some(Refused(Purge, _)) if operation == "DeleteBucket" => Ok(()),
         Some(Refused(why, _)) => Err(refusal_error(why, name)),
         None if !name.starts_with("x-amz-") => Ok(()),
         None => Err(s3_error!(NotImplemented, "the gateway does not know the header {name}: leave it out")),
@@ -205,9 +211,18 @@ fn refusal_error(why: RefusalReason, name: &str) -> S3Error {
             "{name} is not supported in this request: send a retention or a legal hold with the request that begins \
              an upload"
         ),
+        Purge => s3_error!(
+            NotImplemented,
+            "{name} is not supported: delete each version, as `mc rm --recursive --versions --force` does"
+        ),
+        Unpacking => s3_error!(
+            NotImplemented,
+            "{name} is not supported, because the gateway unpacks no archives: upload each object"
+        ),
         Rights => s3_error!(
             AccessControlListNotSupported,
-            "The bucket does not allow ACLs: {name} is only accepted as `private` or `bucket-owner-full-control`. \
+            "The bucket does not allow ACLs: {name} is only accepted as `private` or `bucket-owner-full-control`, and \
+             as `public-read` for an object that is public anyway. \
              `gfs set /BUCKET public=read` makes a bucket public, and a bucket policy a part of it"
         ),
     }
@@ -252,6 +267,8 @@ mod tests {
             ("NotImplemented", ("content-range", "bytes 5-9/10")),
             ("NotImplemented", ("if-unmodified-since", "Wed, 21 Oct 2015 07:28:00 GMT")),
             ("NotImplemented", ("x-amz-if-match-size", "1")),
+            ("NotImplemented", ("x-minio-force-delete", "true")),
+            ("NotImplemented", ("x-amz-meta-snowball-auto-extract", "true")),
             ("NotImplemented", ("x-amz-server-side-encryption", "aws:kms")),
             ("InvalidArgument", ("x-amz-server-side-encryption", "AES192")),
             ("NotImplemented", ("x-amz-server-side-encryption-customer-key", "AAAA")),

@@ -112,7 +112,7 @@ def objects():
     subprocess.run([os.environ["GFS_BIN"], "append", "/bucket/empty"], input=b"more", check=True, capture_output=True)
     assert get("empty") == b"more" and s3.head_object(Bucket="bucket", Key="empty")["ETag"].endswith('-1"')
 
-    for bad in ["a//b", "/a", "a/../b", "x" * 256, ".gfs-uploads/x"]:
+    for bad in ["a//b", "/", "/../a", "a/../b", "x" * 256, ".gfs-uploads/x"]:
         refused("InvalidArgument", put, key=bad)
     refused("KeyIsDirectory", put, key="d\u00eer")
     refused("KeyIsDirectory", put, key="large/x")
@@ -353,6 +353,8 @@ def refusals():
         assert raw(method, f"/bucket/{path}", b"")[0] == 501, path
     body = "<Delete><Object><Key>guarded</Key><Size>4</Size></Object></Delete>"
     assert "<Code>NotImplemented</Code>" in raw("POST", "/bucket?delete=", body.encode())[2]
+    listed = f"<Delete><Object><Key>listed</Key><ETag>{put('listed', b'x')['ETag']}</ETag><Size>1</Size></Object></Delete>"
+    assert "<Deleted>" in raw("POST", "/bucket?delete=", listed.encode())[2]
     damaged = {"content_md5": "AAAAAAAAAAAAAAAAAAAAAA=="}
     assert "BadDigest" in raw("POST", "/bucket?delete=", body.replace("<Size>4</Size>", "").encode(), **damaged)[2]
     assert get("guarded") == b"kept"

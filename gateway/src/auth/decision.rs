@@ -92,16 +92,41 @@ impl RequestContext {
         key: &str,
         version: Option<&str>,
     ) -> S3Result<Arc<Gateway>> {
-        let operation = Operation::named(operation).ok_or_else(access_denied)?.of_version(version);
+        let operation = Operation::named(operation).ok_or_else(access_denied)?;
         let known = match bucket == self.bucket {
             true => self.settings.clone(),
             false => self.caller.gateway.settings.of_bucket(bucket).await?,
         };
         let asked = Asked { operation, bucket, object: Some(key), prefix: "", delimiter: "" };
-        Ok(self.decide(asked, known.as_ref()).await?.gateway)
+        Ok(self.decide_version(asked, version, known.as_ref()).await?.gateway)
     }
 
-    pub(crate) async fn decide(&self, asked: Asked<'_>, known: Option<&Arc<Bucket>>) -> S3Result<Decision> {
+    /// Decides an operation that may name a version. A caller who may read an object may also name its current version, as
+    /// mc does.
+    pub(super) async fn decide_version(
+        &self,
+        plain: Asked<'_>,
+        version: Option<&str>,
+        known: Option<&Arc<Bucket>>,
+    ) -> S3Result<Decision> {
+        let operation = plain.operation.of_version(version);
+        let is_only_current = operation != plain.operation && operation.need == Need::Read && {
+            let path = self.caller.gateway.store.root.bucket_path(plain.bucket);
+            let (case, facts) =
+                (self.case(plain.bucket, &path, known.map(Arc::as_ref)), self.facts_of(plain));
+            case.rule(operation, plain.object, &facts).is_implicit_denial()
+                && case.rule(plain.operation, plain.object, &facts).is_allowed()
+        };
+        let asked = if is_only_current { plain } else { Asked { operation, ..plain } };
+        let mut decision = self.decide(asked, known).await?;
+        if is_only_current {
+            let missing_version_action = Some(operation.allowed_by);
+            decision.gateway = Arc::new(Gateway { missing_version_action, ..decision.gateway.share() });
+        }
+        Ok(decision)
+    }
+
+    async fn decide(&self, asked: Asked<'_>, known: Option<&Arc<Bucket>>) -> S3Result<Decision> {
         let (own, need) = (&self.caller.gateway, asked.operation.need);
         let path = own.store.root.bucket_path(asked.bucket);
         if matches!(need, Need::Manage | Need::ReadPolicy) || asked.operation.is(Action::DeleteObjectVersion)
@@ -114,7 +139,7 @@ impl RequestContext {
         } else if case.has_grant(need, asked.object) {
             Decision { gateway: own.clone(), rights: None }
         } else {
-            return Err(self.no_right(need));
+            return Err(self.no_right(asked.operation));
         };
         if decision.gateway.store.has_limits() {
             Box::pin(check_reach(&decision.gateway, asked, &path)).await?;
@@ -155,7 +180,7 @@ impl RequestContext {
         let is_own = has_right && (lent_by.is_none() || self.is_enough(need, &address, case).await?);
         let lent_by = lent_by.filter(|_| !is_own);
         if !is_own && lent_by.is_none() {
-            return Err(self.no_right(need));
+            return Err(self.no_right(asked.operation));
         }
         let is_confined = lent_by.is_some() || case.has_deny();
         let directory = if is_confined { self.directory_at(case.bucket_path).await? } else { None };
@@ -170,7 +195,7 @@ impl RequestContext {
             (Some((lender, borrower)), Some(directory)) => {
                 lender.confined(Confinement::new(case.bucket_path, directory, Some(borrower)))
             }
-            _ if !has_right => return Err(self.no_right(need)),
+            _ if !has_right => return Err(self.no_right(asked.operation)),
             (_, Some(directory)) => own.confined(Confinement::new(case.bucket_path, directory, None)),
             (_, None) => own.clone(),
         };
@@ -185,7 +210,7 @@ impl RequestContext {
         case: Case<'a>,
         facts: &Facts,
     ) -> S3Result<(bool, Option<&'a Statement>)> {
-        let rule = |operation| {
+        let rule = |operation: Operation| {
             let (whose, statement) = match case.rule(operation, asked.object, facts) {
                 Ruling::Open { has_right, lent_by } => return Ok((has_right, lent_by)),
                 Ruling::DeniedByKey(statement) => ("access key", statement),
@@ -193,7 +218,11 @@ impl RequestContext {
             };
             self.caller.gateway.metrics.denied.increment(1);
             self.audit(Event::Denied, asked, Some(statement));
-            Err(s3_error!(AccessDenied, "a Deny in the policy of the {whose} refuses this request"))
+            let action = operation.allowed_by;
+            Err(s3_error!(
+                AccessDenied,
+                "a Deny in the policy of the {whose} refuses this request, which needs {action}"
+            ))
         };
         let (mut has_right, mut lent_by) = rule(asked.operation)?;
         if asked.operation.is(Action::PutObject) {
@@ -201,8 +230,13 @@ impl RequestContext {
                 rule(Operation::further(Action::PutObjectTagging, Need::Write))?;
             }
             for action in self.lock_actions() {
-                let (has_further, lends_further) = rule(Operation::further(action, Need::Write))?;
+                let further = Operation::further(action, Need::Write);
+                let (has_further, lends_further) = rule(further)?;
+                let was_allowed = has_right || lent_by.is_some();
                 (has_right, lent_by) = (has_right && has_further, lends_further.and(lent_by));
+                if was_allowed && !has_right && lent_by.is_none() {
+                    return Err(self.no_right(further));
+                }
             }
         }
         Ok((has_right, lent_by))
@@ -318,14 +352,14 @@ impl RequestContext {
 
     /// The buckets that `ListBuckets` shows; `None` if the key's grants say that.
     pub(crate) fn decide_list_of_buckets(&self) -> S3Result<Option<Arc<Rights>>> {
-        let key = self.caller.key.clone().ok_or_else(|| self.no_right(Need::Bucket))?;
+        let key = self.caller.key.clone().ok_or_else(unsigned_refusal)?;
         let Some(policy) = &key.policy else { return Ok(None) };
         let (facts, listing) = (self.facts(), Action::ListAllMyBuckets.into());
         let question = Question { allowed_by: listing, denied_by: listing, resource: "*", facts: &facts };
         if policy.denial(question).is_some() {
             return Err(s3_error!(
                 AccessDenied,
-                "a Deny in the policy of the access key refuses this request"
+                "a Deny in the policy of the access key refuses this request, which needs s3:ListAllMyBuckets"
             ));
         }
         let sees_all = policy.permissions(question).next().is_some();
@@ -357,17 +391,24 @@ impl RequestContext {
         rights.may_read(&path) && found.await.is_err_and(|error| failed_with!(error, NotFound))
     }
 
-    pub(super) fn no_right(&self, need: Need) -> S3Error {
+    fn no_right(&self, operation: Operation) -> S3Error {
+        let action = operation.allowed_by;
         if !self.is_signed() {
-            return unsigned_refusal();
+            return s3_error!(
+                AccessDenied,
+                "requests must be signed, unless a bucket's policy allows them {action}: `gfs key create` makes a key"
+            );
         }
-        if !matches!(need, Need::Manage | Need::ReadPolicy) {
-            return access_denied();
+        if !matches!(operation.need, Need::Manage | Need::ReadPolicy) {
+            return s3_error!(
+                AccessDenied,
+                "the access key lacks the right {action} here: `gfs key list` shows its rights"
+            );
         }
         s3_error!(
             AccessDenied,
             "the access key does not manage this bucket: `gfs key create --manage PATH` makes one that does. If it has \
-             a user, that user must own the bucket"
+             a user, that user must own the bucket. A key with a policy needs {action}"
         )
     }
 
@@ -387,7 +428,7 @@ impl RequestContext {
     }
 }
 
-/// The rights that operations need only for versions, locks or tags. All are about the request's own bucket.
+/// Further rights that some operations ask about. All are about the request's own bucket.
 impl RequestContext {
     /// Whether the answer to a GET or HEAD may show what this action reads. S3 leaves it out otherwise.
     pub(crate) fn may_also_read(&self, action: Action, key: &str, version: Option<&str>) -> bool {
@@ -402,6 +443,36 @@ impl RequestContext {
             Ruling::Open { has_right, lent_by } => (has_right && !is_lent) || lent_by.is_some(),
             Ruling::DeniedByKey(_) | Ruling::DeniedByBucket(_) => false,
         }
+    }
+
+    fn rule_on(&self, operation: Operation, key: Option<&str>, test: fn(Ruling<'_>) -> bool) -> bool {
+        let path = self.caller.gateway.store.root.bucket_path(&self.bucket);
+        test(self.case(&self.bucket, &path, self.settings.as_deref()).rule(operation, key, &self.facts()))
+    }
+
+    /// Whether a list may show what this action reads of an object. Lent rights don't count: the list and the read could
+    /// have them from different statements, which reach different files.
+    pub(crate) fn may_read_in_list(&self, action: Action, key: &str) -> bool {
+        self.gateway.store.borrower().is_none()
+            && self.rule_on(Operation::further(action, Need::Read), Some(key), |ruling| ruling.is_own_right())
+    }
+
+    /// Whether the bucket exists, and the policy of a key that can't create it allows `HeadBucket`.
+    pub(super) async fn may_know_bucket_exists(&self, creation: Operation) -> bool {
+        let (store, head) = (&self.caller.gateway.store, Operation::named("HeadBucket"));
+        self.caller.key.as_ref().is_some_and(|key| key.policy.is_some())
+            && self.rule_on(creation, None, |ruling| ruling.is_implicit_denial())
+            && head.is_some_and(|head| self.rule_on(head, None, |ruling| ruling.is_own_right()))
+            && store.check_bucket(&store.root.bucket_path(&self.bucket)).await.is_ok()
+    }
+
+    /// Whether the bucket's policy lets anybody read this key.
+    pub(super) fn is_public(&self, key: &str) -> bool {
+        let path = self.caller.gateway.store.root.bucket_path(&self.bucket);
+        let stranger = Case { key: None, ..self.case(&self.bucket, &path, self.settings.as_deref()) };
+        stranger
+            .rule(Operation::further(Action::GetObject, Need::Read), Some(key), &Facts::default())
+            .is_allowed()
     }
 
     /// A key that may create a bucket may give it tags, unless its policy denies that.
@@ -443,7 +514,8 @@ impl RequestContext {
         }
         Err(s3_error!(
             AccessDenied,
-            "locking a bucket needs a key that manages it and has no user: `gfs key create --manage PATH` makes one"
+            "locking a bucket needs a key that manages it and has no user: `gfs key create --manage PATH` makes one. \
+             A key with a policy needs s3:PutBucketObjectLockConfiguration"
         ))
     }
 }

@@ -6,6 +6,7 @@ use hyper::HeaderMap;
 use s3s::dto::CopySource;
 
 use crate::auth::operations::Operation;
+use crate::mapping::object_paths::normalize_key;
 use crate::policy::condition::{ConditionKey, Fact, Facts};
 use crate::policy::network::Network;
 
@@ -83,7 +84,7 @@ pub(crate) fn add_upload_facts(facts: Facts, operation: Operation, headers: &Hea
         Fact::Text(text) => match CopySource::parse(&text) {
             // A plus stands for itself or for a space, whichever exists.
             Ok(CopySource::Bucket { bucket, key, .. }) if !text.contains('+') => {
-                Fact::Text(format!("{bucket}/{key}"))
+                Fact::Text(format!("{bucket}/{}", normalize_key(&key)))
             }
             Ok(_) | Err(_) => Fact::Unknown,
         },

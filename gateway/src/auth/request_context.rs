@@ -13,6 +13,7 @@ use crate::auth::ruling::KnownKey;
 use crate::auth::signed_headers::SignedHeaders;
 use crate::mapping::stored_metadata::RequestId;
 use crate::metrics::Metrics;
+use crate::policy::actions::Actions;
 use crate::settings::cache::{Bucket, SettingsCache};
 use crate::storage::confinement::Confinement;
 use crate::storage::object_store::{ObjectStore, WriteCondition};
@@ -23,14 +24,24 @@ pub(crate) struct Gateway {
     pub(crate) store: ObjectStore,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) settings: SettingsCache,
+    /// Set for one request that may name only the current version: the action that it lacks for the others.
+    pub(crate) missing_version_action: Option<Actions>,
 }
 
 impl Gateway {
     /// A gateway with the same connection, for one request.
     pub(super) fn confined(&self, confinement: Arc<Confinement>) -> Arc<Self> {
-        let mut store = self.store.share();
-        store.confinement = Some(confinement);
-        Arc::new(Self { store, metrics: self.metrics.clone(), settings: self.settings.clone() })
+        let mut gateway = self.share();
+        gateway.store.confinement = Some(confinement);
+        Arc::new(gateway)
+    }
+    pub(super) fn share(&self) -> Self {
+        Self {
+            store: self.store.share(),
+            metrics: self.metrics.clone(),
+            settings: self.settings.clone(),
+            missing_version_action: self.missing_version_action,
+        }
     }
 }
 

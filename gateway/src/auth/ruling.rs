@@ -60,6 +60,19 @@ pub(crate) enum Ruling<'a> {
     },
 }
 
+impl Ruling<'_> {
+    pub(crate) fn is_own_right(self) -> bool {
+        matches!(self, Self::Open { has_right: true, .. })
+    }
+    pub(crate) fn is_allowed(self) -> bool {
+        self.is_own_right() || matches!(self, Self::Open { lent_by: Some(_), .. })
+    }
+    /// Whether nothing allows the request, and no `Deny` refuses it.
+    pub(crate) fn is_implicit_denial(self) -> bool {
+        matches!(self, Self::Open { has_right: false, lent_by: None })
+    }
+}
+
 impl<'a> Case<'a> {
     pub(crate) fn bucket_policy(self) -> Option<&'a BucketPolicy> {
         self.settings?.policy.as_ref()
@@ -147,10 +160,7 @@ impl<'a> Case<'a> {
     /// Whether a policy allows the action, or the key manages the bucket. A `Deny` goes before both.
     pub(crate) fn may_as_manager(self, action: Action, object: Option<&str>, facts: &Facts) -> bool {
         let need = if self.key_policy().is_some() && object.is_some() { Need::Write } else { Need::Manage };
-        match self.rule(Operation::further(action, need), object, facts) {
-            Ruling::Open { has_right, lent_by } => has_right || lent_by.is_some(),
-            Ruling::DeniedByKey(_) | Ruling::DeniedByBucket(_) => false,
-        }
+        self.rule(Operation::further(action, need), object, facts).is_allowed()
     }
 
     /// Whether a list must leave out this key.

@@ -105,11 +105,7 @@ impl UserConnections {
         let to_close = [fs.clone(), long_timeout_fs.clone()];
         let acting = Some(Arc::new(Acting { user, own: own.fs.clone(), to_close, _place: place }));
         let store = ObjectStore { fs, long_timeout_fs, acting, ..own.share() };
-        Ok(Arc::new(Gateway {
-            store,
-            metrics: self.own.metrics.clone(),
-            settings: self.own.settings.clone(),
-        }))
+        Ok(Arc::new(Gateway { store, ..self.own.share() }))
     }
 
     /// Takes one of the `USERS_MAX` connection slots. If none is free, closes the connection that was idle longest.

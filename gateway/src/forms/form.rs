@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use futures::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Uri};
 use s3s::{Body, HttpRequest, HttpResponse, S3Error, S3Result, s3_error};
@@ -19,6 +19,7 @@ use crate::forms::fields::Fields;
 use crate::forms::policy::FormPolicy;
 use crate::forms::reader::{FIELDS_BYTES_MAX, FormReader, late_field};
 use crate::forms::signature::FormSignature;
+use crate::mapping::content_type::is_passive;
 use crate::operations::put_object::PUT_BYTES_MAX;
 use crate::s3s_fixes::requests::url_without_query;
 
@@ -31,6 +32,8 @@ pub(crate) struct Form {
     request: Parts,
     target: Target,
     fields: Fields,
+    /// The content type for a form without that field.
+    file_type: Option<HeaderValue>,
     reader: FormReader,
 }
 
@@ -54,8 +57,10 @@ impl Form {
         let (request, body) = request.into_parts();
         let content_type = request.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let mut reader = FormReader::new(content_type.unwrap_or_default(), body)?;
-        let fields = Fields::new(reader.read_head().await?)?;
-        Ok(Self { request, target, fields, reader })
+        let head = reader.read_head().await?;
+        // No signature covers this type, so it must not turn the upload into a web page.
+        let file_type = HeaderValue::from_str(&head.file_type).ok().filter(|_| is_passive(&head.file_type));
+        Ok(Self { request, target, fields: Fields::new(head)?, file_type, reader })
     }
 
     /// The access key that the form names; `None` if it is not signed.
@@ -71,7 +76,7 @@ impl Form {
         scheme: &str,
         now: SystemTime,
     ) -> S3Result<(HttpRequest, PendingAnswer)> {
-        let Self { mut request, target, fields, reader } = self;
+        let Self { mut request, target, fields, file_type, reader } = self;
         let key = fields.value("key").ok_or_else(|| late_field("key"))?;
         // Without a key, the upload would be a `CreateBucket`. An input without a file has an empty name.
         if key.is_empty() || key.ends_with('/') {
@@ -90,6 +95,9 @@ impl Form {
         }
 
         let mut headers = fields.to_headers()?;
+        if let Some(file_type) = file_type {
+            headers.entry(CONTENT_TYPE).or_insert(file_type);
+        }
         if let Some(signature) = signature {
             let signed =
                 SignedHeaders::of_names(headers.keys().map(HeaderName::as_str).chain([HOST.as_str()]));

@@ -1,7 +1,7 @@
 //! Uploads by HTML forms. A form whose signature and conditions hold becomes a `PutObject`, so it passes the same
 //! checks as any other upload. The library s3s would collect the file in memory.
 //!
-//! May use: `auth`, `operations`, `s3s_fixes`, `transfer`.
+//! May use: `auth`, `mapping`, `operations`, `s3s_fixes`, `transfer`.
 
 mod answer;
 mod fields;

@@ -21,11 +21,14 @@ pub(super) struct FormHead {
     pub(super) fields: Vec<(String, String)>,
     /// Without directories.
     pub(super) file_name: String,
+    /// The `Content-Type` of the file's part, in lower case and without parameters.
+    pub(super) file_type: String,
 }
 
 struct PartHead {
     name: String,
     file_name: String,
+    file_type: String,
 }
 
 pub(super) struct FormReader {
@@ -56,9 +59,9 @@ impl FormReader {
     pub(super) async fn read_head(&mut self) -> S3Result<FormHead> {
         let mut fields = Vec::new();
         self.read_value().await?;
-        while let Some(PartHead { name, file_name }) = self.read_part_head().await? {
+        while let Some(PartHead { name, file_name, file_type }) = self.read_part_head().await? {
             if name == FILE {
-                return Ok(FormHead { fields, file_name });
+                return Ok(FormHead { fields, file_name, file_type });
             }
             let value = String::from_utf8(self.read_value().await?);
             fields.push((name, value.map_err(|_| malformed("a field is not UTF-8"))?));
@@ -158,17 +161,20 @@ impl FormReader {
 }
 
 fn parse_part_head(text: &str) -> Option<PartHead> {
-    let mut headers = text.split("\r\n").filter_map(|line| line.split_once(':'));
-    let (_, disposition) =
-        headers.find(|(name, _)| name.trim().eq_ignore_ascii_case("content-disposition"))?;
-    let parameters = parameters_in(disposition);
+    let header = |wanted: &str| {
+        let mut headers = text.split("\r\n").filter_map(|line| line.split_once(':'));
+        headers.find(|(name, _)| name.trim().eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
+    };
+    let file_type = header("content-type").and_then(|value| value.split(';').next());
+    let file_type = file_type.unwrap_or_default().trim().to_ascii_lowercase();
+    let parameters = parameters_in(header("content-disposition")?);
     let parameter = |wanted: &str| parameters.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
     // .NET sends names that are not ASCII as `filename*=utf-8''..` (RFC 5987).
     let encoded =
         parameter("filename*").and_then(|value| urlencoding::decode(value.rsplit('\'').next()?).ok());
     let path = encoded.as_deref().or(parameter("filename").map(String::as_str)).unwrap_or_default();
     let file_name = path.rsplit(['/', '\\']).next().unwrap_or_default().to_owned();
-    Some(PartHead { name: parameter("name")?.to_ascii_lowercase(), file_name })
+    Some(PartHead { name: parameter("name")?.to_ascii_lowercase(), file_name, file_type })
 }
 
 /// The parameters of a header such as `form-data; name="a;b"`, with names in lower case.

@@ -199,6 +199,20 @@ fn only_fields_become_headers() {
 }
 
 #[test]
+fn type_of_the_file_counts_unless_it_can_run_scripts() {
+    let stored = |field: &str, of_file: &str| {
+        let upload =
+            send(&unsigned(&[("key", "k"), ("content-type", field)]).replace("a/b", of_file)).unwrap();
+        upload.headers.get("content-type").map(|kind| kind.to_str().unwrap().to_owned())
+    };
+    assert_eq!(stored("", "Image/PNG; a=b").as_deref(), Some("image/png"));
+    assert_eq!(stored("text/html", "image/png").as_deref(), Some("text/html"));
+    for active in ["text/html", "image/svg+xml", "image/png,text/html", "text/javascript", ""] {
+        assert_eq!(stored("", active), None, "{active}");
+    }
+}
+
+#[test]
 fn file_names_lose_their_directories() {
     for (name, key) in [
         (r#"filename="C:\Users\ann\a;b.png""#, "a%3Bb.png"),

@@ -26,6 +26,23 @@ pub(crate) fn from_extension(name: &str) -> Option<&'static str> {
     (!can_run_scripts(kind) || PAGES.contains(&extension.as_str())).then_some(kind)
 }
 
+/// Whether browsers only show or save content of this type. The text comes from a stranger, so it must be one plain type.
+pub(crate) fn is_passive(kind: &str) -> bool {
+    const FAMILIES: [&str; 5] = ["application/vnd.", "audio/", "font/", "image/", "video/"];
+    const OTHERS: [&str; 7] = [
+        "application/gzip",
+        "application/json",
+        "application/msword",
+        "application/pdf",
+        "application/zip",
+        "text/csv",
+        "text/plain",
+    ];
+    let is_plain = kind.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'/' | b'.' | b'-'));
+    let is_listed = OTHERS.contains(&kind) || FAMILIES.iter().any(|family| kind.starts_with(family));
+    is_plain && is_listed && !can_run_scripts(kind)
+}
+
 fn can_run_scripts(kind: &str) -> bool {
     kind == "text/html" || kind.ends_with("/xml") || kind.ends_with("+xml")
 }

@@ -31,15 +31,23 @@ pub(crate) async fn may_have_objects(fs: &Gfs, directory: &Attributes) -> Result
     if below.directories == 0 {
         return Ok(false);
     }
-    match directories_if_no_objects(fs, directory.id).await {
+    match contents_of(fs, directory.id).await {
         Err(error) if failed_with!(error, Denied) => Ok(true),
-        found => Ok(found?.is_none()),
+        found => Ok(!matches!(found?, Contents::Directories(_))),
     }
 }
 
-/// All directories below `top`, parents first. `None` if they contain an object or a volume, or if there are too
-/// many of them.
-pub(crate) async fn directories_if_no_objects(fs: &Gfs, top: EntryId) -> Result<Option<Vec<Attributes>>> {
+/// What a search below a directory has found.
+pub(crate) enum Contents {
+    /// Nothing but these, parents first.
+    Directories(Vec<Attributes>),
+    /// The relative path of a symbolic link or a special file. Lists may leave it out.
+    Special(String),
+    /// An object, a volume, or too many directories.
+    Other,
+}
+
+pub(crate) async fn contents_of(fs: &Gfs, top: EntryId) -> Result<Contents> {
     let mut found: Vec<Attributes> = Vec::new();
     let mut at = top;
     for next in 0.. {
@@ -54,10 +62,13 @@ pub(crate) async fn directories_if_no_objects(fs: &Gfs, top: EntryId) -> Result<
             if entry.name == UPLOADS {
                 continue;
             }
+            if !entry.is_directory() && !entry.is_file() {
+                return Ok(Contents::Special(relative_path(&found, at, &entry.name)));
+            }
             let is_object =
                 !entry.is_directory() || DirectoryKind::stored_with(&entry) == Some(DirectoryKind::Object);
             if is_object || entry.is_volume_top() || found.len() == DIRECTORIES_MAX {
-                return Ok(None);
+                return Ok(Contents::Other);
             }
             found.push(entry);
         }
@@ -66,5 +77,16 @@ pub(crate) async fn directories_if_no_objects(fs: &Gfs, top: EntryId) -> Result<
             None => break,
         }
     }
-    Ok(Some(found))
+    Ok(Contents::Directories(found))
+}
+
+/// `directories` has parents first.
+fn relative_path(directories: &[Attributes], parent: EntryId, name: &str) -> String {
+    let (mut path, mut parent) = (name.to_owned(), Some(parent));
+    for directory in directories.iter().rev() {
+        if parent == Some(directory.id) {
+            (path, parent) = (format!("{}/{path}", directory.name), directory.parent);
+        }
+    }
+    path
 }

@@ -46,6 +46,15 @@ pub(crate) fn check_prefix_of_rule(prefix: &str) -> S3Result<()> {
     Ok(())
 }
 
+/// As in MinIO, `/a//b` means `a/b`. This is for keys in headers and bodies; s3s does the same to the key in a URL.
+pub(crate) fn normalize_key(key: &str) -> String {
+    let names: Vec<&str> = key.split('/').filter(|name| !name.is_empty()).collect();
+    if !key.starts_with('/') || names.is_empty() {
+        return key.to_owned();
+    }
+    format!("{}{}", names.join("/"), if key.ends_with('/') { "/" } else { "" })
+}
+
 pub(crate) fn is_hidden_name(name: &str) -> bool {
     name == UPLOADS || is_unfinished(name)
 }
@@ -103,6 +112,11 @@ mod tests {
         );
         let root = BucketRoot::new(FilePath::parse("/s3/data").unwrap());
         assert_eq!(root.address_of("b", "a").path(), "/s3/data/b/a");
+    }
+
+    #[test]
+    fn leading_slashes_are_dropped_but_leave_a_key() {
+        assert_eq!(["/a", "//a//b/", "a//b", "/", ""].map(normalize_key), ["a", "a/b/", "a//b", "/", ""]);
     }
 
     #[test]

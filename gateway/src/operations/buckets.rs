@@ -9,10 +9,11 @@ use s3s::dto::{
 use s3s::{S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
-use crate::error::{failed_with, to_s3_error};
+use crate::error::{bucket_exists, failed_with, to_s3_error};
+use crate::mapping::empty_directories::{Contents, contents_of};
 use crate::mapping::object_paths::is_bucket_name;
 use crate::mapping::stored_metadata::Tags;
-use crate::mapping::{empty_directories, volumes};
+use crate::mapping::volumes;
 use crate::operations::list_objects::fixed_owner;
 use crate::operations::tagging::parse_tags_of_new_bucket;
 use crate::storage::file_permissions::{Right, may};
@@ -81,10 +82,7 @@ impl Gateway {
                 }
                 Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) })
             }
-            Err(error) if failed_with!(error, AlreadyExists) => Err(s3_error!(
-                BucketAlreadyOwnedByYou,
-                "Your previous request to create the named bucket succeeded and you already own it."
-            )),
+            Err(error) if failed_with!(error, AlreadyExists) => Err(bucket_exists()),
             Err(error) if failed_with!(error, NotFound) => {
                 let root = self.store.root.path();
                 Err(s3_error!(
@@ -116,7 +114,7 @@ impl Gateway {
     }
 
     /// Deletes a bucket with its directories and unfinished uploads. Fails if it contains an object or a version.
-    pub(crate) async fn delete_bucket(&self, name: &str) -> S3Result<()> {
+    pub(crate) async fn delete_bucket(&self, context: &RequestContext, name: &str) -> S3Result<()> {
         let fs = &self.store.fs;
         let path = self.store.root.bucket_path(name);
         let bucket = self.store.check_bucket(&path).await?;
@@ -140,10 +138,22 @@ impl Gateway {
                 "The bucket you tried to delete is not empty: delete all its versions"
             ));
         }
-        let directories =
-            empty_directories::directories_if_no_objects(fs, bucket.id).await.map_err(to_s3_error)?;
+        let directories = match contents_of(fs, bucket.id).await.map_err(to_s3_error)? {
+            Contents::Directories(directories) => directories,
+            Contents::Special(key) => {
+                // A policy may keep the key from seeing names.
+                let may_see = context.rights.may_read(&path) && !self.store.is_confined();
+                let which = if may_see { format!("{key:?}") } else { "an entry".to_owned() };
+                return Err(s3_error!(
+                    BucketNotEmpty,
+                    "The bucket you tried to delete is not empty: {which} is a symbolic link or a special file, which \
+                     `gfs rm` removes"
+                ));
+            }
+            Contents::Other => return Err(not_empty()),
+        };
         // Remove directories one by one, so that an object that another client stores meanwhile survives.
-        for directory in directories.ok_or_else(not_empty)?.into_iter().rev() {
+        for directory in directories.into_iter().rev() {
             let at = (directory.parent.unwrap_or(bucket.id), directory.name.as_str());
             let mut removed = fs.remove(at).only_directory().await;
             if removed.as_ref().is_err_and(|error| failed_with!(error, NotEmpty)) {

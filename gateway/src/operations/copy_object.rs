@@ -12,7 +12,7 @@ use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::{
     failed_with, no_such_key, object_replaced, precondition_failed, to_replaced_or_s3_error, to_s3_error,
 };
-use crate::mapping::object_paths::ObjectAddress;
+use crate::mapping::object_paths::{ObjectAddress, normalize_key};
 use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, HEADERS, PARTS, REDIRECT, RequestId, StoredHeaders, TAGS, Tags, etag_of,
     random_id, truncate_to_seconds,
@@ -201,12 +201,12 @@ impl Gateway {
             return Err(s3_error!(NotImplemented, "copies from access points are not supported"));
         };
 
-        let address = self.store.root.address_of(bucket, key);
+        let address = self.store.root.address_of(bucket, &normalize_key(key));
         if !address.can_exist() {
             return Err(no_such_key());
         }
         // Guard copy_source: the source is decided in its own bucket, and read with the rights that it gets there.
-        let reader = context.decide_object("GetObject", bucket, key, version_id.as_deref()).await?;
+        let reader = context.decide_object("GetObject", bucket, &address.key, version_id.as_deref()).await?;
         let object = match reader.open_version(&address, version_id.as_deref()).await {
             Err(error) if *error.code() == S3ErrorCode::MethodNotAllowed => {
                 return Err(s3_error!(InvalidRequest, "the source of a copy can't be a delete marker"));

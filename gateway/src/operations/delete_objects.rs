@@ -13,7 +13,7 @@ use s3s::{S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::{failed_with, no_such_key, precondition_failed, retry_on_conflict, to_s3_error};
-use crate::mapping::object_paths::ObjectAddress;
+use crate::mapping::object_paths::{ObjectAddress, normalize_key};
 use crate::mapping::stored_metadata::{CONTENT, DIRECTORY, DirectoryKind, etag_of};
 use crate::mapping::versions::parse_version_id;
 use crate::mapping::{symlinks, volumes};
@@ -102,12 +102,12 @@ impl Gateway {
         let versioning =
             self.versions_of_bucket(&self.store.root.bucket_path(&input.bucket)).await?.versioning;
         let wants_bypass = input.bypass_governance_retention == Some(true);
-        let parents = objects
-            .iter()
-            .flat_map(|object| self.store.root.address_of(&input.bucket, &object.key).parent_paths());
+        let parents = objects.iter().flat_map(|object| {
+            self.store.root.address_of(&input.bucket, &normalize_key(&object.key)).parent_paths()
+        });
         let links = &symlinks::select_symlinks(&self.store.fs, parents.collect()).await?;
         let deletions = objects.into_iter().map(|object| {
-            let address = self.store.root.address_of(&input.bucket, &object.key);
+            let address = self.store.root.address_of(&input.bucket, &normalize_key(&object.key));
             async move {
                 let condition = object.e_tag.clone().map(ETagCondition::ETag);
                 let removed = async {
@@ -124,7 +124,7 @@ impl Gateway {
                         Deletion { address: &address, version, condition: condition.as_ref(), wants_bypass };
                     Ok((gateway.delete(context, deletion, Some(versioning)).await?, gateway))
                 };
-                (removed.await, address, object.version_id)
+                (removed.await, address, object)
             }
         });
         let mut deletions = stream::iter(deletions).buffered(DELETIONS);
@@ -132,9 +132,9 @@ impl Gateway {
         let mut errors = Vec::new();
         // The directories that may be empty now, for lent rights and for own ones.
         let mut emptied: BTreeMap<bool, (Arc<Self>, BTreeSet<String>)> = BTreeMap::new();
-        while let Some((removed, address, version_id)) = deletions.next().await {
-            let key = Some(to_xml_safe(&address.key));
-            let version_id = version_id.filter(|id| !id.is_empty()).map(|id| to_xml_safe(&id));
+        while let Some((removed, address, object)) = deletions.next().await {
+            let key = Some(to_xml_safe(&object.key));
+            let version_id = object.version_id.filter(|id| !id.is_empty()).map(|id| to_xml_safe(&id));
             match removed {
                 Ok((Deleted { has_removed, marker }, remover)) => {
                     if has_removed {
@@ -320,8 +320,9 @@ impl Gateway {
     }
 }
 
+/// Programs pass on the entries of a list. The ETag in those fixes the content, and with it the size.
 fn refuse_other_conditions(object: &dto::ObjectIdentifier) -> S3Result<()> {
-    if object.size.is_some() || object.last_modified_time.is_some() {
+    if (object.size.is_some() && object.e_tag.is_none()) || object.last_modified_time.is_some() {
         return Err(s3_error!(
             NotImplemented,
             "Size and LastModifiedTime are not supported: delete the object on condition with its ETag"

@@ -6,6 +6,7 @@ use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext, access_denied};
+use crate::auth::signed_headers::parameters_of;
 use crate::error::repeat_if_replaced;
 use crate::operations::buckets::{check_acl_is_unchanged, full_control_acl};
 use crate::operations::list_objects::fixed_owner;
@@ -41,7 +42,7 @@ impl S3 for S3Api {
         ok_response(gateway_of(&request)?.create_bucket(&*context_of(&request)?, request.input).await?)
     }
     async fn delete_bucket(&self, request: S3Request<DeleteBucketInput>) -> Answer<DeleteBucketOutput> {
-        gateway_of(&request)?.delete_bucket(&request.input.bucket).await?;
+        gateway_of(&request)?.delete_bucket(&*context_of(&request)?, &request.input.bucket).await?;
         ok_response(DeleteBucketOutput::default())
     }
     async fn head_bucket(&self, request: S3Request<HeadBucketInput>) -> Answer<HeadBucketOutput> {
@@ -62,7 +63,9 @@ impl S3 for S3Api {
         ok_response(gateway_of(&request)?.list_objects(&*context_of(&request)?, request.input).await?)
     }
     async fn list_objects_v2(&self, request: S3Request<ListObjectsV2Input>) -> Answer<ListObjectsV2Output> {
-        ok_response(gateway_of(&request)?.list_objects_v2(&*context_of(&request)?, request.input).await?)
+        let wants_metadata =
+            parameters_of(&request.uri).any(|(name, value)| name == "metadata" && value == "true");
+        gateway_of(&request)?.list_objects_v2(&*context_of(&request)?, request.input, wants_metadata).await
     }
     async fn list_object_versions(
         &self,

@@ -66,7 +66,7 @@ impl Object {
         i32::try_from(self.tags().len()).ok().filter(|count| *count > 0)
     }
     /// Guesses the type from the name, but only for files that were not stored through the gateway.
-    fn default_content_type(&self) -> &'static str {
+    pub(super) fn default_content_type(&self) -> &'static str {
         let guess = content_type::from_extension(&self.attributes.name).filter(|_| self.content.is_none());
         guess.unwrap_or(content_type::UNKNOWN)
     }

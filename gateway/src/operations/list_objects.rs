@@ -7,7 +7,7 @@ use s3s::dto::{
     CommonPrefix, EncodingType, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output,
     Object, ObjectStorageClass, Owner,
 };
-use s3s::{S3ErrorCode, S3Result, s3_error};
+use s3s::{S3ErrorCode, S3Response, S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::to_s3_error;
@@ -82,6 +82,13 @@ impl ListPage {
             ListedItem::Object { .. } => None,
         });
         Some(prefixes.collect::<Vec<_>>()).filter(|prefixes| !prefixes.is_empty())
+    }
+    fn keys(&self) -> Vec<String> {
+        let keys = self.items.iter().filter_map(|item| match item {
+            ListedItem::Object { key, .. } => Some(key.clone()),
+            ListedItem::Prefix(_) => None,
+        });
+        keys.collect()
     }
     fn objects(&self) -> Option<Vec<Object>> {
         let objects = self.items.iter().filter_map(|item| match item {
@@ -199,13 +206,15 @@ impl Gateway {
         &self,
         context: &RequestContext,
         input: ListObjectsV2Input,
-    ) -> S3Result<ListObjectsV2Output> {
+        wants_metadata: bool,
+    ) -> S3Result<S3Response<ListObjectsV2Output>> {
         let token = input.continuation_token.as_deref().map(parse_continuation_token).transpose()?;
         let after = token.as_deref().or(input.start_after.as_deref());
         let page = self.list_page(page_request!(input, after), context).await?;
         let with_owner =
             |object| Object { owner: input.fetch_owner.and_then(|is| is.then(fixed_owner)), ..object };
-        Ok(ListObjectsV2Output {
+        let keys = wants_metadata.then(|| page.keys());
+        let mut answer = S3Response::new(ListObjectsV2Output {
             name: Some(input.bucket),
             prefix: Some(page.escape(input.prefix.unwrap_or_default())),
             max_keys: Some(input.max_keys.unwrap_or(PAGE_MAX)),
@@ -219,7 +228,12 @@ impl Gateway {
             start_after: input.start_after.map(|after| page.escape(after)),
             encoding_type: page.encoding,
             request_charged: None,
-        })
+        });
+        if let Some(keys) = keys {
+            let elements = Box::pin(self.list_metadata(context, keys)).await?;
+            answer.extensions.insert(elements);
+        }
+        Ok(answer)
     }
 }
 

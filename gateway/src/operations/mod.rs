@@ -11,6 +11,7 @@ mod delete_objects;
 pub(crate) mod dispatch;
 pub(crate) mod get_object;
 mod lifecycle;
+mod list_metadata;
 pub(crate) mod list_objects;
 pub(crate) mod multipart;
 mod notifications;

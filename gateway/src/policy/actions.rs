@@ -1,5 +1,7 @@
 //! The actions that a policy can name.
 
+use std::fmt;
+
 macro_rules! actions {
     (buckets: $($bucket:ident)*; objects: $($object:ident)*;) => {
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,6 +96,13 @@ impl Actions {
     }
     pub(crate) const fn overlaps(self, other: Self) -> bool {
         self.0 & other.0 != 0
+    }
+}
+
+impl fmt::Display for Actions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let named = NAMES.iter().filter(|(action, _)| self.overlaps((*action).into()));
+        f.write_str(&named.map(|(_, name)| format!("s3:{name}")).collect::<Vec<_>>().join(" or "))
     }
 }
 

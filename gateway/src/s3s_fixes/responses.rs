@@ -5,8 +5,11 @@ use std::borrow::Cow;
 use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
-use hyper::header::HeaderValue;
+use hyper::StatusCode;
+use hyper::header::{CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use s3s::{Body, HttpResponse, StdError};
+
+use crate::mapping::content_type;
 
 /// Placeholder for a carriage return until the answer is complete. It has to be written as `&#13;`, because XML parsers
 /// turn a plain one into a line feed, and s3s would escape the `&`.
@@ -49,6 +52,22 @@ pub(crate) fn to_xml_safe(name: &str) -> String {
     name.chars().map(show).collect()
 }
 
+/// In the extensions of the answer to a list: further XML for each of its objects, which s3s can't write.
+#[derive(Clone, Debug)]
+pub(crate) struct ObjectElements(pub(crate) Vec<String>);
+
+impl ObjectElements {
+    fn insert_into(&self, list: &str) -> String {
+        const END: &str = "</Contents>";
+        let mut elements = self.0.iter();
+        let extend = |part: &str| match part.strip_suffix(END).zip(elements.next()) {
+            Some((object, more)) => format!("{object}{more}{END}"),
+            None => part.to_owned(),
+        };
+        list.split_inclusive(END).map(extend).collect()
+    }
+}
+
 /// Adds the id of the request, and corrects the XML of s3s.
 pub(crate) fn finalize_response(
     answer: HttpResponse,
@@ -59,11 +78,26 @@ pub(crate) fn finalize_response(
     if let Ok(id) = HeaderValue::from_str(id) {
         parts.headers.insert("x-amz-request-id", id);
     }
+    // Browsers would refuse a script that was stored without a type. They never take that type for a page.
+    if parts.headers.get(CONTENT_TYPE).is_some_and(|kind| kind != content_type::UNKNOWN) {
+        parts.headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    }
     let is_error = parts.status.is_client_error() || parts.status.is_server_error();
     // Only XML is in memory: the content of objects is a stream.
     let body = match body.bytes().filter(|bytes| bytes.starts_with(DECLARATION)) {
         Some(bytes) => {
             let text = String::from_utf8_lossy(&bytes);
+            // The answer to a HEAD loses its body. MinIO's clients read the reason from this header.
+            if parts.status == StatusCode::FORBIDDEN
+                && operation.starts_with("Head")
+                && let Some(message) = message_as_header(&text)
+            {
+                parts.headers.insert("x-minio-error-desc", message);
+            }
+            let text = match parts.extensions.remove::<ObjectElements>() {
+                Some(elements) => Cow::Owned(elements.insert_into(&text)),
+                None => text,
+            };
             let text = if is_error { add_message_and_request_id(&text, id) } else { text };
             let text =
                 if operation == "ListObjectVersions" { name_delete_markers(&text).into() } else { text };
@@ -73,6 +107,11 @@ pub(crate) fn finalize_response(
     };
     let body = if operation == "CompleteMultipartUpload" { without_second_declaration(body) } else { body };
     hyper::Response::from_parts(parts, body.boxed_unsync())
+}
+
+fn message_as_header(error: &str) -> Option<HeaderValue> {
+    let (message, _) = error.split_once("<Message>")?.1.split_once("</Message>")?;
+    HeaderValue::from_str(&quick_xml::escape::unescape(message).ok()?).ok()
 }
 
 /// Adds the id of the request to an error, and a text if it has none.

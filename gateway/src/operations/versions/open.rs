@@ -26,6 +26,19 @@ impl Gateway {
     }
 
     async fn open_named_version(&self, address: &ObjectAddress, id: VersionId) -> S3Result<Object> {
+        // Guard only_current_version: open it by its key, so that no race can give an old version.
+        if let Some(action) = self.missing_version_action {
+            return match self.open_object(address).await {
+                Ok(object) if object.attributes.version_id == id => {
+                    Ok(Object { version: Some(id.to_string()), ..object })
+                }
+                Err(error) if *error.code() != S3ErrorCode::NoSuchKey => Err(error),
+                Ok(_) | Err(_) => Err(s3_error!(
+                    AccessDenied,
+                    "this is not the current version: the policy must allow {action} for others"
+                )),
+            };
+        }
         let mut missing = no_such_version();
         // Directories and links have no versions, but are objects with the id `null`.
         if id == VersionId::Null {

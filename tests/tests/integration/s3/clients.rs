@@ -27,6 +27,11 @@ fn buckets_keep_versions_and_locks() {
     run_client("versions", Access::Secured);
 }
 
+#[test]
+fn programs_written_for_minio_work() {
+    run_client("minio_programs", Access::Secured);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_objects_end_although_the_time_is_kept() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
