@@ -39,6 +39,7 @@ pub fn main(commit: &str) -> ExitCode {
             | Command::Gateway(_)
             | Command::Dev(_)
             | Command::Single(_)
+            | Command::Page(args::WebUi { login: true, .. })
     );
     let verbosity = if server { Verbosity::Server } else { Verbosity::Command };
     if cli.command.lacks_target() {

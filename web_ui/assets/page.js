@@ -5,6 +5,8 @@ const REFRESH_MS = 5000;
 const AGE_MAX_MS = 10000;
 const TYPING_PAUSE_MS = 150;
 const MESSAGE_MS = 5000;
+// Browsers drop downloads that begin too quickly after each other.
+const DOWNLOAD_PAUSE_MS = 250;
 
 const [app, dialog, tray, stale] = ["app", "dialog", "tray", "stale"].map((id) => document.getElementById(id));
 
@@ -18,7 +20,9 @@ const parse = (html) => new DOMParser().parseFromString(html, "text/html");
 
 async function load(address) {
   const response = await fetch(address, { signal: AbortSignal.timeout(AGE_MAX_MS) });
-  if (!response.ok) throw new Error(`the server answers ${response.status}`);
+  // The session has ended. The server answers a reload with the login form.
+  if (response.redirected) location.reload();
+  if (!response.ok || response.redirected) throw new Error(`the server answers ${response.status}`);
   return parse(await response.text());
 }
 
@@ -77,7 +81,9 @@ async function refresh({ isNewScreen = false } = {}) {
   hasFailed = !fresh?.getElementById("app");
   if (!hasFailed) {
     if (isNewScreen) app.querySelector("main").replaceChildren();
+    const kept = new Set(selected().map((box) => box.value));
     morph(app, fresh.getElementById("app"));
+    select((box) => kept.has(box.value));
     [title, loadedAt] = [fresh.title, Date.now()];
     drawCursor();
   }
@@ -108,6 +114,43 @@ function search(form) {
   history.replaceState(null, "", `${form.getAttribute("action")}?${new URLSearchParams(new FormData(form))}`);
   refresh();
 }
+
+// Selection
+
+const checkboxes = () => [...app.querySelectorAll("[name=entry]")];
+const selected = () => checkboxes().filter((box) => box.checked);
+
+function select(isSelected) {
+  for (const box of checkboxes()) box.checked = isSelected(box);
+  const [all, count] = [document.getElementById("select-all"), selected().length];
+  if (!all) return;
+  all.checked = count === checkboxes().length;
+  all.indeterminate = count > 0 && !all.checked;
+}
+
+// The server has encoded the values.
+const withSelection = (address) => address + selected().map((box) => `&entry=${box.value}`).join("");
+
+async function downloadSelected() {
+  const links = selected().map((box) => box.closest("tr").querySelector("a[download]")?.cloneNode());
+  if (!links.every(Boolean)) toast(element("div", "toast", element("p", "", "Only files are downloaded. gfs get -r fetches directories.")));
+  for (const link of links.filter(Boolean)) {
+    link.click();
+    await new Promise((resolve) => setTimeout(resolve, DOWNLOAD_PAUSE_MS));
+  }
+}
+
+// Sessions
+
+// A session has a secret path. Unlike a cookie, the storage is hidden from other ports of this host.
+async function rememberOrResumeSession() {
+  if (document.getElementById("logout")) return localStorage.setItem("session", new URL(".", location.href));
+  const [next, session] = [document.querySelector("#login:not(:has(.failure)) [name=next]"), localStorage.getItem("session")];
+  if (next && session && (await fetch(`${session}icon.svg`, { redirect: "manual" })).ok) location.replace(session + next.value);
+}
+
+// Without the storage, the user logs in again.
+rememberOrResumeSession().catch(() => {});
 
 // Dialogs
 
@@ -328,6 +371,8 @@ addEventListener("click", async (event) => {
   if ("copy" in target.dataset) copy(target);
   else if ("close" in target.dataset) dialog.close();
   else if ("pick" in target.dataset) pickFiles();
+  else if ("downloadSelected" in target.dataset) downloadSelected();
+  else if (target.dataset.askSelected) showDialog(await fetchDialog(withSelection(target.dataset.askSelected)));
   else if (target.dataset.ask) showDialog(await fetchDialog(target.dataset.ask));
   else if (app && target.href && !target.hasAttribute("download") && !(event.ctrlKey || event.metaKey || event.shiftKey)) {
     event.preventDefault();
@@ -335,14 +380,16 @@ addEventListener("click", async (event) => {
   }
 });
 
-// The page of a secured master has no frame, and nothing to refresh.
+// The login form and the page of a secured master have no frame, and nothing to refresh.
 if (app) {
   let typing;
   addEventListener("input", ({ target: { form } }) => {
     clearTimeout(typing);
     if (form) typing = setTimeout(() => form.isConnected && (form.matches(".search") ? search : preview)(form), TYPING_PAUSE_MS);
   });
+  app.addEventListener("change", ({ target }) => select((box) => (target.id === "select-all" ? target : box).checked));
   addEventListener("submit", (event) => {
+    if (event.target.matches("#logout")) return;
     event.preventDefault();
     clearTimeout(typing);
     (event.target.matches(".search") ? search : send)(event.target);

@@ -18,6 +18,11 @@ impl Fields {
         Self::parse(uri.query().unwrap_or_default().as_bytes())
     }
 
+    pub(crate) fn with(mut self, name: &str, value: impl Display) -> Self {
+        self.0.push((name.to_owned(), value.to_string()));
+        self
+    }
+
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }

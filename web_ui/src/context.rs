@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_client::fs::{At, Attributes, Error, ErrorKind, Gfs, Usage, Versioning, Volume};
+use gfs_client::fs::{At, Attributes, EntryId, Error, ErrorKind, Gfs, Usage, Versioning, Volume};
 use gfs_proto::path::FilePath;
 use tokio::time::timeout;
 
@@ -16,10 +16,24 @@ pub(crate) const RESERVED: &str = "/.gfs";
 /// How long a screen waits for the totals of a directory, which need an answer from each volume below it.
 const TOTALS_TIMEOUT: Duration = Duration::from_secs(2);
 
+#[derive(Clone)]
+pub(crate) struct SharedFile {
+    pub(crate) path: String,
+    pub(crate) id: EntryId,
+    pub(crate) lifetime: Duration,
+}
+
+pub(crate) trait Sharing: Sync {
+    /// Makes a share link, and returns its URL.
+    fn share(&self, file: SharedFile) -> Result<String, Failure>;
+}
+
 pub(crate) struct Context<'a> {
     /// Only for lookups and downloads. Changes go through `shell`.
     pub(crate) fs: &'a Gfs,
     pub(crate) shell: &'a dyn Shell,
+    /// `None` without a login.
+    pub(crate) sharing: Option<&'a dyn Sharing>,
     pub(crate) viewer: Viewer,
     /// The directory whose subdirectories are the buckets.
     pub(crate) buckets: &'a str,
@@ -78,6 +92,11 @@ impl Context<'_> {
     /// Whether a directory keeps versions, by its own setting or that of one above it.
     pub(crate) async fn versioning(&self, directory: &str) -> Versioning {
         self.fs.own_usage(directory).await.map_or(Versioning::Off, |usage| usage.versioning)
+    }
+
+    /// Whether the viewer gets the settings of an entry. A key manages only buckets.
+    pub(crate) fn has_settings(&self, path: &str) -> bool {
+        !self.viewer.is_root_key() || directory_of(path) == self.buckets
     }
 
     /// The volume that has this entry.

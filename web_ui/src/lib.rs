@@ -3,6 +3,7 @@
 //! The server renders all HTML, with templates that escape every value. One script swaps the content, and sends forms
 //! and files. Masters of an unsecured cluster show `cluster` through [`answer_for_master`]. `gfs ui` runs [`Page`], which adds
 //! `screens` and `actions`. It changes the cluster only by handing a command line to its [`Shell`].
+//! [`LoginServer`] serves many users at one address.
 
 mod actions;
 mod address;
@@ -17,9 +18,9 @@ mod shell;
 mod viewer;
 
 pub use crate::front_page::{answer_for_master, show_cluster};
-pub use crate::server::{Config, Page};
+pub use crate::server::{Account, Authenticator, Config, Credentials, LoginServer, Page, PublicUrl};
 pub use crate::shell::{
-    BucketSettings, CommandLine, Content, Expected, Failure, LifecycleRule, LifecycleRun, ListedKey, Outcome,
-    Shell,
+    BucketSettings, CommandLine, Content, Expected, Failure, LifecycleRule, LifecycleRun, ListedKey,
+    ObjectMetadata, Outcome, Shell, SlowRequest,
 };
 pub use crate::viewer::Viewer;

@@ -39,6 +39,14 @@ pub(crate) fn text(status: StatusCode, line: &str) -> Response<String> {
     response(status, "text/plain; charset=utf-8", format!("{line}\n"))
 }
 
+pub(crate) fn redirect(location: &str) -> Response<String> {
+    let mut response = text(StatusCode::SEE_OTHER, "");
+    response
+        .headers_mut()
+        .extend(HeaderValue::try_from(location).ok().map(|value| (header::LOCATION, value)));
+    response
+}
+
 pub(crate) fn asset(name: &str) -> Option<Response<String>> {
     let (content_type, content) = match name {
         "page.css" => ("text/css; charset=utf-8", include_str!("../assets/page.css")),

@@ -1,6 +1,6 @@
-//! Who looks at the web UI, and which screens they get. This only hides what would be refused: the masters check each call.
+//! Who looks at the web UI, and which screens they get. For a token this only hides what the masters would refuse.
 
-use gfs_client::fs::{AccessMode, Attributes, Identity, UserKind};
+use gfs_client::fs::{AccessMode, Attributes, Identity, User, UserKind};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Viewer {
@@ -10,6 +10,10 @@ pub enum Viewer {
     Wall,
     /// The user of `gfs ui`.
     Client(Identity),
+    /// A user who has logged in with a token.
+    LoggedIn(Identity),
+    /// A user who has logged in with the root key, which has this id.
+    RootKey(String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,6 +21,7 @@ pub(crate) enum Screen {
     Overview,
     Servers,
     Disks,
+    Slow,
     Files,
     Buckets,
     Trash,
@@ -31,6 +36,7 @@ impl Screen {
             Self::Overview => "./",
             Self::Servers => "servers",
             Self::Disks => "disks",
+            Self::Slow => "slow",
             Self::Files => "files",
             Self::Buckets => "buckets",
             Self::Trash => "trash",
@@ -45,6 +51,7 @@ impl Screen {
             Self::Overview => "Overview",
             Self::Servers => "Servers",
             Self::Disks => "Disks",
+            Self::Slow => "Slow requests",
             Self::Files => "Files",
             Self::Buckets => "Buckets",
             Self::Trash => "Trash",
@@ -60,8 +67,18 @@ impl Viewer {
     fn kind(&self) -> UserKind {
         match self {
             Self::Visitor | Self::Wall => UserKind::Monitor,
-            Self::Client(identity) => identity.user.as_ref().map_or(UserKind::Admin, |user| user.kind),
+            Self::RootKey(_) => UserKind::Gateway,
+            Self::Client(_) | Self::LoggedIn(_) => self.user().map_or(UserKind::Admin, |user| user.kind),
         }
+    }
+
+    pub(crate) fn user(&self) -> Option<&User> {
+        let (Self::Client(identity) | Self::LoggedIn(identity)) = self else { return None };
+        identity.user.as_ref()
+    }
+
+    pub(crate) fn is_root_key(&self) -> bool {
+        matches!(self, Self::RootKey(_))
     }
 
     pub(crate) fn is_admin(&self) -> bool {
@@ -73,8 +90,7 @@ impl Viewer {
     }
 
     pub(crate) fn name(&self) -> Option<&str> {
-        let Self::Client(identity) = self else { return None };
-        identity.user.as_ref().map(|user| user.name.as_str())
+        self.user().map(|user| user.name.as_str())
     }
 
     pub(crate) fn is_in_open_cluster(&self) -> bool {
@@ -89,6 +105,8 @@ impl Viewer {
     pub(crate) fn has(&self, screen: Screen) -> bool {
         match screen {
             Screen::Overview | Screen::Servers | Screen::Disks => true,
+            Screen::Slow => self.is_admin() || self.user().is_some_and(|user| user.kind == UserKind::Monitor),
+            Screen::Trash | Screen::Locks if self.is_root_key() => false,
             Screen::Files | Screen::Buckets | Screen::Trash | Screen::Locks => {
                 !matches!(self.kind(), UserKind::Monitor | UserKind::Backup)
             }
@@ -100,8 +118,10 @@ impl Viewer {
     /// Whether the mode of a directory lets the viewer list it. The web UI asks for nothing else on its own, because each
     /// refusal is a line in the audit log.
     pub(crate) fn may_list(&self, directory: &Attributes) -> bool {
-        let Self::Client(identity) = self else { return false };
-        let Some(user) = identity.user.as_ref().filter(|_| !self.is_admin()) else { return true };
+        if matches!(self, Self::Visitor | Self::Wall) {
+            return false;
+        }
+        let Some(user) = self.user().filter(|_| !self.is_admin()) else { return true };
         let shift = match (directory.owner, directory.group) {
             (Some(owner), _) if owner == user.uid => 6,
             (_, Some(group)) if group == user.gid || user.groups.contains(&group) => 3,

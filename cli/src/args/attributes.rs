@@ -1,4 +1,4 @@
-//! The arguments of `gfs chmod`, `chown`, `touch`, `truncate` and `set`.
+//! The arguments of `gfs chmod`, `chown`, `touch`, `truncate`, `set` and `tag`.
 
 use clap::{ArgAction, Args};
 
@@ -182,6 +182,33 @@ pub(crate) struct Set {
     /// Also change everything that the directory already contains
     #[arg(short = 'R', long)]
     pub(crate) recursive: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const TAG_HELP: &str = "\
+S3 clients see both, and lifecycle rules can select files by their tags. A file has at most ten tags. A write to the file \
+resets its content type.
+
+Examples:
+  gfs tag /photos/cat.jpg                    show the content type and the tags
+  gfs tag /photos/cat.jpg album=pets --remove draft
+  gfs tag /site/feed --content-type application/json";
+
+#[derive(Args, Debug)]
+#[command(after_help = TAG_HELP)]
+pub(crate) struct Tag {
+    /// The file
+    pub(crate) path: String,
+    /// Tags to set; the others stay
+    #[arg(value_name = "NAME=VALUE")]
+    pub(crate) tags: Vec<String>,
+    /// Remove this tag; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) remove: Vec<String>,
+    /// Set the content type, such as text/plain
+    #[arg(long, value_name = "TYPE")]
+    pub(crate) content_type: Option<String>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

@@ -14,7 +14,7 @@ pub(super) const GROUPS: [Group; 6] = [
         heading: "Files",
         commands: &[
             "ls", "put", "get", "sync", "cat", "append", "mkdir", "mv", "ln", "snapshot", "rm", "undelete", "trash",
-            "stat", "find", "du", "chmod", "chown", "touch", "truncate", "set", "retain", "lock", "locks", "watch",
+            "stat", "find", "du", "chmod", "chown", "touch", "truncate", "set", "tag", "retain", "lock", "locks", "watch",
             "mount",
         ],
     },

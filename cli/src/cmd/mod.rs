@@ -26,7 +26,7 @@ mod web_ui;
 use anyhow::Result;
 
 use self::access::{login, s3_keys, securing, user_and_invite};
-use self::attributes::{chmod, chown, set, touch, truncate};
+use self::attributes::{chmod, chown, set, tag, touch, truncate};
 use self::backup::{backup_and_restore, key_files};
 use self::cluster::{chunks, chunkservers, compare, df, disks, fsck, masters, settings, status};
 use self::diagnose::{bundle, calls, explain, log};
@@ -56,6 +56,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Webhook(args) => events::webhook::run(&top, args).await,
         Command::Ls(args) => run_allowing_stale_reads(&top, &args.settings, ls::run, &args).await,
         Command::Mount(args) => mount::run(&top, args).await,
+        Command::Page(args) if args.login => Box::pin(web_ui::run_with_login(&top, &args)).await,
         Command::Page(args) => run_connected(&top, &args.settings, web_ui::run, &args).await,
         Command::Mkdir(args) => run_connected(&top, &args.settings, mkdir::run, &args).await,
         Command::Put(args) => {
@@ -82,6 +83,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Touch(args) => run_connected(&top, &args.settings, touch::run, &args).await,
         Command::Truncate(args) => run_connected(&top, &args.settings, truncate::run, &args).await,
         Command::Set(args) => run_connected(&top, &args.settings, set::run, &args).await,
+        Command::Tag(args) => run_connected(&top, &args.settings, tag::run, &args).await,
         Command::Snapshot(args) => run_connected(&top, &args.settings, snapshot::run, &args).await,
         Command::Mv(args) => run_connected(&top, &args.settings, mv::run, &args).await,
         Command::Rm(args) => run_connected(&top, &args.settings, rm::run, &args).await,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use gfs_client::LeaderReply;
 use gfs_client::fs::Gfs;
+use gfs_client::tokens::TokenSource;
 use gfs_proto::id::ClusterId;
 use gfs_proto::leader::Master;
 use gfs_proto::net::{self, Net};
@@ -62,17 +63,7 @@ pub(crate) async fn add_quorum_advice(settings: &CommandSettings, error: anyhow:
     if exit::code_of(&error) != exit::UNAVAILABLE {
         return error;
     }
-    let (masters, nets) = (&settings.masters, nets_of(settings));
-    let known = ask_each_for_leader(&nets, masters).await;
-    let Some(reply) = known.iter().find_map(|(_, reply)| reply.as_ref()) else {
-        let here = dev_cluster_hint(masters);
-        let masters = masters.join(",");
-        let step =
-            format!("no master answers at {masters}: check the addresses, and start the masters{here}");
-        return ErrorWithAdvice { what: exit::message_of(&error), step, code: exit::UNAVAILABLE }.into();
-    };
-    let voters = reply.members.iter().filter(|member| member.voter).map(|member| member.address.clone());
-    match lost_quorum_advice(&ask_each_for_leader(&nets, &voters.collect::<Vec<_>>()).await) {
+    match find_missing_masters(&settings.token_source(), &settings.masters).await {
         Some(step) => {
             ErrorWithAdvice { what: exit::message_of(&error), step, code: exit::UNAVAILABLE }.into()
         }
@@ -80,11 +71,31 @@ pub(crate) async fn add_quorum_advice(settings: &CommandSettings, error: anyhow:
     }
 }
 
+/// Says which masters to start; `None` if enough of them answer.
+pub(crate) async fn find_missing_masters(tokens: &TokenSource, masters: &[String]) -> Option<String> {
+    let nets = nets_with_tokens(tokens, masters);
+    let known = ask_each_for_leader(&nets, masters).await;
+    let Some(reply) = known.iter().find_map(|(_, reply)| reply.as_ref()) else {
+        let here = dev_cluster_hint(masters);
+        let masters = masters.join(",");
+        return Some(format!(
+            "no master answers at {masters}: check the addresses, and start the masters{here}"
+        ));
+    };
+    let voters: Vec<String> =
+        reply.members.iter().filter(|member| member.voter).map(|member| member.address.clone()).collect();
+    lost_quorum_advice(&ask_each_for_leader(&nets, &voters).await)
+}
+
 /// The ways to connect to the masters: with the user's tokens, if there are any, and without authentication,
 /// unless tokens are required.
 pub(super) fn nets_of(settings: &CommandSettings) -> Vec<Arc<dyn Net>> {
+    nets_with_tokens(&settings.token_source(), &settings.masters)
+}
+
+fn nets_with_tokens(tokens: &TokenSource, masters: &[String]) -> Vec<Arc<dyn Net>> {
     let plain = Environment::real().net;
-    let candidates = settings.token_source().candidates(&settings.masters).unwrap_or_default();
+    let candidates = tokens.candidates(masters).unwrap_or_default();
     let with_tokens = candidates.net(plain.clone(), None).ok().filter(|_| !candidates.tokens.is_empty());
     let with_tokens = with_tokens.map(|net| net as Arc<dyn Net>);
     with_tokens.into_iter().chain((!candidates.are_required).then_some(plain)).collect()
@@ -96,11 +107,11 @@ pub(super) async fn ask_each_for_leader(
     nets: &[Arc<dyn Net>],
     masters: &[String],
 ) -> Vec<(String, Option<LeaderReply>)> {
-    let ask = async |address: &String| {
+    let answers = join_all(masters.iter().map(|address| async move {
         let replies = join_all(nets.iter().map(|net| ask_for_leader(net.clone(), address))).await;
         (address.clone(), replies.into_iter().flatten().next())
-    };
-    join_all(masters.iter().map(ask)).await
+    }));
+    answers.await
 }
 
 /// The master of a volume sends the question on to the root group.

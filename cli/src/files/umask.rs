@@ -1,5 +1,7 @@
 //! The modes of new files and directories in the cluster. As on a local disk, they lack the bits of the umask.
 
+use std::sync::OnceLock;
+
 use gfs_client::fs::{Attributes, Changes, Error, Gfs, New};
 use rustix::fs::Mode;
 use tokio::sync::OnceCell;
@@ -17,11 +19,14 @@ pub(crate) const OWNER_BITS: u32 = 0o700;
 const FILE_DEFAULT: u32 = 0o644;
 const DIRECTORY_DEFAULT: u32 = 0o755;
 
-/// The umask can only be read by setting it, so this sets it and restores it.
+/// The umask can only be read by setting it. That happens once: two threads could restore each other's value.
 pub(crate) fn current_umask() -> u32 {
-    let umask = rustix::process::umask(Mode::from(0o077));
-    rustix::process::umask(umask);
-    umask.bits()
+    static UMASK: OnceLock<u32> = OnceLock::new();
+    *UMASK.get_or_init(|| {
+        let umask = rustix::process::umask(Mode::from(0o077));
+        rustix::process::umask(umask);
+        umask.bits()
+    })
 }
 
 /// The mode of a directory until `-p` gives it the owner, group and mode of its source. Only a source that is open to

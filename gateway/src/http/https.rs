@@ -240,5 +240,14 @@ pub async fn tls_from_files(
     Ok((https.acceptor, refresher.run()))
 }
 
+/// Like [`tls_from_files`], for a second port with the certificate of a gateway.
+pub async fn tls_from_source(
+    source: &CertificateSource,
+    fs: &Gfs,
+) -> Result<(TlsAcceptor, impl Future<Output = ()> + use<>), Cause> {
+    let (https, refresher) = Https::start(source, TlsVersion::V1_3, fs).await?;
+    Ok((https.acceptor, refresher.run()))
+}
+
 #[cfg(test)]
 mod tests;

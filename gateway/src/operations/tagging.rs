@@ -11,7 +11,7 @@ use crate::mapping::stored_metadata::{TAGS, Tags, encode_record};
 use crate::s3s_fixes::xml_bodies::NEW_BUCKET;
 
 /// Limits on tags, as in S3.
-const OBJECT_TAGS_MAX: usize = 10;
+pub(crate) const OBJECT_TAGS_MAX: usize = 10;
 const BUCKET_TAGS_MAX: usize = 50;
 const TAG_NAME_MAX: usize = 128;
 const TAG_VALUE_MAX: usize = 256;
@@ -55,7 +55,7 @@ fn to_tag_set(tags: Tags) -> Vec<Tag> {
     tags.into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect()
 }
 
-fn validate_tags(pairs: Vec<(String, String)>, count_max: usize) -> S3Result<Tags> {
+pub(crate) fn validate_tags(pairs: Vec<(String, String)>, count_max: usize) -> S3Result<Tags> {
     let count = pairs.len();
     let tags: Tags = pairs.into_iter().collect();
     if tags.len() < count {

@@ -110,7 +110,7 @@ impl Known {
 }
 
 /// Settings that can't be read might have one.
-async fn has_deny(fs: &Gfs, bucket: EntryId) -> Result<bool> {
+pub(crate) async fn has_deny(fs: &Gfs, bucket: EntryId) -> Result<bool> {
     match settings::read(fs, bucket).await {
         Ok(settings) => Ok(settings.policy.is_some_and(|policy| policy.rules.has_deny())),
         Err(SettingsError::Cluster(error)) => Err(error),

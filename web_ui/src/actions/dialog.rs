@@ -41,9 +41,11 @@ pub(super) fn preview(plan: &Plan, fields: &Fields) -> Markup {
             @if let Some(warning) = &plan.warning {
                 label.note.yellow { input type="checkbox" name="accepted" required checked[fields.has("accepted")]; span { (sentence(warning)) } }
             }
-            div.field {
-                span { "The same in a shell" }
-                @if let Some(lack) = &plan.lack { p.lack { (sentence(lack)) } } @else { (parts::command(&commands.join("\n"))) }
+            @if plan.shared.is_none() {
+                div.field {
+                    span { "The same in a shell" }
+                    @if let Some(lack) = &plan.lack { p.lack { (sentence(lack)) } } @else { (parts::command(&commands.join("\n"))) }
+                }
             }
         }
     }
@@ -72,6 +74,12 @@ pub(super) fn done(plan: &Plan, outcome: &Outcome) -> Markup {
     let shown = match outcome {
         Outcome::Done => {
             return html! { div.toast { (parts::sign(Color::Green)) p { (sentence(&plan.done)) } } };
+        }
+        Outcome::ShareLink(url) => {
+            return message(
+                "Copy the link now",
+                html! { p { (sentence(&plan.done)) } (secret("Share link", url)) },
+            );
         }
         Outcome::Token(token) => secret("Token, for gfs login", token),
         Outcome::Key { id, secret: key } => html! {

@@ -2,7 +2,8 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use futures::{StreamExt, TryStreamExt};
+use futures::future::try_join_all;
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use gfs_client::fs::{Attributes, EntryId, Usage, Version, Versioning};
 use gfs_proto::overview::Color;
 use gfs_proto::path::Name;
@@ -12,7 +13,7 @@ use maud::{Markup, html};
 use super::plan::{Plan, input};
 use crate::address::{Fields, directory_of, join_path, last_name};
 use crate::context::{Context, checked_path};
-use crate::look::parts;
+use crate::look::parts::{self, ROWS_MAX};
 use crate::look::values::{moment, ms_of, name};
 use crate::shell::{CommandLine, Expected, Failure};
 
@@ -38,13 +39,14 @@ async fn fate(context: &Context<'_>, path: &str, entry: &Attributes) -> (Markup,
     if entry.is_file() && entry.links == 1 && context.versioning(directory_of(path)).await == Versioning::On {
         return (html! { p.muted { "It stays as an older version." } }, None);
     }
+    let restorer = if context.viewer.is_root_key() { "An administrator" } else { "You" };
     let warning = match context.trash_time(path, entry).await {
         Some(time) if !time.is_zero() && entry.links > 1 && !entry.is_directory() => {
             return (html! { p.muted { "Its content stays under its other names." } }, None);
         }
         Some(time) if !time.is_zero() => {
             return (
-                html! { p.muted { "You can restore it from the trash for " (show_rough_duration(time)) "." } },
+                html! { p.muted { (restorer) " can restore it from the trash for " (show_rough_duration(time)) "." } },
                 None,
             );
         }
@@ -116,6 +118,7 @@ pub(super) async fn rename(context: &Context<'_>, fields: &Fields) -> Result<Pla
         target.push_str(last_name(path));
     } else if target != path
         && checked_path(&target).is_ok()
+        && context.shell.check_reach(&target).await.is_ok()
         && context.fs.attributes(&target).await.is_ok_and(|there| there.is_directory())
     {
         // As in the shell.
@@ -194,6 +197,42 @@ pub(super) async fn delete(context: &Context<'_>, fields: &Fields) -> Result<Pla
     let mut plan = removal(context, fields, &entry, command.expecting(Some(expected)), what).await;
     plan.hidden.push(("seen", seen));
     Ok(Plan { title, ..plan })
+}
+
+/// Deletes several entries of one directory, each with the guards of [`delete`]. A field `entry` is `ID/NAME`.
+pub(super) async fn delete_selected(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    let directory = checked_path(fields.text("in"))?;
+    let seen: Vec<&str> = fields.all("seen").collect();
+    let wrong = || Failure::new(format!("Select 1 to {ROWS_MAX} entries of one directory."));
+    let mut lookups = Vec::new();
+    for (index, entry) in fields.all("entry").enumerate() {
+        let (id, name) =
+            entry.split_once('/').filter(|(_, name)| Name::parse(name).is_ok()).ok_or_else(wrong)?;
+        let one = Fields::default()
+            .with("path", join_path(directory, name))
+            .with("id", id)
+            .with("asked", fields.text("asked"))
+            .with("seen", seen.get(index).copied().unwrap_or_default());
+        lookups.push(async move { delete(context, &one).boxed().await });
+    }
+    if !(1..=ROWS_MAX).contains(&lookups.len()) {
+        return Err(wrong());
+    }
+    let plans = try_join_all(lookups).await?;
+    let mut all = Plan {
+        title: "Delete the selection?",
+        verb: "Delete",
+        is_destructive: true,
+        body: html! { div.selected tabindex="0" role="group" aria-label="The selection" { @for plan in &plans { div { (plan.body) } } } },
+        typed: plans.iter().any(|plan| plan.typed.is_some()).then(|| "delete".to_owned()),
+        done: format!("Deleted {}.", count_of(plans.len() as u64, "item")),
+        ..Plan::default()
+    };
+    for plan in plans {
+        all.commands.extend(plan.commands);
+        all.hidden.extend(plan.hidden.into_iter().filter(|(name, _)| *name == "seen"));
+    }
+    Ok(all.keeping(fields, &["in", "entry"]))
 }
 
 /// A number that changes with an entry, and with what is below it.

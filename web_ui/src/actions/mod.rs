@@ -8,11 +8,13 @@ mod dialog;
 mod disks;
 mod files;
 mod locks;
+mod objects;
 mod plan;
 mod servers;
 mod settings;
 mod trash;
 
+use futures::FutureExt;
 use maud::Markup;
 
 use self::plan::Plan;
@@ -21,6 +23,21 @@ use crate::context::Context;
 use crate::shell::{Content, Failure, Outcome};
 
 pub(crate) use dialog::{refusal, unknown_outcome};
+
+/// The actions that S3 has too. Only these are open to the root key.
+const OF_ROOT_KEY: [&str; 11] = [
+    "mkdir",
+    "upload",
+    "rename",
+    "delete",
+    "delete-selected",
+    "share",
+    "tag",
+    "create-bucket",
+    "delete-bucket",
+    "set",
+    "restore-version",
+];
 
 /// The answer to a form.
 pub(crate) enum Answer {
@@ -31,11 +48,22 @@ pub(crate) enum Answer {
 }
 
 async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    if context.viewer.is_root_key() && !OF_ROOT_KEY.contains(&fields.text("do")) {
+        return Err(Failure::new("The root key can't do this. Log in with a token."));
+    }
+    for name in ["path", "in"] {
+        if fields.has(name) {
+            context.shell.check_reach(fields.text(name)).await?;
+        }
+    }
     match fields.text("do") {
         "mkdir" => files::make_directory(fields),
         "upload" => files::upload(context, fields).await,
         "rename" => files::rename(context, fields).await,
         "delete" => files::delete(context, fields).await,
+        "delete-selected" => files::delete_selected(context, fields).boxed().await,
+        "share" => objects::share(context, fields).await,
+        "tag" => objects::tag(context, fields).await,
         "create-bucket" => Ok(files::create_bucket(context, fields)),
         "delete-bucket" => files::delete_bucket(context, fields).await,
         "set" => settings::change(context, fields).await,
@@ -85,7 +113,17 @@ pub(crate) async fn run(
         if outcome.is_ok() {
             let is_last = index + 1 == plan.commands.len();
             outcome = context.shell.run(command.clone(), content.take_if(|_| is_last)).await;
+            if let Err(failure) = &mut outcome
+                && index > 0
+                && plan.is_destructive
+            {
+                failure.text =
+                    format!("Stopped after {index} of {} commands: {}", plan.commands.len(), failure.text);
+            }
         }
+    }
+    if let (Some(file), Some(sharing)) = (&plan.shared, context.sharing) {
+        outcome = outcome.and_then(|_| sharing.share(file.clone())).map(Outcome::ShareLink);
     }
     match outcome {
         Ok(outcome) => Answer::Done(dialog::done(&plan, &outcome)),

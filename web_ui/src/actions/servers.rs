@@ -40,7 +40,7 @@ async fn stop_check(context: &Context<'_>, fields: &Fields, server: ServerId) ->
             (
                 Color::Yellow,
                 format!(
-                    "says no: without this server all files can be read, but {below} would have too few replicas."
+                    "finds that all files stay readable without this server. Meanwhile {below} would have too few replicas."
                 ),
             )
         }

@@ -60,6 +60,9 @@ pub(super) async fn change(context: &Context<'_>, fields: &Fields) -> Result<Pla
     let mut hidden = vec![("path", path.to_owned()), ("id", id.raw().to_string())];
     let (mut inputs, mut warnings, mut is_changed) = (Vec::new(), Vec::new(), false);
     for (setting, present) in SETTINGS.iter().zip(&present) {
+        if context.viewer.is_root_key() && !["versions", "public", "expire"].contains(&setting.name) {
+            continue;
+        }
         // Only what the user has changed is set, so that the changes of others stay.
         let shown = fields.find(setting.shown).or(present.as_deref()).unwrap_or_default();
         let typed = fields.find(setting.name).unwrap_or(shown).trim();

@@ -10,7 +10,7 @@ use crate::look::values::{moment, name, rough, sentence};
 /// `gfs cluster status --since 1d` lists all changes.
 const CHANGES_MAX: usize = 8;
 /// Tasks that are shown at once. The others unfold.
-const TASKS_SHOWN_MAX: usize = 8;
+const TASKS_SHOWN_MAX: usize = 4;
 
 pub(super) fn show(overview: &ClusterOverview, changes: Option<&[FindingChange]>) -> Markup {
     let now = overview.measured_at_ms;

@@ -36,13 +36,29 @@ fn space(overview: &ClusterOverview) -> Markup {
         .trash_bytes
         .map(|bytes| bytes.saturating_mul(overview.replication.into()).min(overview.replica_bytes));
     let files = overview.replica_bytes - trash.unwrap_or(0);
-    let all = overview.replica_bytes.saturating_add(overview.free_bytes);
+    let own = overview.replica_bytes.saturating_add(overview.free_bytes);
+    let live = overview.chunkservers.iter().filter(|server| server.alive);
+    let all = live.clone().map(|server| server.total_bytes).fold(0, u64::saturating_add).max(own);
+    let usable = usable_bytes(live.map(|server| server.free_bytes).collect(), overview.replication as usize);
     let facts = html! {
         (keyed_fact("first", "Files, all replicas", show_bytes(files)))
         (keyed_fact("second", "Trash", trash.map_or_else(|| UNKNOWN.to_owned(), show_bytes)))
+        (keyed_fact("grey", "Other data", show_bytes(all - own)))
+        (fact("Free on disks", show_bytes(overview.free_bytes)))
     };
-    let bar = parts::bar(&[("first", files), ("second", trash.unwrap_or(0))], all);
-    tile("Space", Some(format!("{} free", show_bytes(overview.free_bytes))), bar, facts)
+    let bar = parts::bar(&[("first", files), ("second", trash.unwrap_or(0)), ("grey", all - own)], all);
+    tile("Space", (overview.replication > 0).then(|| format!("{} usable", show_bytes(usable))), bar, facts)
+}
+
+/// How many bytes of files fit on servers with this free space. A server takes only one replica of a chunk, so the
+/// largest servers may never fill.
+fn usable_bytes(mut free: Vec<u64>, replicas: usize) -> u64 {
+    free.sort_unstable();
+    let replicas = replicas.min(free.len());
+    let without_largest = |count: usize| {
+        free[..free.len() - count].iter().copied().fold(0, u64::saturating_add) / (replicas - count) as u64
+    };
+    (0..replicas).map(without_largest).min().unwrap_or(0)
 }
 
 fn files(overview: &ClusterOverview) -> Markup {
@@ -95,4 +111,17 @@ fn spare(overview: &ClusterOverview) -> Markup {
     let facts = html! { (fact("Masters", show(overview.spare_masters))) (fact("Chunkservers", show(overview.spare_chunkservers))) };
     let caption = if least == Some(0) { "the next failure may do harm" } else { "whichever, without harm" };
     tile("May fail next", value, html! { p.caption { (caption) } }, facts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usable_space_needs_a_server_for_each_replica() {
+        assert_eq!(usable_bytes(vec![90; 4], 3), 120);
+        assert_eq!(usable_bytes(vec![1000, 10, 20], 3), 10);
+        assert_eq!(usable_bytes(vec![1000, 10, 20], 2), 30);
+        assert_eq!(usable_bytes(Vec::new(), 3), 0);
+    }
 }

@@ -31,6 +31,9 @@ pub(crate) enum Icon {
     Down,
     Pause,
     More,
+    Clock,
+    Exit,
+    Tag,
 }
 
 impl Icon {
@@ -70,6 +73,9 @@ impl Icon {
             Self::Question => "M8 9a4 4 0 1 1 6 3.4c-1.4.8-2 1.3-2 2.6M12 19.5h.01",
             Self::Down => "M12 5v14M6 13l6 6 6-6",
             Self::More => "M12 4.5v1M12 11.5v1M12 18.5v1",
+            Self::Clock => "M3 12a9 9 0 1 0 18 0 9 9 0 0 0-18 0M12 7v5l3 2",
+            Self::Exit => "M10 4H5v16h5M10 12h10M16 8l4 4-4 4",
+            Self::Tag => "M4 4h8l9 9-8 8-9-9zM8.5 8.5h.01",
             Self::Pause => "M9 6v12M15 6v12",
         }
     }

@@ -11,7 +11,12 @@ type Group = (&'static str, &'static [(Screen, Icon)]);
 const GROUPS: [Group; 3] = [
     (
         "Cluster",
-        &[(Screen::Overview, Icon::Overview), (Screen::Servers, Icon::Server), (Screen::Disks, Icon::Disk)],
+        &[
+            (Screen::Overview, Icon::Overview),
+            (Screen::Servers, Icon::Server),
+            (Screen::Disks, Icon::Disk),
+            (Screen::Slow, Icon::Clock),
+        ],
     ),
     (
         "Data",
@@ -83,7 +88,8 @@ impl Frame<'_> {
                 (Icon::Overview, html! { "Read-only" }, html! { code { "gfs ui" } " also manages" })
             }
             Viewer::Wall => (Icon::Overview, html! { "Wall screen" }, html! { "read-only" }),
-            Viewer::Client(identity) => match &identity.user {
+            Viewer::RootKey(id) => (Icon::Key, name(id), html! { "root key" }),
+            Viewer::Client(identity) | Viewer::LoggedIn(identity) => match &identity.user {
                 Some(user) => (
                     Icon::User,
                     name(&user.name),
@@ -92,7 +98,13 @@ impl Frame<'_> {
                 None => (Icon::User, html! { "No login" }, html! { (identity.mode.name()) " cluster" }),
             },
         };
-        html! { span.emblem { (icon) } div { strong { (title) } small { (text) } } }
+        let has_session = matches!(self.viewer, Viewer::LoggedIn(_) | Viewer::RootKey(_));
+        html! {
+            span.emblem { (icon) } div { strong { (title) } small { (text) } }
+            @if has_session {
+                form #logout method="post" action="logout" { button.quiet type="submit" title="Log out" aria-label="Log out" { (Icon::Exit) } }
+            }
+        }
     }
 }
 

@@ -5,5 +5,6 @@
 pub(crate) mod chart;
 pub(crate) mod icons;
 pub(crate) mod layout;
+pub(crate) mod login_form;
 pub(crate) mod parts;
 pub(crate) mod values;

@@ -51,6 +51,9 @@ pub(super) fn show(
                     @if usage.versions > 0 { (fact("Older versions", format!("{}, {}", count_of(usage.versions, "version"), show_bytes(usage.version_bytes)))) }
                     (fact("Object lock", usage.object_lock.map_or_else(|| "off".to_owned(), lock_text)))
                 }
+                @if !context.viewer.is_in_open_cluster() {
+                    (fact("Other users with a token", match bucket.mode & 0o7 { 0o3 | 0o7 => "can write", 0o5 => "can read", _ => "can't list it" }))
+                }
                 @if let Some(known) = known {
                     (fact("Public access", match known.public.as_str() { "read" => "anybody can read", "custom" => "by its policy", other => other }))
                     @if known.rules.is_empty() { (fact("Lifecycle", "none")) }

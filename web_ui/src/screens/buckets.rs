@@ -48,15 +48,6 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
     })
 }
 
-/// What the mode of a bucket allows to every user of the cluster.
-fn public_right(bucket: &Attributes) -> Option<(&'static str, &'static str)> {
-    match bucket.mode & 0o7 {
-        0o3 | 0o7 => Some(("yellow", "all users can write")),
-        0o5 => Some(("", "all users can read")),
-        _ => None,
-    }
-}
-
 fn row(
     context: &Context<'_>,
     bucket: &Attributes,
@@ -74,7 +65,7 @@ fn row(
                 a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::Bucket) (name(&bucket.name)) }
                 (volume_mark(bucket))
                 (bucket_panel::marks(usage, settings))
-                @if let Some((class, right)) = public_right(bucket).filter(|_| !context.viewer.is_in_open_cluster()) { span.tag.beside.(class) { (right) } }
+                @if bucket.mode & 0o3 == 0o3 && !context.viewer.is_in_open_cluster() { span.tag.beside.yellow { "all users can write" } }
             }
             td.number.wide { (known(usage.map(|usage| show_count(usage.files)))) }
             td.number { (known(usage.map(|usage| show_bytes(usage.bytes)))) }

@@ -1,5 +1,5 @@
-//! The side panel of a file. Only raster images and text get a preview. Extended attributes are never shown, because
-//! some hold secrets.
+//! The side panel of a file. Only raster images and text get a preview. Of the extended attributes it shows only tags
+//! and the content type, because others hold secrets.
 
 use std::time::Duration;
 
@@ -69,6 +69,7 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
         };
     };
     let about = |link: Link| link.with("path", &path).with("id", entry.id.raw());
+    let metadata = if entry.is_file() { context.shell.object_metadata(&path).await.ok() } else { None };
     let id = |id: Option<u32>| id.map_or_else(|| "not set".to_owned(), |id| id.to_string());
     html! {
         aside #panel .card aria-label="Details" {
@@ -80,6 +81,10 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
                     (fact("Size", html! { span title={ (show_count(length)) " bytes" } { (show_bytes(length)) } }))
                     (fact("Chunks", entry.chunk_count))
                 }
+                @if let Some(metadata) = &metadata {
+                    (fact("Content type", name(&metadata.content_type)))
+                    @if !metadata.tags.is_empty() { (fact("Tags", html! { @for (key, value) in &metadata.tags { " " span.tag { (name(key)) "=" (name(value)) } } })) }
+                }
                 @if let Some(replicas) = entry.replication { (fact("Replicas", replicas)) }
                 (fact("Modified", moment(ms_of(entry.modified), context.now_ms)))
                 (fact("Created", moment(ms_of(entry.created), context.now_ms)))
@@ -90,7 +95,9 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
             }
             div.buttons {
                 @if entry.is_file() { a.button.primary href=(about(Link::to("download"))) download { (Icon::Download) "Download" } }
-                @if !entry.is_symlink() { (parts::button(Icon::Settings, "Settings", &about(Link::ask("set")))) }
+                @if entry.is_file() && context.sharing.is_some() { (parts::button(Icon::Link, "Share", &about(Link::ask("share")))) }
+                @if metadata.is_some() { (parts::button(Icon::Tag, "Tags and type", &about(Link::ask("tag")))) }
+                @if !entry.is_symlink() && context.has_settings(&path) { (parts::button(Icon::Settings, "Settings", &about(Link::ask("set")))) }
                 (parts::button(Icon::Rename, "Rename", &about(Link::ask("rename"))))
                 (parts::button(Icon::Trash, "Delete", &about(Link::ask("delete"))))
             }

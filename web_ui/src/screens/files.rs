@@ -3,10 +3,12 @@
 use futures::future::{join_all, ready};
 use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{Attributes, Usage, Versioning};
-use gfs_proto::text::{count_of, escape_controls, show_bytes};
+use gfs_proto::overview::Color;
+use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
 use maud::{Markup, html};
 
 use super::entry_panel::{self, icon_of, show_mode};
+use super::sorting::{Column, Order, SORTED_MAX};
 use super::versions;
 use crate::address::{Fields, Link, directory_of, join_path, last_name};
 use crate::context::{Context, RESERVED, checked_path, is_reserved, reserved_failure};
@@ -20,6 +22,8 @@ pub(super) struct Listing {
     /// Each directory comes with its totals, if the viewer may know them.
     pub(super) rows: Vec<(Attributes, Option<Usage>)>,
     has_more: bool,
+    /// Whether the directory has more entries than were sorted.
+    is_cut: bool,
 }
 
 impl Listing {
@@ -36,8 +40,17 @@ impl Listing {
                 && !is_reserved(&join_path(path, &entry.name))
                 && !gfs_client::is_unfinished(&entry.name)
         };
-        let entries = list.page_size(128).stream().try_filter(|entry| ready(is_shown(entry)));
-        let mut entries: Vec<Attributes> = entries.take(ROWS_MAX + 1).try_collect().await?;
+        let order = Order::of(query);
+        let (wanted_count, page_size) =
+            if order == Order::BY_NAME { (ROWS_MAX, 128) } else { (SORTED_MAX, 1000) };
+        let entries = list.page_size(page_size).stream().try_filter(|entry| ready(is_shown(entry)));
+        let mut entries: Vec<Attributes> = entries.take(wanted_count + 1).try_collect().await?;
+        let is_cut = entries.len() > SORTED_MAX;
+        if order != Order::BY_NAME {
+            entries.truncate(SORTED_MAX);
+            order.sort(&mut entries);
+            entries.drain(..parts::skipped_rows(query).min(entries.len()));
+        }
         let has_more = entries.len() > ROWS_MAX;
         entries.truncate(ROWS_MAX);
         let with_totals = entries.into_iter().map(|entry| async move {
@@ -45,10 +58,17 @@ impl Listing {
             let usage = if is_asked { context.totals(entry.id).await } else { None };
             (entry, usage)
         });
-        Ok(Self { rows: join_all(with_totals).await, has_more })
+        Ok(Self { rows: join_all(with_totals).await, has_more, is_cut })
     }
 
     pub(super) fn pager(&self, first: &Link, query: &Fields) -> Markup {
+        if Order::of(query) != Order::BY_NAME {
+            return parts::counted_pager(
+                first,
+                parts::skipped_rows(query),
+                self.rows.len() + usize::from(self.has_more),
+            );
+        }
         let next = self
             .rows
             .last()
@@ -59,7 +79,9 @@ impl Listing {
 }
 
 pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
-    let typed = checked_path(query.find("path").unwrap_or("/"))?;
+    let home = context.viewer.user().and_then(|user| user.directory.as_deref()).unwrap_or("/");
+    let typed = checked_path(query.find("path").unwrap_or(home))?;
+    context.shell.check_reach(typed).await?;
     let top = context.fs.attributes(typed).await?;
     // The path of a file shows its directory, with the file's panel.
     let (path, chosen, directory) = match top.is_directory() {
@@ -71,8 +93,9 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
     if reserved.is_some_and(|reserved| reserved.id == directory.id || Some(reserved.id) == directory.parent) {
         return Err(reserved_failure());
     }
-    let first = Link::to("files").with("path", path).with("find", query.text("find"));
-    let page = first.clone().with("after", query.text("after"));
+    let unsorted = Link::to("files").with("path", path).with("find", query.text("find"));
+    let (order, first) = (Order::of(query), unsorted.clone().with("sort", query.text("sort")));
+    let page = first.clone().with("after", query.text("after")).with("skip", query.text("skip"));
     let (listing, usage, panel) = tokio::join!(
         Listing::fetch(context, path, query, |_| true),
         context.totals(path),
@@ -85,7 +108,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         false => html! {},
     };
     let buttons = html! {
-        (parts::button(Icon::Settings, "Settings", &Link::ask("set").with("path", path).with("id", directory.id.raw())))
+        @if context.has_settings(path) { (parts::button(Icon::Settings, "Settings", &Link::ask("set").with("path", path).with("id", directory.id.raw()))) }
         (parts::button(Icon::Plus, "New directory", &Link::ask("mkdir").with("in", path)))
         button.primary type="button" data-pick { (Icon::Upload) "Upload" }
     };
@@ -97,13 +120,27 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         (parts::heading(breadcrumb(path), summary.join(" \u{b7} "), buttons))
         div.split {
             div #listing .card data-drop=(path) {
-                @if listing.rows.is_empty() && !query.has("find") && !query.has("after") {
+                @if listing.rows.is_empty() && !query.has("find") && !query.has("after") && !query.has("skip") {
                     (parts::empty(Icon::Upload, "This directory is empty", "Drop files or folders here, or choose Upload.", ""))
                 } @else {
-                    div.toolbar { (parts::search("files", "Name begins with", query, &["path"])) span.muted.wide { "Drop files or folders here to upload them" } }
+                    div.toolbar {
+                        (parts::search("files", "Name begins with", query, &["path", "sort"]))
+                        span.muted.wide { "Drop files or folders here to upload them" }
+                        div #selection .buttons {
+                            button type="button" data-download-selected { (Icon::Download) "Download selected" }
+                            button type="button" data-ask-selected=(Link::ask("delete-selected").with("in", path)) { (Icon::Trash) "Delete selected" }
+                        }
+                    }
+                    @if listing.is_cut { (parts::note(Color::Yellow, &format!("Only the first {} names are sorted. Search to narrow the list.", show_count(SORTED_MAX as u64)))) }
                     @if listing.rows.is_empty() { p.padded.muted { "No name begins like that." } } @else {
                         table {
-                            thead { tr { th.grow { "Name" } th.number { "Size" } th.number.wide { "Modified" } th.extra { "Mode" } th.actions { span.unseen { "Actions" } } } }
+                            thead { tr {
+                                th.select { input #select-all type="checkbox" aria-label="Select all"; span.unseen { "Selected" } }
+                                (order.heading(Column::Name, "grow", &unsorted))
+                                (order.heading(Column::Size, "number", &unsorted))
+                                (order.heading(Column::Modified, "number wide", &unsorted))
+                                th.extra { "Mode" } th.actions { span.unseen { "Actions" } }
+                            } }
                             tbody { @for (entry, usage) in &listing.rows { (row(context, path, entry, usage.as_ref(), chosen, &page)) } }
                         }
                     }
@@ -157,6 +194,7 @@ fn row(
     let size = if entry.is_file() { entry.length } else { usage.map(|usage| usage.bytes) };
     html! {
         tr.chosen[entry.name == chosen] {
+            td.select { input type="checkbox" name="entry" value={ (entry.id.raw()) "/" (urlencoding::encode(&entry.name).into_owned()) } aria-label={ "Select " (escape_controls(&entry.name)) }; }
             td.grow.cut {
                 @if entry.is_directory() { a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::Folder) (name(&entry.name)) } }
                 @else { a.row href=(details) data-stay { (icon_of(entry)) (name(&entry.name)) } }
@@ -171,7 +209,7 @@ fn row(
                     @if entry.is_file() {
                         a.button.quiet href=(about(Link::to("download"))) download title="Download" aria-label={ "Download " (escape_controls(&entry.name)) } { (Icon::Download) }
                     }
-                    @if entry.is_directory() { (parts::row_button(Icon::Settings, "Settings", &entry.name, &about(Link::ask("set")))) }
+                    @if entry.is_directory() && context.has_settings(&path) { (parts::row_button(Icon::Settings, "Settings", &entry.name, &about(Link::ask("set")))) }
                     (parts::row_button(Icon::Rename, "Rename", &entry.name, &about(Link::ask("rename"))))
                     (parts::row_button(Icon::Trash, "Delete", &entry.name, &about(Link::ask("delete"))))
                 }

@@ -9,8 +9,12 @@ mod buckets;
 mod entry_panel;
 mod files;
 mod locks;
+mod slow;
+mod sorting;
 mod trash;
 mod versions;
+
+use std::path::Path;
 
 use maud::{Markup, html};
 
@@ -25,7 +29,15 @@ pub(crate) use entry_panel::{IMAGE_BYTES_MAX, image_type};
 
 /// The place in the sidebar of the screen at this path.
 pub(crate) fn screen_at(path: &str) -> Option<Screen> {
-    let own = [Screen::Files, Screen::Buckets, Screen::Trash, Screen::Locks, Screen::Keys, Screen::Users];
+    let own = [
+        Screen::Slow,
+        Screen::Files,
+        Screen::Buckets,
+        Screen::Trash,
+        Screen::Locks,
+        Screen::Keys,
+        Screen::Users,
+    ];
     let is_behind_health_check = ["affected", "quotas"].contains(&path);
     own.into_iter()
         .find(|screen| screen.path() == path)
@@ -41,6 +53,13 @@ pub(crate) async fn show(
     match screen {
         _ if !context.viewer.has(screen) || (screen == Screen::Overview && !context.viewer.is_admin()) => {
             Err(Failure::new("Your token does not allow this screen. `gfs whoami` shows who you are."))
+        }
+        Screen::Slow => slow::show(context, query).await,
+        // A key sees nothing beside or above the buckets.
+        Screen::Files
+            if context.viewer.is_root_key() && Path::new(context.buckets).starts_with(query.text("path")) =>
+        {
+            buckets::show(context, query).await
         }
         Screen::Files => files::show(context, query).await,
         Screen::Buckets => buckets::show(context, query).await,

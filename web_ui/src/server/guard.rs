@@ -1,4 +1,4 @@
-//! Decides who gets an answer: only the browser that has opened the link first, and only from the web UI's own forms.
+//! Decides who gets an answer: only the browser that has logged in or opened the link first, and only from the web UI's own forms.
 //!
 //! Browsers send a cookie to all ports of a host. So the web UI lives under a random path, and its cookie is limited to it.
 
@@ -13,26 +13,26 @@ use maud::{DOCTYPE, html};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 
+use super::site::Site;
 use crate::address::Fields;
-use crate::responses::{self, header_of, host_and_port_of};
+use crate::responses::{self, header_of};
 
 const COOKIE: &str = "gfs-page";
 /// A wall screen outlives restarts of its browser. The cookie is worthless once the process has ended.
-const COOKIE_SECONDS: u32 = 365 * 86_400;
+const COOKIE_SECONDS: u64 = 365 * 86_400;
 /// Forms that may be open at a time. The oldest one expires.
 const FORM_KEYS_MAX: usize = 1024;
 
 pub(super) struct Guard {
-    address: String,
-    is_encrypted: bool,
-    directory: String,
+    site: Site,
+    pub(super) directory: String,
     code: String,
     is_code_used: AtomicBool,
     cookie: String,
     form_keys: Mutex<VecDeque<String>>,
 }
 
-fn new_secret() -> String {
+pub(super) fn new_secret() -> String {
     format!("{:032x}", u128::from_le_bytes(SystemRandom.bits128()))
 }
 
@@ -41,15 +41,18 @@ fn is_same(secret: &str, given: &str) -> bool {
     digest(&SHA256, secret.as_bytes()).as_ref() == digest(&SHA256, given.as_bytes()).as_ref()
 }
 
+pub(super) fn foreign_request() -> Response<String> {
+    responses::text(StatusCode::FORBIDDEN, "This request comes from another website.")
+}
+
 fn refuse(why: &str) -> Box<Response<String>> {
     Box::new(responses::text(StatusCode::FORBIDDEN, why))
 }
 
 impl Guard {
-    pub(super) fn new(address: &str, is_encrypted: bool) -> Self {
+    pub(super) fn new(site: Site) -> Self {
         Self {
-            address: address.to_owned(),
-            is_encrypted,
+            site,
             directory: new_secret()[..16].to_owned(),
             code: new_secret(),
             is_code_used: AtomicBool::new(false),
@@ -58,18 +61,36 @@ impl Guard {
         }
     }
 
-    fn scheme(&self) -> &'static str {
-        if self.is_encrypted { "https" } else { "http" }
+    pub(super) fn link(&self) -> String {
+        format!("{}{}/?code={}", self.site.home(), self.directory, self.code)
     }
 
-    pub(super) fn link(&self) -> String {
-        format!("{}://{}/{}/?code={}", self.scheme(), self.address, self.directory, self.code)
+    pub(super) fn has_cookie(&self, request: &Parts) -> bool {
+        cookies_of(request)
+            .filter_map(|cookie| cookie.trim().split_once('='))
+            .any(|(name, value)| name == COOKIE && is_same(&self.cookie, value))
+    }
+
+    /// Adds the cookie to an answer. With 0 seconds, the browser deletes it.
+    pub(super) fn with_cookie(
+        &self,
+        mut response: Response<String>,
+        request: &Parts,
+        seconds: u64,
+    ) -> Response<String> {
+        let url = self.site.url_of(request);
+        let secure = if url.is_encrypted { "; Secure" } else { "" };
+        let cookie = format!(
+            "{COOKIE}={}; Path={}/{}/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}",
+            self.cookie, url.path, self.directory
+        );
+        response.headers_mut().extend(HeaderValue::try_from(cookie).ok().map(|cookie| (SET_COOKIE, cookie)));
+        response
     }
 
     /// Returns the path below the web UI's directory, or else the answer to the request.
     pub(super) fn admit<'a>(&self, request: &'a Parts) -> Result<&'a str, Box<Response<String>>> {
-        // With TLS the browser has checked the name against the certificate.
-        if !self.is_encrypted && !responses::is_own_host(request, &self.address) {
+        if !self.site.is_own_host(request) {
             return Err(Box::new(responses::foreign_host()));
         }
         let (directory, path) =
@@ -77,10 +98,7 @@ impl Guard {
         if !is_same(&self.directory, directory) {
             return Err(refuse("Open the link that `gfs ui` or `gfs dev` has printed."));
         }
-        let cookies = cookies_of(request);
-        let has_cookie = cookies
-            .filter_map(|cookie| cookie.trim().split_once('='))
-            .any(|(name, value)| name == COOKIE && is_same(&self.cookie, value));
+        let has_cookie = self.has_cookie(request);
         if let Some(code) =
             Fields::of_query(&request.uri).find("code").filter(|_| request.method == Method::GET)
         {
@@ -89,12 +107,8 @@ impl Guard {
         if !has_cookie {
             return Err(refuse("This browser is not let in. Run `gfs ui` for a new link."));
         }
-        let is_own_form =
-            header_of(request, "origin") == format!("{}://{}", self.scheme(), host_and_port_of(request));
-        // Other ports of this host count as the same site, so their requests have the cookie.
-        let is_from_elsewhere = matches!(header_of(request, "sec-fetch-site"), "same-site" | "cross-site");
-        if is_from_elsewhere || (request.method != Method::GET && !is_own_form) {
-            return Err(refuse("This request comes from another website."));
+        if self.site.is_from_elsewhere(request) {
+            return Err(Box::new(foreign_request()));
         }
         Ok(path)
     }
@@ -114,14 +128,7 @@ impl Guard {
         let onward = html! { (DOCTYPE) html lang="en" { head {
             meta http-equiv="refresh" content="0; url=./"; meta name="color-scheme" content="light dark"; link rel="icon" href="icon.svg"; title { "gfs" }
         } } };
-        let mut response = responses::html(StatusCode::OK, onward);
-        let secure = if self.is_encrypted { "; Secure" } else { "" };
-        let cookie = format!(
-            "{COOKIE}={}; Path=/{}/; Max-Age={COOKIE_SECONDS}; HttpOnly; SameSite=Strict{secure}",
-            self.cookie, self.directory
-        );
-        response.headers_mut().extend(HeaderValue::try_from(cookie).ok().map(|cookie| (SET_COOKIE, cookie)));
-        Box::new(response)
+        Box::new(self.with_cookie(responses::html(StatusCode::OK, onward), request, COOKIE_SECONDS))
     }
 
     pub(super) fn new_form_key(&self) -> String {

@@ -1,5 +1,6 @@
 //! Passes each admitted request to its screen, action or transfer.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -8,7 +9,7 @@ use futures::{FutureExt, TryFutureExt};
 use gfs_client::fs::{Admin, Span};
 use gfs_proto::disk::ServerDisks;
 use gfs_proto::front_page::Viewed;
-use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
+use gfs_proto::overview::{ClusterOverview, FindingChange, Light, TrafficCurve};
 use gfs_proto::trail::Timing;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -16,15 +17,17 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use maud::Markup;
 use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
 
 use super::Page;
+use super::connections::Handler;
 use super::transfer::{self, Body, Purpose, whole_body};
 use crate::actions::{self, Answer};
 use crate::address::Fields;
-use crate::context::Context;
+use crate::context::{Context, Sharing};
 use crate::look::layout::Frame;
 use crate::look::values::ms_of;
-use crate::shell::{Content, Failure};
+use crate::shell::{Content, Failure, Shell};
 use crate::viewer::{Screen, Viewer};
 use crate::{cluster, responses, screens};
 
@@ -35,20 +38,35 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 /// The largest form: a hundred long paths for a key.
 const FORM_BYTES_MAX: usize = 1 << 20;
 
-struct ThroughSdk(Admin);
+struct ThroughSdk {
+    admin: Admin,
+    shell: Arc<dyn Shell>,
+}
 
 impl Viewed for ThroughSdk {
     fn overview(&self) -> BoxFuture<'_, gfs_proto::Result<ClusterOverview>> {
-        self.0.overview().err_into().boxed()
+        async move {
+            let mut overview = self.admin.overview().await?;
+            if let [finding] = &mut overview.findings[..]
+                && finding.is(Light::NoLeader)
+                && let Some(advice) = self.shell.quorum_advice().await
+            {
+                // The finding's own advice has the rest.
+                let missing = advice.split(". ").next().unwrap_or_default();
+                finding.text = format!("There is no leader, because {missing}.");
+            }
+            Ok(overview)
+        }
+        .boxed()
     }
     fn traffic(&self, day: bool) -> BoxFuture<'_, gfs_proto::Result<TrafficCurve>> {
-        self.0.traffic(if day { Span::Day } else { Span::Hour }).err_into().boxed()
+        self.admin.traffic(if day { Span::Day } else { Span::Hour }).err_into().boxed()
     }
     fn finding_changes(&self, age: Duration) -> BoxFuture<'_, gfs_proto::Result<Vec<FindingChange>>> {
-        self.0.finding_changes(age).err_into().boxed()
+        self.admin.finding_changes(age).err_into().boxed()
     }
     fn disks(&self) -> BoxFuture<'_, gfs_proto::Result<Vec<ServerDisks>>> {
-        self.0.list_disks().err_into().boxed()
+        self.admin.list_disks().err_into().boxed()
     }
 }
 
@@ -75,15 +93,20 @@ fn refusal(status: StatusCode, text: &str) -> Response<String> {
     responses::html(status, actions::refusal(&Failure::new(text)))
 }
 
-impl Page {
-    pub(super) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
-        // Screens refresh all the time. With traces, they would fill `gfs slow` whenever the cluster is unwell.
-        Timing::of_nobody().scope(self.route(request)).await
+impl Handler for Page {
+    fn answer(self: Arc<Self>, request: Request<Incoming>, _: IpAddr) -> BoxFuture<'static, Response<Body>> {
+        let (request, body) = request.into_parts();
+        async move { self.route(&request, body).await }.boxed()
     }
 
-    async fn route(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
-        let (request, body) = request.into_parts();
-        let path = match self.guard.admit(&request) {
+    fn actions(&self) -> &TaskTracker {
+        &self.actions
+    }
+}
+
+impl Page {
+    pub(super) async fn route(self: Arc<Self>, request: &Parts, body: Incoming) -> Response<Body> {
+        let path = match self.guard.admit(request) {
             Ok(path) => path,
             Err(answer) => return answer.map(whole_body),
         };
@@ -93,7 +116,9 @@ impl Page {
             (&Method::GET, "servers") => self.show_cluster(Screen::Servers, &query).boxed().await,
             (&Method::GET, "disks") => self.show_cluster(Screen::Disks, &query).boxed().await,
             (&Method::GET, _) if let Some(asset) = responses::asset(path) => asset,
-            _ if self.config.is_wall => responses::text(StatusCode::FORBIDDEN, "This web UI is read-only."),
+            _ if self.account.viewer == Viewer::Wall => {
+                responses::text(StatusCode::FORBIDDEN, "This web UI is read-only.")
+            }
             (&Method::GET, "download") => return self.send_file(&query, Purpose::Download).boxed().await,
             (&Method::GET, "image") => return self.send_file(&query, Purpose::Image).boxed().await,
             (&Method::GET, "ask" | "preview") => self.ask(path, &query).await,
@@ -101,40 +126,42 @@ impl Page {
                 self.show(screen, path, &query).await
             }
             (&Method::POST, "act") => self.receive_form(body).await,
-            (&Method::POST, "upload") => self.receive_file(&request, query, body).await,
+            (&Method::POST, "upload") => self.receive_file(request, query, body).await,
             _ => responses::text(StatusCode::NOT_FOUND, "The web UI has no such address."),
         };
         response.map(whole_body)
     }
 
     fn context(&self) -> Context<'_> {
-        let config = &self.config;
-        let viewer = if config.is_wall { Viewer::Wall } else { Viewer::Client(self.identity.lock().clone()) };
         Context {
-            fs: &config.fs,
-            shell: &*config.shell,
-            viewer,
-            buckets: &config.buckets,
+            fs: &self.account.fs,
+            shell: &*self.account.shell,
+            sharing: self.sharer.as_ref().map(|sharer| sharer as &dyn Sharing),
+            viewer: self.viewer.lock().clone(),
+            buckets: &self.config.buckets,
             now_ms: ms_of(SystemTime::now()),
         }
     }
 
     /// Asks who the user is, for the next screen: the cluster may have been secured meanwhile.
     async fn refresh_identity(&self) {
-        if let Ok(Ok(identity)) = timeout(FRAME_TIMEOUT, self.config.fs.identity()).await {
-            *self.identity.lock() = identity;
+        if matches!(self.account.viewer, Viewer::Client(_))
+            && let Ok(Ok(identity)) = timeout(FRAME_TIMEOUT, self.account.fs.identity()).await
+        {
+            *self.viewer.lock() = Viewer::Client(identity);
         }
     }
 
     async fn show_cluster(&self, screen: Screen, query: &Fields) -> Response<String> {
-        let (cluster, viewer) = (ThroughSdk(self.config.fs.admin()), self.context().viewer);
+        let cluster = ThroughSdk { admin: self.account.fs.admin(), shell: self.account.shell.clone() };
+        let viewer = self.context().viewer;
         let (document, ()) =
             tokio::join!(cluster::show(&cluster, &viewer, screen, query), self.refresh_identity());
         responses::html(StatusCode::OK, document)
     }
 
     async fn show(&self, screen: Screen, path: &str, query: &Fields) -> Response<String> {
-        let (context, admin) = (self.context(), self.config.fs.admin());
+        let (context, admin) = (self.context(), self.account.fs.admin());
         let (content, overview, ()) = tokio::join!(
             in_time(&context, screens::show(&context, screen, path, query).boxed()),
             timeout(FRAME_TIMEOUT, admin.overview()),
@@ -158,7 +185,10 @@ impl Page {
     }
 
     async fn send_file(&self, query: &Fields, purpose: Purpose) -> Response<Body> {
-        let sent = transfer::send_file(&self.config.fs, query, purpose, self.transfers.clone()).await;
+        if let Err(failure) = self.account.shell.check_reach(query.text("path")).await {
+            return responses::text(StatusCode::FORBIDDEN, &failure.text).map(whole_body);
+        }
+        let sent = transfer::send_file(&self.account.fs, query, purpose, self.transfers.clone()).await;
         sent.unwrap_or_else(|(status, failure)| responses::text(status, &failure.text).map(whole_body))
     }
 

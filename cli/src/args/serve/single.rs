@@ -78,7 +78,7 @@ pub(crate) struct MinioServer {
 fn hide_flag_of_gateway(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "data" | "advertise" | "master_port" | "chunkserver_port" | "scrub_period" | "log" => flag,
-"console_address" | "console_url" => flag,
+        "console_address" | "console_url" => flag,
         "s3" => flag
             .help("Address for S3: HOST:PORT, or :PORT for every address of this machine [default: :9000]"),
         "config" => {

@@ -8,5 +8,6 @@ pub(crate) mod chown;
 mod kept_data;
 pub(crate) mod recursive_change;
 pub(crate) mod set;
+pub(crate) mod tag;
 pub(crate) mod touch;
 pub(crate) mod truncate;

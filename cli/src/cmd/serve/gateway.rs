@@ -39,6 +39,10 @@ impl BoundGateway {
         Ok(self.listener.local_addr()?)
     }
 
+    pub(super) fn config(&self) -> &gfs_gateway::Config {
+        &self.config
+    }
+
     /// The directory of the buckets.
     pub(super) fn root(&self) -> &str {
         self.config.root.as_str()

@@ -3,6 +3,7 @@
 //! May use: nothing beside it.
 
 mod follow;
+pub(crate) mod for_web_ui;
 mod hanging_disks;
 mod operation;
 mod otlp;

@@ -6,22 +6,28 @@ use clap::Parser;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use gfs_client::fs::{self, Attributes, EntryId, Gfs, Version};
+use gfs_client::tokens::TokenSource;
 use gfs_gateway::expiry::Run;
 use gfs_gateway::keys::{self, FullKey, Key};
 use gfs_gateway::lifecycle::Rule;
+use gfs_gateway::object_metadata::ObjectMetadata;
+use gfs_gateway::root_key;
 use gfs_page::{
     BucketSettings, CommandLine, Content, Expected, Failure, LifecycleRule, LifecycleRun, ListedKey, Outcome,
-    Shell,
+    Shell, SlowRequest,
 };
 
+use super::root_key_rights;
 use crate::args::{self, Cli, Command};
 use crate::cmd::access::{s3_keys, user_and_invite};
 use crate::cmd::attributes::bucket::Bucket;
-use crate::cmd::attributes::set;
+use crate::cmd::attributes::{set, tag};
 use crate::cmd::cluster::{chunkservers, disks};
 use crate::cmd::locks::list_and_end;
 use crate::cmd::namespace::{mkdir, rm, undelete};
+use crate::cmd::traces;
 use crate::cmd::transfer::put;
+use crate::connection::quorum_advice::find_missing_masters;
 use crate::exit::{self, IfFound, usage_error};
 use crate::files::remote_path::utf8_remote_path;
 use crate::files::umask::NewModes;
@@ -29,11 +35,25 @@ use crate::files::umask::NewModes;
 pub(super) struct Commands {
     fs: Gfs,
     modes: NewModes,
+    tokens: TokenSource,
+    masters: Vec<String>,
+    /// For a user of the root key, the directory of the buckets. `fs` then has a gateway's token, which allows more.
+    root_of_key: Option<String>,
 }
 
 impl Commands {
-    pub(super) fn new(fs: &Gfs) -> Self {
-        Self { fs: fs.clone(), modes: NewModes::new(fs) }
+    pub(super) fn new(fs: &Gfs, tokens: TokenSource, masters: &[String]) -> Self {
+        Self {
+            fs: fs.clone(),
+            modes: NewModes::new(fs),
+            tokens,
+            masters: masters.to_vec(),
+            root_of_key: None,
+        }
+    }
+
+    pub(super) fn limited_to_root_key(self, root: &str) -> Self {
+        Self { root_of_key: Some(root.to_owned()), ..self }
     }
 
     async fn run_line(&self, line: &CommandLine, content: Option<Content>) -> Result<Outcome> {
@@ -43,7 +63,11 @@ impl Commands {
             Some(Expected::Version(version)) => (None, Some(version)),
             None => (None, None),
         };
-        match (&parse(line)?, content) {
+        let command = parse(line)?;
+        if let Some(root) = &self.root_of_key {
+            root_key_rights::check(fs, root, &command).boxed().await?;
+        }
+        match (&command, content) {
             (Command::Put(args), Some(content)) if let [_, remote] = &args.paths[..] => {
                 put::store_stream(fs, &self.modes, utf8_remote_path(remote)?, content, version).await?;
             }
@@ -60,6 +84,9 @@ impl Commands {
                 rm::removal(fs, args, path).if_unchanged(seen).await?;
             }
             (Command::Set(args), None) if let Some(id) = id => set::change_one(fs, args, id).await?,
+            (Command::Tag(args), None) => {
+                tag::change(fs, args, &args.path, id).await?;
+            }
             (Command::Undelete(args), None) if let Some(id) = args.id => {
                 undelete::restore_by_id(fs, &args.path, args.to.as_ref().unwrap_or(&args.path), id).await?;
             }
@@ -162,6 +189,37 @@ impl Shell for Commands {
             Ok(bucket.map(in_words).unwrap_or_default())
         }
         .boxed()
+    }
+
+    fn check_reach<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
+        async move {
+            let Some(root) = &self.root_of_key else { return Ok(()) };
+            root_key::check_reach(&self.fs, root, path).await.map_err(Failure::from)
+        }
+        .boxed()
+    }
+
+    fn object_metadata<'a>(
+        &'a self,
+        path: &'a str,
+    ) -> BoxFuture<'a, Result<gfs_page::ObjectMetadata, Failure>> {
+        async move {
+            let (ObjectMetadata { content_type, tags }, _) = ObjectMetadata::read(&self.fs, path).await?;
+            Ok(gfs_page::ObjectMetadata { content_type, tags })
+        }
+        .boxed()
+    }
+
+    fn slow_requests(&self) -> BoxFuture<'_, Result<Vec<SlowRequest>, Failure>> {
+        traces::for_web_ui::list(&self.fs).boxed()
+    }
+
+    fn explain_trace<'a>(&'a self, trace_id: &'a str) -> BoxFuture<'a, Result<String, Failure>> {
+        traces::for_web_ui::explain(&self.fs, trace_id).boxed()
+    }
+
+    fn quorum_advice(&self) -> BoxFuture<'_, Option<String>> {
+        find_missing_masters(&self.tokens, &self.masters).boxed()
     }
 
     fn is_bucket_name(&self, name: &str) -> bool {

@@ -82,8 +82,8 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
     gateway.log = gateway.log.or(minio.json.then_some(LogFormat::Json));
     let (key, buckets) = (variables.take_key()?, variables.take_buckets()?);
     let scrub_period = scrub_period.or(variables.take_scrub_period()?);
-let console = variables.take_console(minio.console_address, minio.console_url);
-let ignored = variables.into_ignored();
+    let console = variables.take_console(minio.console_address, minio.console_url);
+    let ignored = variables.into_ignored();
     let host = advertise.as_deref().map_or("127.0.0.1", str::trim);
     let (master, chunkserver) = (server_address(host, master_port)?, server_address(host, chunkserver_port)?);
     Ok(SingleSettings { data, master, chunkserver, scrub_period, gateway, key, buckets, console, ignored })

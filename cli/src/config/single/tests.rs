@@ -33,7 +33,7 @@ fn command_lines_of_minio_are_understood() {
             "{line}"
         );
         assert!(found.ignored.is_empty());
-assert_eq!(found.console.unwrap().listen, ":9001");
+        assert_eq!(found.console.unwrap().listen, ":9001");
     }
     assert!(settings("server data", &[]).unwrap().data.ends_with("data"));
     assert!(settings("server d2 --console-address :9001", &[]).unwrap().data.ends_with("d2"));
@@ -47,8 +47,13 @@ assert_eq!(found.console.unwrap().listen, ":9001");
 #[test]
 fn web_ui_is_served_only_when_asked_for() {
     assert!(settings("single", &[]).unwrap().console.is_none());
-    assert!(settings("single --console-address :9001", &[("MINIO_BROWSER", "off")]).unwrap().console.is_none());
-    let with_url = |url: &str| settings("single", &[("MINIO_CONSOLE_ADDRESS", ":9001"), ("MINIO_BROWSER_REDIRECT_URL", url)]).unwrap();
+    assert!(
+        settings("single --console-address :9001", &[("MINIO_BROWSER", "off")]).unwrap().console.is_none()
+    );
+    let with_url = |url: &str| {
+        settings("single", &[("MINIO_CONSOLE_ADDRESS", ":9001"), ("MINIO_BROWSER_REDIRECT_URL", url)])
+            .unwrap()
+    };
     assert_eq!(with_url("https://a.example").console.unwrap().url.unwrap().to_string(), "https://a.example/");
     assert_eq!(ignored(&with_url("no URL")), ["MINIO_BROWSER_REDIRECT_URL"]);
 }

@@ -137,9 +137,14 @@ impl Variables {
     }
 
     /// The arguments are the flags, which win over variables.
-    pub(super) fn take_console(&mut self, listen: Option<String>, url: Option<PublicUrl>) -> Option<WantedConsole> {
+    pub(super) fn take_console(
+        &mut self,
+        listen: Option<String>,
+        url: Option<PublicUrl>,
+    ) -> Option<WantedConsole> {
         const URL_NAME: &str = "MINIO_BROWSER_REDIRECT_URL";
-        let listen = listen.or_else(|| self.take("MINIO_CONSOLE_ADDRESS"))
+        let listen = listen
+            .or_else(|| self.take("MINIO_CONSOLE_ADDRESS"))
             .or_else(|| Some(format!(":{}", self.take("MINIO_CONSOLE_PORT_NUMBER")?)))?;
         let is_off = |value: String| ["off", "false", "0"].contains(&value.to_ascii_lowercase().as_str());
         if self.take("MINIO_BROWSER").is_some_and(is_off) {

@@ -53,7 +53,7 @@ fn begin(address: &str, line: &str, headers: &[(&str, &str)], length: usize) -> 
     socket
 }
 
-pub(super) fn request(address: &str, line: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+pub(crate) fn request(address: &str, line: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
     let mut socket = begin(address, line, headers, body.len());
     // A refusal may come before the body is sent.
     socket.write_all(body).ok();
@@ -66,12 +66,13 @@ pub(crate) fn get(address: &str, path: &str) -> Answer {
 
 /// A running `gfs ui`, and the browser that has opened its link.
 pub(crate) struct Visitor {
-    process: Child,
+    /// `None` after a login.
+    process: Option<Child>,
     pub(super) address: String,
     /// The link without its host.
     pub(super) link_path: String,
     /// The random path, with a slash at both ends.
-    pub(super) directory: String,
+    pub(crate) directory: String,
     pub(super) set_cookie: String,
 }
 
@@ -85,10 +86,33 @@ impl Visitor {
         let (address, path) = link.split_at(link.find('/').unwrap());
         let set_cookie = get(address, path).header("set-cookie").to_owned();
         let directory = path.split('?').next().unwrap().to_owned();
-        Self { process, address: address.to_owned(), link_path: path.to_owned(), directory, set_cookie }
+        Self {
+            process: Some(process),
+            address: address.to_owned(),
+            link_path: path.to_owned(),
+            directory,
+            set_cookie,
+        }
     }
 
-    pub(super) fn cookie(&self) -> &str {
+    /// Sends the login form. The error is the status of a refusal.
+    pub(crate) fn log_in(address: &str, form: &str) -> Result<Self, u16> {
+        let answer = request(address, "POST /", &[("origin", &format!("http://{address}"))], form.as_bytes());
+        if answer.status != 303 {
+            return Err(answer.status);
+        }
+        let (directory, set_cookie) =
+            (format!("/{}", answer.header("location")), answer.header("set-cookie").to_owned());
+        Ok(Self {
+            process: None,
+            address: address.to_owned(),
+            link_path: "/".to_owned(),
+            directory,
+            set_cookie,
+        })
+    }
+
+    pub(crate) fn cookie(&self) -> &str {
         self.set_cookie.split(';').next().unwrap()
     }
 
@@ -118,7 +142,7 @@ impl Visitor {
         )
     }
 
-    pub(super) fn post(&self, path: &str, body: &[u8]) -> Answer {
+    pub(crate) fn post(&self, path: &str, body: &[u8]) -> Answer {
         let mut socket = self.begin_post(path, body.len());
         socket.write_all(body).unwrap();
         Answer::read(socket)
@@ -136,7 +160,7 @@ impl Visitor {
         self.post("act", format!("{}&{typed}", self.form(query)?).as_bytes()).into_result()
     }
 
-    pub(super) fn upload(&self, path: &str, content: &[u8]) -> Result<String, String> {
+    pub(crate) fn upload(&self, path: &str, content: &[u8]) -> Result<String, String> {
         let form = self.form(&format!("do=upload&path={}", encode(path)))?;
         self.post(&format!("upload?{form}"), content).into_result()
     }
@@ -144,7 +168,9 @@ impl Visitor {
 
 impl Drop for Visitor {
     fn drop(&mut self) {
-        self.process.kill().ok();
-        self.process.wait().ok();
+        if let Some(process) = &mut self.process {
+            process.kill().ok();
+            process.wait().ok();
+        }
     }
 }

@@ -4,13 +4,14 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use gfs_page::Page;
+use gfs_client::tokens::TokenSource;
+use gfs_page::{Config, Page};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::credentials;
 use crate::args;
-use crate::cmd::web_ui::local_config;
+use crate::cmd::web_ui::own_account;
 
 /// How long the web UI's calls wait for the cluster, like those of a command.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,7 +38,10 @@ async fn try_start_web_ui(flags: &args::Dev, masters: &[String]) -> Result<Runni
     let listener =
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.with_context(|| format!("port {port}"))?;
     let fs = credentials::connect(&flags.dir, masters, TIMEOUT).await?;
-    let page = Page::new(local_config(&fs, listener.local_addr()?.to_string()).await?);
+    let config =
+        Config { address: listener.local_addr()?.to_string(), url: None, buckets: "/".to_owned(), tls: None };
+    let tokens = TokenSource::Saved(vec![credentials::token_file(&flags.dir)]);
+    let page = Page::new(config, own_account(&fs, tokens, masters).await?);
     let link = page.link();
     Ok(RunningWebUi {
         link,

@@ -4,6 +4,7 @@
 //! May use: `gateway`.
 
 mod children;
+mod console;
 mod directory;
 pub(crate) mod health;
 mod setup;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use self::children::{Children, Role, ServerPlan};
 use self::directory::DataDirectory;
@@ -22,6 +24,7 @@ use self::setup::Setup;
 use super::gateway::BoundGateway;
 use crate::args;
 use crate::config::single::{ServerAddress, SingleSettings, Variables, single_settings};
+use crate::exit::message_of;
 use crate::process::stop_signal::StopSignal;
 
 /// When each server must have ended, counted from the stop signal. Docker kills a container after ten seconds.
@@ -35,7 +38,7 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<()> {
     // First of all: process 1 gets no signal for which it has no handler.
     let mut signal = StopSignal::listen()?;
-    let SingleSettings { data, master, chunkserver, scrub_period, gateway, key, buckets, ignored } =
+    let SingleSettings { data, master, chunkserver, scrub_period, gateway, key, buckets, console, ignored } =
         single_settings(flags, Variables::new(std::env::vars_os()))?;
     let directory = DataDirectory::open(data)?;
     let (log, settings_file) = (gateway.log, settings_file(top, &gateway));
@@ -67,11 +70,20 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
     let setup = Setup { directory: &directory, master: &master, chunkserver: &chunkserver };
     let root = gateway.root().to_owned();
     let stop = CancellationToken::new();
+    let web_ui = TaskTracker::new();
     let start = async {
         children.start(Role::Master)?;
         let fs = children.watch_during(setup.log_in()).await?;
         children.start(Role::Chunkserver)?;
-        children.watch_during(setup.prepare(fs, &key, &root, &buckets)).await
+        children.watch_during(setup.prepare(fs, &key, &root, &buckets)).await?;
+        // S3 must not depend on the web UI, whose port may be taken.
+        if let Some(wanted) = console
+            && let Err(error) =
+                Box::pin(console::start(wanted, gateway.config(), &web_ui, stop.clone())).await
+        {
+            tracing::warn!(error = message_of(&error), "running without the web UI");
+        }
+        anyhow::Ok(())
     };
     let started = tokio::select! {
         started = Box::pin(start) => Some(started),
@@ -98,6 +110,8 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
     if is_serving && timeout_at(began + GATEWAY_STOPPED_AFTER, serving).await.is_err() {
         tracing::info!("aborting requests that did not end in time");
     }
+    web_ui.close();
+    timeout_at(began + GATEWAY_STOPPED_AFTER, web_ui.wait()).await.ok();
     children.stop(Role::Chunkserver, began + CHUNKSERVER_STOPPED_AFTER).await;
     children.stop(Role::Master, began + MASTER_STOPPED_AFTER).await;
     outcome

@@ -111,7 +111,7 @@ async fn image_runs_as_process_one_for_any_user_and_host_name() {
     single.stop_process(first).await;
     drop(guard);
 
-    let of_minio = ["server", "/export", "--console-address", ":9001"].map(str::to_owned);
+    let of_minio = ["server", "/export", "--console-address", "127.0.0.1:0"].map(str::to_owned);
     let first = start_container(&mut single, "/export", "second", &of_minio).await;
     let _guard = KillOnPanic(first);
     assert_eq!(printed(&exec(first, &["mc", "ready", "local"])), "healthy\n");
