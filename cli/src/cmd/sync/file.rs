@@ -71,7 +71,10 @@ impl Run {
             None => {
                 let inode = self.keep_or_copy(pair).await?;
                 let path = if self.is_to_cluster { Path::new("") } else { path.as_path() };
-                self.links.try_remember(source.inode, FirstCopy { inode, path: path.into() })
+                self.links.try_remember(
+                    source.inode,
+                    FirstCopy { inode, path: path.into(), source_modified: source.attributes.modified },
+                )
             }
         };
         if !is_preserved {
@@ -85,13 +88,12 @@ impl Run {
             self.report.record(Action::Keep, &pair.path);
             return Ok(true);
         }
+        // The source has changed since, or a new file has got its inode.
+        if pair.source.attributes.modified != first.source_modified {
+            return Ok(false);
+        }
         if let (Some(directory), Some(top), Some(inode)) = (&pair.writable, &self.target, first.inode) {
             let Some(file) = top.parent.find_again(&first.path, inode).await? else { return Ok(false) };
-            // The source has changed since, or a new file has got its inode.
-            let source = &pair.source.attributes;
-            if source.is_file() && source.settled && file.attributes.length != source.length {
-                return Ok(false);
-            }
             match directory.make_hard_link(&pair.source.name, &file, pair.if_taken()).await {
                 Err(error) if is_refusal(&error) => return Ok(false),
                 linked => linked?,

@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
 
 use super::tree::Inode;
 
-/// Memory for each of the two tables. Further names become separate files, which is reported.
+/// Limits of the two tables. Further names become separate files, which is reported.
 const COPIES_BYTES_MAX: usize = 100 << 20;
 const CLAIMS_MAX: usize = 1_000_000;
 /// What a copy takes in memory beside its path.
-const COPY_BYTES: usize = 104;
+const COPY_BYTES: usize = 136;
 /// Files share these locks. With many more locks than jobs, few wait for another file.
 const LOCKS: u64 = 1021;
 
@@ -21,6 +22,7 @@ pub(super) struct FirstCopy {
     /// `None` in a dry run, if the file would be copied.
     pub(super) inode: Option<Inode>,
     pub(super) path: Box<Path>,
+    pub(super) source_modified: SystemTime,
 }
 
 #[derive(Default)]

@@ -79,7 +79,8 @@ impl Handle {
         if metadata.is_symlink() {
             attributes.target = path.read_link()?.into_os_string().into_string().unwrap_or_default();
         }
-        let no_room: &mut [u8] = &mut [];
+        // Any name is too long for this.
+        let no_room: &mut [u8] = &mut [0];
         Ok(Entry {
             parent: Directory::Local(self.clone()),
             name: name.to_owned(),
