@@ -30,6 +30,7 @@ mod small_files;
 mod small_objects;
 mod step;
 mod stream;
+mod sync;
 mod table;
 mod timing;
 mod versions;
@@ -87,7 +88,7 @@ struct Arguments {
     #[arg(long)]
     rivals: bool,
     /// Compares with another gfs program, such as an earlier release. The column "bare limit" then shows that program's
-    /// speed. The workloads sdk, logs, secured and scrub are skipped.
+    /// speed. The workloads sdk, logs, sync, secured and scrub are skipped.
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["masters", "rivals"])]
     beside: Option<PathBuf>,
     /// Makes each round trip on the network this many milliseconds longer. Needs root.
@@ -143,6 +144,8 @@ enum Workload {
     Lookup,
     /// Stores small files, with this release and with the first release.
     Small,
+    /// Compares `gfs sync` with `gfs put -r`, and with rclone if that is installed.
+    Sync,
     /// Creates and looks up files on a master that already has many files.
     Names,
     /// Writes and reads a large file through `gfs mount`. With --rivals, also compares the mount with
@@ -313,6 +316,9 @@ async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -
         for round in 0..rounds {
             small_files::run(round, table).await?;
         }
+    }
+    if arguments.wants(Workload::Sync) {
+        sync::run(arguments, table).await?;
     }
     if arguments.wants(Workload::Names) {
         many_files::run(arguments.files, bench.duration, rounds, table).await?;

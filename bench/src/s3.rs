@@ -30,21 +30,34 @@ impl Drop for Process {
 /// A bucket of an S3 server.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
-    client: Client,
+    address: String,
+    key: Key,
     bucket: &'static str,
 }
 
 impl Endpoint {
     pub(crate) fn new(address: &str, key: Key) -> Self {
-        Self { client: Client::new(address, Authentication::Presigned(key)), bucket: BUCKET }
+        Self { address: address.to_owned(), key, bucket: BUCKET }
     }
 
     pub(crate) fn with_bucket(&self, bucket: &'static str) -> Self {
-        Self { client: self.client.clone(), bucket }
+        Self { bucket, ..self.clone() }
+    }
+
+    /// An rclone whose remote `:s3:` is this server.
+    pub(crate) fn rclone(&self) -> Command {
+        let mut rclone = Command::new("rclone");
+        rclone.env_remove("AWS_CA_BUNDLE").env("RCLONE_S3_PROVIDER", "Other");
+        rclone.env("RCLONE_S3_ENDPOINT", format!("http://{}", self.address));
+        rclone
+            .env("RCLONE_S3_ACCESS_KEY_ID", &self.key.id)
+            .env("RCLONE_S3_SECRET_ACCESS_KEY", &self.key.secret);
+        rclone
     }
 
     pub(crate) async fn connect(&self) -> Result<Connection> {
-        Ok(Connection { server: self.client.connect().await?, bucket: self.bucket })
+        let client = Client::new(&self.address, Authentication::Presigned(self.key.clone()));
+        Ok(Connection { server: client.connect().await?, bucket: self.bucket })
     }
 }
 

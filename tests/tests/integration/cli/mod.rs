@@ -6,3 +6,4 @@ pub(crate) mod file_commands;
 pub(crate) mod like_unix_tools;
 pub(crate) mod master_names;
 pub(crate) mod output;
+pub(crate) mod sync;
