@@ -132,6 +132,18 @@ gateway:
   podAnnotations: {}
   extraArgs: []
 
+# The web UI, at port 7080 of the Service RELEASE-ui. Users log in with their tokens.
+ui:
+  enabled: false
+  # The address of your Ingress, such as https://gfs.example.com. Empty for kubectl port-forward.
+  url: ""
+  resources:
+    requests: {cpu: 10m, memory: 128Mi}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  podAnnotations: {}
+
 # The CSI driver and the mounter, two privileged pods on each node.
 volumes:
   enabled: true
