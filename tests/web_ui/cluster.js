@@ -1,4 +1,4 @@
-// A cluster of `gfs dev` in a temporary directory, and the programs that use it.
+// A cluster of `gfs dev` or `gfs single` in a temporary directory, and the programs that use it.
 
 const { execFileSync, spawn } = require("node:child_process");
 const { once } = require("node:events");
@@ -41,14 +41,40 @@ class Cluster {
   env = { HOME: this.directory, GFS_PARENT_PID: process.pid };
 
   // Runs `use` with a cluster that has these flags of `gfs dev`.
-  static async with(flags, use) {
-    const cluster = new Cluster();
-    try {
-      const dev = ["dev", "--dir", cluster.directory, "--port", await reservePorts(), "--s3", 0, "--shadows", 0, ...flags];
+  static with(flags, use) {
+    return Cluster.withEmpty(async (cluster, port) => {
+      const dev = ["dev", "--dir", cluster.directory, "--port", port, "--s3", 0, "--shadows", 0, ...flags];
       Object.assign(cluster, await cluster.start(dev));
       cluster.env.GFS_MASTERS = cluster.masters.join(",");
       if (flags.includes("--secured")) cluster.env.GFS_TOKEN_FILE = `${cluster.directory}/token`;
       await use(cluster);
+    });
+  }
+
+  // Runs `use` with a `gfs single` that has this root key, started with a command line of MinIO.
+  static withSingle({ id, secret }, flags, use) {
+    return Cluster.withEmpty(async (cluster, port) => {
+      const addresses = ["--address", `127.0.0.1:${port}`, "--console-address", `127.0.0.1:${port + 1}`];
+      const args = ["server", cluster.directory, ...addresses, "--master-port", port + 2, "--chunkserver-port", port + 3, ...flags];
+      const env = { ...cluster.env, MINIO_ROOT_USER: id, MINIO_ROOT_PASSWORD: secret };
+      const child = spawn(GFS_BIN, args.map(String), { env, stdio: ["ignore", "ignore", "pipe"] });
+      cluster.children.push(child);
+      cluster.page = await new Promise((resolve, reject) => {
+        readline.createInterface(child.stderr).on("line", (line) => {
+          if (line.includes("serving the web UI")) resolve(line.match(/https?:[^ ]*\//)[0]);
+          if (line.includes("without the web UI")) reject(new Error(line));
+        });
+        child.on("exit", () => reject(new Error("gfs single has ended")));
+      });
+      cluster.env.GFS_TOKEN_FILE = `${cluster.directory}/token`;
+      await use(cluster);
+    });
+  }
+
+  static async withEmpty(use) {
+    const cluster = new Cluster();
+    try {
+      await use(cluster, await reservePorts());
     } finally {
       const running = cluster.children.filter((child) => child.exitCode === null && child.signalCode === null);
       await Promise.all(running.map((child) => (child.kill(), once(child, "exit"))));

@@ -32,11 +32,7 @@ async function shootFixtures(browser) {
     await browser.inspect(tab, `${name}-disks`);
   }
 
-  // The picture of the README.
-  await tab.setViewportSize({ width: 1280, height: 1104 });
   await tab.goto(`${address}/lively/`);
-  await tab.screenshot({ path: `${OUTPUT}/readme.png`, caret: "initial" });
-
   await tab.locator(".plot").first().focus();
   const last = await tab.locator(".cursor").textContent();
   assert.match(last, /iB\/s read.*iB\/s written/s);

@@ -2,6 +2,8 @@
 
 const { Browser } = require("./browser");
 const { clickThrough } = require("./actions");
+const { logInAsTeam, logInWithRootKey } = require("./logins");
+const { shootReadme } = require("./readme");
 const { measureMemory } = require("./memory");
 const { shootFixtures } = require("./fixtures");
 
@@ -9,7 +11,10 @@ const PARTS = {
   fixtures: shootFixtures,
   unsecured: (browser) => clickThrough(browser, { secured: false }),
   secured: (browser) => clickThrough(browser, { secured: true }),
+  logins: logInAsTeam,
+  single: logInWithRootKey,
   memory: measureMemory,
+  readme: shootReadme,
 };
 const ALIASES = { open: "unsecured", closed: "secured" };
 
@@ -18,7 +23,7 @@ async function main(names) {
   if (unknown) throw new Error(`there is no part ${unknown}: choose from ${Object.keys(PARTS).join(", ")}`);
   const browser = await Browser.start();
   try {
-    for (const name of names.length > 0 ? names : Object.keys(PARTS)) {
+    for (const name of names.length > 0 ? names : Object.keys(PARTS).filter((part) => part !== "readme")) {
       console.log(name);
       await PARTS[name](browser);
     }

@@ -17,6 +17,22 @@ class Person {
     return new Person(browser, cluster, tab, label);
   }
 
+  static async atLoginForm(link, browser, cluster, label, options = {}) {
+    const tab = await browser.newTab(link, options);
+    await tab.goto(link);
+    return new Person(browser, cluster, tab, label);
+  }
+
+  // `fields` is a token, or an id and a secret.
+  async logIn(fields) {
+    for (const [name, value] of Object.entries(fields)) await this.tab.locator(`#login [name=${name}]`).fill(value);
+    await Promise.all([this.tab.waitForEvent("load"), this.tab.keyboard.press("Enter")]);
+  }
+
+  screens() {
+    return this.tab.locator(".sidebar nav .label").allTextContents();
+  }
+
   inspect(name) {
     return this.browser.inspect(this.tab, `${this.label}-${name}`);
   }
@@ -45,7 +61,7 @@ class Person {
     await this.dialog.locator("form").waitFor();
     for (const [name, value] of Object.entries(fields)) {
       const field = this.dialog.locator(`[name="${name}"]`);
-      await (["kind", "user", "versions", "public"].includes(name) ? field.selectOption(value) : field.fill(value));
+      await (["kind", "user", "versions", "public", "seconds"].includes(name) ? field.selectOption(value) : field.fill(value));
     }
   }
 
