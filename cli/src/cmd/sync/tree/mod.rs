@@ -130,6 +130,10 @@ impl Directory {
             }
             next = match directory {
                 Self::Local(handle) => handle.open_directory(OsStr::new("..")).ok().map(Self::Local),
+                Self::Cluster(fs, _) if entry.attributes.is_volume_top() => {
+                    let volumes = fs.volumes_below(top.attributes.id).await.unwrap_or_default();
+                    return volumes.iter().any(|volume| volume.number == entry.attributes.volume());
+                }
                 Self::Cluster(fs, _) => entry.attributes.parent.map(|id| Self::Cluster(fs, id)),
             };
         }
