@@ -104,7 +104,9 @@ impl Viewer {
 
     pub(crate) fn has(&self, screen: Screen) -> bool {
         match screen {
-            Screen::Overview | Screen::Servers | Screen::Disks => true,
+            Screen::Overview | Screen::Servers | Screen::Disks => {
+                self.user().is_none_or(|user| user.directory.is_none())
+            }
             Screen::Slow => self.is_admin() || self.user().is_some_and(|user| user.kind == UserKind::Monitor),
             Screen::Trash | Screen::Locks if self.is_root_key() => false,
             Screen::Files | Screen::Buckets | Screen::Trash | Screen::Locks => {

@@ -112,6 +112,7 @@ impl Page {
         };
         let query = Fields::of_query(&request.uri);
         let response = match (&request.method, path) {
+            (&Method::GET, "") if !self.account.viewer.has(Screen::Overview) => responses::redirect("files"),
             (&Method::GET, "") => self.show_cluster(Screen::Overview, &query).boxed().await,
             (&Method::GET, "servers") => self.show_cluster(Screen::Servers, &query).boxed().await,
             (&Method::GET, "disks") => self.show_cluster(Screen::Disks, &query).boxed().await,
@@ -162,12 +163,14 @@ impl Page {
 
     async fn show(&self, screen: Screen, path: &str, query: &Fields) -> Response<String> {
         let (context, admin) = (self.context(), self.account.fs.admin());
+        let overview =
+            async { if context.viewer.has(Screen::Overview) { admin.overview().await.ok() } else { None } };
         let (content, overview, ()) = tokio::join!(
             in_time(&context, screens::show(&context, screen, path, query).boxed()),
-            timeout(FRAME_TIMEOUT, admin.overview()),
+            timeout(FRAME_TIMEOUT, overview),
             self.refresh_identity()
         );
-        let overview = overview.ok().and_then(Result::ok);
+        let overview = overview.ok().flatten();
         let content = content.unwrap_or_else(|failure| screens::failed(screen, &failure));
         responses::html(
             StatusCode::OK,
