@@ -158,6 +158,25 @@ async function revocation({ boss, ann, link }) {
   assert.equal((await fetch(link)).status, 404);
 }
 
+async function expiry({ boss, ann, cluster }) {
+  await boss.act("Add user", { name: "guest", uid: "1002", expires: "90d" }, "--expires=90d");
+  await ann.logIn({ token: (await boss.secrets())[0] });
+  await boss.close();
+  await ann.tab.locator(".who", { hasText: "guest" }).waitFor();
+  cluster.run(["user", "renew", "guest", "--expires", "5s"]);
+  await ann.tab.locator("#login").waitFor();
+  await boss.sees("expired");
+  await boss.inspect("users");
+}
+
+async function confinement({ ann, cluster, page }) {
+  await ann.tab.goto(page);
+  await ann.logIn({ token: cluster.run(["user", "add", "web", "--uid=1001", "--directory=/team"]).trim() });
+  await ann.sees("b.txt");
+  assert.ok(!(await ann.screens()).includes("Overview"));
+  await ann.tab.getByRole("button", { name: "Log out" }).click();
+}
+
 async function noLeader({ boss, cluster }) {
   await boss.open("Overview");
   const masters = cluster.processes.filter(({ role }) => role === "master").slice(1);
@@ -190,7 +209,7 @@ async function logInAsTeam(browser) {
       team[name] = await Person.atLoginForm(page, browser, cluster, "logins");
       await team[name].logIn({ token: cluster.run(["user", "add", name, flag]).trim() });
     }
-    for (const step of [rights, addresses, strangers, sorting, tags, sharing, selection, slowRequests, revocation, noLeader, logout, rateLimit]) {
+    for (const step of [rights, addresses, strangers, sorting, tags, sharing, selection, slowRequests, revocation, expiry, confinement, noLeader, logout, rateLimit]) {
       console.log(`  ${step.name}`);
       await step(team).catch(async (error) => {
         for (const name of ["boss", "ann"]) await team[name].tab.screenshot({ path: `${process.env.OUTPUT}/failure-${name}.png`, caret: "initial" });

@@ -1,7 +1,7 @@
 //! Makes and removes keys for S3, users and tokens.
 
 use gfs_client::fs::{User, UserKind};
-use maud::html;
+use maud::{Markup, html};
 
 use super::plan::{Plan, choice, input};
 use crate::address::Fields;
@@ -16,6 +16,14 @@ const KINDS: [(&str, &str); 5] = [
     ("gateway", "Gateway: serves S3"),
     ("host", "Host: a machine whose mount serves its users"),
 ];
+
+fn expiry_input(fields: &Fields, if_empty: &str) -> Markup {
+    input("Expires", "expires", fields.text("expires"), &format!("Such as 90d, or a date. {if_empty}"))
+}
+
+fn with_expiry(command: CommandLine, fields: &Fields) -> CommandLine {
+    command.option("--expires", fields.text("expires").trim())
+}
 
 async fn plain_users(context: &Context<'_>) -> Result<Vec<User>, Failure> {
     let users =
@@ -38,15 +46,16 @@ pub(super) async fn create_key(context: &Context<'_>, fields: &Fields) -> Result
     let users = plain_users(context).await?;
     let names = users.iter().map(|user| (user.name.as_str(), user.name.as_str()));
     let options: Vec<(&str, &str)> =
-        [("", "Nobody: only the paths count")].into_iter().chain(names).collect();
+        [("", "Itself: only the paths count")].into_iter().chain(names).collect();
     let example = crate::address::join_path(context.buckets, "bucket");
     let body = html! {
         @for (right, label) in [("read", "May read"), ("write", "May read and write")] {
             label.field { span { (label) } textarea name=(right) rows="2" spellcheck="false" autocapitalize="off" { (fields.text(right)) } small { "One path on each line, such as " (name(&example)) } }
         }
         @if !users.is_empty() { (choice("Acts for", "user", fields.text("user"), &options)) }
+        (expiry_input(fields, "Empty for never."))
     };
-    let command = command.option("--user", fields.text("user"));
+    let command = with_expiry(command.option("--user", fields.text("user")), fields);
     Ok(Plan {
         body,
         lack: wrong.or(lack),
@@ -99,7 +108,9 @@ pub(super) async fn add_user(context: &Context<'_>, fields: &Fields) -> Result<P
             (input("gid", "gid", gid, "Usually the uid."))
             (input("Further groups", "groups", groups, "Such as 100,2000."))
         }
+        (expiry_input(fields, "Empty for never."))
     };
+    let command = with_expiry(command, fields);
     Ok(Plan { body, lack, warning, ..Plan::new("Add a user", "Add", command, format!("{user} is added.")) })
 }
 
@@ -127,8 +138,11 @@ async fn other_user(
 
 pub(super) async fn new_token(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (user, seen) = other_user(context, fields).await?;
-    let body = html! { p { "The present token of " strong { (name(&user)) } " ends at once, wherever it is used." } };
-    let command = CommandLine::new("user add").operand(&user).flag_if(true, "--replace");
+    let body = html! {
+        p { "The present token of " strong { (name(&user)) } " ends at once, wherever it is used." }
+        (expiry_input(fields, "Empty keeps the present date."))
+    };
+    let command = with_expiry(CommandLine::new("user add").operand(&user).flag_if(true, "--replace"), fields);
     let plan = Plan::new("Make a new token?", "New token", command, format!("{user} has a new token."));
     Ok(Plan { body, hidden: vec![seen], typed: Some(user), is_destructive: true, ..plan }
         .keeping(fields, &["user"]))
