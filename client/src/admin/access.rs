@@ -8,6 +8,7 @@ use gfs_types::access::expiry::{to_system_time, to_unix_ms};
 use gfs_types::access::{Invitation, Monitors, Token};
 use gfs_types::id::ServerId;
 use gfs_types::pb::change_access_request::Change;
+use gfs_types::time::UnixMs;
 use gfs_types::{Error, Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
@@ -155,10 +156,15 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Whether a token belongs to a user of the kind `Monitor`, and has not expired. Always false unless this client is a
+    /// Whether a token belongs to a user of the kind `Monitor`, and never expires. Always false unless this client is a
     /// gateway or administrator.
     pub fn is_monitor(&self, token: &Token) -> bool {
-        self.monitors.is_valid(token.hash(), to_unix_ms(SystemTime::now()))
+        self.monitors.is_valid(token.hash(), UnixMs::from_raw(u64::MAX))
+    }
+
+    /// Like [`Identity::is_monitor`], but also accepts a token that expires after `now`.
+    pub fn is_monitor_at(&self, token: &Token, now: SystemTime) -> bool {
+        self.monitors.is_valid(token.hash(), to_unix_ms(now))
     }
 }
 

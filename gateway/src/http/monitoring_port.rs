@@ -5,7 +5,7 @@
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use gfs_client::fs::{AccessMode, Gfs, Identity, Token};
@@ -48,7 +48,8 @@ impl Visitor {
     fn may_read_details(self, headers: &HeaderMap, cluster: &Identity) -> bool {
         let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         let token = bearer.and_then(|value| Token::parse(value.split_once(' ')?.1).ok());
-        let is_monitor = self.is_encrypted && token.is_some_and(|token| cluster.is_monitor(&token));
+        let is_monitor =
+            self.is_encrypted && token.is_some_and(|token| cluster.is_monitor_at(&token, SystemTime::now()));
         cluster.mode != AccessMode::Closed || cluster.open_metrics || is_monitor
     }
 }
