@@ -53,6 +53,12 @@ pub(crate) async fn run(session: &Session, args: &Undelete) -> Result<()> {
     let undone = undelete.progress(progress.callback()).await;
     let report = std::mem::take(&mut *report.lock());
     drop(progress);
+    if undone.is_err() && report.restored > 0 && !args.dry_run {
+        print_to_stderr(&format!(
+            "gfs: {} restored before the failure: repeat the command with --since to get the rest",
+            report.restored
+        ));
+    }
     match undone {
         Ok(undone) => finish_report(report, args, (path, target), &undone),
         Err(error) if is_not_in_trash(&error) => Err(nothing_found(session, path, args.id).await?),
