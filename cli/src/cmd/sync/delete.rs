@@ -11,6 +11,7 @@ use super::report::Action;
 use super::tree::{Directory, Entry, Listing};
 use super::{Pair, Run};
 use crate::exit::{self, error_with_advice, print_to_stderr};
+use crate::files::umask::OWNER_BITS;
 
 /// Memory for the names that one run deletes. A directory with all below it is one name.
 const PLAN_BYTES_MAX: usize = 80 << 20;
@@ -42,17 +43,35 @@ impl Deletions {
     }
 }
 
+#[derive(Clone, Copy, Default)]
+pub(super) struct Count {
+    entries: u64,
+    /// The entries that are no directories.
+    files: u64,
+}
+
+impl Count {
+    pub(super) fn of(entry: &Entry) -> Self {
+        Self { entries: 1, files: u64::from(!entry.is_directory()) }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.entries += other.entries;
+        self.files += other.files;
+    }
+}
+
 /// Counts the entries that the target had before the run, without excluded and unfinished ones.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Census {
-    pub(super) kept: u64,
-    extra: u64,
+    pub(super) kept: Count,
+    extra: Count,
     plan_bytes: usize,
 }
 
 /// How much of a tree can be deleted.
 struct Removable {
-    entries: u64,
+    count: Count,
     /// False if something in it is excluded.
     is_all: bool,
 }
@@ -61,7 +80,7 @@ impl Run {
     pub(super) async fn plan_deletion(&self, path: &Path, extra: &Entry, plan: &mut Deletions) -> Result<()> {
         let removable = self.count_removable(path, extra).await?;
         let mut census = self.census.lock();
-        census.extra += removable.entries;
+        census.extra.add(removable.count);
         census.plan_bytes += extra.name.len()
             + if plan.names.is_empty() { DIRECTORY_OVERHEAD_BYTES } else { NAME_OVERHEAD_BYTES };
         if census.plan_bytes <= PLAN_BYTES_MAX {
@@ -73,17 +92,19 @@ impl Run {
     fn count_removable<'a>(&'a self, path: &'a Path, entry: &'a Entry) -> BoxFuture<'a, Result<Removable>> {
         Box::pin(async move {
             self.report.check_not_stopped()?;
-            let mut sum = Removable { entries: 0, is_all: !self.is_excluded(path, entry) };
+            let mut sum = Removable { count: Count::default(), is_all: !self.is_excluded(path, entry) };
             if sum.is_all && entry.is_directory() {
                 self.check_may_enter(path, entry)?;
                 let mut listing = Listing::of(&entry.open_directory().await?);
                 while let Some(child) = listing.next().await? {
                     let below = self.count_removable(&path.join(&child.name), &child).await?;
-                    sum.entries += below.entries;
+                    sum.count.add(below.count);
                     sum.is_all &= below.is_all;
                 }
             }
-            sum.entries += u64::from(sum.is_all && !entry.is_unfinished());
+            if sum.is_all && !entry.is_unfinished() {
+                sum.count.add(Count::of(entry));
+            }
             Ok(sum)
         })
     }
@@ -99,6 +120,12 @@ impl Run {
             return Err(error);
         }
         let Census { kept, extra, plan_bytes } = *self.census.lock();
+        // A source that has lost its files may still have all its directories.
+        let (extra, kept, unit) = if extra.files > kept.files {
+            (extra.files, kept.files, "files")
+        } else {
+            (extra.entries, kept.entries, "entries")
+        };
         let is_refused = extra > kept && !self.args.delete_most;
         if let Some(target) = &self.target
             && !plan.is_empty()
@@ -109,7 +136,7 @@ impl Run {
         self.report.check_no_failure()?;
         if is_refused {
             let what = format!(
-                "nothing was deleted: the source lacks {extra} of the target's {} entries",
+                "nothing was deleted: the source lacks {extra} of the target's {} {unit}",
                 kept + extra
             );
             return Err(error_with_advice(
@@ -187,12 +214,12 @@ impl Run {
             self.report.record_concurrent_change(path);
             return Ok(());
         }
-        let Removable { entries, is_all } = self.count_removable(path, &extra).await?;
+        let Removable { count, is_all } = self.count_removable(path, &extra).await?;
         let writable = (!self.args.dry_run).then(|| target.clone());
         if writable.is_some() && !(is_all && extra.is_directory() && extra.try_remove_tree().await?) {
             self.remove_unless_excluded(path, &extra).await?;
         }
-        self.report.record(Action::Delete { entries }, path);
+        self.report.record(Action::Delete { entries: count.entries }, path);
         if let Some(source) = successor {
             ensure!(is_all, "the target has a directory with this name, with excluded entries: remove it");
             self.sync_file(Pair { path: path.to_owned(), source, present: None, writable }).await;
@@ -210,6 +237,9 @@ impl Run {
                 let mut listing = Listing::of(&self.open_for_changes(entry, entry.attributes.mode).await?);
                 while let Some(child) = listing.next().await? {
                     is_all &= self.remove_unless_excluded(&path.join(&child.name), &child).await?;
+                }
+                if !is_all && entry.attributes.mode & OWNER_BITS != OWNER_BITS {
+                    entry.set_mode_of_directory(entry.attributes.mode).await?;
                 }
             }
             if is_all {

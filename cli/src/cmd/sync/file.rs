@@ -111,6 +111,8 @@ impl Run {
             "the target of the link is not UTF-8: change it, or use --exclude"
         );
         if let Some(present) = &pair.present
+            // A change of attributes must not reach other names, such as those of a backup made with `cp -al`.
+            && (present.attributes.links <= wanted.links || first_difference(&present.attributes, &wanted).is_none())
             && self.has_same_content(&pair.source, present).await?
             && (present.attributes.links <= 1 || self.links.try_claim(present.inode))
         {

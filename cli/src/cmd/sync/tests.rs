@@ -109,3 +109,11 @@ async fn separate_files_do_not_stay_linked_in_the_target() {
     fs::write(trees.path("t/a"), "new").unwrap();
     assert_eq!(fs::read(trees.path("t/b")).unwrap(), b"old");
 }
+
+#[tokio::test]
+async fn source_with_only_its_directories_deletes_nothing() {
+    let trees = Trees::with_files("t/a/b/file");
+    fs::create_dir_all(trees.path("s/a/b")).unwrap();
+    assert_eq!(trees.exit_code("--delete s t").await, exit::USAGE);
+    assert!(trees.path("t/a/b/file").exists());
+}

@@ -12,7 +12,7 @@ use gfs_proto::versions::UPLOADS_DIRECTORY;
 use tokio::task::JoinSet;
 
 use super::attributes::{first_difference, is_refusal};
-use super::delete::Deletions;
+use super::delete::{Count, Deletions};
 use super::report::Action;
 use super::tree::{Directory, Entry, Listing};
 use super::{Pair, Run, overlap_error};
@@ -124,6 +124,10 @@ impl Visit<'_> {
         );
         let is_directory = pair.source.is_directory();
         if let Some(obstacle) = pair.present.take_if(|present| present.is_directory() && !is_directory) {
+            ensure!(
+                !run.is_excluded(&pair.path, &obstacle),
+                "the target has an excluded directory with this name: remove it"
+            );
             let mut content = Listing::of(&obstacle.open_directory().await?);
             if content.next().await?.is_some() {
                 if run.deletes() {
@@ -139,7 +143,9 @@ impl Visit<'_> {
                 obstacle.remove().await?;
             }
         }
-        run.census.lock().kept += u64::from(pair.present.is_some());
+        if let Some(present) = &pair.present {
+            run.census.lock().kept.add(Count::of(present));
+        }
         if !is_directory {
             let turn = run.files.clone().acquire_owned().await?;
             self.running.spawn(trail::inherit(async move {

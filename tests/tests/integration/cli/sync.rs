@@ -269,7 +269,7 @@ async fn recipe_for_a_standby_cluster_works() {
     run(&primary, "gfs rm /data/gone; echo two | gfs append --records /data/log");
     run(&primary, copy);
     // The disaster comes in the middle of the next copy.
-    run(&standby, "gfs touch /standby/incoming/partial");
+    run(&standby, "gfs touch /.standby/incoming/partial");
     primary.kill_all().unwrap();
     run(&primary, switch);
 
