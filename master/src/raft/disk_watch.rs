@@ -128,7 +128,7 @@ impl DiskWatch {
             .map(|member| member.id)
             .collect();
         let answering = answering_members(&metrics);
-        let candidates: Vec<Candidate> = replication_lags(&metrics)
+        let candidates: Vec<Candidate> = replication_lags(&metrics, &self.members.network)
             .into_iter()
             .filter(|(id, _)| voters.contains(id) && answering.contains(id))
             .map(|(id, lag)| Candidate { id, lag, disk: self.members.network.disk_of(id) })

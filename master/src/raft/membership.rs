@@ -14,6 +14,7 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::node::{not_leading_error, propose, stopped_error};
+use super::reports::apply_backlogs::BACKLOG_MIN;
 use super::reports::clock::GroupClock;
 use super::storage::types::{MasterNode, Metrics, Raft, StoredMembership, TypeConfig, is_leader};
 use super::transport::network::Network;
@@ -23,7 +24,7 @@ use crate::state::{Applied, Command, Proposal};
 /// How often [`Members::check_and_repair_membership`] runs.
 pub(super) const CHECK_PERIOD: Duration = Duration::from_millis(500);
 /// A learner (a member without a vote) that lags by fewer entries can become a voter without delaying commits.
-pub(super) const PROMOTE_LAG_MAX: u64 = 1000;
+pub(super) const PROMOTE_LAG_MAX: u64 = BACKLOG_MIN;
 /// [`Members::check_and_repair_membership`] acts only after this many consecutive runs have seen the same condition: a learner
 /// that has caught up, an unfinished membership change, or no message from a leader.
 const OBSERVATIONS_MIN: u32 = 3;
@@ -128,11 +129,13 @@ pub(super) fn is_voter(metrics: &Metrics, master: MasterId) -> bool {
     memberships.iter().all(|voters| voters.contains(&master.raw()))
 }
 
-/// How many entries each other member lags behind. Members that never answered this leader are left out.
-/// Empty unless this node leads.
-pub(super) fn replication_lags(metrics: &Metrics) -> Vec<(MasterId, u64)> {
+/// How many entries each other member has yet to store, or to apply if those are many. Members that never answered this leader
+/// are left out. Empty unless this node leads.
+pub(super) fn replication_lags(metrics: &Metrics, network: &Network) -> Vec<(MasterId, u64)> {
     let lag = |(id, matching): (&u64, &Option<super::storage::types::LogId>)| {
-        Some((MasterId::from_raw(*id), metrics.last_log_index?.saturating_sub(matching.as_ref()?.index)))
+        let (id, unstored) =
+            (MasterId::from_raw(*id), metrics.last_log_index?.saturating_sub(matching.as_ref()?.index));
+        Some((id, unstored.max(network.backlogs.of(id))))
     };
     let others = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id);
     others.filter_map(lag).collect()
@@ -276,7 +279,8 @@ impl Members {
         self.correct_own_address(&metrics).await?;
         let answering = answering_members(&metrics);
         let can_vote = |id: &MasterId| answering.contains(id) && !self.network.disk_of(*id).hangs();
-        let lags: Vec<_> = replication_lags(&metrics).into_iter().filter(|(id, _)| can_vote(id)).collect();
+        let lags: Vec<_> =
+            replication_lags(&metrics, &self.network).into_iter().filter(|(id, _)| can_vote(id)).collect();
         let members = list_members(&metrics);
         // Make one change per run: the next change must start from the resulting membership.
         if let Some(id) = observations.observe_and_pick_learner(&members, &lags) {

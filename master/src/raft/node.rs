@@ -466,7 +466,7 @@ impl Node {
 
     /// On the leader: how many entries each other member is behind.
     pub fn replication_lags(&self) -> Vec<(MasterId, u64)> {
-        membership::replication_lags(&self.metrics())
+        membership::replication_lags(&self.metrics(), &self.inner.network)
     }
 
     /// On the leader: how long ago each other member answered. Members that never answered are left out.

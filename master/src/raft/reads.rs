@@ -166,13 +166,15 @@ impl Node {
         let clock = self.inner.clock.clone();
         let room = self.inner.room.clone();
         let own = self.inner.id;
+        let applied = self.watch_applied_index();
         let ask = move |address: String| {
             let network = network.clone();
             let clock = clock.clone();
             let free_bytes = room.free_bytes(own);
+            let applied = *applied.borrow();
             async move {
                 let (confirmed, group) =
-                    network.read_index(&address, clock.common_time(), free_bytes, recency).await?;
+                    network.read_index(&address, clock.common_time(), free_bytes, applied, recency).await?;
                 if let Some(time) = group {
                     clock.set_common_time(time);
                 }
@@ -190,7 +192,7 @@ impl Node {
     /// its wall clock, the masters' common time according to the caller, and the free space on its disk.
     pub async fn answer_read_index(&self, request: &pb::ReadIndexRequest) -> Result<pb::ReadIndexReply> {
         network::record_peer_report(&self.inner.clock, &self.inner.room, request);
-        self.inner.network.record_fitness_report(request);
+        self.inner.network.record_fitness_report(request, self.applied_index());
         let report =
             VersionReport { release: request.release.clone(), level: request.level, holds: request.holds };
         self.inner.levels.record(MasterId::from_raw(request.master), report);

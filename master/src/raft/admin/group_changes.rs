@@ -84,17 +84,20 @@ impl GroupHealth {
     }
 }
 
-/// How many entries a member lags behind this leader; `None` for the leader itself and for members that never answered.
-fn lag_of(metrics: &Metrics, id: MasterId) -> Option<u64> {
-    replication_lags(metrics).into_iter().find(|(member, _)| *member == id).map(|(_, lag)| lag)
-}
-
 /// Names the whole id: the short name of a mistyped id may be that of a master that exists.
 fn not_found(id: MasterId) -> Error {
     Error::NotFound { what: format!("master {id}") }
 }
 
 impl Members {
+    /// How many entries a member lags behind this leader; `None` for the leader itself and for members that never answered.
+    fn lag_of(&self, metrics: &Metrics, id: MasterId) -> Option<u64> {
+        replication_lags(metrics, &self.network)
+            .into_iter()
+            .find(|(member, _)| *member == id)
+            .map(|(_, lag)| lag)
+    }
+
     /// Waits until all members have answered, or for [`ANSWER_TIMEOUT`]. Only answers during this call count: a change
     /// that relies on a member that has just died could cost the group its quorum.
     async fn wait_for_member_answers(&self) -> (GroupHealth, Metrics) {
@@ -123,7 +126,7 @@ impl Members {
         if member.voter {
             return Ok(());
         }
-        group.check_caught_up(id, lag_of(&metrics, id))?;
+        group.check_caught_up(id, self.lag_of(&metrics, id))?;
         if member.shadow {
             self.join(known.uuid, &member.address, false).await?;
         }
@@ -151,7 +154,7 @@ impl Members {
                 "{name} has no vote, so it can't lead: `gfs master promote {name}` gives it one",
                 name = id.name()
             ))),
-            Some(_) => group.check_caught_up(id, lag_of(&metrics, id)),
+            Some(_) => group.check_caught_up(id, self.lag_of(&metrics, id)),
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! May use: `storage`.
 
+pub(crate) mod apply_backlogs;
 pub(crate) mod clock;
 pub(crate) mod cluster_version;
 pub(crate) mod disk_space;

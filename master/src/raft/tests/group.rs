@@ -436,6 +436,29 @@ async fn silent_learner_is_not_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn learner_is_promoted_only_after_it_has_applied_the_log() {
+    let first = start(bootstrap()).await;
+    let new = start(first.joining(true)).await;
+    let id = new.node.id();
+    until("the shadow answers", || first.node.replication_lags() == [(id, 0)]).await;
+    until("it knows the leader", || new.node.leadership().borrow().leader.is_some()).await;
+    let paused = new.node.pause_applying().await;
+    for _ in 0..12 {
+        futures::future::try_join_all((0..100).map(|_| first.node.propose(mkdir("a")))).await.unwrap();
+    }
+    // Each question for the read index reports what the caller has applied.
+    new.node.read_index().await.unwrap_err();
+    until("the leader knows the backlog", || first.node.replication_lags()[0].1 >= 1200).await;
+    first.node.add_learner(id, &new.address, false).await.unwrap();
+    tokio::time::sleep(CHECK_PERIOD * 5).await;
+    assert_eq!(voters(&first.node), 1);
+    drop(paused);
+    until("it has applied the log", || new.node.applied_index() == first.node.applied_index()).await;
+    new.node.read_index().await.ok();
+    until("it votes", || voters(&first.node) == 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_node_reports_why_and_acknowledges_nothing() {
     let running = start(bootstrap()).await;
     running.node.poison().record_failure("injected failure");

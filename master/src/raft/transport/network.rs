@@ -46,6 +46,7 @@ use super::refusals::RefusalWarnings;
 use super::spare_members::SpareMembers;
 use crate::identity::MemberIdentity;
 use crate::raft::ReadIndex;
+use crate::raft::reports::apply_backlogs::ApplyBacklogs;
 use crate::raft::reports::clock::GroupClock;
 use crate::raft::reports::cluster_version::{OwnReleaseAndVersionLimit, VersionReport};
 use crate::raft::reports::disk_space::FreeSpace;
@@ -104,6 +105,7 @@ pub(crate) struct Network {
     pub(crate) restart: IdSkipState,
     pub(crate) disks: HangingDisks,
     pub(crate) examined: ExaminedCounts,
+    pub(crate) backlogs: ApplyBacklogs,
     /// When each member last answered a heartbeat or took entries. Locked for a few instructions only.
     answered: Mutex<BTreeMap<u64, Moment>>,
     /// Locked for a few instructions only.
@@ -163,6 +165,7 @@ impl Network {
             restart,
             disks: HangingDisks::default(),
             examined: ExaminedCounts::default(),
+            backlogs: ApplyBacklogs::default(),
             answered: Mutex::default(),
             spare: Mutex::default(),
             confirmation: Mutex::default(),
@@ -187,11 +190,13 @@ impl Network {
     }
 
     /// Records how well another master could lead.
-    pub(crate) fn record_fitness_report(&self, request: &pb::ReadIndexRequest) {
+    pub(crate) fn record_fitness_report(&self, request: &pb::ReadIndexRequest, own_applied: LogIndex) {
         let disk = DiskCondition { wait_s: request.disk_wait_s, has_hung: request.disk_has_hung };
         let (master, now) = (MasterId::from_raw(request.master), self.environment.clock.moment());
         self.disks.record_report(master, disk, now);
         self.examined.record(master, request.examined_replicas, now);
+        let backlog = request.applied.map_or(0, |applied| own_applied.raw().saturating_sub(applied));
+        self.backlogs.record(master, backlog);
     }
 
     /// The last entry that a member has acknowledged to this node, while this node led in this term.
@@ -258,15 +263,16 @@ impl Network {
     }
 
     /// Asks the leader for its read index and the masters' common time. The request reports our own clock,
-    /// the masters' common time as we know it, and the free space on our disk.
+    /// the masters' common time as we know it, the free space on our disk, and our last applied entry.
     pub(crate) async fn read_index(
         &self,
         address: &str,
         group: Option<UnixMs>,
         free_bytes: Option<u64>,
+        applied: LogIndex,
         recency: Recency,
     ) -> gfs_proto::Result<(ReadIndex, Option<UnixMs>)> {
-        let reply = self.ask_leader(address, group, free_bytes, recency).await?;
+        let reply = self.ask_leader(address, group, free_bytes, Some(applied), recency).await?;
         let confirmed = ReadIndex {
             term: Term::from_raw(reply.term),
             leader: MasterId::from_raw(reply.leader),
@@ -280,6 +286,7 @@ impl Network {
         address: &str,
         group: Option<UnixMs>,
         free_bytes: Option<u64>,
+        applied: Option<LogIndex>,
         recency: Recency,
     ) -> gfs_proto::Result<pb::ReadIndexReply> {
         let mut peer = self.peer_client(address)?;
@@ -297,6 +304,7 @@ impl Network {
             is_routine: recency == Recency::Routine,
             disk_wait_s: disk.wait_s,
             disk_has_hung: disk.has_hung,
+            applied: applied.map(LogIndex::raw),
             examined_replicas: self
                 .examined
                 .count_of(MasterId::from_raw(self.source), self.environment.clock.moment()),
@@ -322,7 +330,7 @@ impl Network {
 
     /// Asks the leader whether this master is a member.
     pub(crate) async fn is_member(&self, address: &str) -> gfs_proto::Result<bool> {
-        Ok(!self.ask_leader(address, None, None, Recency::Now).await?.stranger)
+        Ok(!self.ask_leader(address, None, None, None, Recency::Now).await?.stranger)
     }
 
     /// A master at this address claims to belong to a group that has replaced ours.
