@@ -114,7 +114,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Disk(args) => disks::run(&top, args).await,
         Command::Scrub(args) => run_connected(&top, &args.settings, disks::scrub::run, &args).await,
         Command::OkToStop(args) => run_connected(&top, &args.settings, chunkservers::ok_to_stop, &args).await,
-        Command::Cluster(args::Cluster::Status(args)) => status::run(&top, &args).await,
+        Command::Cluster(command) => Box::pin(run_cluster_command(&top, command)).await,
         Command::Volume(args) => volume::run(&top, args).await,
         Command::Top(args) => watch::top::run(&top, &args).await,
         Command::Notify(args) => watch::notify::run(&top, &args).await,
@@ -129,14 +129,18 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         }
         Command::Completions(args) => completions_and_man::print_completions(args.shell),
         Command::Man(args) => completions_and_man::write_man_pages(&args.dir),
-        Command::Cluster(args::Cluster::Set(args)) => {
-            run_connected(&top, &args.settings, settings::change_settings, &args).await
+    }
+}
+
+async fn run_cluster_command(top: &args::TopSettings, command: args::Cluster) -> Result<()> {
+    match command {
+        args::Cluster::Status(args) => status::run(top, &args).await,
+        args::Cluster::Set(args) => {
+            run_connected(top, &args.settings, settings::change_settings, &args).await
         }
-        Command::Cluster(args::Cluster::Compare(args)) => {
-            run_connected(&top, &args.settings, compare::run, &args).await
-        }
-        Command::Cluster(args::Cluster::Forget(args)) => {
-            run_connected(&top, &args.settings, chunkservers::forget_server, &args).await
+        args::Cluster::Compare(args) => run_connected(top, &args.settings, compare::run, &args).await,
+        args::Cluster::Forget(args) => {
+            run_connected(top, &args.settings, chunkservers::forget_server, &args).await
         }
     }
 }

@@ -489,9 +489,7 @@ fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::schema::access::Acces
             };
             AccessChange::PutUser { user, token: hash, replace: pick.coin() }
         }
-        10 if few == 3 => {
-            AccessChange::RenewUser { name, expires: Some(gfs_proto::time::UnixMs::from_raw(1)) }
-        }
+        10 if few == 3 => AccessChange::RenewUser { name, expires: Some(UnixMs::from_raw(1)) },
         10 => AccessChange::RemoveUser { name },
         11 => AccessChange::Invite { secret: hash, for_masters: pick.coin() },
         12 => AccessChange::NoteKey { uuid: pick.uuid(), key: hash, proof: KeyProof::Invitation {} },
