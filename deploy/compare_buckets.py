@@ -8,6 +8,7 @@ It exits with 0 if everything has arrived, 1 if not, and 2 if it can't compare.
 from __future__ import annotations
 
 import argparse
+import base64
 import hashlib
 import json
 import os
@@ -17,8 +18,11 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timezone
+from email.errors import HeaderParseError
+from email.header import decode_header, make_header
 from pathlib import Path
 from typing import Any
 
@@ -114,11 +118,11 @@ class Bucket:
         until = head.get("ObjectLockRetainUntilDate")
         if until and until > datetime.now(timezone.utc):
             retention = {"Mode": head["ObjectLockMode"], "RetainUntilDate": until}
-        head["Metadata"] = {name.lower(): value for name, value in head["Metadata"].items()}
+        head["Metadata"] = {name.lower(): as_ascii(value) for name, value in head["Metadata"].items()}
         return Description(
             size=head["ContentLength"],
             etag=head["ETag"],
-            headers={name: head[name] for name in HEADERS if head.get(name)},
+            headers={name: as_utf8(head[name]) for name in HEADERS if head.get(name)},
             tags=in_order(self.call("get_object_tagging", Key=key)["TagSet"]),
             retention=retention,
             legal_hold=head.get("ObjectLockLegalHoldStatus") == "ON",
@@ -136,6 +140,22 @@ class Bucket:
         for field in path:
             value = value and value.get(field)
         return in_order(json.loads(value) if value and name == "policy" else value)
+
+
+def as_utf8(value: Any) -> Any:
+    """Python reads all headers as Latin-1, but boto3 sends them in UTF-8."""
+    with suppress(UnicodeError):
+        return value.encode("latin-1").decode() if isinstance(value, str) else value
+    return value
+
+
+def as_ascii(metadata: str) -> str:
+    """One spelling for a value, which boto3 can send. MinIO returns UTF-8, and gfs follows RFC 2047."""
+    text: str = as_utf8(metadata)
+    if text.startswith("=?"):
+        with suppress(HeaderParseError, LookupError, UnicodeError):
+            text = str(make_header(decode_header(text)))
+    return text if text.isascii() else f"=?UTF-8?B?{base64.b64encode(text.encode()).decode()}?="
 
 
 def in_order(value: Any) -> Any:

@@ -63,6 +63,7 @@ def fill_minio() -> None:
     for key in ("open/logo", "private/contract", "private/contract", "replaced", "retagged", "deleted", "a b+é%", "photo"):
         old.put_object(Bucket="photos", Key=key, Body=os.urandom(100), Tagging="state=new", Metadata={"order-id": "7"})
     old.put_object(Bucket="photos", Key="large", Body=os.urandom(20 << 20), Expires=datetime(2040, 1, 1), CacheControl="no-cache")
+    shell("echo text >note; mc cp --attr 'name=Zoë;Content-Disposition=é' note old/photos/accents")
     old.put_object(Bucket="archive", Key="a-ended", Body=b"1", **retention("GOVERNANCE", seconds=3))
     old.put_object(Bucket="archive", Key="folder/")
     old.put_object(Bucket="archive", Key="long", Body=b"2", **retention("COMPLIANCE", days=7000))
@@ -88,6 +89,7 @@ def copy_beside_a_writer() -> None:
         writer.result()
     # The result of a replacement during the copy: the same size, a later time, but another content.
     new.put_object(Bucket="photos", Key="replaced", Body=bytes(100))
+    new.delete_object(Bucket="photos", Key="accents")
     old.put_object_tagging(Bucket="photos", Key="retagged", Tagging={"TagSet": [{"Key": "state", "Value": "keep"}]})
     old.put_object_legal_hold(Bucket="archive", Key="held-later", LegalHold={"Status": "ON"})
     old.delete_object(Bucket="photos", Key="deleted")
@@ -98,8 +100,9 @@ def contents(client: Any, bucket: str) -> dict[str, Any]:
     found = {}
     for key in (one["Key"] for one in client.list_objects_v2(Bucket=bucket)["Contents"]):
         answer = client.get_object(Bucket=bucket, Key=key)
+        answer["Metadata"] = {name: value.replace("=?UTF-8?B?Wm/Dqw==?=", "ZoÃ«") for name, value in answer["Metadata"].items()}
         locks = () if key in ("a-ended", "folder/") else ("ObjectLockMode", "ObjectLockRetainUntilDate", "ObjectLockLegalHoldStatus")
-        headers = [answer.get(name) for name in ("Metadata", "Expires", "CacheControl", "ContentType", *locks)]
+        headers = [answer.get(name) for name in ("Metadata", "Expires", "CacheControl", "ContentDisposition", "ContentType", *locks)]
         found[key] = (hash(answer["Body"].read()), headers, client.get_object_tagging(Bucket=bucket, Key=key)["TagSet"])
     return found
 
