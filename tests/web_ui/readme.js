@@ -6,7 +6,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const { Cluster } = require("./cluster");
 const { Person } = require("./person");
 
-const { OUTPUT, LOAD_SECONDS = 600 } = process.env;
+const { OUTPUT, LOAD_SECONDS = 270 } = process.env;
 
 async function shootReadme(browser) {
   await Cluster.with(["--secured"], async (cluster) => {
