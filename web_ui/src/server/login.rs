@@ -20,7 +20,7 @@ use super::connections::{self, Handler};
 use super::expiring::Expiring;
 use super::failed_logins::{self, FailedLogins};
 use super::guard::foreign_request;
-use super::share_links::{ShareLink, Sharer};
+use super::share_links::{CloseOnDrop, ShareLink, Sharer};
 use super::site::Site;
 use super::transfer::{self, Body, Purpose, whole_body};
 use super::{Account, Config, Credentials, Page};
@@ -255,13 +255,22 @@ impl LoginServer {
             }
             Err(_) => return unavailable().map(whole_body),
         };
+        // All users of the root key share one connection.
+        let closing =
+            matches!(link.credentials, Credentials::Token(_)).then(|| CloseOnDrop(account.fs.clone()));
         if account.shell.check_reach(&link.file.path).await.is_err() {
             return unavailable().map(whole_body);
         }
         let file = Fields::default().with("path", &link.file.path).with("id", link.file.id.raw());
         match transfer::send_file(&account.fs, &file, Purpose::Download, link.transfers.clone()).boxed().await
         {
-            Ok(response) => response,
+            Ok(response) => response.map(|body| {
+                Body::new(body.map_frame(move |frame| {
+                    // The connection lasts as long as the body.
+                    let _kept = &closing;
+                    frame
+                }))
+            }),
             Err((status, _)) if status.is_server_error() => unavailable().map(whole_body),
             Err(_) => gone().map(whole_body),
         }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use gfs_client::fs::Gfs;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::expiring::Expiring;
@@ -16,6 +18,18 @@ pub(super) struct ShareLink {
     pub(super) file: SharedFile,
     pub(super) credentials: Credentials,
     pub(super) transfers: Arc<Semaphore>,
+}
+
+/// Closes the connection of one download. Otherwise a popular link would fill the masters' table of sessions.
+pub(super) struct CloseOnDrop(pub(super) Gfs);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        if let Ok(runtime) = Handle::try_current() {
+            let fs = self.0.clone();
+            runtime.spawn(async move { fs.close().await });
+        }
+    }
 }
 
 /// Makes the links of one session. They outlive it.
