@@ -16,15 +16,14 @@ async fn renewal_keeps_locks_and_expiry_ends_open_connections() {
     let admin = cluster.connect().await.unwrap();
     let token = add_user(&cluster, &["web", "--host", "--root", "--expires", "1d"]);
     let web = cluster.connect().token_file(token).await.unwrap();
-    let _lock = web.lock("/lock").await.unwrap();
+    let lock = web.lock("/lock").await.unwrap();
     assert!(operate(&cluster, &["user", "list"]).contains("EXPIRES"));
     let before = json_of(&cluster, &["locks"]);
 
     operate(&cluster, &["user", "renew", "web", "--expires", "90d"]);
-    let _second = web.lock("/second").await.unwrap();
-    for path in ["/lock", "/second"] {
-        assert_eq!(json_of(&cluster, &["locks", path])["session"], before["session"]);
-    }
+    lock.fs().create_dir("/made-under-the-lock").await.unwrap();
+    assert_eq!(json_of(&cluster, &["locks"])["session"], before["session"]);
+    lock.release().await.unwrap();
 
     admin.admin().renew_user("web", Some(UNIX_EPOCH)).await.unwrap();
     let refused = web.identity().await.unwrap_err();
