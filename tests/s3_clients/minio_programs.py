@@ -102,8 +102,8 @@ def leading_slash_is_dropped_before_the_decision() -> None:
 def public_read_is_accepted_only_for_public_keys() -> None:
     s3.create_bucket(Bucket="site")
     set_policy("site", statement("Allow", "GetObject", "site/open/*"), statement("Deny", "GetObject", "site/open/not"))
-    s3.put_object(Bucket="site", Key="open/a", ACL="public-read", ContentType="text/plain")
-    assert unsigned.get_object(Bucket="site", Key="open/a")["ResponseMetadata"]["HTTPHeaders"]["x-content-type-options"] == "nosniff"
+    s3.put_object(Bucket="site", Key="open/a", ACL="public-read", Body=b"text")
+    assert unsigned.get_object(Bucket="site", Key="open/a")["Body"].read() == b"text"
     for key, acl in (("private", "public-read"), ("open/not", "public-read"), ("open/a", "public-read-write")):
         refused("AccessControlListNotSupported", s3.put_object, Bucket="site", Key=key, ACL=acl)
 

@@ -6,10 +6,8 @@ use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::HeaderValue;
 use s3s::{Body, HttpResponse, StdError};
-
-use crate::mapping::content_type;
 
 /// Placeholder for a carriage return until the answer is complete. It has to be written as `&#13;`, because XML parsers
 /// turn a plain one into a line feed, and s3s would escape the `&`.
@@ -77,10 +75,6 @@ pub(crate) fn finalize_response(
     let (mut parts, body) = answer.into_parts();
     if let Ok(id) = HeaderValue::from_str(id) {
         parts.headers.insert("x-amz-request-id", id);
-    }
-    // Browsers would refuse a script that was stored without a type. They never take that type for a page.
-    if parts.headers.get(CONTENT_TYPE).is_some_and(|kind| kind != content_type::UNKNOWN) {
-        parts.headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     }
     let is_error = parts.status.is_client_error() || parts.status.is_server_error();
     // Only XML is in memory: the content of objects is a stream.
