@@ -83,8 +83,10 @@ async fn public_bucket_hides_planted_links_and_private_files() {
     s3.refuses(&writer, "GET /site?policy=", DENIED);
     assert_status(&s3.ask_unsigned("GET /site/a/open", &[]), 200);
     assert_status(&s3.ask_unsigned("GET /site/a/open?response-content-type=text/html", &[]), 400);
+    // The current version is the same data. Each other id is refused.
+    assert_status(&s3.ask_unsigned("GET /site/a/open?versionId=null", &[]), 200);
     for request in
-        ["GET /site", "PUT /site/new", "GET /site/a/open?versionId=null", "GET /private/kept", "GET /"]
+        ["GET /site", "PUT /site/new", "GET /site/a/open?versionId=e999", "GET /private/kept", "GET /"]
     {
         assert_status(&s3.ask_unsigned(request, &[]), 403);
     }
@@ -169,7 +171,11 @@ async fn deny_holds_on_every_way_to_an_object() {
     for source in ["work/secret/plan", "/work/%73ecret%2Fplan?versionId=null", "other/file"] {
         assert_status(&s3.copy(&key, source, "/other/copy"), 403);
     }
-    assert_status(&s3.copy(&key, "work//secret/plan", "/other/copy"), 404);
+    // A leading slash is dropped before the decision, so the Deny also hides whether the object exists.
+    for source in ["work//secret/plan", "work//secret/missing"] {
+        assert_status(&s3.copy(&key, source, "/other/copy"), 403);
+    }
+    assert_status(&s3.copy(&key, "work/secret//plan", "/other/copy"), 404);
     assert_status(&s3.copy(&key, "work/open", "/work/secret/copy"), 403);
     assert!(s3.delete_in_batch(&key, "secret/plan").contains(DENIED));
     for query in [
