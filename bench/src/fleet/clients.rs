@@ -10,6 +10,7 @@ use gfs_proto::id::EntryId;
 use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::pb;
 use gfs_tests::TIMEOUT;
+use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -21,6 +22,9 @@ use crate::timing::{Rate, rate};
 /// Most requests for a lease are for a chunk that others are appending to.
 const WRITTEN_FILES: u32 = 500;
 const CONNECTING_MAX: usize = 64;
+/// How many calls begin in one pass of the clients' thread through its tasks. Any number may wait for the master. With long
+/// passes the clients would miss the answers to their pings and all reconnect, which clients on separate machines don't.
+const CALLS_PER_PASS: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mix {
@@ -132,10 +136,19 @@ impl Client {
         Ok(self.masters.call(TIMEOUT, send).await?)
     }
 
-    async fn run(mut self, mix: Mix, period: Duration, stop: CancellationToken) -> Result<Vec<TimedCall>> {
+    async fn run(
+        mut self,
+        mix: Mix,
+        period: Duration,
+        turns: Arc<Semaphore>,
+        stop: CancellationToken,
+    ) -> Result<Vec<TimedCall>> {
         let (mut due, mut times) = (Instant::now() + period.mul_f64(rand::random()), Vec::new());
         while stop.run_until_cancelled(tokio::time::sleep_until(due)).await.is_some() && !stop.is_cancelled()
         {
+            let turn = turns.acquire().await?;
+            tokio::task::yield_now().await;
+            drop(turn);
             self.call(mix).await?;
             times.push(TimedCall { due, ended: Instant::now() });
             due += period;
@@ -165,8 +178,11 @@ impl Load {
                 .map(|_| Client::connect(layout, files.clone(), &masters, &environment));
             let connected: Vec<Client> = connecting.buffer_unordered(CONNECTING_MAX).try_collect().await?;
             started.send(Instant::now()).ok();
-            let clients: JoinSet<_> =
-                connected.into_iter().map(|client| client.run(mix, period, stop.clone())).collect();
+            let turns = Arc::new(Semaphore::new(CALLS_PER_PASS));
+            let clients: JoinSet<_> = connected
+                .into_iter()
+                .map(|client| client.run(mix, period, turns.clone(), stop.clone()))
+                .collect();
             Ok(clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat())
         };
         let times = tokio::task::spawn_blocking(|| {
