@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use crate::mapping::stored_metadata::StoredHeaders;
 
-/// The first second of the year 10000, which a date of HTTP can't express.
+/// The Unix time at which the year 10000 begins. HTTP dates have only four digits for the year.
 const DATE_SECONDS_END: u64 = 253_402_300_800;
 
 pub(crate) fn user_metadata(headers: StoredHeaders, default_type: &str) -> BTreeMap<String, String> {

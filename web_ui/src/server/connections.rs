@@ -56,7 +56,7 @@ pub(super) async fn serve(
             () = &mut stop => break,
         }
     }
-    // This cuts the uploads, which then remove what they have stored.
+    // Closing the connections aborts running uploads, which then delete their partial files.
     connections.shutdown().await;
     handler.actions().close();
     tokio::time::timeout(STOP_TIMEOUT, handler.actions().wait()).await.ok();

@@ -72,7 +72,7 @@ pub struct Page {
     guard: Guard,
     /// With the last answer of the masters.
     viewer: Mutex<Viewer>,
-    /// Only after a login.
+    /// Makes share links; `None` if the web UI runs without logins.
     sharer: Option<Sharer>,
     transfers: Arc<Semaphore>,
     actions: TaskTracker,

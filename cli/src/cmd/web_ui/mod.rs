@@ -87,7 +87,7 @@ pub(crate) async fn run(session: &Session, args: &args::WebUi) -> Result<()> {
     Ok(())
 }
 
-/// Needs no token of its own, and starts while the cluster is down.
+/// Serves the web UI with a login. It connects with each user's token, so it also starts while the cluster is down.
 pub(crate) async fn run_with_login(top: &args::TopSettings, args: &args::WebUi) -> Result<()> {
     let CommandSettings { masters, timeout, json, .. } = CommandSettings::merge(top, &args.settings)?;
     let listen = args.listen.as_deref().unwrap_or(LOGIN_ADDRESS);

@@ -261,7 +261,7 @@ fn asks_for_nothing(name: &str, value: &str) -> bool {
     is_off || name.contains("_SERVICE_") || name.contains("_TCP") || value.starts_with("tcp://")
 }
 
-/// Reads `NAME=VALUE`, also with `export` and quotes. A comment gives a name that no variable has.
+/// Reads `NAME=VALUE`, also with `export` and quotes. A commented-out line has no effect: its name begins with `#`.
 fn parse_assignment(line: &str) -> Option<(OsString, OsString)> {
     let (name, value) = line.trim().trim_start_matches("export ").split_once('=')?;
     let value = value.trim();
