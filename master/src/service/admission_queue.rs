@@ -1,4 +1,4 @@
-//! Keeps the calls of clients and new connections from delaying Raft and heartbeats (docs/develop/decisions/0086).
+//! Keeps the calls and connections of clients from delaying Raft and heartbeats (docs/develop/decisions/0086).
 //!
 //! The runtime takes its tasks in turn. Only a few pieces of work are admitted for each pass through its queue, so that the
 //! queue stays short. Unlike with a limit on calls under way, a call that waits for a lock or an event holds up no other.
@@ -38,12 +38,19 @@ impl AdmissionQueue {
     }
 
     pub(super) async fn admit(self: Arc<Self>) -> Result<()> {
-        let Ok(Ok(permit)) = tokio::time::timeout(WAIT_MAX, self.permits.acquire()).await else {
+        if tokio::time::timeout(WAIT_MAX, self.wait_for_turn()).await.is_err() {
             metrics::counter!("gfs_master_overload_refusals_total").increment(1);
             return Err(busy_error("the master", "it gets more calls than it can answer"));
-        };
-        self.use_up(permit);
+        }
         Ok(())
+    }
+
+    /// For work that can't be refused.
+    pub(super) async fn wait_for_turn(self: &Arc<Self>) {
+        // The semaphore is never closed.
+        if let Ok(permit) = self.permits.acquire().await {
+            self.use_up(permit);
+        }
     }
 
     fn use_up(self: &Arc<Self>, permit: SemaphorePermit<'_>) {

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::admission_queue::AdmissionQueue;
+use super::queued_close::QueuedClose;
 
 /// Pause after a connection could not be accepted, for example because file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -21,6 +22,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// A TLS handshake takes about a millisecond.
 const HANDSHAKES_PER_PASS: usize = 16;
+const CLOSINGS_PER_PASS: usize = 32;
 
 /// Answers the heartbeats on a link until it ends.
 pub(super) type LinkServer = Arc<dyn Fn(Connection) -> BoxFuture<'static, ()> + Send + Sync>;
@@ -31,6 +33,7 @@ struct Acceptor {
     permits: Arc<Semaphore>,
     connections_max: usize,
     handshakes: Arc<AdmissionQueue>,
+    closings: Arc<AdmissionQueue>,
     serve_link: LinkServer,
     silence_max: Duration,
     /// Connections that have sent nothing yet, and heartbeat links. Each has a task of its own, so that
@@ -48,7 +51,7 @@ pub(super) fn accept_connections(
     connections_max: usize,
     silence_max: Duration,
     serve_link: LinkServer,
-) -> impl Stream<Item = io::Result<Connection>> {
+) -> impl Stream<Item = io::Result<QueuedClose>> {
     let permits = Arc::new(Semaphore::new(connections_max));
     let handshakes = AdmissionQueue::new(HANDSHAKES_PER_PASS);
     let acceptor = Acceptor {
@@ -57,13 +60,14 @@ pub(super) fn accept_connections(
         permits,
         connections_max,
         handshakes,
+        closings: AdmissionQueue::new(CLOSINGS_PER_PASS),
         serve_link,
         silence_max,
         tasks: JoinSet::new(),
     };
     futures::stream::unfold(acceptor, |mut acceptor| async move {
         let connection = acceptor.next_connection().await;
-        Some((Ok(connection), acceptor))
+        Some((Ok(QueuedClose::new(connection, acceptor.closings.clone())), acceptor))
     })
 }
 
@@ -132,7 +136,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(30);
 
     /// A listener that admits one connection at a time, and its address.
-    async fn one_place(silence_max: Duration) -> (impl Stream<Item = io::Result<Connection>>, SocketAddr) {
+    async fn one_place(silence_max: Duration) -> (impl Stream<Item = io::Result<QueuedClose>>, SocketAddr) {
         let listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address().unwrap();
         (

@@ -15,6 +15,7 @@ mod locks;
 mod members;
 mod messages;
 mod monitor;
+mod queued_close;
 mod restoring;
 mod traces;
 mod volumes;
