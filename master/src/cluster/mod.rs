@@ -12,6 +12,7 @@ mod duplicate_servers;
 mod fence;
 mod full_servers;
 mod handle_map;
+pub(crate) mod lease_cursor;
 mod neighbours;
 mod orphans;
 mod reachability;

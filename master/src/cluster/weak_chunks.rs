@@ -7,6 +7,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 
 use super::handle_map::{Packable, PackedMap, PackedSet};
+use super::lease_cursor::LeaseKey;
 use super::{Cluster, SILENCE, Server};
 use crate::plan::repair::RepairRank;
 use crate::state::lookup::deleted_chunks::is_only_in_trash;
@@ -75,8 +76,8 @@ pub(super) struct MiscountedChunks {
     surplus: BTreeSet<ChunkHandle>,
     /// The `since` of the chunk that became weak last.
     newest_since: Option<Moment>,
-    /// The weak chunks whose leases end after `leases_over_at`, by that end.
-    leased: BTreeSet<(UnixMs, ChunkHandle)>,
+    /// The readable weak chunks whose leases end after `leases_over_at`, by that end.
+    leased: BTreeSet<LeaseKey>,
     leases_over_at: UnixMs,
 }
 
@@ -107,6 +108,7 @@ impl MiscountedChunks {
         }
         self.leased.extend(
             weakness
+                .filter(|weak| weak.live > 0)
                 .and_then(|weak| weak.leased_until)
                 .filter(|end| *end > self.leases_over_at)
                 .map(|end| (end, handle)),
@@ -140,9 +142,9 @@ impl Cluster {
         &self.counted.weak
     }
 
-    /// The weak chunks that have a lease at this date, in no useful order.
-    pub(crate) fn leased_weak_chunks(&self, wall: UnixMs) -> impl Iterator<Item = ChunkHandle> {
-        self.counted.leased.range((wall, ChunkHandle::from_raw(u64::MAX))..).map(|(_, handle)| *handle)
+    /// The leases of the weak chunks that have a live replica. Some may have ended.
+    pub(crate) fn leases_of_weak_chunks(&self) -> &BTreeSet<LeaseKey> {
+        &self.counted.leased
     }
 
     /// Whether no server has restarted or fallen silent within the last `lost_after`, and no disk hangs. Then no missing

@@ -28,6 +28,7 @@ use super::repair::restored_replicas::start_grants_for_restored;
 use super::self_check::rounds::{Rounds, SELF_CHECK_PERIOD};
 use super::shared::interfaces::{Log, SoftState};
 use super::task_health::TaskHealth;
+use crate::cluster::lease_cursor::{LeaseCursor, LeaseKey};
 use crate::cluster::{DeletionBacklog, Reign};
 use crate::raft::Node;
 use crate::state::admin::checks::are_deletions_stopped;
@@ -111,8 +112,8 @@ pub(crate) struct Duties {
 struct SearchPositions {
     /// The chunk at which the next search for abandoned grants starts.
     pending: ChunkHandle,
-    /// The chunk at which the next search for silent primaries starts.
-    weak: ChunkHandle,
+    /// The lease at which the next search for silent primaries starts.
+    weak: LeaseCursor,
 }
 
 #[derive(Default)]
@@ -323,29 +324,19 @@ impl Duties {
     }
 
     /// Leased chunks whose primary sends no heartbeats.
-    fn next_chunks_with_silent_primary(&self, limit: usize) -> Vec<ChunkHandle> {
+    fn next_chunks_with_silent_primary(&self, limit: usize) -> BTreeSet<ChunkHandle> {
         let wall = self.clock.wall();
         let mut positions = self.positions.lock();
         self.soft.with(|cluster, view, now| {
-            let mut in_use: Vec<ChunkHandle> =
-                cluster.leased_weak_chunks(wall).filter(|handle| *handle >= positions.weak).collect();
-            in_use.sort_unstable();
-            let has_replica = |handle: &ChunkHandle| !cluster.unreadable_chunks().contains(*handle);
-            let looked_at: Vec<ChunkHandle> =
-                in_use.into_iter().filter(has_replica).take(SEARCH_BATCH).collect();
-            let last = looked_at.last().filter(|_| looked_at.len() == SEARCH_BATCH);
-            let mut next = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));
-            let is_silent = |handle: &ChunkHandle| {
+            let mut leases = positions.weak.take_batch(cluster.leases_of_weak_chunks(), wall, SEARCH_BATCH);
+            leases.retain(|(_, handle): &LeaseKey| {
                 let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
                 lease.is_some_and(|lease| !cluster.is_alive(lease.primary, now))
-            };
-            let mut silent: Vec<ChunkHandle> = looked_at.into_iter().filter(is_silent).collect();
-            if let Some(left) = silent.get(limit) {
-                next = *left;
+            });
+            if let Some(left) = leases.get(limit) {
+                positions.weak.rewind_to(*left);
             }
-            silent.truncate(limit);
-            positions.weak = next;
-            silent
+            leases.into_iter().take(limit).map(|(_, handle)| handle).collect()
         })
     }
 
