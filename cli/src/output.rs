@@ -1,6 +1,6 @@
 //! Prints the results of commands, and the progress of long ones.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -18,7 +18,7 @@ static SHOWN_PROGRESS: Mutex<Option<ProgressBar>> = Mutex::new(None);
 pub(crate) struct ProgressLine(ProgressBar);
 
 impl ProgressLine {
-    /// In `text`, `{pos}` stands for the count.
+    /// In `text`, `{pos}` stands for the count, and `{bytes}` for the count as a size.
     pub(crate) fn show(is_json: bool, text: &str) -> Self {
         // The spinner hides itself if the standard error is not a terminal.
         let bar = if is_json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
@@ -41,6 +41,17 @@ impl ProgressLine {
     pub(crate) fn callback(&self) -> impl Fn(u64) + Send + Sync + use<> {
         let bar = self.0.clone();
         move |count| bar.set_position(count)
+    }
+
+    /// Returns a callback that shows a second count and its unit in place of `{msg}`.
+    pub(crate) fn message_callback(&self, unit: &'static str) -> impl Fn(u64) + Send + Sync + use<> {
+        let bar = self.0.clone();
+        move |count: u64| bar.set_message(format!("{count} {unit}"))
+    }
+
+    /// Adds the bytes that are read from `source` to the count.
+    pub(crate) fn count_reads(&self, source: Box<dyn Read + Send>) -> Box<dyn Read + Send> {
+        Box::new(self.0.wrap_read(source))
     }
 }
 
@@ -95,4 +106,19 @@ pub(crate) enum Verbosity {
     Server,
     /// A user command only logs warnings.
     Command,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_line_keeps_its_two_counts_apart() {
+        let progress = ProgressLine::show(true, "{bytes} {msg}");
+        let source = progress.count_reads(Box::new("backup".as_bytes()));
+        assert_eq!(std::io::read_to_string(source).unwrap(), "backup");
+        progress.message_callback("listed")(3);
+        assert_eq!(progress.0.position(), 6);
+        assert_eq!(progress.0.message(), "3 listed");
+    }
 }

@@ -62,7 +62,7 @@ pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
             ));
         }
         let group = if path.is_some() { &first } else { &admin };
-        write_backup(group, &keys, &mut tokio::io::stdout()).await?;
+        write_backup(group, &keys, &mut tokio::io::stdout(), &|_: u64| {}).await?;
         return note_unless_unsound(group).await;
     }
     let file_of = |volume: &Volume| {
@@ -132,10 +132,11 @@ fn volumes_to_back_up(session: &Session) -> Vec<Volume> {
 async fn write_file(session: &Session, part: &Part, keys: &[PublicKey], force: bool) -> Result<()> {
     let file = &part.file;
     let written = async {
-        let _progress = ProgressLine::show(session.json, "writing the backup");
+        let progress = ProgressLine::show(session.json, "{bytes} of the backup written");
         // Only this user may read a backup: it contains all file names, and the secrets of access keys.
         let (temporary, mut sink) = TemporaryFile::create(file, PRIVATE_MODE)?;
-        let bytes = write_backup_with_retries(session, &part.admin, keys, &mut sink).await?;
+        let bytes =
+            write_backup_with_retries(session, &part.admin, keys, &mut sink, &progress.callback()).await?;
         temporary.sync_and_rename(&sink, file, force).await?;
         Ok::<_, anyhow::Error>(bytes)
     };
@@ -197,10 +198,11 @@ async fn write_backup_with_retries(
     admin: &Admin,
     keys: &[PublicKey],
     sink: &mut tokio::fs::File,
+    progress: &(dyn Fn(u64) + Sync),
 ) -> Result<u64> {
     let mut deadline = None;
     loop {
-        let failed = match write_backup(admin, keys, sink).await {
+        let failed = match write_backup(admin, keys, sink, progress).await {
             Ok(bytes) => return Ok(bytes),
             Err(failed) => failed,
         };
@@ -222,6 +224,7 @@ async fn write_backup(
     admin: &Admin,
     keys: &[PublicKey],
     sink: &mut (impl AsyncWrite + Unpin),
+    progress: &(dyn Fn(u64) + Sync),
 ) -> Result<u64> {
     let mut encryptor = (!keys.is_empty()).then(|| Encryptor::new(keys)).transpose()?;
     let mut backup = admin.backup().await.map_err(Error::from)?;
@@ -232,6 +235,7 @@ async fn write_backup(
         }
         sink.write_all(&bytes).await?;
         count += bytes.len() as u64;
+        progress(count);
     }
     let end = encryptor.map(Encryptor::finish).transpose()?.unwrap_or_default();
     sink.write_all(&end).await?;
@@ -298,7 +302,10 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
         ));
     }
     let access = if args.closed { raft::RestoredAccess::Closed } else { raft::RestoredAccess::AsInBackup };
+    let progress = ProgressLine::show(args.json || top.json, volume_restore::PROGRESS_TEXT);
+    let source = progress.count_reads(source);
     let founded = raft::restore_with_access(source, &data, &listen, access, &Environment::real()).await?;
+    drop(progress);
     if args.json || top.json {
         return print_json(&json!({
             "cluster": founded.cluster.to_string(), "master": founded.master.raw(), "date_ms": founded.date.raw(),

@@ -14,12 +14,14 @@ use serde_json::json;
 use crate::args::{Restore, TopSettings};
 use crate::config::invitation;
 use crate::exit::{self, error_with_advice, usage_error};
-use crate::output::print_value;
+use crate::output::{ProgressLine, print_value};
 use crate::values::address;
 use crate::values::date::show_date_from_ms;
 
 /// How many bytes of a backup are read to learn which volume it belongs to. Enough for the longest path.
 const HEAD_BYTES: u64 = 1 << 20;
+
+pub(super) const PROGRESS_TEXT: &str = "{bytes} of the backup read";
 
 type Source = Box<dyn Read + Send>;
 
@@ -65,9 +67,12 @@ pub(super) async fn restore(
         None => invitation::masters(&invited, &[])?,
     };
     let (environment, before) = (Environment::real(), entries_of(data).unwrap_or_default());
+    let progress = ProgressLine::show(args.json || top.json, PROGRESS_TEXT);
+    let source = progress.count_reads(source);
     let founded =
         raft::restore_with_access(source, data, listen, raft::RestoredAccess::AsInBackup, &environment)
             .await?;
+    drop(progress);
     let volume = founded.volume.as_ref().context("the backup names a volume, but has none")?;
     let announced =
         gfs_master::announce_restored_volume(data, listen, volume, &root_masters, &invited, &environment)

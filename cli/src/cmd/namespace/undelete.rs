@@ -45,11 +45,12 @@ pub(crate) async fn run(session: &Session, args: &Undelete) -> Result<()> {
     if args.dry_run {
         undelete = undelete.dry_run();
     }
-    let progress = ProgressLine::show(session.json, "{pos} paths done");
+    let progress = ProgressLine::show(session.json, "{pos} paths done  {msg}");
     let report = Report { is_json: session.json, is_dry_run: args.dry_run, ..Report::default() };
     let report = Arc::new(Mutex::new(report));
     let shared = Arc::clone(&report);
     let undelete = undelete.in_pages(PAGE_SIZE, move |page| shared.lock().add_page(&page));
+    let undelete = undelete.listing_progress(progress.message_callback("deletions listed"));
     let undone = undelete.progress(progress.callback()).await;
     let report = std::mem::take(&mut *report.lock());
     drop(progress);

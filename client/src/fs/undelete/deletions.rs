@@ -86,7 +86,10 @@ impl Undelete {
     ) -> Result<Page> {
         let size = self.pages.as_ref().filter(|_| self.as_of.is_none()).map(|pages| pages.size);
         let (mut page, mut count) = (Page::new(first, size.unwrap_or(PATHS_MAX)), 0);
+        let mut listed = 0_u64;
         let mut add = |page: &mut Page, key: &str, deletion: Deletion| {
+            listed += 1;
+            (self.listing_progress.0)(listed);
             if is_wanted(&deletion) {
                 page.offer(key, deletion);
                 count += 1;

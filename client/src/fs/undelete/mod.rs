@@ -85,6 +85,7 @@ pub struct Undelete {
     /// Whether a directory that exists gets its deleted files back.
     fills_existing: bool,
     progress: Progress,
+    listing_progress: Progress,
     pages: Option<Pages>,
 }
 
@@ -162,6 +163,13 @@ impl Undelete {
     /// Calls `progress` with the number of paths below the directory that are done so far.
     pub fn progress(mut self, progress: impl Fn(u64) + Send + Sync + 'static) -> Self {
         self.progress = Progress(Arc::new(progress));
+        self
+    }
+
+    /// Calls `progress` with the number of deletions below the directory that are listed so far. The listing comes before
+    /// their restore. With [`Undelete::in_pages`], the count starts again for each page.
+    pub fn listing_progress(mut self, progress: impl Fn(u64) + Send + Sync + 'static) -> Self {
+        self.listing_progress = Progress(Arc::new(progress));
         self
     }
 
@@ -255,6 +263,7 @@ impl Gfs {
             is_dry_run: false,
             fills_existing: true,
             progress: Progress(Arc::new(|_| {})),
+            listing_progress: Progress(Arc::new(|_| {})),
             pages: None,
         }
     }

@@ -283,8 +283,11 @@ async fn progress_counts_the_restored_paths() {
         fs.write(path, "x").await.unwrap();
         fs.remove(path).await.unwrap();
     }
+    let (sender, listed) = std::sync::mpsc::channel();
+    let undelete = fs.undelete("/plain").listing_progress(move |count| sender.send(count).unwrap());
     let (sender, counts) = std::sync::mpsc::channel();
-    fs.undelete("/plain").progress(move |count| sender.send(count).unwrap()).await.unwrap();
+    undelete.progress(move |count| sender.send(count).unwrap()).await.unwrap();
+    assert_eq!(listed.try_iter().collect::<Vec<_>>(), [1, 2]);
     assert_eq!(counts.try_iter().collect::<Vec<_>>(), [1, 2]);
 }
 
