@@ -3,13 +3,13 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
-use hyper::{Request, Uri};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
+use hyper::{Request, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Client, Error as ClientError};
@@ -18,7 +18,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{CertificateError, RootCertStore};
 
-/// This much of a refusal is read, and its beginning is shown.
+/// This much of an answer is read, and its beginning is shown.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 const SHOWN_CHARS_MAX: usize = 200;
 /// How long the body of an answer may take after its status.
@@ -49,6 +49,14 @@ struct Address {
     /// Without the login.
     uri: Uri,
     authorization: Option<HeaderValue>,
+    extra_headers: Vec<(HeaderName, HeaderValue)>,
+}
+
+pub struct Answer {
+    pub status: StatusCode,
+    pub retry_after: Option<Duration>,
+    /// Empty if it was too long or too slow.
+    pub body: Bytes,
 }
 
 /// The client of the last post, if its connection can take another one. Use it for one target only.
@@ -79,6 +87,7 @@ impl Address {
             host_and_port: host_and_port.to_owned(),
             uri: format!("{scheme}://{host}:{port}{}{query}", uri.path()).parse().ok()?,
             authorization: login.and_then(basic),
+            extra_headers: Vec::new(),
         })
     }
 
@@ -90,14 +99,19 @@ impl Address {
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        request.body(Full::new(json))
+        let mut request = request.body(Full::new(json))?;
+        for (name, value) in &self.extra_headers {
+            request.headers_mut().entry(name).or_insert_with(|| value.clone());
+        }
+        Ok(request)
     }
 
     /// Some servers repeat the path or the token in their refusal.
     fn is_revealed_by(&self, text: &str) -> bool {
         let path = self.uri.path_and_query().and_then(|path| path.as_str().get(1..));
-        let token = self.authorization.as_ref().and_then(|header| header.to_str().ok()?.rsplit(' ').next());
-        path.into_iter().chain(token).any(|secret| !secret.is_empty() && text.contains(secret))
+        let headers = self.authorization.iter().chain(self.extra_headers.iter().map(|(_, value)| value));
+        let tokens = headers.filter_map(|header| header.to_str().ok()?.rsplit(' ').next());
+        path.into_iter().chain(tokens).any(|secret| !secret.is_empty() && text.contains(secret))
     }
 }
 
@@ -137,6 +151,17 @@ impl HttpTarget {
         Ok(Self { address: Address { authorization: Some(header), ..self.address }, ..self })
     }
 
+    /// Also sends the headers of a list like `a=1,b=x%20y`. They don't replace those that a post has anyway.
+    pub fn with_headers(mut self, list: &str) -> Result<Self, PostError> {
+        for (index, entry) in list.split(',').enumerate().filter(|(_, entry)| !entry.trim().is_empty()) {
+            self.address.extra_headers.push(parse_header(entry).ok_or_else(|| PostError {
+                what: format!("entry {} is not a header that can be set", index + 1),
+                step: "write NAME=VALUE,NAME=VALUE, with %2C for a comma in a value",
+            })?);
+        }
+        Ok(self)
+    }
+
     /// Succeeds if the answer has a status of 2xx. Follows no redirection, and uses no proxy.
     pub async fn post_json(&self, json: impl Into<Bytes>, timeout: Duration) -> Result<(), PostError> {
         self.post_json_on(&mut KeptConnection::default(), json.into(), timeout).await
@@ -149,18 +174,49 @@ impl HttpTarget {
         json: Bytes,
         timeout: Duration,
     ) -> Result<(), PostError> {
-        let error = match tokio::time::timeout(timeout, self.post(kept, json)).await {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => error,
-            Err(_) => format!("no answer within {} s", timeout.as_secs()).into(),
-        };
-        let (why, step) = explain(&error);
-        let what =
-            gfs_proto::text::escape_controls(&format!("can't post to {}: {why}", self.address.host_and_port));
-        Err(PostError { what, step })
+        let answer = self.exchange_on(kept, json, timeout).await?;
+        if answer.status.is_success() { Ok(()) } else { Err(self.refusal(&answer)) }
     }
 
-    async fn post(&self, kept: &mut KeptConnection, json: Bytes) -> Result<(), Failure> {
+    /// Like [`HttpTarget::post_json`], but returns the answer whatever its status is.
+    pub async fn exchange(&self, json: Bytes, timeout: Duration) -> Result<Answer, PostError> {
+        self.exchange_on(&mut KeptConnection::default(), json, timeout).await
+    }
+
+    /// The error for an answer whose status is not 2xx.
+    pub fn refusal(&self, answer: &Answer) -> PostError {
+        let text = self.excerpt(&String::from_utf8_lossy(&answer.body));
+        self.error_of(&Failure::from(format!("it answers {} {text}", answer.status).trim_end()))
+    }
+
+    /// The beginning of a text from the receiver. Empty if the text repeats a secret.
+    pub fn excerpt(&self, text: &str) -> String {
+        let shown = if self.address.is_revealed_by(text) { 0 } else { SHOWN_CHARS_MAX };
+        text.trim().chars().take(shown).collect()
+    }
+
+    fn error_of(&self, failure: &Failure) -> PostError {
+        let (why, step) = explain(failure);
+        let what =
+            gfs_proto::text::escape_controls(&format!("can't post to {}: {why}", self.address.host_and_port));
+        PostError { what, step }
+    }
+
+    async fn exchange_on(
+        &self,
+        kept: &mut KeptConnection,
+        json: Bytes,
+        timeout: Duration,
+    ) -> Result<Answer, PostError> {
+        let failure = match tokio::time::timeout(timeout, self.post(kept, json)).await {
+            Ok(Ok(answer)) => return Ok(answer),
+            Ok(Err(failure)) => failure,
+            Err(_) => format!("no answer within {} s", timeout.as_secs()).into(),
+        };
+        Err(self.error_of(&failure))
+    }
+
+    async fn post(&self, kept: &mut KeptConnection, json: Bytes) -> Result<Answer, Failure> {
         // The receiver may close a kept connection while the request is on its way. The client repeats no such request.
         let mut answered = None;
         if let Some(client) = kept.0.take() {
@@ -177,17 +233,30 @@ impl HttpTarget {
             }
         };
         let status = answer.status();
+        let retry_after = answer
+            .headers()
+            .get(RETRY_AFTER)
+            .and_then(|header| parse_retry_after(header.to_str().ok()?, SystemTime::now()));
         let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
         let body = tokio::time::timeout(ANSWER_TIMEOUT, body).await.ok().and_then(Result::ok);
         kept.0 = body.is_some().then_some(client);
-        if status.is_success() {
-            return Ok(());
-        }
-        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-        let text = String::from_utf8_lossy(&body);
-        let shown = if self.address.is_revealed_by(&text) { 0 } else { SHOWN_CHARS_MAX };
-        let text: String = text.trim().chars().take(shown).collect();
-        Err(format!("it answers {status} {text}").trim_end().into())
+        Ok(Answer { status, retry_after, body: body.map(|body| body.to_bytes()).unwrap_or_default() })
+    }
+}
+
+fn parse_header(entry: &str) -> Option<(HeaderName, HeaderValue)> {
+    let (name, value) = entry.split_once('=')?;
+    let name = HeaderName::from_bytes(name.trim().as_bytes()).ok()?;
+    let value = HeaderValue::from_bytes(&urlencoding::decode_binary(value.trim().as_bytes())).ok()?;
+    let frames_body = matches!(name.as_str(), "content-length" | "transfer-encoding");
+    (!frames_body).then_some((name, value))
+}
+
+/// The header has seconds or a date.
+fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
+    match text.parse::<u64>() {
+        Ok(seconds) => Some(Duration::from_secs(seconds)),
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok(),
     }
 }
 
@@ -363,6 +432,27 @@ mod tests {
         let (is_accepted, posted) = tokio::join!(serve, target.post_json("{}", Duration::from_secs(30)));
         let error = posted.unwrap_err();
         assert!(!is_accepted && error.step.contains("SSL_CERT_FILE"), "{error:?}");
+    }
+
+    #[test]
+    fn extra_headers_are_sent_and_never_shown() {
+        let target = HttpTarget::parse("http://127.0.0.1").unwrap();
+        for list in ["secret", "a b=secret", "a=secret%0Ab", "Content-Length=1"] {
+            let error = target.clone().with_headers(list).err().unwrap().to_string();
+            assert!(error.contains("entry 1") && !error.contains("secret"), "{error}");
+        }
+        let target = target.with_headers("Api-Key = Basic%20secret== ,content-type=text/plain,").unwrap();
+        let request = target.address.request(Bytes::new()).unwrap();
+        assert_eq!(request.headers()["api-key"], "Basic secret==");
+        assert_eq!(request.headers()["content-type"], "application/json");
+        assert_eq!(target.excerpt("secret== is unknown"), "");
+    }
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        let seconds = ["60", "Thu, 01 Jan 1970 00:02:00 GMT", "-1"]
+            .map(|text| parse_retry_after(text, SystemTime::UNIX_EPOCH).map(|pause| pause.as_secs()));
+        assert_eq!(seconds, [Some(60), Some(120), None]);
     }
 
     #[test]

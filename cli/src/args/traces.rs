@@ -13,6 +13,7 @@ const SLOW_HELP: &str = "\
 Each operation has a trace id, which appears in its errors, in logs and audit lines, and in S3's x-amz-request-id.
 The servers keep the spans of slow and failed operations for an hour, and those of others for a short time.
 In a secured cluster this needs the token of an administrator or a monitor.
+For a collector that needs a key, set OTEL_EXPORTER_OTLP_HEADERS to NAME=VALUE,NAME=VALUE.
 
 Examples:
   gfs slow                       the slowest and the failed operations, and where their time went

@@ -1,15 +1,17 @@
 //! `gfs slow --follow`. What can't be posted now stays with the servers and is fetched again, so this process queues nothing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use gfs_client::fs::TrailNotes;
+use gfs_client::fs::{TrailNote, TrailNotes};
 use gfs_proto::trail::TRAILS_ASKED_MAX;
 
+use super::collector::{Collector, Outcome, SPANS_MAX};
 use super::hanging_disks::find_hanging_disks;
 use super::operation::Operation;
-use super::otlp::{Collector, span_id};
+use super::otlp::span_id;
 use super::report;
 use crate::connection::session::Session;
 use crate::exit::{self, print_to_stderr};
@@ -23,6 +25,10 @@ const OVERLAP: Duration = Duration::from_secs(10);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of spans that are remembered as done. After that the oldest may be sent twice.
 const REMEMBERED_MAX: usize = 200_000;
+/// The backoff doubles up to this, so that a collector that is back gets its spans soon.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// A longer `Retry-After` is cut to the time for which servers keep their spans.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 struct Remembered {
@@ -42,19 +48,68 @@ impl Remembered {
     }
 }
 
+/// Which spans need no further post, and when the next post may be made.
+#[derive(Default)]
+struct Export {
+    done: Remembered,
+    backoff: Duration,
+    /// Set if the last post has to be repeated.
+    retry_at: Option<Instant>,
+}
+
+impl Export {
+    fn is_done(&self, span: &TrailNote) -> bool {
+        self.done.all.contains(&span_id(span))
+    }
+
+    fn is_paused(&self, now: Instant) -> bool {
+        self.retry_at.is_some_and(|retry_at| now < retry_at)
+    }
+
+    /// Returns a message for the user, if there is news.
+    fn record(&mut self, batch: &[TrailNote], outcome: Outcome, now: Instant) -> Option<String> {
+        let was_failing = self.retry_at.take().is_some();
+        let message = match outcome {
+            Outcome::Accepted { warning } => {
+                warning.or_else(|| was_failing.then(|| "it works again".to_owned()))
+            }
+            Outcome::Refused(error) => {
+                Some(format!("{error}; dropping {} of the spans: {}", batch.len(), error.step))
+            }
+            Outcome::Retryable { error, retry_after } => {
+                self.backoff = (self.backoff * 2).clamp(PERIOD, BACKOFF_MAX);
+                let requested = retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
+                self.retry_at = Some(now + with_jitter(self.backoff).max(requested));
+                return (!was_failing).then(|| format!("{error}; trying again"));
+            }
+        };
+        self.backoff = Duration::ZERO;
+        for span in batch {
+            self.done.add(span_id(span));
+        }
+        message
+    }
+}
+
+/// Shortens a pause by less than a quarter.
+fn with_jitter(pause: Duration) -> Duration {
+    let [random, ..] = RandomState::new().hash_one(pause).to_le_bytes();
+    pause - pause * u32::from(random) / 1024
+}
+
 struct Follower<'a> {
     session: &'a Session,
     collector: Option<&'a Collector>,
     printed: Remembered,
     /// The lines that wait for [`CLIENT_TIMEOUT`], by trace: at most those of three rounds.
     held: BTreeMap<u64, (Instant, String)>,
-    posted: Remembered,
+    export: Export,
 }
 
 pub(super) async fn follow(session: &Session, since: Duration, collector: Option<&Collector>) -> Result<()> {
     let mut stop = StopSignal::listen()?;
-    let (printed, held, posted) = Default::default();
-    let mut follower = Follower { session, collector, printed, held, posted };
+    let (printed, held, export) = Default::default();
+    let mut follower = Follower { session, collector, printed, held, export };
     let rounds = async {
         let (mut done_at, mut before, mut is_failing) = (Instant::now(), since, false);
         loop {
@@ -122,18 +177,65 @@ impl Follower<'_> {
         all.sort_by_key(|operation| operation.main.began_us);
         self.print_each_trace_once(&all, &found)?;
         let Some(collector) = self.collector else { return Ok(true) };
-        all.retain(|operation| operation.spans.iter().any(|span| !self.posted.all.contains(&span_id(span))));
+        if self.export.is_paused(Instant::now()) {
+            return Ok(false);
+        }
+        all.retain(|operation| operation.spans.iter().any(|span| !self.export.is_done(span)));
         let is_done = all.len() <= TRAILS_ASKED_MAX;
         all.truncate(TRAILS_ASKED_MAX);
         let trace_ids: Vec<_> = all.iter().map(|operation| operation.trace_id).collect();
         let mut spans = admin.calls_of_trails(&trace_ids).await?.notes;
         spans.extend(all.into_iter().flat_map(|operation| operation.spans));
         let mut ids = BTreeSet::new();
-        spans.retain(|span| !self.posted.all.contains(&span_id(span)) && ids.insert(span_id(span)));
-        collector.post(self.session.fs.cluster_id(), &spans).await?;
-        for id in ids {
-            self.posted.add(id);
+        spans.retain(|span| !self.export.is_done(span) && ids.insert(span_id(span)));
+        for batch in spans.chunks(SPANS_MAX) {
+            let outcome = collector.post_batch(self.session.fs.cluster_id(), batch).await;
+            if let Some(message) = self.export.record(batch, outcome, Instant::now()) {
+                print_to_stderr(&format!("gfs: {message}"));
+            }
+            if self.export.retry_at.is_some() {
+                return Ok(false);
+            }
         }
         Ok(is_done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cmd::traces::collector::tests::outcome;
+    use crate::cmd::traces::operation::tests::span;
+
+    #[test]
+    fn refused_spans_are_dropped_with_a_message() {
+        let (mut export, now, batch) = (Export::default(), Instant::now(), [span("s2", "Draft", &[])]);
+        export.record(&batch, outcome(503, None, ""), now);
+        assert!(!export.is_done(&batch[0]) && export.is_paused(now));
+        let message = export.record(&batch, outcome(400, None, ""), now).unwrap();
+        assert!(message.contains("400 Bad Request; dropping 1 of the spans"), "{message}");
+        assert!(export.is_done(&batch[0]) && !export.is_paused(now));
+    }
+
+    #[test]
+    fn backoff_doubles_until_a_post_succeeds() {
+        let (mut export, now) = (Export::default(), Instant::now());
+        for _ in 0..2 {
+            for pause in [2, 4, 8, 16, 32, 60, 60].map(Duration::from_secs) {
+                let message = export.record(&[], outcome(503, None, ""), now);
+                assert_eq!(message.is_some(), pause == PERIOD);
+                assert!(export.is_paused(now + pause * 3 / 4) && !export.is_paused(now + pause));
+            }
+            assert_eq!(export.record(&[], outcome(200, None, ""), now).unwrap(), "it works again");
+        }
+    }
+
+    #[test]
+    fn retry_after_is_obeyed_up_to_an_hour() {
+        let (mut export, now) = (Export::default(), Instant::now());
+        for (requested, pause) in [(90, 90), (u64::MAX, 3600)] {
+            export.record(&[], outcome(429, Some(Duration::from_secs(requested)), ""), now);
+            assert_eq!(export.retry_at, Some(now + Duration::from_secs(pause)));
+        }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! May use: nothing beside it.
 
+mod collector;
 mod follow;
 pub(crate) mod for_web_ui;
 mod hanging_disks;

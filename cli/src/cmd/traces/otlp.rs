@@ -1,55 +1,23 @@
-//! Posts spans to a collector of OpenTelemetry: OTLP over HTTP, in JSON (decision 0048).
+//! Encodes spans for OpenTelemetry: OTLP in JSON (decision 0048).
 //!
 //! OTLP's trace id is the first half of the cluster's id, then our trace id. The client's span is the root, and has the latter as
 //! its id. The spans of servers are below it.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::time::Duration;
 
-use anyhow::Result;
 use gfs_client::fs::TrailNote;
-use gfs_gateway::http_post::HttpTarget;
 use gfs_proto::id::ClusterId;
 use gfs_proto::trail::Traceparent;
 use serde_json::{Value, json};
 
 use super::operation::shares_of;
 use super::verdict::place_name;
-use crate::exit;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of spans in one request: about half a megabyte.
-const SPANS_MAX: usize = 500;
-/// The path of traces, for an address that has none.
-const TRACES_PATH: &str = "/v1/traces";
 /// Numbers of OTLP's enums.
 const KIND_SERVER: u8 = 2;
 const KIND_CLIENT: u8 = 3;
 const STATUS_ERROR: u8 = 2;
-
-pub(super) struct Collector(HttpTarget);
-
-impl Collector {
-    pub(super) fn parse(url: &str) -> Result<Self> {
-        let base = url.trim().trim_end_matches('/');
-        let lacks_path = base.split_once("://").is_some_and(|(_, rest)| !rest.contains(['/', '?']));
-        Ok(Self(
-            HttpTarget::parse(&if lacks_path { format!("{base}{TRACES_PATH}") } else { url.to_owned() })
-                .map_err(exit::bad_address)?,
-        ))
-    }
-
-    pub(super) async fn post(&self, cluster: ClusterId, spans: &[TrailNote]) -> Result<()> {
-        for some in spans.chunks(SPANS_MAX) {
-            self.0
-                .post_json(request_of(cluster, some).to_string(), TIMEOUT)
-                .await
-                .map_err(exit::failed_post)?;
-        }
-        Ok(())
-    }
-}
 
 /// The same for a span however often it is fetched. Its beginning is left out, because each answer computes that anew.
 pub(super) fn span_id(span: &TrailNote) -> u64 {
@@ -70,7 +38,7 @@ fn number(key: &str, value: u64) -> Value {
     json!({ "key": key, "value": { "intValue": i64::try_from(value).unwrap_or(i64::MAX).to_string() } })
 }
 
-fn request_of(cluster: ClusterId, spans: &[TrailNote]) -> Value {
+pub(super) fn request_of(cluster: ClusterId, spans: &[TrailNote]) -> Value {
     let cluster = cluster.to_string();
     let mut processes: BTreeMap<(&str, bool), Vec<Value>> = BTreeMap::new();
     for span in spans {

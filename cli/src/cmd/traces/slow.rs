@@ -7,10 +7,10 @@ use gfs_client::fs::TrailId;
 use gfs_proto::text::show_rough_duration;
 use gfs_proto::trail::TRAILS_ASKED_MAX;
 
+use super::collector::Collector;
 use super::follow::follow;
 use super::hanging_disks::find_hanging_disks;
 use super::operation::{Operation, SLOW_US};
-use super::otlp::Collector;
 use super::report;
 use crate::args::{self, TopSettings};
 use crate::connection::session::{Session, run_connected};

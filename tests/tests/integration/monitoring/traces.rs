@@ -72,6 +72,7 @@ fn collect_spans(collector: &TcpListener) -> Vec<Value> {
     let head: Vec<String> =
         (&mut request).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
     assert!(head[0].starts_with("POST /v1/traces "), "{head:?}");
+    assert!(head.iter().any(|line| line == "api-key: a b"), "{head:?}");
     let mut body =
         vec![0; head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap().parse().unwrap()];
     request.read_exact(&mut body).unwrap();
@@ -123,6 +124,7 @@ async fn trace_id_of_an_error_leads_to_logs_and_spans() {
     // The collector is not there at first. It gets the spans when it comes.
     let address = free_address().unwrap();
     let mut follow = cluster.gfs(&["slow", "--follow", "--otlp", &format!("http://{address}")]).unwrap();
+    follow.env("OTEL_EXPORTER_OTLP_TRACES_HEADERS", "").env("OTEL_EXPORTER_OTLP_HEADERS", "api-key=a%20b");
     let mut follow = follow.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut warnings = BufReader::new(follow.stderr.take().unwrap()).lines();
     assert!(warnings.next().unwrap().unwrap().contains("can't post to"));
