@@ -124,22 +124,25 @@ async fn deadlock_on_one_host_fails_one_of_the_waits() {
     require!(Need::Fuse, Need::Python);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let [host] = mount(&cluster, [&[]]);
-    let mut programs = [0, 1].map(|byte| {
-        let mut program = Program::with_file(host.point(), "file");
-        program.run(&[&format!("lock f fcntl exclusive {byte} 1")]);
-        program
-    });
-    programs[0].begin_wait("f fcntl exclusive 1 1");
-    programs[1].begin_wait("f fcntl exclusive 0 1");
-    let mut failed = None;
-    wait_until("one wait ends", || {
-        failed = (0..2).find_map(|index| Some((index, programs[index].answer_so_far()?)));
-        failed.is_some()
-    });
-    let (index, answer) = failed.unwrap();
-    assert_eq!(answer, "EDEADLK");
-    programs[index].run(&["close f"]);
-    assert_eq!(programs[1 - index].answer(), "ok");
+    // A local disk reports no deadlock of OFD locks (docs/reference/mount-differences.md).
+    for kind in ["fcntl", "ofd"] {
+        let mut programs = [0, 1].map(|byte| {
+            let mut program = Program::with_file(host.point(), kind);
+            program.run(&[&format!("lock f {kind} exclusive {byte} 1")]);
+            program
+        });
+        programs[0].begin_wait(&format!("f {kind} exclusive 1 1"));
+        programs[1].begin_wait(&format!("f {kind} exclusive 0 1"));
+        let mut failed = None;
+        wait_until("one wait ends", || {
+            failed = (0..2).find_map(|index| Some((index, programs[index].answer_so_far()?)));
+            failed.is_some()
+        });
+        let (index, answer) = failed.unwrap();
+        assert_eq!(answer, "EDEADLK", "{kind}");
+        programs[index].run(&["close f"]);
+        assert_eq!(programs[1 - index].answer(), "ok");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
