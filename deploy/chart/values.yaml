@@ -47,6 +47,9 @@ monitoring:
 
 clusterDomain: cluster.local
 
+# Of masters and chunkservers: "[::]" for IPv6 and IPv4, or 0.0.0.0.
+listenHost: "[::]"
+
 # Added to what the security level "restricted" demands.
 podSecurityContext:
   runAsUser: 999

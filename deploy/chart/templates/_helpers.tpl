@@ -1,4 +1,5 @@
-{{/* What several templates share. kubernetes/src/release.rs has the same names and labels. */}}
+{{/* What several templates share. kubernetes/src/release.rs has the same names and labels.
+     After `helm upgrade --reuse-values`, each value that an earlier chart lacked is missing. */}}
 
 {{/* These two take (list $ COMPONENT). Nothing in them changes with an upgrade, so that no pod is restarted for a label. */}}
 {{- define "gfs.selector" -}}
@@ -26,6 +27,10 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{- range $ordinal := until 3 -}}
 {{ if $ordinal }},{{ end }}{{ $.Release.Name }}-master-{{ $ordinal }}.{{ $.Release.Name }}-master.{{ include "gfs.domain" $ }}:7000
 {{- end }}
+{{- end }}
+
+{{- define "gfs.listenHost" -}}
+{{ .Values.listenHost | default "[::]" }}
 {{- end }}
 
 {{- define "gfs.s3Url" -}}

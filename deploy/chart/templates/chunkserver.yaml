@@ -39,7 +39,7 @@ spec:
           args:
             - chunkserver
             - --data=/data/chunks
-            - --listen=0.0.0.0:7100
+            - --listen={{ include "gfs.listenHost" . }}:7100
             - --advertise=$(GFS_POD).{{ .Release.Name }}-chunkserver.{{ include "gfs.domain" . }}:7100
             - --invited=/secrets/invitation/invitation
             - --config=/tmp/chunkserver.toml

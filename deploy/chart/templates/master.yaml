@@ -47,7 +47,7 @@ spec:
           args:
             - master
             - --data=/data/master
-            - --listen=0.0.0.0:7000
+            - --listen={{ include "gfs.listenHost" . }}:7000
             - --advertise={{ $address }}
             - --join=$(GFS_MASTERS)
             - --invited=/secrets/invitation/invitation

@@ -138,7 +138,7 @@ fn report_of(pod: &Pod) -> Report {
 }
 
 async fn create(gfs: &Gfs, new: &NewCluster, data: &Path) -> Result<()> {
-    let (data, listen) = (data.to_string_lossy(), format!("0.0.0.0:{}", Role::Master.port()));
+    let (data, listen) = (data.to_string_lossy(), format!("[::]:{}", Role::Master.port()));
     let mut words = vec!["master", "create", "--closed", "--data", &data, "--listen", &listen];
     words.extend(["--advertise", &new.advertise]);
     words.extend(new.create_flags.iter().map(String::as_str));
