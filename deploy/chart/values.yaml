@@ -50,6 +50,9 @@ clusterDomain: cluster.local
 # Of masters and chunkservers: "[::]" for IPv6 and IPv4, or 0.0.0.0.
 listenHost: "[::]"
 
+# A ResourceQuota without limits. GKE admits pods of the critical priority classes only with one.
+priorityQuota: true
+
 # Added to what the security level "restricted" demands.
 podSecurityContext:
   runAsUser: 999
@@ -74,7 +77,8 @@ master:
     requests: {cpu: 100m, memory: 512Mi}
   nodeSelector: {}
   tolerations: []
-  priorityClassName: ""
+  # A node that shuts down stops critical pods last.
+  priorityClassName: system-cluster-critical
   podAnnotations: {}
   extraArgs: []
 
@@ -92,7 +96,8 @@ chunkserver:
     requests: {cpu: 100m, memory: 256Mi}
   nodeSelector: {}
   tolerations: []
-  priorityClassName: ""
+  # A node that shuts down stops critical pods last.
+  priorityClassName: system-cluster-critical
   podAnnotations: {}
   extraArgs: []
 

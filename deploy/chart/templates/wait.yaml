@@ -19,7 +19,7 @@ spec:
   restartPolicy: Never
   {{- include "gfs.pod" . | nindent 2 }}
   {{- include "gfs.restrictedPod" . | nindent 2 }}
-  {{- include "gfs.placement" .Values.master | nindent 2 }}
+  {{- include "gfs.placement" (pick .Values.master "nodeSelector" "tolerations") | nindent 2 }}
   containers:
     - name: wait
       {{- include "gfs.image" . | nindent 6 }}
