@@ -26,8 +26,10 @@ backup:
     requests: {cpu: 10m, memory: 64Mi}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
   priorityClassName: ""
   podAnnotations: {}
+  podLabels: {}
 
 # Counts only while the disks of all masters are empty.
 restore:
@@ -77,9 +79,11 @@ master:
     requests: {cpu: 100m, memory: 512Mi}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
   # A node that shuts down stops critical pods last.
   priorityClassName: system-cluster-critical
   podAnnotations: {}
+  podLabels: {}
   extraArgs: []
 
 chunkserver:
@@ -96,9 +100,11 @@ chunkserver:
     requests: {cpu: 100m, memory: 256Mi}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
   # A node that shuts down stops critical pods last.
   priorityClassName: system-cluster-critical
   podAnnotations: {}
+  podLabels: {}
   extraArgs: []
 
 # The class of the PVCs that get a directory in gfs.
@@ -136,8 +142,10 @@ gateway:
     requests: {cpu: 50m, memory: 256Mi}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
   priorityClassName: ""
   podAnnotations: {}
+  podLabels: {}
   extraArgs: []
 
 # The web UI, at port 7080 of the Service RELEASE-ui. Users log in with their tokens.
@@ -149,8 +157,10 @@ ui:
     requests: {cpu: 10m, memory: 128Mi}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
   priorityClassName: ""
   podAnnotations: {}
+  podLabels: {}
 
 # The CSI driver and the mounter, two privileged pods on each node.
 volumes:
@@ -168,7 +178,9 @@ volumes:
   mounterRequests: {cpu: 100m, memory: 256Mi}
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{operator: Exists}]
+  affinity: {}
   priorityClassName: system-node-critical
+  podLabels: {}
 
 controller:
   resources:

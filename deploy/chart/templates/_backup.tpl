@@ -17,6 +17,7 @@ volumes:
 {{- $top := first . -}}
 metadata:
   labels: {{- include "gfs.selector" (list $top "backup") | nindent 4 }}
+    {{- with include "gfs.podLabels" $top.Values.backup }}{{ trim . | nindent 4 }}{{ end }}
   annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" "backup") $top.Values.backup.podAnnotations | toJson }}
 spec:
   restartPolicy: Never

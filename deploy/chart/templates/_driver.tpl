@@ -11,9 +11,7 @@
 
 {{- define "gfs.nodePod" -}}
 {{ include "gfs.pod" . }}
-nodeSelector: {{ .Values.volumes.nodeSelector | default dict | toJson }}
-tolerations: {{ .Values.volumes.tolerations | default list | toJson }}
-priorityClassName: {{ .Values.volumes.priorityClassName | quote }}
+{{ include "gfs.placement" .Values.volumes }}
 {{- end }}
 
 {{- define "gfs.nodeContainer" -}}

@@ -73,27 +73,41 @@ securityContext: {{ mergeOverwrite $restricted (.Values.podSecurityContext | def
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}
 
-{{/* Takes the values of a role. */}}
+{{/* These two take the values of a role. */}}
+{{- define "gfs.podLabels" -}}
+{{- range $name, $value := .podLabels }}
+{{- if regexMatch "^app\\.kubernetes\\.io/(name|instance|component|managed-by)$" $name }}
+{{- fail (printf "the chart sets the label %s itself: remove it from podLabels" $name) }}
+{{- end }}
+{{ quote $name }}: {{ quote $value }}
+{{- end }}
+{{- end }}
+
 {{- define "gfs.placement" -}}
 nodeSelector: {{ .nodeSelector | default dict | toJson }}
 tolerations: {{ .tolerations | default list | toJson }}
+{{- with .affinity }}
+affinity: {{ toJson . }}
+{{- end }}
 {{- with .priorityClassName }}
 priorityClassName: {{ . | quote }}
 {{- end }}
 {{- end }}
 
 {{/* The rest takes (list $ COMPONENT). Spreading is a wish: nodes may have no zone, and a zone may be full. */}}
-{{- define "gfs.spread" -}}
-{{- $selector := dict "matchLabels" (include "gfs.selector" . | fromYaml) | toJson -}}
-{{- if (get (first .).Values (last .)).onePerNode -}}
-affinity:
-  podAntiAffinity:
-    requiredDuringSchedulingIgnoredDuringExecution:
-      - {topologyKey: kubernetes.io/hostname, labelSelector: {{ $selector }}}
-{{ end -}}
+{{- define "gfs.spreadPlacement" -}}
+{{- $role := get (first .).Values (last .) | deepCopy -}}
+{{- $selector := dict "matchLabels" (include "gfs.selector" . | fromYaml) -}}
+{{- if $role.onePerNode -}}
+{{- $required := "requiredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $terms := get (($role.affinity).podAntiAffinity | default dict) $required | default list -}}
+{{- $terms = append $terms (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector) -}}
+{{- $role = mergeOverwrite $role (dict "affinity" (dict "podAntiAffinity" (dict $required $terms))) -}}
+{{- end -}}
+{{ include "gfs.placement" $role }}
 topologySpreadConstraints:
   {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
-  - {maxSkew: 1, topologyKey: {{ . }}, whenUnsatisfiable: ScheduleAnyway, labelSelector: {{ $selector }}}
+  - {maxSkew: 1, topologyKey: {{ . }}, whenUnsatisfiable: ScheduleAnyway, labelSelector: {{ toJson $selector }}}
   {{- end }}
 {{- end }}
 

@@ -12,14 +12,14 @@ spec:
   template:
     metadata:
       labels: {{- include "gfs.selector" $self | nindent 8 }}
+        {{- with include "gfs.podLabels" .Values.chunkserver }}{{ trim . | nindent 8 }}{{ end }}
       annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" "server" "gfs/image" (include "gfs.image" . | fromYaml).image) .Values.chunkserver.podAnnotations | toJson }}
     spec:
       serviceAccountName: {{ .Release.Name }}-chunkserver
       terminationGracePeriodSeconds: 60
       {{- include "gfs.pod" . | nindent 6 }}
       {{- include "gfs.restrictedPod" . | nindent 6 }}
-      {{- include "gfs.placement" .Values.chunkserver | nindent 6 }}
-      {{- include "gfs.spread" $self | nindent 6 }}
+      {{- include "gfs.spreadPlacement" $self | nindent 6 }}
       initContainers:
         - name: prepare
           {{- include "gfs.image" . | nindent 10 }}

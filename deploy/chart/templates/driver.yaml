@@ -25,6 +25,7 @@ spec:
   template:
     metadata:
       labels: {{- include "gfs.labels" (list . "driver") | nindent 8 }}
+        {{- with include "gfs.podLabels" .Values.volumes }}{{ trim . | nindent 8 }}{{ end }}
     spec:
       {{- include "gfs.nodePod" . | nindent 6 }}
       serviceAccountName: {{ .Release.Name }}-driver

@@ -27,14 +27,14 @@ spec:
   template:
     metadata:
       labels: {{- include "gfs.selector" $self | nindent 8 }}
+        {{- with include "gfs.podLabels" .Values.gateway }}{{ trim . | nindent 8 }}{{ end }}
       annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" "server") .Values.gateway.podAnnotations | toJson }}
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
       {{- include "gfs.pod" . | nindent 6 }}
       {{- include "gfs.restrictedPod" . | nindent 6 }}
-      {{- include "gfs.placement" .Values.gateway | nindent 6 }}
-      {{- include "gfs.spread" $self | nindent 6 }}
+      {{- include "gfs.spreadPlacement" $self | nindent 6 }}
       initContainers:
         - name: prepare
           {{- include "gfs.image" . | nindent 10 }}

@@ -14,6 +14,7 @@ spec:
   template:
     metadata:
       labels: {{- include "gfs.labels" (list . "mounter") | nindent 8 }}
+        {{- with include "gfs.podLabels" .Values.volumes }}{{ trim . | nindent 8 }}{{ end }}
     spec:
       {{- include "gfs.nodePod" . | nindent 6 }}
       serviceAccountName: {{ .Release.Name }}-driver

@@ -29,6 +29,7 @@ spec:
   template:
     metadata:
       labels: {{- include "gfs.selector" $self | nindent 8 }}
+        {{- with include "gfs.podLabels" .Values.backup }}{{ trim . | nindent 8 }}{{ end }}
       annotations: {{ .Values.backup.podAnnotations | default dict | toJson }}
     spec:
       containers:

@@ -27,6 +27,7 @@ spec:
   template:
     metadata:
       labels: {{- include "gfs.selector" $self | nindent 8 }}
+        {{- with include "gfs.podLabels" .Values.ui }}{{ trim . | nindent 8 }}{{ end }}
       annotations: {{ .Values.ui.podAnnotations | default dict | toJson }}
     spec:
       automountServiceAccountToken: false
