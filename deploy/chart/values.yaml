@@ -117,6 +117,8 @@ storageClass:
   # replication, trash and max-entries.
   parameters: {}
   mountOptions: []
+  # Whether there is a VolumeSnapshotClass: true, false, or auto for "if Kubernetes knows that kind".
+  snapshotClass: auto
 
 # Drains of nodes, and upgrades.
 care:
@@ -137,6 +139,8 @@ gateway:
   service:
     type: ClusterIP
     port: 9000
+    # For NodePort and LoadBalancer. Policies with aws:SourceIp need Local. Empty for that of Kubernetes, Cluster.
+    externalTrafficPolicy: ""
     annotations: {}
   resources:
     requests: {cpu: 50m, memory: 256Mi}

@@ -9,6 +9,15 @@
 {{- if lt (int .Values.chunkserver.count) (int .Values.storageClass.parameters.replication) }}
 {{- fail "storageClass.parameters.replication is above chunkserver.count: raise the count, or lower the replication" }}
 {{- end }}
+{{- /* Those of kubernetes/src/csi/requests.rs. The driver would refuse others only when a pod starts. */}}
+{{- $options := list "ro" "rw" "noexec" "noatime" "nosuid" "nodev" "sync" "dirsync" "fast_close" "local_locks" }}
+{{- range .Values.storageClass.mountOptions }}
+{{- range splitList "," . }}
+{{- if not (or (has (trim .) $options) (regexMatch "^(memory|timeout)=." (trim .))) }}
+{{- fail (printf "storageClass.mountOptions has %q: use only %s, memory=SIZE and timeout=TIME" (splitList "=" . | first) (join ", " $options)) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- $parameters := dict }}
 {{- range $key, $value := .Values.storageClass.parameters }}
 {{- /* Helm reads numbers as floats, and would write a million as 1e+06. */}}
@@ -38,7 +47,8 @@ mountOptions: {{ toJson . }}
 {{- with $parameters }}
 parameters: {{ toJson . }}
 {{- end }}
-{{- if .Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1/VolumeSnapshotClass" }}
+{{- $chosen := .Values.storageClass.snapshotClass }}
+{{- if kindIs "bool" $chosen | ternary $chosen (.Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1/VolumeSnapshotClass") }}
 ---
 apiVersion: snapshot.storage.k8s.io/v1
 kind: VolumeSnapshotClass

@@ -9,6 +9,9 @@ metadata:
   annotations: {{ .Values.gateway.service.annotations | default dict | toJson }}
 spec:
   type: {{ .Values.gateway.service.type }}
+  {{- if and .Values.gateway.service.externalTrafficPolicy (ne .Values.gateway.service.type "ClusterIP") }}
+  externalTrafficPolicy: {{ .Values.gateway.service.externalTrafficPolicy }}
+  {{- end }}
   selector: {{- include "gfs.selector" $self | nindent 4 }}
   ports:
     - {name: s3, port: {{ .Values.gateway.service.port }}, targetPort: s3}

@@ -4,6 +4,17 @@
 {{- if regexMatch "^[^@]*:[^/]*$" .Values.image.repository }}
 {{- fail "image.repository ends with a tag: give that in image.tag" }}
 {{- end }}
+{{- if regexMatch "@.*:" .Values.image.repository }}
+{{- fail "image.repository ends with a digest: give that in image.tag, as TAG@sha256:DIGEST" }}
+{{- end }}
+{{- if eq (toString .Values.enabled) "false" }}
+{{- fail "enabled=false works only in a parent chart: give its dependency `condition: gfs.enabled`" }}
+{{- end }}
+{{- $chunk := .Values.cluster.chunkSize }}
+{{- $chunkKiB := mul (regexFind "^[0-9]+" $chunk) (get (dict "KiB" 1 "MiB" 1024 "GiB" 1048576) (trunc -3 $chunk)) }}
+{{- if or (lt $chunkKiB 256) (gt $chunkKiB 1048576) (mod $chunkKiB 64) }}
+{{- fail (printf "cluster.chunkSize is %s: choose a multiple of 64KiB from 256KiB to 1GiB" $chunk) }}
+{{- end }}
 {{- if and .Values.care.keepReplicas (ge (int .Values.care.keepReplicas) (int .Values.chunkserver.count)) }}
 {{- fail "no chunkserver could ever stop: set care.keepReplicas below chunkserver.count" }}
 {{- end }}
