@@ -40,7 +40,7 @@ spec:
 {{- end }}
 {{- /* Each rule looks only at this release: the leader of another one must not hide that this one has none. */}}
 {{- $own := printf "namespace=%q,release=%q," .Release.Namespace .Release.Name }}
-{{- $groups := (.Files.Get "alerts.yml" | fromYaml).groups }}
+{{- $groups := concat (.Files.Get "alerts.yml" | fromYaml).groups (.Files.Get "mount-alerts.yml" | fromYaml).groups }}
 {{- range $groups }}
 {{- range .rules }}
 {{- $braced := regexReplaceAll "\\b(gfs_\\w+)([^\\w{]|$)" .expr "${1}{}${2}" }}

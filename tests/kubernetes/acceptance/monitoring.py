@@ -151,7 +151,7 @@ def test_prometheus_scrapes_every_pod_and_alerts(namespace: Namespace, tmp_path:
         until("a gateway has shown its metrics", lambda: series('gfs_s3_connections{job="gfs"}'))
         until("only the other release lacks a leader", lambda: firing() == {("other", "GfsNoLeader")})
         rules = [rule for group in ask("rules")["groups"] for rule in group["rules"]]
-        assert len(rules) == 2 * (CHART / "alerts.yml").read_text().count("- alert:")
+        assert len(rules) == 2 * sum(file.read_text().count("- alert:") for file in CHART.glob("*alerts.yml"))
         for rule in rules:
             assert rule["health"] == "ok", rule
             assert len(re.findall(r"\b(gfs_\w+|up)\b", rule["query"])) == rule["query"].count("release="), (
