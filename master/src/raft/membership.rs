@@ -13,6 +13,7 @@ use openraft::{ChangeMembers, Instant as _};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::catch_up::CatchUp;
 use super::node::{not_leading_error, propose, stopped_error};
 use super::reports::apply_backlogs::BACKLOG_MIN;
 use super::reports::clock::GroupClock;
@@ -37,6 +38,7 @@ pub(super) struct Members {
     raft: Raft,
     clock: Arc<GroupClock>,
     pub(super) network: Arc<Network>,
+    catch_up: CatchUp,
     /// The uuid of this node's directory.
     uuid: Uuid,
     pub(super) own_address: String,
@@ -158,6 +160,7 @@ impl Members {
         raft: Raft,
         clock: Arc<GroupClock>,
         network: Arc<Network>,
+        catch_up: CatchUp,
         uuid: Uuid,
         own_address: String,
         start_mode: StartMode,
@@ -166,6 +169,7 @@ impl Members {
             raft,
             clock,
             network,
+            catch_up,
             uuid,
             own_address,
             start_mode,
@@ -207,7 +211,10 @@ impl Members {
             Some(member) if member.address == address && member.shadow == shadow => Ok(()),
             // The member has a new address, or has changed from a master to a shadow or back.
             Some(_) => self.change_membership(ChangeMembers::SetNodes(nodes), true).await,
-            None => self.change_membership(ChangeMembers::AddNodes(nodes), true).await,
+            None => {
+                Box::pin(self.catch_up.prepare_for_new_member()).await?;
+                self.change_membership(ChangeMembers::AddNodes(nodes), true).await
+            }
         }
     }
 

@@ -11,6 +11,7 @@
 //! May use: `audit`, `identity`, `new_keys`, `startup`, `state`.
 
 mod admin;
+mod catch_up;
 mod disk_watch;
 mod failover;
 #[cfg(any(test, fuzzing))]
@@ -115,6 +116,9 @@ pub struct NodeConfig {
     /// Number of entries that stay in the log although a checkpoint covers them. A follower that lags by
     /// fewer entries doesn't need the checkpoint.
     pub log_keep: u64,
+    /// A new or returning master that lacks more entries gets a checkpoint in spite of `log_keep`, if that is
+    /// cheaper (decision 0091).
+    pub replay_entries_max: u64,
     /// Maximum size of the log. It takes precedence over `log_keep`.
     pub log_bytes_max: u64,
     /// Space to keep free on the disk of `dir`, but at most a tenth of the disk. If less is free, commands
@@ -166,6 +170,8 @@ impl NodeConfig {
             // another checkpoint, and might never catch up.
             checkpoint_every: fault::tunable_value("checkpoint_every", 500_000),
             log_keep: fault::tunable_value("log_keep", 2_000_000),
+            // Applying these takes about ten seconds.
+            replay_entries_max: fault::tunable_value("replay_entries_max", 50_000),
             // Slightly more than the size of `log_keep` entries, assuming that most file names in them are short.
             log_bytes_max: 1 << 30,
             // Enough for the log until its next purge, and for database files that are rewritten before the

@@ -18,6 +18,7 @@ use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::catch_up::CatchUp;
 use super::disk_watch::DiskWatch;
 use super::failover::Succession;
 use super::id_skip;
@@ -284,9 +285,10 @@ async fn start_raft(
     let room = Arc::new(FreeSpace::new(id, environment.clock.clone(), voter_source(raft.clone())));
     let disk = OwnDisk::new(room.clone(), &data_dir, config.headroom_bytes, &environment.workers);
 
-    let (uuid, address) = (data_dir.uuid(), config.address.clone());
+    let catch_up = CatchUp::new(raft.clone(), Arc::downgrade(&state), config.replay_entries_max);
+    let (uuid, address, mode) = (data_dir.uuid(), config.address.clone(), start_mode.clone());
     let members =
-        Members::new(raft.clone(), clock.clone(), network.clone(), uuid, address, start_mode.clone());
+        Members::new(raft.clone(), clock.clone(), network.clone(), catch_up.clone(), uuid, address, mode);
     let (members, weak_state) = (Arc::new(members), Arc::downgrade(&state));
     tokio::spawn(tasks::publish_leadership(raft.clone(), network.clone(), weak_state, sender, stop.clone()));
     let levels = Arc::new(VersionReports::default());
@@ -305,6 +307,7 @@ async fn start_raft(
         log_shared.clone(),
         network.clone(),
         room.clone(),
+        catch_up,
         config.log_bytes_max,
         stop.clone(),
     ));

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Leadership;
+use super::catch_up::CatchUp;
 use super::membership::{CHECK_PERIOD, Members, MembershipObservations};
 use super::reports::disk_space::FreeSpace;
 use super::reports::safe_ids::IdSkipState;
@@ -121,16 +122,17 @@ pub(super) async fn publish_leadership(
 /// are purged only if a checkpoint covers them.
 ///
 /// openraft never purges entries that it is still sending to a follower. So if the log reaches twice the
-/// limit, slow followers get a checkpoint instead.
+/// limit, slow followers get a checkpoint instead. A log within the limit is shortened only for [`CatchUp`].
 pub(super) async fn limit_log_size(
     raft: Raft,
     log: Weak<log::SharedLog>,
     network: Arc<Network>,
     room: Arc<FreeSpace>,
+    catch_up: CatchUp,
     bytes_max: u64,
     stop: CancellationToken,
 ) {
-    let (raft, log, network, room) = (&raft, &log, &network, &room);
+    let (raft, log, network, room, catch_up) = (&raft, &log, &network, &room, &catch_up);
     let tick = move || async move {
         let bytes_max = room.log_bytes_max(bytes_max);
         let Some(log) = log.upgrade() else { return Ok(()) };
@@ -140,11 +142,11 @@ pub(super) async fn limit_log_size(
         let is_urgent = log.purge_index_if_too_large(2 * bytes_max).is_some();
         network.stop_sending_up_to(covered.filter(|_| is_urgent).unwrap_or_default());
         if let Some(last) = covered {
-            raft.trigger().purge_log(last).await
+            raft.trigger().purge_log(last).await.map_err(gfs_proto::Error::unavailable)
         } else if excess.is_none() {
-            Ok(())
+            catch_up.prepare_for_absent_members().await
         } else {
-            raft.trigger().snapshot().await
+            raft.trigger().snapshot().await.map_err(gfs_proto::Error::unavailable)
         }
     };
     every("shorten", SHORTEN_PERIOD, stop, tick).await;

@@ -1,6 +1,7 @@
 //! Tests of the whole module: openraft's own suite, crashes at every write, groups over loopback.
 
 mod bit_flips;
+mod catch_up;
 mod clocks;
 mod confirmations;
 mod crash;

@@ -138,11 +138,21 @@ pub(super) async fn start_at(dir: TempDir, address: &str, start_mode: StartMode)
 }
 
 async fn start_in(environment: &Environment, dir: TempDir, address: &str, start_mode: StartMode) -> Running {
+    Box::pin(start_adjusted(environment, dir, address, start_mode, |config| config)).await
+}
+
+pub(super) async fn start_adjusted(
+    environment: &Environment,
+    dir: TempDir,
+    address: &str,
+    start_mode: StartMode,
+    adjust: fn(NodeConfig) -> NodeConfig,
+) -> Running {
     let listener = environment.net.listen(address).await.unwrap();
     let address = listener.local_address().unwrap().to_string();
     let starting = async {
         loop {
-            match Node::start(config(&dir, &address), &start_mode, environment).await {
+            match Node::start(adjust(config(&dir, &address)), &start_mode, environment).await {
                 Ok(node) => return node,
                 // The stopped node's connections may still keep the directory locked. The end of a real
                 // process would close them.

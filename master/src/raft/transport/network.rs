@@ -722,7 +722,13 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         };
         let answer = answer.map_err(|error| {
             let target = MasterId::from_raw(self.target).name();
-            tracing::warn!(%target, %error, "sending a checkpoint failed");
+            let answered = self.network.answered.lock().get(&self.target).copied();
+            // openraft tries every second for as long as a member is down.
+            if answered.is_some_and(|at| self.network.environment.clock.moment().since(at) < SILENCE_MAX) {
+                tracing::warn!(%target, %error, "sending a checkpoint failed");
+            } else {
+                tracing::debug!(%target, %error, "sending a checkpoint to a silent master failed");
+            }
             self.network.drop_connection(&self.address(), self.purpose);
             unreachable_error(error)
         })?;
