@@ -14,6 +14,7 @@ use crate::service::Service;
 use crate::state::lookup::{read, small_trees};
 use crate::state::metadata::directory_sums::{directories_down_to, inherited_replication};
 use crate::state::schema::file_versions::{Edition, EditionKey};
+use crate::state::schema::format;
 use crate::state::{Chunk, Entry, Rejected, Table, View};
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
@@ -65,7 +66,6 @@ impl SurveyScope {
     }
 }
 
-#[derive(Clone)]
 struct FileName {
     directory: EntryId,
     name: String,
@@ -91,8 +91,6 @@ struct Survey {
     from: Option<(EntryId, ChunkIndex)>,
     /// No other file can be in the scope. `None` if there are many.
     files: Option<BTreeSet<EntryId>>,
-    /// The file of the chunk that was examined last, and the file's name if the file is checked.
-    file: Option<(EntryId, Option<FileName>)>,
     checked: u64,
     short_versions: u64,
     short_deleted: u64,
@@ -132,28 +130,32 @@ impl Survey {
 
     fn check_next_chunks(&mut self, cluster: &Cluster, view: &dyn View, now: Moment) -> Result<(), Rejected> {
         let Some(from) = self.from else { return Ok(()) };
-        // Since the last step, the file may have been moved and its former directory deleted.
-        self.file = None;
-        let rows = match &self.files {
+        let mut rows = match &self.files {
             Some(files) => small_trees::chunks_of(view, files, from, STEP_CHUNKS)?,
             None => read::chunks_of_files(view, from, STEP_CHUNKS)?,
         };
         let last = rows.last().filter(|_| rows.len() == STEP_CHUNKS);
         self.from = last.map(|((file, index), _)| (*file, ChunkIndex::from_raw(index.raw() + 1)));
-        for ((file, index), handle) in rows {
-            if self.file.as_ref().is_none_or(|(known, _)| *known != file) {
-                let entry = read::entry(view, file).map_err(|_| Rejected::Damaged {})?;
-                self.file = Some((file, self.scope.name_in_scope(view, &entry)?));
-                if index.raw() == 0 {
-                    self.count_if_short(view, &entry)?;
-                }
+        let mut files: Vec<read::FileChunk> = rows.iter().map(|(place, _)| *place).collect();
+        files.dedup_by_key(|(file, _)| *file);
+        let entries = read::referenced_entries(view, files.iter().map(|(file, _)| *file))?;
+        let mut names = BTreeMap::new();
+        for ((file, first), entry) in files.into_iter().zip(&entries) {
+            if let Some(name) = self.scope.name_in_scope(view, entry)? {
+                names.insert(file, name);
             }
-            let Some((_, Some(name))) = &self.file else { continue };
+            if first.raw() == 0 {
+                self.count_if_short(view, entry)?;
+            }
+        }
+        rows.retain(|((file, _), _)| names.contains_key(file));
+        let keys: Vec<_> = rows.iter().map(|(_, handle)| format::chunk_key(*handle)).collect();
+        let chunks: Vec<Chunk> = read::referenced_rows(view, Table::Chunk, &keys)?;
+        for (((file, index), handle), chunk) in rows.into_iter().zip(chunks) {
             self.checked += 1;
-            let chunk = read::chunk(view, handle).map_err(|_| Rejected::Damaged {})?;
             let is_misplaced = cluster.misplaced_chunks().contains_key(&handle);
             if is_misplaced || !cluster.is_healthy(&chunk, now) {
-                self.found.push(Finding { path: name.path(view)?, index, chunk, is_misplaced });
+                self.found.push(Finding { path: names[&file].path(view)?, index, chunk, is_misplaced });
             }
         }
         Ok(())
@@ -186,7 +188,6 @@ impl Service {
             scope,
             files,
             from: Some(from),
-            file: None,
             checked: 0,
             short_versions: 0,
             short_deleted: 0,

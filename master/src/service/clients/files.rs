@@ -52,10 +52,11 @@ impl pb::files_server::Files for Service {
         let extended = attributes::check_extended_names(&request.extended)?;
         let page = |view: &ReadView| {
             let page = read::list_entries(view, &at, names, page_limit(request.limit))?;
-            let files = page.items.iter().map(|entry| {
-                attributes::describe_with_extended(view, entry, extended, attributes::PAGED_VALUE_BYTES_MAX)
-            });
-            Ok((files.collect::<Result<Vec<_>, _>>()?, page.more))
+            let mut files = attributes::describe_entries(view, &page.items)?;
+            for (entry, file) in page.items.iter().zip(&mut files) {
+                attributes::add_extended(view, entry, extended, attributes::PAGED_VALUE_BYTES_MAX, file)?;
+            }
+            Ok((files, page.more))
         };
         let ((files, more), rev) = self.read_state(request.freshness, page).await?;
         Ok(Response::new(pb::BrowseReply { files, more, rev }))
@@ -79,9 +80,9 @@ impl pb::files_server::Files for Service {
                 Search { at, name, path, depth_max, is_from_above: request.from_above, matches: &matches };
             let found = search.page(view, after.as_ref(), page_limit(request.limit))?;
             let mut items = Vec::with_capacity(found.items.len());
-            for (path, entry) in found.items {
-                let file = Some(attributes::describe_entry(view, &entry)?);
-                items.push(pb::Found { path, file, closed: false, enters_volume: false });
+            let (paths, entries): (Vec<String>, Vec<Entry>) = found.items.into_iter().unzip();
+            for (path, file) in paths.into_iter().zip(attributes::describe_entries(view, &entries)?) {
+                items.push(pb::Found { path, file: Some(file), closed: false, enters_volume: false });
             }
             for closed in found.closed.into_iter().rev() {
                 let enters_volume = closed.entry.is_stub();

@@ -129,7 +129,24 @@ pub(crate) fn kind_to_message(kind: &EntryKind) -> pb::FileKind {
 
 /// An entry of `view` as clients see it.
 pub(crate) fn describe_entry(view: &ReadView, entry: &Entry) -> Result<pb::Attributes, Rejected> {
-    let mut file = entry_to_attributes(entry, is_settled(view, entry)?);
+    Ok(describe_for_actor(view, entry, is_settled(view, entry)?))
+}
+
+/// Like [`describe_entry`] for each entry. Most files have one chunk, and their rows are read in batches.
+pub(crate) fn describe_entries(view: &ReadView, entries: &[Entry]) -> Result<Vec<pb::Attributes>, Rejected> {
+    let is_small = |entry: &Entry| entry.is_file() && entry.chunk_count == 1 && entry.length().is_some();
+    let small: Vec<EntryId> = entries.iter().filter(|&entry| is_small(entry)).map(|entry| entry.id).collect();
+    let writable = write_tracking::files_with_writable_first_chunk(view, &small)?;
+    let mut files = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let settled = if is_small(entry) { !writable.contains(&entry.id) } else { is_settled(view, entry)? };
+        files.push(describe_for_actor(view, entry, settled));
+    }
+    Ok(files)
+}
+
+fn describe_for_actor(view: &ReadView, entry: &Entry, settled: bool) -> pb::Attributes {
+    let mut file = entry_to_attributes(entry, settled);
     // The paths may be private.
     if view.actor().is_none_or(|actor| actor.owns(entry) && actor.confinement.is_none()) {
         let describe = |(path, since): &(String, UnixMs)| pb::EarlierPath {
@@ -138,7 +155,7 @@ pub(crate) fn describe_entry(view: &ReadView, entry: &Entry) -> Result<pb::Attri
         };
         file.earlier_paths = entry.more.earlier_paths.iter().map(describe).collect();
     }
-    Ok(file)
+    file
 }
 
 /// The entry in the result of a command, as clients see it. `view` is a later state, in which others may have changed
@@ -225,17 +242,29 @@ pub(crate) fn describe_with_extended(
     bytes_max: usize,
 ) -> Result<pb::Attributes, Rejected> {
     let mut file = describe_entry(view, entry)?;
+    add_extended(view, entry, names, bytes_max, &mut file)?;
+    Ok(file)
+}
+
+/// Adds the extended attributes of [`describe_with_extended`] to the description of an entry.
+pub(crate) fn add_extended(
+    view: &ReadView,
+    entry: &Entry,
+    names: &[String],
+    bytes_max: usize,
+    file: &mut pb::Attributes,
+) -> Result<(), Rejected> {
     if names.is_empty()
         || entry.more.extended == 0
         || permissions::check_read_extended(view, entry, "").is_err()
     {
-        return Ok(file);
+        return Ok(());
     }
     for name in names.iter().filter(|name| permissions::is_attribute_visible(view, name)) {
         let value = extended_attributes::find(view, entry.id, name)?.filter(|value| value.len() <= bytes_max);
         file.extended.extend(value.map(|value| pb::Extended { name: name.clone(), value: value.into() }));
     }
-    Ok(file)
+    Ok(())
 }
 
 /// Whether a client may have made a file longer since the masters stored its length. That length may end before the last

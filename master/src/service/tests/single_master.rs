@@ -375,4 +375,13 @@ async fn length_is_inexact_while_a_chunk_before_empty_ones_is_written() {
     };
     assert!(!is_settled_after_lease_of(last).await, "a writer can still make the file longer");
     assert!(is_settled_after_lease_of(first).await);
+    // Listings read the rows of files with one chunk in batches.
+    let done = alone.add_chunk(alone.create("/done").await, 0).await;
+    alone.add_chunk(alone.create("/written").await, 0).await;
+    is_settled_after_lease_of(done).await;
+    let at = Some(pb::Address { base: 0, path: "/".into(), follow: false });
+    let listed = alone.service.browse(Request::new(pb::BrowseRequest { at, ..Default::default() })).await;
+    let files = listed.unwrap().into_inner().files;
+    let settled: Vec<_> = files.iter().map(|file| (file.name.as_str(), file.settled)).collect();
+    assert_eq!(settled, [("done", true), ("f", true), ("written", false)]);
 }

@@ -11,6 +11,8 @@
 //!
 //! For a file of unknown length, the list also has the last chunk, with version 0 as its point.
 
+use std::collections::BTreeSet;
+
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 
 use crate::state::change::Change;
@@ -44,6 +46,30 @@ pub(crate) fn expects_writes(view: &dyn View, handle: ChunkHandle, file: EntryId
     let watched: Option<WatchedChunk> =
         read::row(view, Table::System, &system::watched_chunk_key(handle, file))?;
     Ok(watched.is_some_and(|watched| watched.point != UNKNOWN))
+}
+
+/// Those of these files whose first chunk [`expects_writes`], with two batched reads. Each file must have a chunk.
+pub(crate) fn files_with_writable_first_chunk(
+    view: &dyn View,
+    files: &[EntryId],
+) -> Result<BTreeSet<EntryId>, Rejected> {
+    let keys: Vec<_> =
+        files.iter().map(|file| format::file_chunk_key(*file, ChunkIndex::from_raw(0))).collect();
+    let handles: Vec<ChunkHandle> = read::referenced_rows(view, Table::FileChunk, &keys)?;
+    let keys: Vec<_> = handles
+        .into_iter()
+        .zip(files)
+        .map(|(handle, file)| system::watched_chunk_key(handle, *file))
+        .collect();
+    let mut writable = BTreeSet::new();
+    for (file, value) in files.iter().zip(view.values(Table::System, &keys)) {
+        let Some(value) = value else { continue };
+        let watched: WatchedChunk = decode(&value).map_err(|_| Rejected::Damaged {})?;
+        if watched.point != UNKNOWN {
+            writable.insert(*file);
+        }
+    }
+    Ok(writable)
 }
 
 /// One page of the watched chunks, from handle `from` on. When the lease of such a chunk has ended, the

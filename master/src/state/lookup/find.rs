@@ -20,6 +20,8 @@ use crate::state::schema::table::{Row, Table, View};
 pub(crate) const VISITED_MAX: usize = 10_000;
 /// Number of names read from a directory at one time. Unvisited ones are kept while a subdirectory is searched.
 const BATCH: usize = 256;
+/// Number of entries read at one time: as many as RocksDB looks up together.
+const ENTRIES_BATCH: usize = 32;
 
 pub(crate) struct Search<'a> {
     /// The entry where the search starts. The search also visits this entry.
@@ -80,12 +82,11 @@ impl Search<'_> {
             }
         };
         while let Some(level) = stack.last_mut() {
-            let Some(row) = level.next_matching_row(view) else {
+            let Some(entry) = level.next_matching_entry(view, limit.clamp(1, ENTRIES_BATCH))? else {
                 stack.pop();
                 continue;
             };
-            let entry = read::entry_of_name_row(view, level.directory, &row)?;
-            let path = format!("{}/{}", level.path, entry.name());
+            let path = [level.path.as_str(), entry.name()].join("/");
             let depth = level.depth + 1;
             visited += 1;
             // No page ends at such a stub: the next one would report it again.
@@ -100,7 +101,9 @@ impl Search<'_> {
                 let items_before = found.items.len();
                 found.closed.push(ClosedDirectory { items_before, path: path.clone(), entry: entry.clone() });
             }
-            stack.extend(self.open_directory(view, &entry, path.clone(), depth, ""));
+            if entry.is_directory() {
+                stack.extend(self.open_directory(view, &entry, path.clone(), depth, ""));
+            }
             if found.items.len().max(found.closed.len()) >= limit.max(1) || visited >= VISITED_MAX {
                 found.next = Some(path).filter(|_| !stack.is_empty());
                 break;
@@ -161,8 +164,18 @@ impl Search<'_> {
         let pattern = pattern.or_else(|| self.name.clone().filter(|_| is_last));
         let prefix = pattern.as_ref().map(Pattern::prefix).unwrap_or_default();
         let (from, until) = NameFilter { after, prefix: &prefix }.key_range(entry.id);
-        let rows = Vec::new().into_iter();
-        Some(OpenDirectory { directory: entry.id, path, depth, pattern, from, until, rows, is_read: false })
+        let (rows, entries) = (Vec::new().into_iter(), Vec::new().into_iter());
+        Some(OpenDirectory {
+            directory: entry.id,
+            path,
+            depth,
+            pattern,
+            from,
+            until,
+            rows,
+            entries,
+            is_read: false,
+        })
     }
 
     /// Reopens the directories on the path where the previous page ended, down to the last one that still exists. A stub
@@ -213,20 +226,40 @@ struct OpenDirectory {
     from: Vec<u8>,
     until: Vec<u8>,
     rows: std::vec::IntoIter<Row>,
+    /// The unvisited entries of the matching names before `rows`.
+    entries: std::vec::IntoIter<Entry>,
     /// Whether all names of the directory have been read.
     is_read: bool,
 }
 
 impl OpenDirectory {
+    fn next_matching_entry(&mut self, view: &dyn View, batch: usize) -> Result<Option<Entry>, Rejected> {
+        if self.entries.as_slice().is_empty() {
+            let Some(first) = self.next_matching_row(view) else { return Ok(None) };
+            let mut rows = vec![first];
+            // Don't read further names for this: the page may end before them.
+            while rows.len() < batch
+                && let Some(row) = self.next_buffered_match(view)
+            {
+                rows.push(row);
+            }
+            self.entries = read::entries_of_name_rows(view, self.directory, &rows)?.into_iter();
+        }
+        Ok(self.entries.next())
+    }
+
+    fn next_buffered_match(&mut self, view: &dyn View) -> Option<Row> {
+        self.rows.find(|row| {
+            let name = crate::state::schema::format::parse_name_key(&row.0).unwrap_or_default();
+            self.pattern.as_ref().is_none_or(|pattern| pattern.matches(name))
+                && !read::is_hidden_name(view, self.directory, row)
+        })
+    }
+
     fn next_matching_row(&mut self, view: &dyn View) -> Option<Row> {
         loop {
-            for row in self.rows.by_ref() {
-                let name = crate::state::schema::format::parse_name_key(&row.0).unwrap_or_default();
-                if self.pattern.as_ref().is_none_or(|pattern| pattern.matches(name))
-                    && !read::is_hidden_name(view, self.directory, &row)
-                {
-                    return Some(row);
-                }
+            if let Some(row) = self.next_buffered_match(view) {
+                return Some(row);
             }
             if self.is_read {
                 return None;

@@ -139,8 +139,16 @@ pub(crate) fn referenced_entries(
     view: &dyn View,
     ids: impl Iterator<Item = EntryId>,
 ) -> Result<Vec<Entry>, Rejected> {
-    let keys: Vec<_> = ids.map(format::entry_key).collect();
-    let values = view.values(Table::Entry, &keys);
+    referenced_rows(view, Table::Entry, &ids.map(format::entry_key).collect::<Vec<_>>())
+}
+
+/// The rows of keys that must exist, in the order of `keys`.
+pub(crate) fn referenced_rows<T: Encodable>(
+    view: &dyn View,
+    table: Table,
+    keys: &[Vec<u8>],
+) -> Result<Vec<T>, Rejected> {
+    let values = view.values(table, keys);
     values.into_iter().map(|value| decode_value(&value.ok_or(Rejected::Damaged {})?)).collect()
 }
 
@@ -281,25 +289,29 @@ pub fn list_entries(
     }
     permissions::check_list(view, &directory, at)?;
     let (from, until) = names.key_range(directory.id);
-    let rows = |limit| {
-        // Actors don't see `.gfs` in the root, so read one more row there.
-        let hidden = usize::from(directory.id == EntryId::ROOT && view.actor().is_some());
-        let mut rows = view.scan(Table::Name, &from, &until, limit + hidden);
-        rows.retain(|row| hidden == 0 || !is_hidden_name(view, directory.id, row));
-        rows
-    };
-    let Page { items: names, more } = read_page(rows, limit, |(key, id)| {
-        Ok((
-            format::parse_name_key(key).ok_or(Rejected::Damaged {})?.to_owned(),
-            decode_value::<EntryId>(id)?,
-        ))
-    })?;
-    let entries = referenced_entries(view, names.iter().map(|(_, id)| *id))?;
-    let items = entries
-        .into_iter()
-        .zip(&names)
-        .map(|(entry, (name, _))| entry.with_name_if_hard_linked(directory.id, name));
-    Ok(Page { items: items.collect(), more })
+    let limit = limit.min(PAGE_ROWS_MAX);
+    // Actors don't see `.gfs` in the root, so read one more row there.
+    let hidden = usize::from(directory.id == EntryId::ROOT && view.actor().is_some());
+    let mut rows = view.scan(Table::Name, &from, &until, limit + 1 + hidden);
+    rows.retain(|row| hidden == 0 || !is_hidden_name(view, directory.id, row));
+    let more = rows.len() > limit;
+    rows.truncate(limit);
+    Ok(Page { items: entries_of_name_rows(view, directory.id, &rows)?, more })
+}
+
+/// Like [`entry_of_name_row`] for each row, with one batched read.
+pub(crate) fn entries_of_name_rows(
+    view: &dyn View,
+    directory: EntryId,
+    rows: &[Row],
+) -> Result<Vec<Entry>, Rejected> {
+    let ids = rows.iter().map(|(_, id)| decode_value(id)).collect::<Result<Vec<EntryId>, _>>()?;
+    let mut entries = Vec::with_capacity(rows.len());
+    for (entry, (key, _)) in referenced_entries(view, ids.into_iter())?.into_iter().zip(rows) {
+        let name = format::parse_name_key(key).ok_or(Rejected::Damaged {})?;
+        entries.push(entry.with_name_if_hard_linked(directory, name));
+    }
+    Ok(entries)
 }
 
 /// Whether this row is the name `/.gfs` and the view has an actor. Listings and searches then leave it out.
@@ -607,22 +619,23 @@ pub fn restorable_entries(
     }
     let is_dense = after.is_some() && super::trash_index::is_dense(view, below, &from);
     let keys = if is_dense { None } else { super::trash_index::keys_below(view, below, now)? };
-    let rows = match keys {
-        None => view.scan(Table::Trash, &from, &format::END, PAGE_ROWS_MAX),
+    let rows: Box<dyn Iterator<Item = Vec<u8>> + '_> = match keys {
+        None => Box::new(trash_values(view, from)),
         Some(keys) => {
-            let next = keys.into_iter().filter(|key| *key >= from).take(PAGE_ROWS_MAX);
-            next.filter_map(|key| view.get(Table::Trash, &key).map(|row| (key, row))).collect()
+            let next = keys.into_iter().filter(move |key| *key >= from);
+            Box::new(next.filter_map(move |key| view.get(Table::Trash, &key)))
         }
     };
-    let is_full = rows.len() == PAGE_ROWS_MAX;
+    let mut rows_read = 0;
     let mut page = RestorablePage { items: Vec::new(), next: None };
     let mut last = None;
-    for (_, row) in &rows {
+    for row in rows.take(PAGE_ROWS_MAX) {
+        rows_read += 1;
         if page.items.len() >= limit.clamp(1, PAGE_ROWS_MAX) {
             page.next = last;
             return Ok(page);
         }
-        let trashed: TrashRecord = decode_value(row)?;
+        let trashed: TrashRecord = decode_value(&row)?;
         last = Some((trashed.collect_at, trashed.entry));
         // An entry without a path can't be restored: it is part of a tree that is being collected, or of an
         // unfinished snapshot.
@@ -634,8 +647,20 @@ pub fn restorable_entries(
             }
         }
     }
-    page.next = last.filter(|_| is_full);
+    page.next = last.filter(|_| rows_read == PAGE_ROWS_MAX);
     Ok(page)
+}
+
+/// The values of the trash from a key on. They are read in steps, because most pages need only the first ones.
+fn trash_values(view: &dyn View, from: Vec<u8>) -> impl Iterator<Item = Vec<u8>> {
+    const STEP_ROWS: usize = 256;
+    let mut next = Some(from);
+    let steps = std::iter::from_fn(move || {
+        let rows = view.scan(Table::Trash, &next.take()?, &format::END, STEP_ROWS);
+        next = rows.get(STEP_ROWS - 1).map(|(key, _)| key.iter().copied().chain([0]).collect::<Vec<u8>>());
+        Some(rows)
+    });
+    steps.flatten().map(|(_, value)| value)
 }
 
 /// Counts the deleted entries that can still be restored at `now`. Looks only at the first `limit` rows of

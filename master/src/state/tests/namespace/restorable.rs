@@ -104,6 +104,11 @@ fn trash_page_reads_a_bounded_number_of_rows() {
     assert!(page.items.is_empty() && page.next.is_some());
     let id = EntryId::from_raw(PAGE_ROWS_MAX as u64 + 2);
     assert_eq!(all(&world, 0, &last, 5), (vec![format!("{last} {id}")], 2));
+    // A page that fills early reads little more than a record and an entry for each item.
+    let view = Counting { base: &world.memory, rows: Default::default() };
+    let page = restorable_entries(&view, UnixMs::from_raw(0), &path("/"), None, 1000).unwrap();
+    assert!(page.items.iter().map(|(_, entry)| entry.id.raw()).eq(2..1002));
+    assert!(view.rows.get() < 2500, "{} rows", view.rows.get());
 }
 
 #[test]
