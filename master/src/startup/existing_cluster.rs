@@ -141,7 +141,10 @@ async fn sort_connection(
 }
 
 fn describe_caller(address: Option<std::net::SocketAddr>) -> String {
-    address.map_or_else(|| "a server".to_owned(), |address| format!("a server at {}", address.ip()))
+    address.map_or_else(
+        || "a server".to_owned(),
+        |address| format!("a server at {}", address.ip().to_canonical()),
+    )
 }
 
 /// Asks the caller of any gRPC method to try again later. If the caller belongs to a cluster, reports that cluster.
