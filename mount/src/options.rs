@@ -31,6 +31,7 @@ pub struct MountOptions {
     pub(crate) others: bool,
     pub(crate) closes_fast: bool,
     pub(crate) has_local_locks: bool,
+    pub(crate) adds_group_write: bool,
     pub(crate) replaces: bool,
     pub(crate) source: String,
     pub(crate) flags: MountFlags,
@@ -44,6 +45,7 @@ impl Default for MountOptions {
             others: false,
             closes_fast: false,
             has_local_locks: false,
+            adds_group_write: false,
             replaces: false,
             source: "gfs".to_owned(),
             flags: MountFlags::NOSUID | MountFlags::NODEV,
@@ -78,6 +80,11 @@ impl MountOptions {
     /// Leaves `flock` and `fcntl` to the kernel. Locks are then fast and never lost, but exclude only programs on this mount.
     pub fn local_locks(mut self) -> Self {
         self.has_local_locks = true;
+        self
+    }
+    /// In a set-gid directory that its group may change, lets the group write the new entries that it may read.
+    pub fn group_write(mut self) -> Self {
+        self.adds_group_write = true;
         self
     }
     /// Replaces an existing mount at the mount point. Programs can keep using the files that they have open.

@@ -14,6 +14,8 @@ use crate::node::volume_id::VolumeId;
 const OPTIONS: [&str; 10] =
     ["ro", "rw", "noexec", "noatime", "nosuid", "nodev", "sync", "dirsync", "fast_close", "local_locks"];
 const OPTIONS_WITH_VALUES: [&str; 2] = ["memory=", "timeout="];
+/// Each mount gets it, because a pod with `fsGroup` may come later. An older `gfs`, as after a rollback, ignores this name.
+const GROUP_WRITE: &str = "x-group_write";
 
 pub(super) struct Stage {
     pub(super) volume: VolumeId,
@@ -42,7 +44,7 @@ impl Stage {
             )
         })?;
         // Of two equal options the last one counts.
-        let mut options = vec![format!("memory={memory}")];
+        let mut options = vec![format!("memory={memory}"), GROUP_WRITE.to_owned()];
         for option in
             file_system(request.volume_capability)?.mount_flags.iter().flat_map(|flags| flags.split(','))
         {
@@ -140,7 +142,7 @@ mod tests {
     fn options_of_the_volume_follow_the_default() {
         assert_eq!(
             stage(&["ro, memory=1GiB"], |_| {}).unwrap().options,
-            ["memory=64MiB", "ro", "memory=1GiB"]
+            ["memory=64MiB", "x-group_write", "ro", "memory=1GiB"]
         );
     }
 

@@ -21,6 +21,11 @@ use crate::open_files::deferred_create::UnannouncedFile;
 use crate::open_files::handles::Access;
 use crate::open_files::visible_attributes::AttributeReport;
 
+const STICKY: u32 = 0o1000;
+const OWNER_WRITE: u32 = 0o200;
+const GROUP_READ: u32 = 0o040;
+const GROUP_WRITE: u32 = 0o020;
+
 #[derive(Debug)]
 pub(crate) struct NewEntry {
     pub(crate) kind: FileType,
@@ -124,18 +129,20 @@ impl Tree {
         wanted: &NewEntry,
     ) -> KernelResult<AttributeUpdate> {
         let known = self.directories.lock().find(&directory).copied();
-        let inherited = match known {
-            Some(known) => known.group,
-            None => self.remember_directory(&self.attributes(directory, false).await?.entry).group,
+        let parent = match known {
+            Some(known) => known,
+            None => self.remember_directory(&self.attributes(directory, false).await?.entry),
         };
+        let mode =
+            if self.adds_group_write { with_group_write(wanted.mode, parent.mode) } else { wanted.mode };
         let is_directory = wanted.kind == FileType::Directory;
-        let set_gid = if is_directory && inherited.is_some() { SET_GID } else { 0 };
+        let set_gid = if is_directory && parent.group.is_some() { SET_GID } else { 0 };
         let uid = self.view.users.apply(wanted.owner.uid);
         let owner = self.rights.owner_of_new(Owner { uid, gid: self.view.groups.apply(wanted.owner.gid) });
         Ok(AttributeUpdate {
-            mode: Some(wanted.mode & MODE | set_gid),
+            mode: Some(mode & MODE | set_gid),
             owner: Some(owner.uid),
-            group: Some(inherited.unwrap_or(owner.gid)),
+            group: Some(parent.group.unwrap_or(owner.gid)),
             ..AttributeUpdate::default()
         })
     }
@@ -219,5 +226,28 @@ impl Tree {
             }
             Err(error) => Err(to_errno(&error)),
         }
+    }
+}
+
+/// Adds the right only where the group could replace the entry anyway. Private and read-only entries stay so: ssh and
+/// PostgreSQL refuse keys and directories that a group may write.
+fn with_group_write(mode: u32, parent_mode: u32) -> u32 {
+    let is_shared = parent_mode & (SET_GID | GROUP_WRITE | STICKY) == SET_GID | GROUP_WRITE;
+    if is_shared && mode & OWNER_WRITE != 0 && mode & GROUP_READ != 0 { mode | GROUP_WRITE } else { mode }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_group_write;
+
+    #[test]
+    fn group_write_spares_private_and_read_only_entries() {
+        let modes = [0o644, 0o755, 0o640, 0o600, 0o700, 0o444].map(|mode| with_group_write(mode, 0o2775));
+        assert_eq!(modes, [0o664, 0o775, 0o660, 0o600, 0o700, 0o444]);
+    }
+
+    #[test]
+    fn group_write_needs_a_shared_directory() {
+        assert_eq!([0o777, 0o2755, 0o3777].map(|parent| with_group_write(0o644, parent)), [0o644; 3]);
     }
 }

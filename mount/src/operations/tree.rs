@@ -61,6 +61,8 @@ pub(crate) struct Tree {
     pub(super) distrusting: PerGroup<tokio::sync::Mutex<()>>,
     /// Whether `close` returns before the data is saved.
     pub(crate) closes_fast: bool,
+    /// See [`MountOptions::group_write`].
+    pub(super) adds_group_write: bool,
     /// `None` for the usual place.
     pub(crate) unsaved_directory: Option<PathBuf>,
 }
@@ -70,6 +72,7 @@ pub(crate) struct Tree {
 pub(super) struct DirectorySettings {
     /// The group of new entries, if the directory has a set-gid bit.
     pub(super) group: Option<u32>,
+    pub(super) mode: u32,
     pub(super) trash: Option<Duration>,
     pub(super) parent: Option<EntryId>,
     pub(super) seen: Instant,
@@ -116,6 +119,7 @@ impl Tree {
             distrusted_names: Mutex::default(),
             distrusting: PerGroup::default(),
             closes_fast: options.closes_fast,
+            adds_group_write: options.adds_group_write,
         }
     }
     pub(crate) fn door(&self) -> &Door {
@@ -229,6 +233,7 @@ impl Tree {
         let group = (directory.mode & SET_GID != 0).then(|| self.view.group_or_default(directory));
         let settings = DirectorySettings {
             group,
+            mode: directory.mode,
             trash: directory.trash,
             // A volume inherits nothing from the directories above it.
             parent: directory.parent.filter(|_| !directory.is_volume_top()),

@@ -56,8 +56,8 @@ pub(crate) struct Mount {
     /// /var/lib/gfs/unsaved, for plain users ~/.local/state/gfs/unsaved]
     #[arg(long, value_name = "DIR")]
     pub(crate) unsaved_directory: Option<PathBuf>,
-    /// Options of mount: ro, allow_other, fast_close, local_locks, replace, memory=SIZE, timeout=TIME, token_file=FILE,
-    /// metrics=HOST:PORT, unsaved_directory=DIR, noexec, suid, dev, noatime, ..
+    /// Options of mount: ro, allow_other, fast_close, local_locks, group_write, replace, memory=SIZE, timeout=TIME,
+    /// token_file=FILE, metrics=HOST:PORT, unsaved_directory=DIR, noexec, suid, dev, noatime, ..
     #[arg(short, value_name = "OPTION,..", value_delimiter = ',')]
     pub(crate) options: Vec<String>,
     /// Return as soon as the cluster is mounted, as `mount` expects

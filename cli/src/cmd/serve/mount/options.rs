@@ -120,10 +120,12 @@ impl MountRequest {
             "allow_other" => options.allow_other(),
             "fast_close" => options.close_fast(),
             "local_locks" => options.local_locks(),
+            // The CSI driver uses the second name, which older releases ignore.
+            "group_write" | "x-group_write" => options.group_write(),
             "replace" => options.replace(),
             _ => options,
         };
-        if ["allow_other", "fast_close", "local_locks", "replace"].contains(&option)
+        if ["allow_other", "fast_close", "local_locks", "group_write", "replace"].contains(&option)
             || self.options.flag(option)
         {
             return Ok(());
@@ -139,8 +141,8 @@ impl MountRequest {
                 || IGNORED_BEGINNINGS.iter().any(|beginning| option.starts_with(beginning)) => {}
             _ => {
                 return Err(usage_error(format!(
-                    "-o {option}: there is no such option; known are allow_other, fast_close, local_locks, memory=SIZE, \
-                     timeout=TIME, token_file=FILE, metrics=HOST:PORT, unsaved_directory=DIR and those that \
+                    "-o {option}: there is no such option; known are allow_other, fast_close, local_locks, group_write, \
+                     memory=SIZE, timeout=TIME, token_file=FILE, metrics=HOST:PORT, unsaved_directory=DIR and those that \
                      `man mount` lists for all file systems"
                 )));
             }
@@ -247,5 +249,13 @@ mod tests {
         assert_eq!(translated(helper), "gfs mount --background a:1:/ /mnt -o rw,nofail");
         assert_eq!(wanted(helper).unwrap().masters, ["a:1"]);
         assert!(wanted("gfs mount /mnt -n").is_err());
+    }
+
+    #[test]
+    fn group_write_has_two_names() {
+        for name in ["group_write", "x-group_write"] {
+            let options = wanted(&format!("gfs mount /mnt -o {name}")).unwrap().options;
+            assert_eq!(options, MountOptions::new().name("/").group_write());
+        }
     }
 }
