@@ -76,7 +76,7 @@ impl Publish {
             volume: VolumeId::parse(&request.volume_id)?,
             target: Target {
                 path: node_path(&request.target_path)?,
-                staging: node_path(&request.staging_target_path)?,
+                staging: staging_path(&request.staging_target_path)?,
                 is_read_only: request.readonly,
                 pod: pod(),
             },
@@ -99,9 +99,18 @@ pub(super) fn node_path(text: &str) -> Result<PathBuf, Status> {
     )))
 }
 
+fn staging_path(text: &str) -> Result<PathBuf, Status> {
+    if text.is_empty() {
+        return Err(Status::failed_precondition("the call has no staging path: stage the volume first"));
+    }
+    node_path(text)
+}
+
 fn file_system(capability: Option<csi::VolumeCapability>) -> Result<MountVolume, Status> {
-    let refusal = || Status::invalid_argument("gfs has no block devices: set volumeMode to Filesystem");
-    capability.and_then(|capability| capability.mount).ok_or_else(refusal)
+    let missing =
+        || Status::invalid_argument("the call has no volume capability: set volumeMode to Filesystem");
+    let refusal = || Status::failed_precondition("gfs has no block devices: set volumeMode to Filesystem");
+    capability.ok_or_else(missing)?.mount.ok_or_else(refusal)
 }
 
 fn mount_option(option: &str) -> Result<String, Status> {
@@ -164,5 +173,15 @@ mod tests {
         );
         assert!(stage(&[], |request| request.volume_capability = None).unwrap_err().contains("volumeMode"));
         assert!(["", "/", "a", "/a/../b"].into_iter().all(|path| node_path(path).is_err()));
+    }
+
+    #[test]
+    fn refusals_have_the_codes_of_the_specification() {
+        use tonic::Code::{FailedPrecondition, InvalidArgument};
+        let block_device = Some(csi::VolumeCapability { mount: None });
+        assert_eq!(file_system(block_device).unwrap_err().code(), FailedPrecondition);
+        assert_eq!(file_system(None).unwrap_err().code(), InvalidArgument);
+        assert_eq!(staging_path("").unwrap_err().code(), FailedPrecondition);
+        assert_eq!(staging_path("relative").unwrap_err().code(), InvalidArgument);
     }
 }

@@ -77,21 +77,41 @@ impl Volumes {
 
     pub(super) async fn stage(&self, Stage { volume, mount, token }: Stage) -> Result<(), Status> {
         let _turn = self.wait_for_turn(&volume).await;
+        let staging = Path::new(&mount.point);
+        if read_table()?.top_at(staging).is_some_and(|top| top.is_gfs && !is_compatible(top, &mount.options))
+        {
+            if self.target_in_use(&volume, staging)?.is_some() {
+                return Err(Status::already_exists(
+                    "this node has mounted the volume with other mountOptions: stop the pods that use it here",
+                ));
+            }
+            // After that refusal, the kubelet may never unstage the old mount.
+            Box::pin(self.end_mount(&volume, staging)).await?;
+        }
         let request = StartRequest { volume: volume.to_string(), mount: Some(mount), token };
         self.mounter().await?.start(request).await.map(drop).map_err(error_of_mounter)
     }
 
     pub(super) async fn unstage(&self, volume: &VolumeId, staging: &Path) -> Result<(), Status> {
         let _turn = self.wait_for_turn(volume).await;
-        let published = Published::of(&self.directories, volume);
-        let table = read_table()?;
-        let targets = published.targets().map_err(failed("list the pods of", staging))?;
-        if let Some(used) = targets.iter().find(|target| table.top_at(&target.path).is_some()) {
+        if let Some(used) = self.target_in_use(volume, staging)? {
             let path = used.path.display();
             return Err(Status::failed_precondition(format!(
                 "a pod still has the volume at {path}: delete that pod first"
             )));
         }
+        self.end_mount(volume, staging).await
+    }
+
+    fn target_in_use(&self, volume: &VolumeId, staging: &Path) -> Result<Option<Target>, Status> {
+        let table = read_table()?;
+        let targets = Published::of(&self.directories, volume)
+            .targets()
+            .map_err(failed("list the pods of", staging))?;
+        Ok(targets.into_iter().find(|target| table.top_at(&target.path).is_some()))
+    }
+
+    async fn end_mount(&self, volume: &VolumeId, staging: &Path) -> Result<(), Status> {
         self.mounter()
             .await?
             .stop(StopRequest { volume: volume.to_string() })
@@ -99,7 +119,7 @@ impl Volumes {
             .map_err(error_of_mounter)?;
         // A killed mount has left its entry.
         binds::detach_all(staging).map_err(failed("unmount", staging))?;
-        published.clear().map_err(failed("forget the pods of", staging))
+        Published::of(&self.directories, volume).clear().map_err(failed("forget the pods of", staging))
     }
 
     pub(super) async fn publish(&self, Publish { volume, target, group }: Publish) -> Result<(), Status> {
@@ -202,6 +222,14 @@ impl Volumes {
     }
 }
 
+/// Compares only what pods may do. A restarted kubelet stages running volumes again, and an upgrade may have changed
+/// other options.
+fn is_compatible(staged: &Mounted, options: &[String]) -> bool {
+    let access = options.iter().map(String::as_str).rfind(|option| matches!(*option, "ro" | "rw"));
+    staged.has_option("ro") == (access == Some("ro"))
+        && staged.has_option("noexec") == options.iter().any(|option| option == "noexec")
+}
+
 /// Whether a pod has a mount of gfs, but not the volume's present one.
 fn has_other_mount(table: &MountTable, target: &Target) -> bool {
     let both = table.top_at(&target.staging).zip(table.top_at(&target.path));
@@ -231,8 +259,8 @@ fn error_of_group(error: &io::Error, group: u32) -> Status {
 /// After most errors the kubelet takes a volume as not mounted, and never unstages it. A broken connection must not
 /// look like these.
 fn error_of_mounter(status: Status) -> Status {
-    let is_answer =
-        [Code::InvalidArgument, Code::AlreadyExists, Code::FailedPrecondition].contains(&status.code());
+    let is_answer = [Code::InvalidArgument, Code::NotFound, Code::AlreadyExists, Code::FailedPrecondition]
+        .contains(&status.code());
     Status::new(if is_answer { status.code() } else { Code::Unavailable }, status.message())
 }
 
@@ -268,6 +296,18 @@ mod tests {
     #[test]
     fn lost_answer_of_the_mounter_is_not_final() {
         assert_eq!(error_of_mounter(Status::unknown("reset")).code(), Code::Unavailable);
+        assert_eq!(error_of_mounter(Status::not_found("missing")).code(), Code::NotFound);
         assert_eq!(error_of_mounter(Status::failed_precondition("denied")).code(), Code::FailedPrecondition);
+    }
+
+    #[test]
+    fn only_other_access_makes_a_mount_incompatible() {
+        let fits = |flags: &str, options: &str| {
+            let table = MountTable::parse(format!("2 1 0:51 / /s {flags} - fuse.gfs m rw").as_bytes());
+            let options: Vec<String> = options.split(',').map(str::to_owned).collect();
+            is_compatible(table.top_at(Path::new("/s")).unwrap(), &options)
+        };
+        assert!(fits("rw", "memory=1GiB,x-group_write,ro,rw") && fits("ro,noexec", "noexec,ro"));
+        assert!(!fits("rw", "ro") && !fits("rw", "noexec") && !fits("ro", "memory=1GiB"));
     }
 }

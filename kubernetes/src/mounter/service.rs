@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::volume::Volume;
+use super::process::Ended;
+use super::volume::{NOT_FOUND, Volume};
 use crate::error::{Error, Result};
 use crate::node::directories::{Directories, volumes_in};
 use crate::node::messages::mounter::{
@@ -136,11 +137,20 @@ async fn wait_for(
         }
         tokio::time::sleep(POLL).await;
     }
-    let failure = volume.lock().failure.clone();
+    let failure = volume.lock().failure.as_ref().map(|ended| ended.reason.clone());
     Err(Status::unavailable(format!(
         "{delay}: {}",
         failure.as_deref().unwrap_or("read the log of the node's mounter")
     )))
+}
+
+fn error_of_mount(directory: &str, failure: Option<&Ended>) -> Status {
+    let reason = failure.map_or("it was unstaged meanwhile", |ended| ended.reason.as_str());
+    let text = format!("can't mount {directory}: {reason}");
+    match failure.is_some_and(|ended| ended.code == Some(NOT_FOUND)) {
+        true => Status::not_found(text),
+        false => Status::failed_precondition(text),
+    }
 }
 
 #[tonic::async_trait]
@@ -150,11 +160,7 @@ impl mounter_server::Mounter for Mounter {
         let volume = self.want(&VolumeId::parse(&volume)?, mount.unwrap_or_default(), &token)?;
         let outcome = |volume: &Volume| match volume.is_wanted {
             true => volume.is_serving().then_some(Ok(())),
-            false => Some(Err(Status::failed_precondition(format!(
-                "can't mount {}: {}",
-                volume.mount.directory,
-                volume.failure.as_deref().unwrap_or("it was unstaged meanwhile")
-            )))),
+            false => Some(Err(error_of_mount(&volume.mount.directory, volume.failure.as_ref()))),
         };
         wait_for(&volume, "the volume is not mounted yet", outcome).await?;
         Ok(Response::new(StartResponse {}))
@@ -203,5 +209,12 @@ mod tests {
         assert!(mounter.tick() && mounter.end_if_idle());
         assert_eq!(want(&mounter, "/a"), Err(tonic::Code::Unavailable));
         assert_eq!(std::fs::read_dir(mounter.directories.mounted()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn only_a_missing_directory_is_not_found() {
+        let code_after = |code| error_of_mount("/a", Some(&Ended { code, reason: String::new() })).code();
+        assert_eq!(code_after(Some(NOT_FOUND)), tonic::Code::NotFound);
+        assert_eq!([Some(7), None].map(code_after), [tonic::Code::FailedPrecondition; 2]);
     }
 }

@@ -16,8 +16,10 @@ use crate::node::directories::{Directories, if_present, replace_file};
 use crate::node::messages::mounter::{Mount, Record};
 use crate::node::volume_id::VolumeId;
 
+/// The exit code of `gfs mount` for a missing directory.
+pub(super) const NOT_FOUND: i32 = 3;
 /// The exit codes of `gfs` that another attempt would repeat: wrong usage, not found, and denied.
-const REFUSALS: [i32; 3] = [2, 3, 7];
+const REFUSALS: [i32; 3] = [2, NOT_FOUND, 7];
 const RECORD: &str = "record";
 const TOKEN: &str = "token";
 /// The mount point for [`Purpose::Store`]. Only the mounter's container sees mounts there.
@@ -50,7 +52,7 @@ pub(super) struct Volume {
     failures: u32,
     pause_ends: Instant,
     /// Why the last process has ended by itself.
-    pub(super) failure: Option<String>,
+    pub(super) failure: Option<Ended>,
     /// How often a mount that served pods has ended by itself.
     pub(super) crashes: u64,
     pub(super) is_forgotten: bool,
@@ -178,7 +180,7 @@ impl Volume {
             return Ok(());
         }
         tracing::warn!(volume = %self.id, reason = ended.reason, "a mount has ended by itself");
-        self.failure = Some(ended.reason);
+        self.failure = Some(ended);
         self.failures = if age > PAUSE_MAX && attempt.process.has_mounted() {
             0
         } else {
