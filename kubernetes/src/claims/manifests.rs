@@ -71,6 +71,7 @@ impl VolumeManifest {
                     "volumeHandle": name,
                     "volumeAttributes": {"path": self.name.finished().data()},
                     "nodeStageSecretRef": {"name": name, "namespace": self.secret_namespace},
+                    "nodePublishSecretRef": {"name": name, "namespace": self.secret_namespace},
                 },
             },
         });

@@ -56,12 +56,13 @@ impl Stage {
     }
 }
 
-#[derive(Debug)]
 pub(super) struct Publish {
     pub(super) volume: VolumeId,
     pub(super) target: Target,
     /// The pod's `fsGroup`.
     pub(super) group: Option<u32>,
+    /// `None` for a volume without `nodePublishSecretRef`.
+    pub(super) token: Option<String>,
 }
 
 impl Publish {
@@ -81,6 +82,7 @@ impl Publish {
                 pod: pod(),
             },
             group: (!group.is_empty()).then(|| group.parse()).transpose().map_err(wrong_group)?,
+            token: request.secrets.get("token").filter(|token| !token.trim().is_empty()).cloned(),
         })
     }
 }

@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use super::binds::{self, Binder};
 use super::published::{Published, Target};
 use super::requests::{Publish, Stage};
-use crate::node::directories::{Directories, volumes_in};
+use crate::node::directories::{Directories, if_present, replace_file, volumes_in};
 use crate::node::messages::mounter::mounter_client::MounterClient;
 use crate::node::messages::mounter::{StartRequest, StopRequest};
 use crate::node::mount_table::{MountTable, Mounted};
@@ -122,8 +122,15 @@ impl Volumes {
         Published::of(&self.directories, volume).clear().map_err(failed("forget the pods of", staging))
     }
 
-    pub(super) async fn publish(&self, Publish { volume, target, group }: Publish) -> Result<(), Status> {
+    pub(super) async fn publish(
+        &self,
+        Publish { volume, target, group, token }: Publish,
+    ) -> Result<(), Status> {
         let _turn = self.wait_for_turn(&volume).await;
+        if let Some(token) = token {
+            let file = self.directories.token(&volume);
+            update_token(&file, &token).map_err(failed("update", &file))?;
+        }
         let staged = self.live_mount(&target.staging).await?;
         let is_read_only = target.is_read_only || staged.has_option("ro");
         if let Some(group) = group.filter(|_| !is_read_only) {
@@ -222,6 +229,14 @@ impl Volumes {
     }
 }
 
+/// The kubelet stages a volume only for its first pod on the node, so later pods bring a token that was replaced.
+fn update_token(file: &Path, token: &str) -> io::Result<()> {
+    match if_present(std::fs::read_to_string(file))? {
+        Some(old) if old != token => replace_file(file, token.as_bytes()),
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// Compares only what pods may do. A restarted kubelet stages running volumes again, and an upgrade may have changed
 /// other options.
 fn is_compatible(staged: &Mounted, options: &[String]) -> bool {
@@ -309,5 +324,16 @@ mod tests {
         };
         assert!(fits("rw", "memory=1GiB,x-group_write,ro,rw") && fits("ro,noexec", "noexec,ro"));
         assert!(!fits("rw", "ro") && !fits("rw", "noexec") && !fits("ro", "memory=1GiB"));
+    }
+
+    #[test]
+    fn only_a_staged_volume_gets_a_new_token() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("token");
+        update_token(&file, "new").unwrap();
+        assert!(!file.exists());
+        std::fs::write(&file, "old").unwrap();
+        update_token(&file, "new").unwrap();
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "new");
     }
 }

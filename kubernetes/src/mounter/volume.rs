@@ -21,7 +21,6 @@ pub(super) const NOT_FOUND: i32 = 3;
 /// The exit codes of `gfs` that another attempt would repeat: wrong usage, not found, and denied.
 const REFUSALS: [i32; 3] = [2, NOT_FOUND, 7];
 const RECORD: &str = "record";
-const TOKEN: &str = "token";
 /// The mount point for [`Purpose::Store`]. Only the mounter's container sees mounts there.
 const STORE_POINT: &str = "store";
 
@@ -112,7 +111,7 @@ impl Volume {
 
     /// Takes the settings and the token for the next process.
     pub(super) fn want(&mut self, mount: Mount, token: &str) -> io::Result<()> {
-        replace_file(&self.file(TOKEN), token.as_bytes())?;
+        replace_file(&self.directories.token(&self.id), token.as_bytes())?;
         self.mount = mount;
         self.may_be_used &= self.is_wanted;
         self.store_attempts_left = STORE_ATTEMPTS_MAX;
@@ -213,7 +212,7 @@ impl Volume {
             }
         }
         arguments.extend(["--masters".into(), (&self.mount.masters).into()]);
-        arguments.extend(["--token-file".into(), self.file(TOKEN).into()]);
+        arguments.extend(["--token-file".into(), self.directories.token(&self.id).into()]);
         arguments.extend(["--unsaved-directory".into(), self.unsaved().into()]);
         let process = Process::start(self.id.clone(), self.directories.program(), arguments);
         self.attempt = Some(Attempt { process, purpose, began: Instant::now(), stopped: None });

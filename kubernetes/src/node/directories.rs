@@ -54,6 +54,11 @@ impl Directories {
         self.run_directory.join("mounted")
     }
 
+    /// A mount reads this file again when its token is refused.
+    pub(crate) fn token(&self, volume: &VolumeId) -> PathBuf {
+        self.mounted().join(volume.as_str()).join("token")
+    }
+
     /// Has a file of the driver for each volume.
     pub(crate) fn published(&self) -> PathBuf {
         self.run_directory.join("published")
