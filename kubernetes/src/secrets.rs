@@ -18,10 +18,22 @@ pub(crate) const VOLUME: &str = "volume";
 pub(crate) const CLUSTER: &str = "cluster";
 
 /// Argo CD may take each object with the release's labels for its own, and delete those that the chart doesn't make.
-const NEVER_PRUNED: [(&str, &str); 2] = [
+pub(crate) const NEVER_PRUNED: [(&str, &str); 2] = [
     ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
     ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
 ];
+
+/// Options that somebody else has given the Secret stay.
+pub(crate) fn protect_from_pruning(secret: &mut Secret) {
+    for (key, wanted) in NEVER_PRUNED {
+        let options = secret.metadata.annotations.get_or_insert_default().entry(key.to_owned()).or_default();
+        if options.is_empty() {
+            options.push_str(wanted);
+        } else if !options.contains(wanted) {
+            *options = format!("{options},{wanted}");
+        }
+    }
+}
 
 pub(crate) fn text<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
     str::from_utf8(&secret.data.as_ref()?.get(key)?.0).ok()
@@ -49,9 +61,8 @@ pub(crate) async fn save(
     if component == VOLUME {
         new.metadata.labels.get_or_insert_default().insert(TOKEN_LABEL.to_owned(), "true".to_owned());
     }
-    let notes = new.metadata.annotations.get_or_insert_default();
-    notes.extend(annotations);
-    notes.extend(NEVER_PRUNED.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    new.metadata.annotations.get_or_insert_default().extend(annotations);
+    protect_from_pruning(&mut new);
     let entries = data.iter().map(|(key, value)| ((*key).to_owned(), ByteString(value.as_bytes().to_vec())));
     new.data = (!data.is_empty()).then(|| entries.collect());
     match old {
@@ -80,4 +91,23 @@ fn require_own(release: &Release, secret: &Secret) -> Result<()> {
         ),
         "move it to another name, because gfs needs this one",
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::ResourceExt;
+
+    use super::*;
+
+    #[test]
+    fn protection_is_added_once_and_keeps_other_options() {
+        let [(sync, _), (compare, _)] = NEVER_PRUNED;
+        let mut secret = Secret::default();
+        secret.annotations_mut().insert(sync.to_owned(), "Replace=true".to_owned());
+        for _ in 0..2 {
+            protect_from_pruning(&mut secret);
+            assert_eq!(secret.annotations()[sync], "Replace=true,Prune=false,Delete=false");
+            assert_eq!(secret.annotations()[compare], "IgnoreExtraneous");
+        }
+    }
 }

@@ -65,6 +65,7 @@ async fn renew(context: &Context, mut secret: Secret, stamp: &str) -> Result<()>
         secret.data.get_or_insert_default().insert("token".to_owned(), ByteString(valid.token.into_bytes()));
     }
     secret.labels_mut().insert(STAMP_LABEL.to_owned(), stamp.to_owned());
+    secrets::protect_from_pruning(&mut secret);
     // This fails if the Secret has changed since it was listed.
     context.api().replace(&secret.name_any(), &PostParams::default(), &secret).await?;
     Ok(())
@@ -73,7 +74,8 @@ async fn renew(context: &Context, mut secret: Secret, stamp: &str) -> Result<()>
 fn stamp(authority: &str, mut masters: Vec<String>) -> String {
     masters.sort();
     let mut hasher = DefaultHasher::new();
-    (authority, masters).hash(&mut hasher);
+    // With the annotations, so that Secrets of a release that set none are outdated too.
+    (authority, masters, secrets::NEVER_PRUNED).hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 
