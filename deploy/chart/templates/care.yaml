@@ -62,6 +62,7 @@ rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-wanted], verbs: [get]}
   - {apiGroups: [""], resources: [pods, persistentvolumeclaims], verbs: [list]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get, list]}
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [{{ $name }}-driver, {{ $name }}-mounter], verbs: [get]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -1,9 +1,10 @@
-//! `gfs-kube wait` ends when the servers are as the chart wants them. Helm can't tell, because the controller changes
-//! them after `helm upgrade` has ended.
+//! `gfs-kube wait` ends when the servers are as the chart wants them, and the nodes can mount volumes. Helm can't tell,
+//! because the controller changes the servers after `helm upgrade` has ended.
 
 use std::time::Duration;
 
-use kube::Client;
+use k8s_openapi::api::apps::v1::DaemonSet;
+use kube::{Client, ResourceExt};
 use tokio::time::{Instant, sleep};
 
 use super::objects::{Group, Groups};
@@ -47,8 +48,35 @@ pub(crate) async fn run(args: Args) -> Result<()> {
 }
 
 async fn look(client: &Client, release: &Release) -> Result<Option<String>> {
-    let groups = Groups::read(client, release, &Wanted::read(client, release).await?).await?;
-    Ok(groups.both().into_iter().find_map(describe_unfinished))
+    let wanted = Wanted::read(client, release).await?;
+    let groups = Groups::read(client, release, &wanted).await?;
+    let mut awaited = groups.both().into_iter().find_map(describe_unfinished);
+    if awaited.is_none() && !wanted.value::<String>("driver")?.is_empty() {
+        let sets = release.api::<DaemonSet>(client);
+        for component in ["driver", "mounter"] {
+            let set = Box::pin(sets.get(&release.object(component))).await?;
+            awaited = awaited.or_else(|| describe_unfinished_daemon_set(&set));
+        }
+    }
+    Ok(awaited)
+}
+
+fn describe_unfinished_daemon_set(set: &DaemonSet) -> Option<String> {
+    let name = set.name_any();
+    let step = format!("see `kubectl describe daemonset {name}`");
+    let Some(status) =
+        set.status.as_ref().filter(|status| status.observed_generation == set.metadata.generation)
+    else {
+        return Some(format!("Kubernetes has not applied the change of {name} yet; {step}"));
+    };
+    let (ready, wanted) = (status.number_ready, status.desired_number_scheduled);
+    if ready < wanted {
+        return Some(format!("{ready} of {wanted} pods of {name} are ready; {step}"));
+    }
+    // An outdated mounter stays for as long as its node has volumes.
+    let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref()?.type_.as_deref());
+    let outdated = wanted - status.updated_number_scheduled.unwrap_or(0);
+    (outdated > 0 && strategy != Some("OnDelete")).then(|| format!("{name} has {outdated} outdated pods"))
 }
 
 fn describe_unfinished(group: &Group) -> Option<String> {
@@ -104,5 +132,24 @@ mod tests {
             awaited(|facts| facts.groups.masters.wanted_size = "1Ti".parse().unwrap())
                 .contains("grown to 1Ti")
         );
+    }
+
+    #[test]
+    fn nodes_need_a_new_driver_and_any_mounter() {
+        let awaited = |strategy: &str, generation: u32, ready: u32, updated: u32| {
+            let set = serde_json::json!({
+                "metadata": {"name": "set", "generation": generation},
+                "spec": {"selector": {}, "template": {}, "updateStrategy": {"type": strategy}},
+                "status": {
+                    "observedGeneration": 1, "desiredNumberScheduled": 3,
+                    "numberReady": ready, "updatedNumberScheduled": updated,
+                },
+            });
+            describe_unfinished_daemon_set(&serde_json::from_value(set).unwrap())
+        };
+        assert_eq!([awaited("RollingUpdate", 1, 3, 3), awaited("OnDelete", 1, 3, 0)], [None, None]);
+        assert!(awaited("RollingUpdate", 2, 3, 3).unwrap().contains("has not applied"));
+        assert!(awaited("RollingUpdate", 1, 3, 1).unwrap().contains("2 outdated pods"));
+        assert!(awaited("OnDelete", 1, 0, 0).unwrap().contains("0 of 3 pods"));
     }
 }
