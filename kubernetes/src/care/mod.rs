@@ -1,10 +1,11 @@
 //! Looks after the servers of a running cluster: disruption budgets, maintenance, upgrades, the cluster version, the
 //! number of servers and the size of their disks.
 //!
-//! `objects` and `status` observe, `plan` decides, and `steps` acts.
+//! `nodes`, `objects` and `status` observe, `plan` decides, and `steps` acts.
 //!
 //! May use: `error`, `gfs`, `pods`, `quantity`, `release`, `sizing`, `topic`, `wanted`.
 
+mod nodes;
 mod objects;
 mod plan;
 mod status;

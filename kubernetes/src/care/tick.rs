@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{ListParams, Patch, PatchParams};
-use kube::{Api, ResourceExt};
+use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::nodes;
 use super::objects::{Group, Groups, OBSTACLE};
 use super::plan::budgets::{self, Verdict};
 use super::plan::version::{self, Hold};
@@ -162,13 +161,12 @@ async fn observe(context: &Context, wanted: &Wanted, groups: Groups) -> Result<F
         maintenance_minutes: wanted.value("maintenanceMinutes")?,
         hold_version_hours: wanted.value("holdVersionHours")?,
     };
-    let cordoned = ListParams::default().fields("spec.unschedulable=true");
-    let cordoned = Api::<Node>::all(context.client.clone()).list_metadata(&cordoned).await?;
+    let cordoned_nodes = Box::pin(nodes::list_cordoned(&context.client, &groups.chunkservers)).await?;
     Ok(Facts {
         groups,
         status: Status::read(&context.gfs.with_time_limit(STATUS_TIMEOUT), &context.release).await?,
         settings,
-        cordoned_nodes: cordoned.iter().map(ResourceExt::name_any).collect(),
+        cordoned_nodes,
         now: Timestamp::now().as_second(),
     })
 }

@@ -19,11 +19,13 @@ pub(in crate::care) fn plan(facts: &Facts) -> Vec<Step> {
         }
         let Some(server) = facts.status.chunkserver(ordinal) else { continue };
         let name = group.pod_name(ordinal);
-        match node.or(claim.node.as_ref()).filter(|node| facts.cordoned_nodes.contains(*node)) {
+        // With a network disk, an evicted pod can have its next node before a tick has seen the drain.
+        let former = claim.node.as_ref().filter(|_| !group.is_ready(ordinal));
+        match node.into_iter().chain(former).find(|node| facts.cordoned_nodes.contains(*node)) {
             Some(node) if needs_maintenance(facts, claim, server) => {
                 steps.extend(begin(facts, ordinal, server));
                 steps.push(Step::Tell(format!(
-                    "{node} is cordoned: the replicas of {name} are not replaced in the first {} minutes of its absence",
+                    "{node} is cordoned or being drained: the replicas of {name} are not replaced in the first {} minutes of its absence",
                     facts.settings.maintenance_minutes
                 )));
             }
@@ -96,7 +98,10 @@ mod tests {
         facts.pod(Chunkserver, 1).node = None;
         assert_eq!(changes(plan(&facts)), [NOTE, BEGIN]);
         facts.pod(Chunkserver, 1).node = Some("node7".to_owned());
-        assert_eq!(plan(&facts), [Step::NoteNode { ordinal: 1, node: "node7".to_owned() }]);
+        let moved = Step::NoteNode { ordinal: 1, node: "node7".to_owned() };
+        assert_eq!(changes(plan(&facts)), [moved.clone(), NOTE, BEGIN]);
+        facts.pod(Chunkserver, 1).is_ready = true;
+        assert_eq!(plan(&facts), [moved]);
     }
 
     #[test]
