@@ -14,6 +14,8 @@ pub(super) const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 /// The parameters of a class, which are settings of `gfs set`, with their defaults. All are set, because a copy has
 /// those of its source. The trash counts for the quota, and a pod can't empty it.
 const PARAMETERS: [(&str, &str); 3] = [("replication", "default"), ("trash", "0s"), ("max-entries", "none")];
+/// Many tools write this parameter into each class. It has no effect.
+const FS_TYPE: &str = "csi.storage.k8s.io/fstype";
 
 struct Source {
     name: Name,
@@ -92,7 +94,8 @@ fn size_of(claim: &Claim) -> Result<u64, Obstacle> {
 
 fn settings_of(class: &Class, bytes: u64) -> Result<Vec<String>, Obstacle> {
     let known = PARAMETERS.map(|(name, _)| name);
-    if let Some(unknown) = class.parameters.keys().find(|name| !known.contains(&name.as_str())) {
+    let mut names = class.parameters.keys().filter(|name| *name != FS_TYPE);
+    if let Some(unknown) = names.find(|name| !known.contains(&name.as_str())) {
         return Err(Obstacle::Refused(format!(
             "the storage class {} has the unknown parameter {unknown:?}: make it again with only {}",
             class.metadata.name,

@@ -425,3 +425,12 @@ fn unfinished_snapshot_stays_while_contents_are_unknown() {
     world.snapshots = Some(Snapshots::default());
     assert_eq!(world.outcome(), ["RemoveUnfinished 5"]);
 }
+
+#[test]
+fn file_system_type_of_a_class_is_ignored() {
+    let mut world = World::sample();
+    world.claim(1, json!({}));
+    let plain = world.new_volume();
+    world.classes[0].parameters.insert("csi.storage.k8s.io/fstype".to_owned(), "ext4".to_owned());
+    assert_eq!(world.new_volume(), plain);
+}
