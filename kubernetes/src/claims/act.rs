@@ -1,5 +1,7 @@
 //! Carries out a step, and tells its outcome in an Event.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::Patch;
 use serde_json::json;
 
@@ -7,7 +9,7 @@ use super::api::Collection;
 use super::layout::Name;
 use super::manifests::{FINALIZER, SAVED, VolumeManifest, saved_snapshot};
 use super::objects::{CONTENT_FINALIZER, Content, Link, Metadata};
-use super::plan::{NewVolume, Notice, Obstacle, Step, Work};
+use super::plan::{NewVolume, Notice, Obstacle, SnapshotError, Step, Work};
 use super::{directories, tokens};
 use crate::error::Result;
 use crate::quantity;
@@ -30,6 +32,15 @@ pub(super) async fn tell(context: &Context, notice: &Notice) {
     }
 }
 
+/// The snapshot controller copies the error to the VolumeSnapshot, where backup tools look for it.
+pub(super) async fn report_error(context: &Context, SnapshotError { content, message }: SnapshotError) {
+    let status = json!({"readyToUse": false, "error": {"message": message, "time": Time(Timestamp::now())}});
+    let patch = json!({"metadata": {"uid": content.uid}, "status": status});
+    if let Err(error) = Collection::contents(&context.client).patch_status(&content.name, patch).await {
+        tracing::debug!(content = content.name, %error, "can't report the error of a snapshot");
+    }
+}
+
 /// Returns whether the step has failed, and should rest for a while.
 pub(super) async fn attempt(context: &Context, work: &Work) -> bool {
     let (subject, events) = (work.step.subject(), &context.events);
@@ -46,6 +57,9 @@ pub(super) async fn attempt(context: &Context, work: &Work) -> bool {
         }
         (Err(error), Some(about)) => {
             events.warning(about, work.step.failure(), error.to_string()).await;
+            if let Some(content) = work.step.awaited_content() {
+                report_error(context, SnapshotError { content, message: error.to_string() }).await;
+            }
             return true;
         }
         (Err(error), None) => {
@@ -162,6 +176,7 @@ async fn report_ready(context: &Context, name: &Name, content: &Link) -> Result<
     let status = json!({
         "snapshotHandle": name.as_str(),
         "readyToUse": true,
+        "error": null,
         "creationTime": facts.created_ms.saturating_mul(1_000_000),
         "restoreSize": facts.bytes,
     });

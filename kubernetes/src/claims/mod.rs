@@ -90,6 +90,9 @@ impl Topic for Claims {
         for notice in &plan.notices {
             act::tell(context, notice).await;
         }
+        for error in plan.snapshot_errors {
+            act::report_error(context, error).await;
+        }
         Ok(())
     }
 }

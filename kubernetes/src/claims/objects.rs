@@ -232,6 +232,13 @@ pub(super) struct ContentSource {
 pub(super) struct ContentStatus {
     pub(super) ready_to_use: bool,
     pub(super) restore_size: u64,
+    pub(super) error: Option<ContentError>,
+}
+
+#[derive(Clone, Default, Debug, Deserialize)]
+#[serde(default)]
+pub(super) struct ContentError {
+    pub(super) message: String,
 }
 
 impl Content {

@@ -20,6 +20,14 @@ use super::world::World;
 pub(super) struct Plan {
     pub(super) work: Vec<Work>,
     pub(super) notices: Vec<Notice>,
+    /// Refusals that the status of their content doesn't show yet.
+    pub(super) snapshot_errors: Vec<SnapshotError>,
+}
+
+#[derive(Debug)]
+pub(super) struct SnapshotError {
+    pub(super) content: Link,
+    pub(super) message: String,
 }
 
 #[derive(Debug)]
@@ -105,6 +113,14 @@ impl Step {
             || matches!(self, Self::Provision(new) if new.source.is_some())
     }
 
+    /// The content that is ready after the step.
+    pub(super) fn awaited_content(&self) -> Option<Link> {
+        if let Self::TakeSnapshot { content, .. } = self {
+            return Some(content.metadata.link());
+        }
+        if let Self::AdoptSnapshot { content, .. } = self { Some(content.clone()) } else { None }
+    }
+
     /// The reason of the Event if the step fails.
     pub(super) fn failure(&self) -> &'static str {
         match self {
@@ -158,7 +174,14 @@ pub(super) fn plan(world: &World) -> Plan {
     }
     let contents = world.snapshots.as_ref().map_or(&[][..], |all| &all.contents);
     for content in contents {
-        plan.add(snapshots::decide(world, contents, content), || content.reference());
+        let decision = snapshots::decide(world, contents, content);
+        if let Err(Obstacle::Refused(message)) = &decision
+            && content.status.error.as_ref().is_none_or(|shown| shown.message != *message)
+        {
+            plan.snapshot_errors
+                .push(SnapshotError { content: content.metadata.link(), message: message.clone() });
+        }
+        plan.add(decision, || content.reference());
     }
     plan.work.extend(leftovers::find(world).into_iter().map(|step| Work { step, about: None }));
     plan

@@ -434,3 +434,15 @@ fn file_system_type_of_a_class_is_ignored() {
     world.classes[0].parameters.insert("csi.storage.k8s.io/fstype".to_owned(), "ext4".to_owned());
     assert_eq!(world.new_volume(), plain);
 }
+
+#[test]
+fn error_of_a_snapshot_is_reported_once_and_is_not_final() {
+    let mut world = World::sample();
+    world.snapshot(5, json!({}));
+    let error = plan(&world).snapshot_errors.remove(0);
+    assert!(error.message.contains("is gone"), "{error:?}");
+    world.snapshot(5, json!({"status": {"error": {"message": error.message}}}));
+    assert!(plan(&world).snapshot_errors.is_empty());
+    let mended = World { snapshots: world.snapshots, ..World::with_bound_volume() };
+    assert_eq!(mended.only_step().awaited_content(), Some(error.content));
+}
