@@ -1,7 +1,8 @@
 //! Calls of Kubernetes' API that return the few fields of `objects`, also for kinds that may not be installed.
 
+use futures::AsyncBufReadExt;
 use kube::Client;
-use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, WatchParams};
 use kube::core::Request;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -31,6 +32,26 @@ struct Page<T> {
 struct PageMetadata {
     #[serde(default, rename = "continue")]
     next: String,
+    #[serde(default, rename = "resourceVersion")]
+    version: String,
+}
+
+/// The state of a collection when it was listed.
+pub(super) struct ListVersion {
+    path: String,
+    version: String,
+}
+
+impl ListVersion {
+    /// Also returns when the API server ends the watch.
+    pub(super) async fn wait_for_change(&self, client: &Client) -> Result<()> {
+        let parameters = WatchParams::default().disable_bookmarks();
+        let request = Request::new(self.path.as_str()).watch(&parameters, &self.version);
+        let events = Box::pin(client.request_stream(request.map_err(kube::Error::BuildRequest)?)).await?;
+        let mut events = Box::pin(events);
+        events.fill_buf().await.map_err(Error::io(format!("watch {}", self.path)))?;
+        Ok(())
+    }
 }
 
 impl<'a> Collection<'a> {
@@ -56,6 +77,13 @@ impl<'a> Collection<'a> {
     }
 
     pub(super) async fn list<T: DeserializeOwned>(&self, labels: Option<String>) -> Result<Vec<T>> {
+        Ok(self.list_with_version(labels).await?.0)
+    }
+
+    pub(super) async fn list_with_version<T: DeserializeOwned>(
+        &self,
+        labels: Option<String>,
+    ) -> Result<(Vec<T>, ListVersion)> {
         let mut parameters =
             ListParams { label_selector: labels, ..ListParams::default() }.limit(PAGE_OBJECTS);
         let mut all = Vec::new();
@@ -64,7 +92,8 @@ impl<'a> Collection<'a> {
             let page: Page<T> = Box::pin(self.client.request(request)).await?;
             all.extend(page.items.into_iter().flatten());
             if page.metadata.next.is_empty() {
-                return Ok(all);
+                let path = self.request.url_path.clone();
+                return Ok((all, ListVersion { path, version: page.metadata.version }));
             }
             parameters.continue_token = Some(page.metadata.next);
         }

@@ -23,6 +23,7 @@ use futures::StreamExt;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use self::api::ListVersion;
 use self::layout::Name;
 use self::plan::{Notice, Obstacle, Work};
 use self::world::Audit;
@@ -47,6 +48,8 @@ pub(crate) struct Claims {
     copies: BTreeMap<String, RunningCopy>,
     /// By subject: until when.
     resting: BTreeMap<String, Instant>,
+    /// The lists in which the last tick found nothing to do. The next one waits for a change of them, or for the audit.
+    idle_at: Option<Vec<ListVersion>>,
 }
 
 /// Says whether the copy has failed. It ends with the topic.
@@ -63,6 +66,9 @@ impl Topic for Claims {
     const PERIOD: Duration = Duration::from_secs(2);
 
     async fn tick(&mut self, context: &Context) -> Result<()> {
+        if let Some((versions, next_audit)) = self.idle_at.take().zip(self.next_audit) {
+            observe::wait_for_change(context, &versions, next_audit).await;
+        }
         let driver: String = context.wanted().await?.value("driver")?;
         if driver.is_empty() {
             return Ok(());
@@ -70,7 +76,10 @@ impl Topic for Claims {
         // Only before observing: the observation must include all that a forgotten copy has done.
         self.forget_ended_copies().await;
         let audit = self.audit_if_due(context).await?;
-        let mut plan = plan::plan(&Box::pin(observe::world(context, driver, audit)).await?);
+        let (world, versions) = Box::pin(observe::world(context, driver, audit)).await?;
+        let mut plan = plan::plan(&world);
+        drop(world);
+        self.idle_at = (plan.is_idle() && self.copies.is_empty()).then_some(versions);
         let mut steps = Vec::new();
         for work in self.one_step_per_subject(plan.work) {
             if !work.step.is_copy() {

@@ -3,7 +3,11 @@
 //! Things are read in the reverse order of their making: an unfinished directory before its claim, and a token before its
 //! PersistentVolume. So what is made meanwhile never looks like a leftover.
 
-use super::api::Collection;
+use futures::FutureExt;
+use futures::future::select_all;
+use tokio::time::{Instant, timeout_at};
+
+use super::api::{Collection, ListVersion};
 use super::layout::Name;
 use super::objects::{Claim, Content, Volume};
 use super::world::{Audit, Snapshots, World};
@@ -24,11 +28,25 @@ pub(super) async fn audit(context: &Context, last_sampled: Option<&Name>) -> Res
     Ok(Audit { unfinished, users, sample })
 }
 
-pub(super) async fn world(context: &Context, driver: String, audit: Option<Audit>) -> Result<World> {
+/// Watches only say when to list again: copies that they kept up to date would not be in the order above.
+pub(super) async fn wait_for_change(context: &Context, versions: &[ListVersion], deadline: Instant) {
+    let watches: Vec<_> =
+        versions.iter().map(|version| version.wait_for_change(&context.client).boxed()).collect();
+    if let Ok((Err(error), ..)) = timeout_at(deadline, select_all(watches)).await {
+        tracing::debug!(%error, "listing after a failed watch");
+    }
+}
+
+pub(super) async fn world(
+    context: &Context,
+    driver: String,
+    audit: Option<Audit>,
+) -> Result<(World, Vec<ListVersion>)> {
     let client = &context.client;
     let secrets = tokens::list_secrets(context).await?;
-    let claims = Collection::core(client, "persistentvolumeclaims").list::<Claim>(None).await?;
-    let volumes = Collection::volumes(client).list::<Volume>(None).await?;
+    let (claims, of_claims) =
+        Collection::core(client, "persistentvolumeclaims").list_with_version::<Claim>(None).await?;
+    let (volumes, of_volumes) = Collection::volumes(client).list_with_version::<Volume>(None).await?;
     let has_waiting = claims.iter().any(Claim::is_waiting);
     let classes = if has_waiting { Collection::classes(client).list(None).await? } else { Vec::new() };
     // Volumes don't depend on an add-on that is missing or broken.
@@ -37,7 +55,8 @@ pub(super) async fn world(context: &Context, driver: String, audit: Option<Audit
             tracing::warn!(%error, "can't list the snapshots");
         }
     });
-    Ok(World {
+    let (snapshots, of_contents) = snapshots.ok().unzip();
+    let world = World {
         driver,
         namespace: context.release.namespace.clone(),
         audit,
@@ -45,14 +64,16 @@ pub(super) async fn world(context: &Context, driver: String, audit: Option<Audit
         claims: claims.into_iter().map(|claim| (claim.metadata.uid.clone(), claim)).collect(),
         volumes: volumes.into_iter().map(|volume| (volume.metadata.name.clone(), volume)).collect(),
         classes,
-        snapshots: snapshots.ok(),
-    })
+        snapshots,
+    };
+    Ok((world, [of_claims, of_volumes].into_iter().chain(of_contents).collect()))
 }
 
-async fn snapshots(context: &Context, driver: &str, has_waiting: bool) -> Result<Snapshots> {
-    let mut contents = Collection::contents(&context.client).list::<Content>(None).await?;
+async fn snapshots(context: &Context, driver: &str, has_waiting: bool) -> Result<(Snapshots, ListVersion)> {
+    let (mut contents, version) =
+        Collection::contents(&context.client).list_with_version::<Content>(None).await?;
     contents.retain(|content| content.spec.driver == driver);
     let snapshots =
         if has_waiting { Collection::snapshots(&context.client).list(None).await? } else { Vec::new() };
-    Ok(Snapshots { snapshots, contents })
+    Ok((Snapshots { snapshots, contents }, version))
 }

@@ -154,6 +154,12 @@ pub(super) enum Obstacle {
 type Decision = Result<Option<Step>, Obstacle>;
 
 impl Plan {
+    /// Whether nothing is under way. Each audit checks some tokens, so that doesn't count.
+    pub(super) fn is_idle(&self) -> bool {
+        self.work.iter().all(|work| matches!(work.step, Step::CheckToken(_)))
+            && self.notices.iter().all(|notice| matches!(notice.obstacle, Obstacle::Refused(_)))
+    }
+
     fn add(&mut self, decision: Decision, about: impl FnOnce() -> ObjectReference) {
         match decision {
             Ok(None) => {}

@@ -446,3 +446,15 @@ fn error_of_a_snapshot_is_reported_once_and_is_not_final() {
     let mended = World { snapshots: world.snapshots, ..World::with_bound_volume() };
     assert_eq!(mended.only_step().awaited_content(), Some(error.content));
 }
+
+#[test]
+fn plan_is_idle_unless_something_is_under_way() {
+    let mut world = World::with_bound_volume();
+    world.audit = Some(Audit { users: [name(1)].into(), sample: [name(1)].into(), ..Audit::default() });
+    world.claim(2, json!({"spec": {"volumeMode": "Block"}}));
+    assert!(plan(&world).is_idle());
+    for changes in [json!({}), json!({"spec": {"storageClassName": "missing"}})] {
+        world.claim(2, changes);
+        assert!(!plan(&world).is_idle());
+    }
+}
