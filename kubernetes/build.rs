@@ -1,7 +1,8 @@
 //! Compiles the .proto files with protox, so that no `protoc` is needed.
 
 /// Messages with tokens. They must not reach a log.
-const WITH_SECRETS: [&str; 2] = [".csi.v1.NodeStageVolumeRequest", ".gfs.mounter.v1.StartRequest"];
+const WITH_SECRETS: [&str; 3] =
+    [".csi.v1.NodeStageVolumeRequest", ".csi.v1.NodePublishVolumeRequest", ".gfs.mounter.v1.StartRequest"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = ["proto/csi.proto", "proto/registration.proto", "proto/mounter.proto"];
