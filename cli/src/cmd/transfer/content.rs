@@ -9,9 +9,8 @@ use bytes::{Buf, Bytes};
 use gfs_client::fs::{At, Attributes, Changes, File, Gfs, Reader, Writer};
 use tokio::io::{AsyncSeekExt, AsyncWriteExt};
 
-use super::get::fetch::write_with_holes;
+use super::holes::{find_holes, write_with_holes};
 use super::meter::Meter;
-use super::put::holes::find_holes;
 
 /// Size of one read. Files of up to this size are stored in one step.
 pub(crate) const PIECE_BYTES: u64 = 1 << 20;

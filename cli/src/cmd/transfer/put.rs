@@ -1,7 +1,6 @@
 //! `gfs put`: copies local files, directories and the standard input to the cluster.
 
 mod directory;
-pub(super) mod holes;
 mod store;
 
 use std::collections::BTreeMap;

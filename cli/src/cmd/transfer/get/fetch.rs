@@ -1,13 +1,14 @@
 //! Fetches one file.
 
 use std::fs::{Metadata, Permissions};
-use std::io::{self, SeekFrom};
+use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown};
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::salvage::{Salvaged, Sink};
 use super::{FetchContext, FetchJob};
+use crate::cmd::transfer::holes::{Zeros, write_with_holes};
 use crate::cmd::transfer::jobs_and_progress::{FileOutcome, Progress};
 use crate::cmd::transfer::preserve::{
     apply_attributes, change_time, is_same_special, make_special, modification_time,
@@ -21,10 +22,8 @@ use crate::files::local_temp_file::{
 use crate::files::umask::COPIED_BITS;
 use anyhow::{Context, Result};
 use gfs_client::fs::{File, Gfs};
-use tokio::io::{AsyncSeekExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 
-/// Blocks of zeros of this size become holes of the local file.
-const HOLE_BYTES: usize = 64 << 10;
 /// The modification time of a copy with missing ranges, so that neither `gfs get` nor `rsync` takes it for complete.
 const TIME_OF_INCOMPLETE: SystemTime = SystemTime::UNIX_EPOCH;
 
@@ -163,13 +162,6 @@ async fn keep_owner_and_mode(sink: tokio::fs::File, old: Metadata) -> Result<tok
     Ok(tokio::fs::File::from_std(kept.await??))
 }
 
-/// How blocks of zeros are stored. Only regular files can have holes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Zeros {
-    AsHoles,
-    Written,
-}
-
 async fn copy_or_salvage(
     context: &FetchContext,
     file: &File,
@@ -220,27 +212,6 @@ async fn copy_content(
     Ok(position)
 }
 
-/// Writes bytes, but skips whole blocks of zeros.
-pub(crate) async fn write_with_holes(sink: &mut tokio::fs::File, bytes: &[u8]) -> io::Result<()> {
-    let is_hole = |block: &[u8]| block.len() == HOLE_BYTES && block.iter().all(|byte| *byte == 0);
-    let mut rest = bytes;
-    while !rest.is_empty() {
-        let count = |holes: bool| {
-            rest.chunks(HOLE_BYTES).take_while(|block| is_hole(block) == holes).map(<[u8]>::len).sum()
-        };
-        let hole: usize = count(true);
-        if hole > 0 {
-            sink.seek(SeekFrom::Current(i64::try_from(hole).map_err(io::Error::other)?)).await?;
-            rest = &rest[hole..];
-        } else {
-            let data: usize = count(false);
-            sink.write_all(&rest[..data]).await?;
-            rest = &rest[data..];
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -256,21 +227,5 @@ mod tests {
         let sink = keep_owner_and_mode(sink, old.metadata().unwrap()).await.unwrap();
         temporary.sync_and_rename(&sink, &old, true).await.unwrap();
         assert_eq!(old.metadata().unwrap().mode() & 0o7777, 0o750);
-    }
-
-    #[tokio::test]
-    async fn blocks_of_zeros_become_holes() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("sparse");
-        let mut sink = tokio::fs::File::create(&path).await.unwrap();
-        let bytes = [vec![0; 4 * HOLE_BYTES], vec![7; 10], vec![0; 8 * HOLE_BYTES]].concat();
-        for piece in bytes.chunks(1 << 20) {
-            write_with_holes(&mut sink, piece).await.unwrap();
-        }
-        sink.flush().await.unwrap();
-        sink.set_len(bytes.len() as u64).await.unwrap();
-        assert_eq!(std::fs::read(&path).unwrap(), bytes);
-        let stored = path.metadata().unwrap().blocks() * 512;
-        assert!(stored < 4 * HOLE_BYTES as u64, "{stored} bytes on the disk");
     }
 }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 
+use crate::cmd::transfer::holes::write_with_holes;
 use crate::exit::{self, error_with_advice};
 
 /// Maximum number of ranges that are listed. Further ones are only counted.
@@ -65,7 +66,7 @@ impl MissingRanges {
         while let Some(part) = salvage.next().await? {
             let (offset, bytes) = (part.range.start, part.range.end - part.range.start);
             match (&part.bytes, &mut sink) {
-                (Ok(bytes), Sink::File(file)) => super::fetch::write_with_holes(file, bytes).await?,
+                (Ok(bytes), Sink::File(file)) => write_with_holes(file, bytes).await?,
                 (Ok(bytes), Sink::Stream(stream)) => stream.write_all(bytes).await?,
                 (Err(_), Sink::File(file)) => drop(file.seek(SeekFrom::Start(part.range.end)).await?),
                 (Err(_), Sink::Stream(stream)) => {

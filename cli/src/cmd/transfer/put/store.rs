@@ -15,8 +15,8 @@ use rustix::fs::FileType;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use super::holes::{HoleSkippingReader, find_holes};
 use super::{RemoteEntry, StoreContext, StoreJob, read_metadata};
+use crate::cmd::transfer::holes::{HoleSkippingReader, find_holes};
 use crate::cmd::transfer::jobs_and_progress::FileOutcome;
 use crate::cmd::transfer::preserve::{
     change_like_local, change_time, has_owner_and_mode, is_same_special, modification_time,

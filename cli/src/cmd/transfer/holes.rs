@@ -1,4 +1,4 @@
-//! Holes of sparse local files: they are neither read nor sent.
+//! Holes of sparse local files: they are not read, sent or written.
 
 use std::fs::File;
 use std::io::{self, SeekFrom};
@@ -10,10 +10,12 @@ use std::task::{Context, Poll, ready};
 use std::vec::IntoIter;
 
 use rustix::io::Errno;
-use tokio::io::{AsyncRead, AsyncSeek, ReadBuf};
+use tokio::io::{AsyncRead, AsyncSeek, AsyncSeekExt, AsyncWriteExt, ReadBuf};
 
 /// Minimum size of a hole that is not sent. Data is written in units of this size, so smaller holes are sent as zeros.
 const HOLE_BYTES_MIN: u64 = 1 << 20;
+/// Blocks of zeros of this size become holes of the local file.
+const HOLE_BYTES: usize = 64 << 10;
 /// Unit in which the system counts a file's space on the disk.
 const SECTOR_BYTES: u64 = 512;
 
@@ -90,6 +92,34 @@ impl AsyncRead for HoleSkippingReader {
     }
 }
 
+/// How blocks of zeros are stored. Only regular files can have holes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Zeros {
+    AsHoles,
+    Written,
+}
+
+/// Writes bytes, but skips whole blocks of zeros.
+pub(crate) async fn write_with_holes(sink: &mut tokio::fs::File, bytes: &[u8]) -> io::Result<()> {
+    let is_hole = |block: &[u8]| block.len() == HOLE_BYTES && block.iter().all(|byte| *byte == 0);
+    let mut rest = bytes;
+    while !rest.is_empty() {
+        let count = |holes: bool| {
+            rest.chunks(HOLE_BYTES).take_while(|block| is_hole(block) == holes).map(<[u8]>::len).sum()
+        };
+        let hole: usize = count(true);
+        if hole > 0 {
+            sink.seek(SeekFrom::Current(i64::try_from(hole).map_err(io::Error::other)?)).await?;
+            rest = &rest[hole..];
+        } else {
+            let data: usize = count(false);
+            sink.write_all(&rest[..data]).await?;
+            rest = &rest[data..];
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::FileExt;
@@ -97,6 +127,22 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
+
+    #[tokio::test]
+    async fn blocks_of_zeros_become_holes() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("sparse");
+        let mut sink = tokio::fs::File::create(&path).await.unwrap();
+        let bytes = [vec![0; 4 * HOLE_BYTES], vec![7; 10], vec![0; 8 * HOLE_BYTES]].concat();
+        for piece in bytes.chunks(1 << 20) {
+            write_with_holes(&mut sink, piece).await.unwrap();
+        }
+        sink.flush().await.unwrap();
+        sink.set_len(bytes.len() as u64).await.unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), bytes);
+        let stored = path.metadata().unwrap().blocks() * 512;
+        assert!(stored < 4 * HOLE_BYTES as u64, "{stored} bytes on the disk");
+    }
 
     #[tokio::test]
     async fn data_of_a_sparse_file_is_read_without_its_holes() {
