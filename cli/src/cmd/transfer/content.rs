@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::{Buf, Bytes};
-use gfs_client::fs::{At, Attributes, Changes, File, Gfs, Reader, Writer};
-use tokio::io::{AsyncSeekExt, AsyncWriteExt};
+use gfs_client::fs::{At, Attributes, Changes, File, Gfs, Reader, Upload, Writer};
+use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
-use super::holes::{find_holes, write_with_holes};
-use super::meter::Meter;
+use super::holes::{HoleSkippingReader, Zeros, find_holes, write_with_holes};
+use super::meter::{Meter, MeteredReader};
 
 /// Size of one read. Files of up to this size are stored in one step.
 pub(crate) const PIECE_BYTES: u64 = 1 << 20;
@@ -38,7 +38,10 @@ pub(crate) struct MeasuredFile {
 
 impl MeasuredFile {
     pub(crate) async fn open(fs: &Gfs, entry: &Attributes) -> Result<Self> {
-        let file = fs.file_by_id(entry.id);
+        Self::from_cluster(fs.file_by_id(entry.id), entry).await
+    }
+
+    pub(super) async fn from_cluster(file: File, entry: &Attributes) -> Result<Self> {
         let length = match entry.length.filter(|_| entry.settled) {
             Some(length) => length,
             None => file.len().await?,
@@ -76,6 +79,12 @@ impl MeasuredFile {
             let write = if replaces { write.fresh() } else { write.only_new() };
             return Ok(write.await?);
         }
+        if let Source::Local(file) = &self.source {
+            let upload = upload_local(fs, at, file.try_clone()?, self.holes.clone(), self.length, meter)
+                .changes(changes);
+            let upload = if replaces { upload.fresh() } else { upload.only_new() };
+            return Ok(upload.await?);
+        }
         let begin = fs.begin_file(at).changes(changes);
         let begin = if replaces { begin.fresh() } else { begin.only_new() };
         let new = begin.await?;
@@ -112,20 +121,33 @@ impl MeasuredFile {
         Ok(())
     }
 
-    /// Fills an empty local file.
-    pub(crate) async fn copy_to_local(&self, sink: &mut tokio::fs::File, meter: &Meter) -> Result<()> {
-        let (mut pieces, mut end) = (self.pieces(&self.holes), 0);
+    /// Fills an empty local file, a pipe or a device.
+    pub(crate) async fn copy_to_local(
+        &self,
+        sink: &mut tokio::fs::File,
+        zeros: Zeros,
+        meter: &Meter,
+    ) -> Result<()> {
+        let skipped: &[Range<u64>] = if zeros == Zeros::AsHoles { &self.holes } else { &[] };
+        let (mut pieces, mut end) = (self.pieces(skipped), 0);
         while let Some(piece) = pieces.next().await? {
             let offset = pieces.position - piece.len() as u64;
             meter.admit(piece.len()).await?;
             if offset != end {
                 sink.seek(std::io::SeekFrom::Start(offset)).await?;
             }
-            write_with_holes(sink, &piece).await?;
+            match zeros {
+                Zeros::AsHoles => write_with_holes(sink, &piece).await?,
+                Zeros::Written => sink.write_all(&piece).await?,
+            }
             end = pieces.position;
         }
         sink.flush().await?;
-        Ok(sink.set_len(self.length).await?)
+        if zeros == Zeros::AsHoles {
+            // The file can end with a hole.
+            sink.set_len(self.length).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn is_equal_to(&self, other: &Self, meter: &Meter) -> Result<bool> {
@@ -150,6 +172,22 @@ impl MeasuredFile {
         }
         Ok(ours.position == self.length)
     }
+}
+
+/// Prepares the upload of a local file whose position is 0. It ends with the file, or at `length_max`.
+pub(super) fn upload_local(
+    fs: &Gfs,
+    at: At,
+    file: std::fs::File,
+    holes: Vec<Range<u64>>,
+    length_max: u64,
+    meter: &Meter,
+) -> Upload<'static, MeteredReader> {
+    let skipped: u64 = holes.iter().map(|hole| hole.end - hole.start).sum();
+    meter.count(skipped);
+    let data = HoleSkippingReader::new(tokio::fs::File::from_std(file), holes.clone());
+    let data = AsyncReadExt::take(data, length_max.saturating_sub(skipped));
+    fs.upload(at, MeteredReader::new(data, meter)).holes(holes)
 }
 
 /// Reads a file in order.

@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::args::Transfer;
 use crate::cmd::transfer::get::salvage::MissingRange;
+use crate::cmd::transfer::meter::Meter;
 use crate::connection::session::Session;
 use crate::exit::{self, Interrupted, PartialFailure};
 use crate::output::print_json;
@@ -171,17 +172,15 @@ impl Progress {
         self.bar.inc_length(bytes);
     }
 
-    /// Returns a callback that takes the position within one file, and advances the bar.
-    pub(crate) fn file_callback(&self, name: &str) -> impl FnMut(u64) + Send + use<> {
-        let bar = self.bar.clone();
-        let stall = self.stall.clone();
+    /// Shows the name of a file, and returns a meter that advances the bar.
+    pub(crate) fn start_file(&self, name: &str, stop: &CancellationToken) -> Meter {
+        let Self { bar, stall } = self.clone();
         bar.set_message(escape_controls(name));
-        let mut last = 0;
-        move |position: u64| {
+        let advance = move |bytes: u64| {
             stall.lock().record_progress();
-            bar.inc(position.saturating_sub(last));
-            last = position;
-        }
+            bar.inc(bytes);
+        };
+        Meter::unlimited(Arc::new(advance), stop.clone())
     }
 }
 

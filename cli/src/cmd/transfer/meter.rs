@@ -1,23 +1,30 @@
 //! Counts the bytes that a command reads, and limits their rate.
 
+use std::io;
 use std::num::NonZeroU64;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::time::{Instant, Sleep};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::exit::Interrupted;
 
 /// Unused bandwidth is saved for this long, so that the time between two reads does not lower the rate.
 const BURST: Duration = Duration::from_millis(100);
 
+/// Clones share the limit.
+#[derive(Clone)]
 pub(crate) struct Meter {
-    bar: ProgressBar,
+    counter: Arc<dyn Fn(u64) + Send + Sync>,
     bytes_per_second: Option<NonZeroU64>,
     /// When the limit allows all bytes that were counted so far.
-    due: Mutex<Instant>,
+    due: Arc<Mutex<Instant>>,
     stop: CancellationToken,
 }
 
@@ -27,30 +34,97 @@ impl Meter {
         bytes_per_second: Option<NonZeroU64>,
         stop: CancellationToken,
     ) -> Self {
-        Self { bar: bar.clone(), bytes_per_second, due: Mutex::new(Instant::now()), stop }
+        let bar = bar.clone();
+        Self { bytes_per_second, ..Self::unlimited(Arc::new(move |bytes| bar.inc(bytes)), stop) }
+    }
+
+    pub(super) fn unlimited(counter: Arc<dyn Fn(u64) + Send + Sync>, stop: CancellationToken) -> Self {
+        Self { counter, bytes_per_second: None, due: Arc::new(Mutex::new(Instant::now())), stop }
+    }
+
+    /// Shows progress without using bandwidth.
+    pub(super) fn count(&self, bytes: u64) {
+        (self.counter)(bytes);
     }
 
     /// Waits until the limit allows these bytes. Fails after a stop signal.
     pub(super) async fn admit(&self, bytes: usize) -> Result<(), Interrupted> {
-        if let Some(rate) = self.bytes_per_second {
-            let due = self.reserve(Duration::from_secs_f64(bytes as f64 / rate.get() as f64));
+        if let Some(due) = self.reserve(bytes) {
             tokio::time::timeout_at(due, self.stop.cancelled()).await.ok();
         }
-        self.bar.inc(bytes as u64);
+        self.count(bytes as u64);
         if self.stop.is_cancelled() { Err(Interrupted) } else { Ok(()) }
     }
 
-    fn reserve(&self, time: Duration) -> Instant {
+    /// Returns when the limit allows these bytes; `None` without a limit.
+    fn reserve(&self, bytes: usize) -> Option<Instant> {
+        let time = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second?.get() as f64);
         let mut due = self.due.lock();
         let idle = due.elapsed().saturating_sub(BURST);
         *due += idle + time;
-        *due
+        Some(*due)
+    }
+}
+
+/// A source that pauses after each read as the limit demands. Its reads fail after a stop signal, so that an upload
+/// removes its incomplete file.
+pub(super) struct MeteredReader {
+    source: Pin<Box<dyn AsyncRead + Send>>,
+    meter: Meter,
+    pause: Option<Pin<Box<Sleep>>>,
+    stopped: Pin<Box<WaitForCancellationFutureOwned>>,
+}
+
+impl MeteredReader {
+    pub(super) fn new(source: impl AsyncRead + Send + 'static, meter: &Meter) -> Self {
+        Self {
+            source: Box::pin(source),
+            meter: meter.clone(),
+            pause: None,
+            stopped: Box::pin(meter.stop.clone().cancelled_owned()),
+        }
+    }
+}
+
+impl AsyncRead for MeteredReader {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.stopped.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(Err(io::Error::other(Interrupted)));
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+            self.pause = None;
+        }
+        let before = buf.filled().len();
+        ready!(self.source.as_mut().poll_read(cx, buf))?;
+        let bytes = buf.filled().len() - before;
+        self.meter.count(bytes as u64);
+        self.pause = self.meter.reserve(bytes).map(|due| Box::pin(tokio::time::sleep_until(due)));
+        Poll::Ready(Ok(()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn reader_keeps_the_limit_and_fails_after_a_stop() {
+        let (bar, stop) = (ProgressBar::hidden(), CancellationToken::new());
+        let meter = Meter::new(&bar, NonZeroU64::new(1000), stop.clone());
+        let (mut reader, started) =
+            (MeteredReader::new(tokio::io::repeat(7).take(3500), &meter), Instant::now());
+        reader.read_to_end(&mut Vec::new()).await.unwrap();
+        assert_eq!((started.elapsed().as_secs(), bar.position()), (3, 3500));
+        stop.cancel();
+        reader.read_to_end(&mut Vec::new()).await.unwrap_err();
+    }
 
     #[tokio::test(start_paused = true)]
     async fn transfers_share_the_limit_and_save_none_while_idle() {

@@ -202,8 +202,9 @@ async fn sync_works_with_trash_locks_quotas_and_volumes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_sync_continues_and_shows_no_partial_file() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    run(&cluster, "mkdir s; echo a >s/a; seq 500000 >s/b");
-    let mut command = cluster.gfs(&["sync", "-j1", "--bwlimit=100B", "s", "gfs:///t"]).unwrap();
+    run(&cluster, "mkdir s; echo a >s/a; seq 500000 >s/b; gfs sync s gfs:///s");
+    // The copy of a local file would get its temporary name only after the first MiB.
+    let mut command = cluster.gfs(&["sync", "-j1", "--bwlimit=100B", "gfs:///s", "gfs:///t"]).unwrap();
     let mut child = command.current_dir(cluster.directory()).spawn().unwrap();
     let fs = cluster.connect().await.unwrap();
     let has_begun = async || {

@@ -9,6 +9,7 @@ use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs};
 
 use super::{Directory, Entry, address};
 use crate::cmd::transfer::content::{IfTaken, MeasuredFile};
+use crate::cmd::transfer::holes::Zeros;
 use crate::cmd::transfer::meter::Meter;
 use crate::cmd::transfer::preserve::{make_special, new_special_like};
 use crate::cmd::transfer::xattrs::ExtendedAttributes;
@@ -73,7 +74,7 @@ impl Directory {
             Self::Local(handle) => {
                 let (path, wanted) = (handle.path().join(name), wanted.clone());
                 let (temporary, mut sink) = TemporaryFile::create(&path, PRIVATE_MODE)?;
-                content.copy_to_local(&mut sink, meter).await?;
+                content.copy_to_local(&mut sink, Zeros::AsHoles, meter).await?;
                 let hidden = temporary.0.file_name().unwrap_or_default();
                 let made =
                     handle.run(hidden, move |handle, name| handle.set_attributes(name, &wanted)).await?;

@@ -8,8 +8,9 @@ use std::time::SystemTime;
 
 use super::salvage::{Salvaged, Sink};
 use super::{FetchContext, FetchJob};
-use crate::cmd::transfer::holes::{Zeros, write_with_holes};
-use crate::cmd::transfer::jobs_and_progress::{FileOutcome, Progress};
+use crate::cmd::transfer::content::MeasuredFile;
+use crate::cmd::transfer::holes::Zeros;
+use crate::cmd::transfer::jobs_and_progress::FileOutcome;
 use crate::cmd::transfer::preserve::{
     apply_attributes, change_time, is_same_special, make_special, modification_time,
 };
@@ -169,47 +170,16 @@ async fn copy_or_salvage(
     sink: &mut tokio::fs::File,
     zeros: Zeros,
 ) -> Result<Salvaged> {
+    let meter = context.progress.start_file(&job.remote, &context.stop);
     let Some(missing) = &context.missing else {
-        return Ok(Salvaged {
-            length: copy_content(file, job, sink, &context.progress, zeros).await?,
-            has_gaps: false,
-        });
+        let content = MeasuredFile::from_cluster(file.clone(), &job.entry).await?;
+        context.progress.add_to_total(content.length);
+        content.copy_to_local(sink, zeros, &meter).await?;
+        return Ok(Salvaged { length: content.length, has_gaps: false });
     };
     context.progress.add_to_total(job.entry.length.unwrap_or(0));
     let sink = if zeros == Zeros::AsHoles { Sink::File(sink) } else { Sink::Stream(sink) };
-    missing.salvage(file, &job.remote, sink, context.progress.file_callback(&job.remote)).await
-}
-
-async fn copy_content(
-    file: &File,
-    job: &FetchJob,
-    sink: &mut tokio::fs::File,
-    progress: &Progress,
-    zeros: Zeros,
-) -> Result<u64> {
-    let length = match job.entry.length.filter(|_| job.entry.settled) {
-        Some(length) => length,
-        None => file.len().await?,
-    };
-    let mut reader = file.reader_within(0..length);
-    progress.add_to_total(length);
-    let mut report_position = progress.file_callback(&job.remote);
-    let mut position = 0;
-    while let Some(bytes) = reader.next().await? {
-        if zeros == Zeros::AsHoles {
-            write_with_holes(sink, &bytes).await?;
-        } else {
-            sink.write_all(&bytes).await?;
-        }
-        position += bytes.len() as u64;
-        report_position(position);
-    }
-    sink.flush().await?;
-    if zeros == Zeros::AsHoles {
-        // The file can end with a hole.
-        sink.set_len(position).await?;
-    }
-    Ok(position)
+    missing.salvage(file, &job.remote, sink, |bytes| meter.count(bytes)).await
 }
 
 #[cfg(test)]

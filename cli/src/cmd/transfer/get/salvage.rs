@@ -52,7 +52,7 @@ pub(super) enum Sink<'a> {
 }
 
 impl MissingRanges {
-    /// Copies a file, with zeros for its missing ranges. Calls `report` with each position that it reaches.
+    /// Copies a file, with zeros for its missing ranges. Calls `report` with the length of each part.
     pub(super) async fn salvage(
         &self,
         file: &File,
@@ -93,7 +93,7 @@ impl MissingRanges {
                     }
                 }
             }
-            report(part.range.end);
+            report(bytes);
         }
         if !salvage.is_length_exact() {
             let reason = "the last chunk does not answer, and may be longer".to_owned();

@@ -5,19 +5,19 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{self, Poll};
 
 use anyhow::{Context, Result};
 use gfs_client::fs::{At, Attributes, Cause, Changes, Gfs, New, Upload, Version};
 use rustix::fs::FileType;
-use tokio::io::{AsyncRead, ReadBuf};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio::io::AsyncRead;
+use tokio_util::sync::CancellationToken;
 
 use super::{RemoteEntry, StoreContext, StoreJob, read_metadata};
-use crate::cmd::transfer::holes::{HoleSkippingReader, find_holes};
+use crate::cmd::transfer::content::upload_local;
+use crate::cmd::transfer::holes::find_holes;
 use crate::cmd::transfer::jobs_and_progress::FileOutcome;
+use crate::cmd::transfer::meter::MeteredReader;
 use crate::cmd::transfer::preserve::{
     change_like_local, change_time, has_owner_and_mode, is_same_special, modification_time,
     owner_mode_and_times, special_entry_for,
@@ -69,9 +69,10 @@ async fn store_file(context: &StoreContext, job: &StoreJob) -> Result<FileOutcom
     let at_once = if archive { xattrs::changes_if_locked(fs, &job.local, &job.remote).await? } else { None };
     let sets_xattrs_later = archive && at_once.is_none();
     let changes = at_once.into_iter().fold(changes, Changes::and);
-    let source = StoppableReader::new(HoleSkippingReader::new(file, holes.clone()), stop);
-    let upload = fs.upload(&job.remote, source).changes(changes).holes(holes);
-    let stored = run_upload(context, upload, &job.remote, replace).await?;
+    let meter = context.progress.start_file(&job.remote, stop);
+    // Pipes, devices and the files in `/proc` don't tell their length.
+    let upload = upload_local(fs, At::from(&job.remote), file, holes, u64::MAX, &meter).changes(changes);
+    let stored = run_upload(context, upload, replace).await?;
     if sets_xattrs_later {
         xattrs::mirror_xattrs_to_cluster(fs, &job.local, &stored, EntryOrigin::New).await?;
     }
@@ -107,9 +108,10 @@ pub(super) async fn store_stdin(context: &StoreContext, remote: &str) -> Result<
         false => None,
     };
     let changes = owner_and_mode_of_copy(&context.modes, replaced, mode_of_stdin()).await?;
-    let source = StoppableReader::new(tokio::io::stdin(), &context.stop);
+    let meter = context.progress.start_file(remote, &context.stop);
+    let source = MeteredReader::new(tokio::io::stdin(), &meter);
     let upload = context.fs.upload(remote, source).changes(changes);
-    let stored = run_upload(context, upload, remote, context.force).await?;
+    let stored = run_upload(context, upload, context.force).await?;
     Ok(FileOutcome::Transferred(stored.length.unwrap_or(0)))
 }
 
@@ -136,13 +138,12 @@ pub(crate) async fn store_stream(
 
 /// Runs an upload with the command's options. The new file inherits no attributes from a file that it replaces:
 /// the caller has already put those to keep into `upload`.
-async fn run_upload<'a>(
+async fn run_upload(
     context: &StoreContext,
-    upload: Upload<'a, impl AsyncRead + Unpin + Send + 'a>,
-    remote: &str,
+    upload: Upload<'_, MeteredReader>,
     replace: bool,
 ) -> Result<Attributes> {
-    let mut upload = upload.fresh().progress(context.progress.file_callback(remote));
+    let mut upload = upload.fresh();
     if let Some(replicas) = context.replication {
         upload = upload.replication(replicas);
     }
@@ -215,41 +216,16 @@ async fn compare_and_sync_owner_mode(
 async fn open_and_find_holes(
     local: &Path,
     stop: &CancellationToken,
-) -> Result<(tokio::fs::File, Vec<Range<u64>>)> {
+) -> Result<(std::fs::File, Vec<Range<u64>>)> {
     let local = local.to_owned();
     let opened = tokio::task::spawn_blocking(move || {
         let file = std::fs::File::open(local)?;
         let holes = find_holes(&file)?;
-        io::Result::Ok((tokio::fs::File::from_std(file), holes))
+        io::Result::Ok((file, holes))
     });
     tokio::select! {
         opened = opened => Ok(opened??),
         () = stop.cancelled() => Err(Interrupted.into()),
-    }
-}
-
-/// A source whose reads fail after a stop signal, so that `put` removes the incomplete file.
-struct StoppableReader<R> {
-    source: R,
-    stopped: Pin<Box<WaitForCancellationFutureOwned>>,
-}
-
-impl<R> StoppableReader<R> {
-    fn new(source: R, stop: &CancellationToken) -> Self {
-        Self { source, stopped: Box::pin(stop.clone().cancelled_owned()) }
-    }
-}
-
-impl<R: AsyncRead + Unpin> AsyncRead for StoppableReader<R> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut task::Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.stopped.as_mut().poll(cx).is_ready() {
-            return Poll::Ready(Err(io::Error::other(Interrupted)));
-        }
-        Pin::new(&mut self.source).poll_read(cx, buf)
     }
 }
 
