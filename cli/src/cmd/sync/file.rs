@@ -200,7 +200,9 @@ impl Run {
         // The copy gets the time from before the first read, so that the next run sees each later write.
         let (content, opened) = source.open_file().await?;
         let wanted = self.attributes_for_copy(&opened, wanted.extended.clone());
-        let made = directory.write_file(&source.name, &content, &wanted, &self.meter).await?;
+        let made = directory
+            .write_file(&source.name, &content, &wanted, pair.present.is_none(), &self.meter)
+            .await?;
         self.inspect_copy(path, &made, &wanted);
         self.report.record(Action::Copy { bytes: content.length }, path);
         // A smaller file was read in one piece.

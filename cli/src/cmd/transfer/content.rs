@@ -26,6 +26,8 @@ pub(crate) enum IfTaken {
 enum Source {
     Cluster(Box<File>),
     Local(Arc<std::fs::File>),
+    /// The content of a small local file.
+    Memory(Bytes),
 }
 
 /// A file with its exact length.
@@ -49,8 +51,16 @@ impl MeasuredFile {
         Ok(Self { source: Source::Cluster(Box::new(file)), holes: Vec::new(), length })
     }
 
+    /// Blocks. A small file is read at once, which saves a second call on another thread.
     pub(crate) fn from_local(file: std::fs::File, length: u64) -> Result<Self> {
-        let holes = if length > PIECE_BYTES { find_holes(&file)? } else { Vec::new() };
+        if length <= PIECE_BYTES {
+            return Ok(Self {
+                source: Source::Memory(read_local(&file, 0..length)?),
+                holes: Vec::new(),
+                length,
+            });
+        }
+        let holes = find_holes(&file)?;
         Ok(Self { source: Source::Local(Arc::new(file)), holes, length })
     }
 
@@ -70,9 +80,10 @@ impl MeasuredFile {
         let replaces = if_taken == IfTaken::Replace;
         if self.length <= PIECE_BYTES {
             let content = match &self.source {
-                _ if self.length == 0 => Bytes::new(),
-                Source::Cluster(file) => file.read_at(0, self.length).await?,
-                Source::Local(file) => read_local(file.clone(), 0..self.length).await?,
+                Source::Cluster(file) if self.length > 0 => file.read_at(0, self.length).await?,
+                Source::Cluster(_) | Source::Local(_) | Source::Memory(_) => {
+                    self.pieces(&[]).next().await?.unwrap_or_default()
+                }
             };
             meter.admit(content.len()).await?;
             let write = fs.write(at, content).changes(changes);
@@ -214,16 +225,18 @@ impl Pieces<'_> {
             }
             Source::Local(file) => {
                 let end = self.skipped.first().map_or(length, |hole| hole.start.min(length));
-                Some(read_local(file.clone(), self.position..end.min(self.position + PIECE_BYTES)).await?)
+                let (file, range) = (file.clone(), self.position..end.min(self.position + PIECE_BYTES));
+                Some(tokio::task::spawn_blocking(move || read_local(&file, range)).await??)
             }
+            Source::Memory(content) => Some(content.clone()),
         };
         self.position += piece.as_ref().map_or(0, Bytes::len) as u64;
         Ok(piece)
     }
 }
 
-async fn read_local(file: Arc<std::fs::File>, range: Range<u64>) -> Result<Bytes> {
+fn read_local(file: &std::fs::File, range: Range<u64>) -> Result<Bytes> {
     let mut bytes = vec![0; usize::try_from(range.end - range.start)?];
-    let read = move || file.read_exact_at(&mut bytes, range.start).map(|()| Bytes::from(bytes));
-    Ok(tokio::task::spawn_blocking(read).await??)
+    file.read_exact_at(&mut bytes, range.start)?;
+    Ok(bytes.into())
 }

@@ -8,12 +8,12 @@ use anyhow::Result;
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs};
 
 use super::{Directory, Entry, address};
-use crate::cmd::transfer::content::{IfTaken, MeasuredFile};
+use crate::cmd::transfer::content::{IfTaken, MeasuredFile, PIECE_BYTES};
 use crate::cmd::transfer::holes::Zeros;
 use crate::cmd::transfer::meter::Meter;
 use crate::cmd::transfer::preserve::{make_special, new_special_like};
 use crate::cmd::transfer::xattrs::ExtendedAttributes;
-use crate::exit::IfFound;
+use crate::exit::{self, IfFound};
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile, temporary_path_beside};
 use crate::files::remote_temp_entry::{remote_temporary_name, rename_over_or_discard};
 
@@ -63,11 +63,13 @@ impl Directory {
         }
     }
 
+    /// Replaces an entry with this name, even if the name `seems_free`.
     pub(in crate::cmd::sync) async fn write_file(
         &self,
         name: &OsStr,
         content: &MeasuredFile,
         wanted: &Attributes,
+        seems_free: bool,
         meter: &Meter,
     ) -> Result<Entry> {
         match self {
@@ -83,6 +85,15 @@ impl Directory {
             }
             Self::Cluster(fs, id) => {
                 let (at, changes) = (address(*id, name)?, changes_for(wanted, &ExtendedAttributes::new()));
+                // Small files share a call and a log entry only if they replace nothing.
+                if seems_free && content.length <= PIECE_BYTES {
+                    match Box::pin(content.copy_to(fs, at.clone(), changes.clone(), IfTaken::Fail, meter))
+                        .await
+                    {
+                        Err(error) if exit::code_of(&error) == exit::EXISTS => {}
+                        made => return Ok(self.cluster_entry(name, made?)),
+                    }
+                }
                 let made = Box::pin(content.copy_to(fs, at, changes, IfTaken::Replace, meter)).await?;
                 Ok(self.cluster_entry(name, made))
             }
