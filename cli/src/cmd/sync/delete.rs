@@ -1,6 +1,7 @@
 //! Plans deletions during the walk, and makes them after it.
 
 use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
@@ -14,17 +15,25 @@ use crate::exit::{self, error_with_advice, print_to_stderr};
 use crate::files::umask::OWNER_BITS;
 
 /// Memory for the names that one run deletes. A directory with all below it is one name.
-const PLAN_BYTES_MAX: usize = 80 << 20;
-/// What a name, and a directory with such names, take in memory beside their bytes.
-const NAME_OVERHEAD_BYTES: usize = 48;
-const DIRECTORY_OVERHEAD_BYTES: usize = 256;
+const PLAN_BYTES_MAX: usize = 48 << 20;
+/// What an [`ExtraTree`] and a [`Deletions`] take in memory beside their names.
+const TREE_OVERHEAD_BYTES: usize = 72;
+const DIRECTORY_OVERHEAD_BYTES: usize = 160;
 
 /// What is to be deleted in a directory that both trees have, and below it.
 #[derive(Default)]
 pub(super) struct Deletions {
     directory: OsString,
-    names: Vec<OsString>,
+    /// The names of the entries that are no directories, each ended by a slash.
+    files: Vec<u8>,
+    trees: Vec<ExtraTree>,
     below: Vec<Self>,
+}
+
+/// A directory that the source lacks.
+struct ExtraTree {
+    name: OsString,
+    removable: Removable,
 }
 
 impl Deletions {
@@ -33,13 +42,23 @@ impl Deletions {
     }
 
     fn is_empty(&self) -> bool {
-        self.names.is_empty() && self.below.is_empty()
+        self.files.is_empty() && self.trees.is_empty() && self.below.is_empty()
     }
 
-    pub(super) fn add_below(&mut self, below: Self) {
+    pub(super) fn add_below(&mut self, mut below: Self) {
         if !below.is_empty() {
+            below.files.shrink_to_fit();
+            below.trees.shrink_to_fit();
+            below.below.shrink_to_fit();
             self.below.push(below);
         }
+    }
+
+    /// The names in this directory. That of a tree comes with its count.
+    fn names(&self) -> Box<dyn Iterator<Item = (&OsStr, Option<Removable>)> + Send + '_> {
+        let files = self.files.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
+        let trees = self.trees.iter().map(|tree| (tree.name.as_os_str(), Some(tree.removable)));
+        Box::new(files.map(|name| (OsStr::from_bytes(name), None)).chain(trees))
     }
 }
 
@@ -70,37 +89,70 @@ pub(super) struct Census {
 }
 
 /// How much of a tree can be deleted.
+#[derive(Clone, Copy)]
 struct Removable {
     count: Count,
     /// False if something in it is excluded.
     is_all: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Count,
+    Remove,
+}
+
 impl Run {
     pub(super) async fn plan_deletion(&self, path: &Path, extra: &Entry, plan: &mut Deletions) -> Result<()> {
-        let removable = self.count_removable(path, extra).await?;
+        let removable = self.visit_extra(path, extra, Pass::Count).await?;
         let mut census = self.census.lock();
         census.extra.add(removable.count);
-        census.plan_bytes += extra.name.len()
-            + if plan.names.is_empty() { DIRECTORY_OVERHEAD_BYTES } else { NAME_OVERHEAD_BYTES };
-        if census.plan_bytes <= PLAN_BYTES_MAX {
-            plan.names.push(extra.name.clone());
+        if plan.files.is_empty() && plan.trees.is_empty() {
+            census.plan_bytes += plan.directory.len() + DIRECTORY_OVERHEAD_BYTES;
+        }
+        census.plan_bytes += extra.name.len() + if extra.is_directory() { TREE_OVERHEAD_BYTES } else { 1 };
+        if census.plan_bytes > PLAN_BYTES_MAX {
+            return Ok(());
+        }
+        if extra.is_directory() {
+            plan.trees.push(ExtraTree { name: extra.name.clone(), removable });
+        } else {
+            plan.files.extend_from_slice(extra.name.as_bytes());
+            plan.files.push(b'/');
         }
         Ok(())
     }
 
-    fn count_removable<'a>(&'a self, path: &'a Path, entry: &'a Entry) -> BoxFuture<'a, Result<Removable>> {
+    /// Counts or removes an entry with all below it, apart from what is excluded.
+    fn visit_extra<'a>(
+        &'a self,
+        path: &'a Path,
+        entry: &'a Entry,
+        pass: Pass,
+    ) -> BoxFuture<'a, Result<Removable>> {
         Box::pin(async move {
             self.report.check_not_stopped()?;
+            let (removes, mode) = (pass == Pass::Remove, entry.attributes.mode);
             let mut sum = Removable { count: Count::default(), is_all: !self.is_excluded(path, entry) };
             if sum.is_all && entry.is_directory() {
                 self.check_may_enter(path, entry)?;
-                let mut listing = Listing::of(&entry.open_directory().await?);
+                let directory = if removes {
+                    self.open_for_changes(entry, mode).await?
+                } else {
+                    entry.open_directory().await?
+                };
+                let mut listing = Listing::of(&directory);
                 while let Some(child) = listing.next().await? {
-                    let below = self.count_removable(&path.join(&child.name), &child).await?;
+                    let below = self.visit_extra(&path.join(&child.name), &child, pass).await?;
                     sum.count.add(below.count);
                     sum.is_all &= below.is_all;
                 }
+                if removes && !sum.is_all && mode & OWNER_BITS != OWNER_BITS {
+                    entry.set_mode_of_directory(mode).await?;
+                }
+            }
+            if removes && sum.is_all {
+                entry.remove().await?;
             }
             if sum.is_all && !entry.is_unfinished() {
                 sum.count.add(Count::of(entry));
@@ -185,11 +237,11 @@ impl Run {
         let source = source.open_directory().await?;
         let target = self.open_for_changes(&before, before.attributes.mode).await?;
         let mut running = FuturesUnordered::new();
-        for name in plan.names {
+        for (name, tree) in plan.names() {
             if running.len() >= usize::from(self.args.jobs) {
                 running.next().await;
             }
-            running.push(self.delete_and_report(path.join(name), &source, &target));
+            running.push(self.delete_and_report(path.join(name), tree, &source, &target));
         }
         while running.next().await.is_some() {}
         for below in plan.below {
@@ -198,55 +250,60 @@ impl Run {
         self.finish_directory(path, &target, &before.attributes).await
     }
 
-    async fn delete_and_report(&self, path: PathBuf, source: &Directory, target: &Directory) {
-        if let Err(error) = Box::pin(self.delete_name(&path, source, target)).await {
+    async fn delete_and_report(
+        &self,
+        path: PathBuf,
+        tree: Option<Removable>,
+        source: &Directory,
+        target: &Directory,
+    ) {
+        if let Err(error) = Box::pin(self.delete_name(&path, tree, source, target)).await {
             self.report.record_failure(&path, &error);
         }
     }
 
-    async fn delete_name(&self, path: &Path, source: &Directory, target: &Directory) -> Result<()> {
+    async fn delete_name(
+        &self,
+        path: &Path,
+        tree: Option<Removable>,
+        source: &Directory,
+        target: &Directory,
+    ) -> Result<()> {
         self.report.check_not_stopped()?;
         let name = path.file_name().unwrap_or_default();
         let Some(extra) = target.look_up(name).await? else { return Ok(()) };
         // A listing can miss a name that a program is just replacing.
         let successor = source.look_up(name).await?.filter(|found| !found.is_unfinished());
-        if successor.as_ref().is_some_and(|found| found.is_directory() || !extra.is_directory()) {
+        let is_back = successor.as_ref().is_some_and(|found| found.is_directory() || !extra.is_directory());
+        if is_back || extra.is_directory() != tree.is_some() {
             self.report.record_concurrent_change(path);
             return Ok(());
         }
-        let Removable { count, is_all } = self.count_removable(path, &extra).await?;
-        let writable = (!self.args.dry_run).then(|| target.clone());
-        if writable.is_some() && !(is_all && extra.is_directory() && extra.try_remove_tree().await?) {
-            self.remove_unless_excluded(path, &extra).await?;
-        }
+        let Removable { count, is_all } = match (tree, self.args.dry_run) {
+            (Some(planned), true) => planned,
+            (Some(planned), false) => self.remove_tree(path, &extra, planned).await?,
+            (None, true) => self.visit_extra(path, &extra, Pass::Count).await?,
+            (None, false) => self.visit_extra(path, &extra, Pass::Remove).await?,
+        };
         self.report.record(Action::Delete { entries: count.entries }, path);
         if let Some(source) = successor {
             ensure!(is_all, "the target has a directory with this name, with excluded entries: remove it");
+            let writable = (!self.args.dry_run).then(|| target.clone());
             self.sync_file(Pair { path: path.to_owned(), source, present: None, writable }).await;
         }
         Ok(())
     }
 
-    /// Returns whether the entry is gone.
-    fn remove_unless_excluded<'a>(&'a self, path: &'a Path, entry: &'a Entry) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async move {
-            self.report.check_not_stopped()?;
-            let mut is_all = !self.is_excluded(path, entry);
-            if is_all && entry.is_directory() {
-                self.check_may_enter(path, entry)?;
-                let mut listing = Listing::of(&self.open_for_changes(entry, entry.attributes.mode).await?);
-                while let Some(child) = listing.next().await? {
-                    is_all &= self.remove_unless_excluded(&path.join(&child.name), &child).await?;
-                }
-                if !is_all && entry.attributes.mode & OWNER_BITS != OWNER_BITS {
-                    entry.set_mode_of_directory(entry.attributes.mode).await?;
-                }
-            }
-            if is_all {
-                entry.remove().await?;
-            }
-            Ok(is_all)
-        })
+    /// A cluster moves a tree without excluded entries to the trash in one step.
+    async fn remove_tree(&self, path: &Path, tree: &Entry, mut planned: Removable) -> Result<Removable> {
+        // An excluded entry may have appeared since the plan.
+        if self.is_to_cluster && planned.is_all && !self.exclusions.is_empty() {
+            planned = self.visit_extra(path, tree, Pass::Count).await?;
+        }
+        if planned.is_all && tree.try_remove_tree().await? {
+            return Ok(planned);
+        }
+        self.visit_extra(path, tree, Pass::Remove).await
     }
 }
 

@@ -70,6 +70,20 @@ async fn excluded_entries_survive_in_a_deleted_directory() {
 }
 
 #[tokio::test]
+async fn deletion_spares_new_trees_and_new_excluded_entries() {
+    let trees = Trees::with_files("s/a t/d/old t/file");
+    let run = trees.prepare("--delete-most --exclude=*.tmp s t").await.unwrap();
+    let plan = run.copy_tree().await;
+    fs::rename(trees.path("t/file"), trees.path("t/d/new.tmp")).unwrap();
+    fs::create_dir(trees.path("t/file")).unwrap();
+    run.delete(plan).await.unwrap();
+    assert_eq!(
+        ["t/d/old", "t/d/new.tmp", "t/file"].map(|path| trees.path(path).exists()),
+        [false, true, true]
+    );
+}
+
+#[tokio::test]
 async fn overlapping_or_missing_trees_change_nothing() {
     let trees = Trees::with_files("s/d/a");
     std::os::unix::fs::symlink("s/d", trees.path("link")).unwrap();
