@@ -1,19 +1,24 @@
 //! Lists a directory of any size in the order of its names, in bounded memory.
 
-use std::collections::BinaryHeap;
 use std::ffi::{OsStr, OsString};
+use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use anyhow::Result;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::local::Handle;
 use super::{Directory, Entry};
 
 /// Memory for the names of a local directory. A larger directory is read several times, each time for the next names.
-const NAMES_BYTES_MAX: usize = 8 << 20;
+const NAMES_BYTES_MAX: usize = 1 << 20;
+/// A few listings at a time get this many times as much, so that they read their directories less often.
+const LARGE_FACTOR: usize = 8;
+static LARGE_LISTINGS: Semaphore = Semaphore::const_new(3);
 /// What a name takes in memory beside its bytes.
-const NAME_OVERHEAD_BYTES: usize = 40;
+const NAME_OVERHEAD_BYTES: usize = size_of::<Range<usize>>();
 /// Number of local entries whose attributes are read at a time.
 const PAGE_ENTRIES: usize = 256;
 
@@ -57,48 +62,76 @@ impl Listing {
     }
 }
 
+/// A part of the names in a directory. All parts use the same buffers: they are read on different threads, and the
+/// allocator keeps freed memory for each thread.
+#[derive(Default)]
 struct SortedNames {
-    names: std::vec::IntoIter<OsString>,
+    bytes: Vec<u8>,
+    /// Places in `bytes`. The next name is the last.
+    names: Vec<Range<usize>>,
     /// The first name that did not fit.
-    rest: Option<OsString>,
+    rest: Option<Vec<u8>>,
+    large: Option<SemaphorePermit<'static>>,
 }
 
 impl SortedNames {
-    fn read(directory: &Path, first: &OsStr, bytes_max: usize) -> Result<Self> {
-        let (mut names, mut bytes, mut rest) = (BinaryHeap::new(), 0, None::<OsString>);
+    fn read(&mut self, directory: &Path, first: &[u8], bytes_max: usize) -> Result<()> {
+        self.bytes.clear();
         for entry in directory.read_dir()? {
             let name = entry?.file_name();
-            if name.as_os_str() < first || rest.as_ref().is_some_and(|rest| name >= *rest) {
+            let name = name.as_bytes();
+            if name < first || self.rest.as_deref().is_some_and(|rest| name >= rest) {
                 continue;
             }
-            bytes += name.len() + NAME_OVERHEAD_BYTES;
-            names.push(name);
-            while bytes > bytes_max
-                && let Some(last) = names.pop()
-            {
-                bytes -= last.len() + NAME_OVERHEAD_BYTES;
-                rest = Some(last);
+            self.names.push(self.bytes.len()..self.bytes.len() + name.len());
+            self.bytes.extend_from_slice(name);
+            while self.bytes.len() + self.names.len() * NAME_OVERHEAD_BYTES > bytes_max {
+                self.postpone_last_quarter();
             }
         }
-        let mut names = names.into_sorted_vec();
+        let Self { bytes, names, .. } = self;
+        names.sort_unstable_by(|one, other| bytes[other.clone()].cmp(&bytes[one.clone()]));
         // A name that is replaced meanwhile can be listed twice.
-        names.dedup();
-        Ok(Self { names: names.into_iter(), rest })
+        names.dedup_by(|one, other| bytes[one.clone()] == bytes[other.clone()]);
+        Ok(())
+    }
+
+    fn postpone_last_quarter(&mut self) {
+        let Self { bytes, names, rest, .. } = self;
+        let kept = names.len() * 3 / 4;
+        names.select_nth_unstable_by(kept, |one, other| bytes[one.clone()].cmp(&bytes[other.clone()]));
+        let first_postponed = bytes[names[kept].clone()].to_vec();
+        names.retain(|name| bytes[name.clone()] < first_postponed[..]);
+        *rest = Some(first_postponed);
+        names.sort_unstable_by_key(|name| name.start);
+        let mut end = 0;
+        for name in names {
+            bytes.copy_within(name.clone(), end);
+            *name = end..end + (name.end - name.start);
+            end = name.end;
+        }
+        bytes.truncate(end);
     }
 
     fn read_page(mut self, handle: &Handle, bytes_max: usize) -> Result<Option<(Vec<Result<Entry>>, Self)>> {
-        if self.names.as_slice().is_empty() {
+        if self.names.is_empty() {
             let Some(first) = self.rest.take() else { return Ok(None) };
-            self = Self::read(&handle.path(), &first, bytes_max)?;
+            if self.large.is_none() && !first.is_empty() {
+                self.large = LARGE_LISTINGS.try_acquire().ok();
+            }
+            let factor = if self.large.is_some() { LARGE_FACTOR } else { 1 };
+            self.read(&handle.path(), &first, bytes_max * factor)?;
         }
-        let names = self.names.by_ref().take(PAGE_ENTRIES);
-        let page = names.filter_map(|name| handle.look_up(&name).transpose()).collect();
+        let names = self.names.drain(self.names.len().saturating_sub(PAGE_ENTRIES)..).rev();
+        let page = names
+            .filter_map(|name| handle.look_up(OsStr::from_bytes(&self.bytes[name])).transpose())
+            .collect();
         Ok(Some((page, self)))
     }
 }
 
 fn list_local(handle: Handle, bytes_max: usize) -> BoxStream<'static, Result<Entry>> {
-    let start = SortedNames { names: Vec::new().into_iter(), rest: Some(OsString::new()) };
+    let start = SortedNames { rest: Some(Vec::new()), ..SortedNames::default() };
     let pages = stream::try_unfold(start, move |names: SortedNames| {
         handle.run(OsStr::new("."), move |handle, _| names.read_page(handle, bytes_max))
     });
@@ -118,10 +151,9 @@ mod tests {
         for name in &names {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
-        assert!(
-            SortedNames::read(dir.path(), OsStr::new(""), 1000).unwrap().names.len()
-                <= 1000 / NAME_OVERHEAD_BYTES
-        );
+        let mut part = SortedNames::default();
+        part.read(dir.path(), &[], 1000).unwrap();
+        assert!(part.bytes.len() <= 1000 && part.rest.is_some());
         for bytes_max in [1000, NAMES_BYTES_MAX] {
             let listed = list_local(Handle::open_top(dir.path()).unwrap(), bytes_max);
             assert_eq!(listed.map_ok(|entry| entry.name).try_collect::<Vec<_>>().await.unwrap(), names);
