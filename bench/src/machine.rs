@@ -43,8 +43,17 @@ pub(crate) fn used_by_ended_children() -> Duration {
 
 /// Resident memory of a process in bytes.
 pub(crate) fn memory_of(process: u32) -> Result<u64> {
+    read_status_bytes(process, "VmRSS:")
+}
+
+/// The most resident memory that a running process has had, in bytes.
+pub(crate) fn peak_memory_of(process: u32) -> Result<u64> {
+    read_status_bytes(process, "VmHWM:")
+}
+
+fn read_status_bytes(process: u32, label: &str) -> Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS in /proc")?;
+    let line = text.lines().find_map(|line| line.strip_prefix(label)).context("no memory size in /proc")?;
     let kib: u64 = line.trim().trim_end_matches(" kB").parse()?;
     Ok(kib << 10)
 }

@@ -31,6 +31,7 @@ mod small_objects;
 mod step;
 mod stream;
 mod sync;
+mod sync_memory;
 mod table;
 mod timing;
 mod versions;
@@ -111,6 +112,8 @@ enum OtherCommand {
     Volumes(volumes::Arguments),
     /// Compares lists of versions in a large bucket and in a small one, on a cluster that it starts itself.
     Versions(versions::Arguments),
+    /// Measures the peak memory of `gfs sync` with a million files, on a cluster that it starts itself.
+    SyncMemory(sync_memory::Arguments),
     /// Runs real masters with up to a thousand emulated chunkservers, through restarts, outages and losses.
     Fleet(fleet::Arguments),
     /// Repeats Figure 3 of the GFS paper, on links that are as slow as its were. Needs root. Takes about two minutes.
@@ -269,6 +272,7 @@ async fn run(arguments: Arguments) -> Result<()> {
         Some(OtherCommand::Replay(arguments)) => return replay::run(arguments).await,
         Some(OtherCommand::Volumes(arguments)) => return volumes::run(arguments).await,
         Some(OtherCommand::Versions(arguments)) => return versions::run(arguments).await,
+        Some(OtherCommand::SyncMemory(arguments)) => return sync_memory::run(arguments).await,
         Some(OtherCommand::Fleet(arguments)) => return fleet::run(arguments).await,
         Some(OtherCommand::Paper) => return paper::run().await,
         None => {}
