@@ -32,6 +32,15 @@ pub async fn read(fs: &Gfs, bucket: EntryId) -> Result<Settings, SettingsError> 
     Settings::decode(&file, &if_present(fs.extended(&file).await)?.unwrap_or_default())
 }
 
+/// The names of the extended attributes that hold a bucket's settings, also those of a newer release.
+pub async fn stored_names(fs: &Gfs, bucket: EntryId) -> Result<Vec<String>, Error> {
+    let file = file_of(bucket);
+    let mut stored = if_present(fs.extended(&file).await)?.unwrap_or_default();
+    // A removed setting stays as an empty attribute.
+    stored.retain(|_, value| !value.is_empty());
+    Ok(stored.into_keys().collect())
+}
+
 /// Changes the settings of a bucket, and returns the new ones. `edit` runs again if another program was faster.
 /// Gateways notice the change within five seconds.
 pub async fn change<E: From<SettingsError>>(

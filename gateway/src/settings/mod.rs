@@ -13,4 +13,4 @@ pub(crate) mod fields;
 pub(crate) mod files;
 
 pub use fields::{Settings, SettingsError};
-pub use files::{bucket_ids, change, read};
+pub use files::{bucket_ids, change, read, stored_names};

@@ -1,16 +1,19 @@
 //! Decides which attributes a copy gets, and reports those that it can't get.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
 use anyhow::Result;
-use gfs_client::fs::{self, Attributes, ErrorKind, Gfs, UserKind, Versioning};
+use gfs_client::fs::{self, Attributes, EntryId, ErrorKind, Gfs, UserKind, Versioning};
+use gfs_gateway::settings;
 use rustix::process::{getegid, geteuid, getgroups};
 
 use super::Run;
 use super::tree::Entry;
 use crate::cmd::transfer::preserve::SET_ID;
 use crate::cmd::transfer::xattrs::ExtendedAttributes;
+use crate::exit::print_to_stderr;
 
 /// Prefix of the extended attributes with the ETag, headers and tags of an S3 object.
 const OBJECT_PREFIX: &str = "trusted.gfs.s3";
@@ -34,6 +37,18 @@ impl PlainUser {
             .filter(|user| matches!(user.kind, UserKind::User | UserKind::Host) && !user.root);
         Ok(user.map(|user| Self { uid: user.uid, groups: [user.groups, vec![user.gid]].concat() }))
     }
+}
+
+/// The directories that have a policy or other settings of S3. Only the report needs them, so a failure stops no copy.
+pub(super) async fn find_buckets_with_settings(source: Option<&Gfs>) -> BTreeSet<EntryId> {
+    let Some(fs) = source else { return BTreeSet::new() };
+    let found = Box::pin(settings::bucket_ids(fs)).await;
+    if let Err(error) = &found
+        && !matches!(error.kind(), ErrorKind::PermissionDenied)
+    {
+        print_to_stderr(&format!("gfs: can't report the settings of buckets, which are not copied: {error}"));
+    }
+    found.unwrap_or_default().into_iter().collect()
 }
 
 /// Whether the target forbids a change of attributes or a hard link, so that only a new copy can help.
@@ -103,7 +118,7 @@ impl Run {
         let (source, xattrs) = (&entry.attributes, entry.read_xattrs().await?);
         let mut losses: Vec<_> = xattrs
             .iter()
-            // A removed setting of a bucket stays as an empty attribute.
+            // An empty attribute of the gateway holds nothing.
             .filter(|(name, value)| {
                 !(self.is_copied_xattr(name) || (value.is_empty() && name.starts_with("trusted.gfs.")))
             })
@@ -120,6 +135,10 @@ impl Run {
             losses.extend(usage.object_lock.is_some().then_some("object_lock"));
             losses.extend(source.replication.is_some().then_some("replication"));
             losses.extend(source.is_volume_top().then_some("metadata_volume"));
+            if self.buckets_with_settings.contains(&source.id) {
+                let names = Box::pin(settings::stored_names(fs, source.id)).await?;
+                losses.extend(names.iter().map(String::as_str).filter_map(loss_of_xattr));
+            }
         }
         losses.sort_unstable();
         losses.dedup();

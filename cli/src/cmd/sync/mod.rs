@@ -16,17 +16,18 @@ mod tests;
 mod tree;
 mod walk;
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use gfs_client::fs::Gfs;
+use gfs_client::fs::{EntryId, Gfs};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use self::attributes::PlainUser;
+use self::attributes::{PlainUser, find_buckets_with_settings};
 use self::delete::{Census, Deletions};
 use self::exclude::Exclusion;
 use self::hard_links::HardLinks;
@@ -74,6 +75,7 @@ struct Run {
     is_to_cluster: bool,
     is_between_clusters: bool,
     plain_user: Option<PlainUser>,
+    buckets_with_settings: BTreeSet<EntryId>,
     links: HardLinks,
     census: Mutex<Census>,
     files: Arc<Semaphore>,
@@ -149,6 +151,7 @@ impl Run {
             }
         };
         let plain_user = PlainUser::of_target(fs).await?;
+        let buckets_with_settings = find_buckets_with_settings(clusters.source.as_ref()).await;
         let report = Report::new(&args, is_json, stop.clone());
         Ok(Arc::new(Self {
             exclusions,
@@ -158,6 +161,7 @@ impl Run {
             is_to_cluster: fs.is_some(),
             is_between_clusters: fs.is_some() && clusters.source.is_some(),
             plain_user,
+            buckets_with_settings,
             links: HardLinks::new(),
             census: Mutex::default(),
             files: Arc::new(Semaphore::new(args.jobs.into())),

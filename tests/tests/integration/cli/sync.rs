@@ -258,12 +258,12 @@ async fn recipe_for_a_standby_cluster_works() {
 
     run(&primary, "gfs mkdir /data; gfs touch /data/a /data/gone; echo one | gfs append --records /data/log");
     let fs = primary.connect().await.unwrap();
-    fs.set_extended("/data", "trusted.gfs.bucket.policy", "{}").await.unwrap();
-    let first = shell(&primary, copy);
-    assert!(
-        first.status.success() && complaint(&first).contains("not preserved: bucket policy"),
-        "{first:?}"
-    );
+    run(&primary, "gfs set /data public=read; gfs set /data expire=30d");
+    let direct = shell(&primary, "gfs sync gfs:///data gfs:///copy");
+    for loss in ["not preserved: bucket policy", "not preserved: bucket settings"] {
+        assert!(direct.status.success() && complaint(&direct).contains(loss), "{direct:?}");
+    }
+    run(&primary, copy);
     fs.set_extended("/data/a", "trusted.gfs.s3.tags", "{}").await.unwrap();
     fs.log("/data/events").await.unwrap().append("event").await.unwrap();
     let xattrs = [fs.extended("/data/a").await.unwrap(), fs.extended("/data/events").await.unwrap()];
