@@ -6,7 +6,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "gfs.labels" $self | nindent 4 }}
 ---
-# Only `helm test` starts this pod. It ends when all servers are as the values say.
+# Only `helm test` starts this pod. It ends when all servers, drivers and mounters are as the values say.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -19,7 +19,9 @@ spec:
   restartPolicy: Never
   {{- include "gfs.pod" . | nindent 2 }}
   {{- include "gfs.restrictedPod" . | nindent 2 }}
-  {{- include "gfs.placement" (pick .Values.master "nodeSelector" "tolerations") | nindent 2 }}
+  {{- /* On the masters' nodes, but without their priority and their rules about other pods. */}}
+  {{- $affinity := pick (.Values.master.affinity | default dict) "nodeAffinity" }}
+  {{- include "gfs.placement" (set (pick .Values.master "nodeSelector" "tolerations") "affinity" $affinity) | nindent 2 }}
   containers:
     - name: wait
       {{- include "gfs.image" . | nindent 6 }}
