@@ -82,7 +82,7 @@ impl MountOptions {
         self.has_local_locks = true;
         self
     }
-    /// In a set-gid directory that its group may change, lets the group write the new entries that it may read.
+    /// In a set-gid directory that its group may change, lets the group write the new entries that all may read.
     pub fn group_write(mut self) -> Self {
         self.adds_group_write = true;
         self

@@ -22,8 +22,8 @@ use crate::open_files::handles::Access;
 use crate::open_files::visible_attributes::AttributeReport;
 
 const STICKY: u32 = 0o1000;
-const OWNER_WRITE: u32 = 0o200;
-const GROUP_READ: u32 = 0o040;
+/// The owner may write, and all may read.
+const PUBLIC: u32 = 0o644;
 const GROUP_WRITE: u32 = 0o020;
 
 #[derive(Debug)]
@@ -233,7 +233,7 @@ impl Tree {
 /// PostgreSQL refuse keys and directories that a group may write.
 fn with_group_write(mode: u32, parent_mode: u32) -> u32 {
     let is_shared = parent_mode & (SET_GID | GROUP_WRITE | STICKY) == SET_GID | GROUP_WRITE;
-    if is_shared && mode & OWNER_WRITE != 0 && mode & GROUP_READ != 0 { mode | GROUP_WRITE } else { mode }
+    if is_shared && mode & PUBLIC == PUBLIC { mode | GROUP_WRITE } else { mode }
 }
 
 #[cfg(test)]
@@ -242,8 +242,8 @@ mod tests {
 
     #[test]
     fn group_write_spares_private_and_read_only_entries() {
-        let modes = [0o644, 0o755, 0o640, 0o600, 0o700, 0o444].map(|mode| with_group_write(mode, 0o2775));
-        assert_eq!(modes, [0o664, 0o775, 0o660, 0o600, 0o700, 0o444]);
+        let modes = [0o644, 0o755, 0o750, 0o600, 0o700, 0o444].map(|mode| with_group_write(mode, 0o2775));
+        assert_eq!(modes, [0o664, 0o775, 0o750, 0o600, 0o700, 0o444]);
     }
 
     #[test]
