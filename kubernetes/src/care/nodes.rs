@@ -12,6 +12,8 @@ use crate::error::Result;
 /// Those of Karpenter, of Karpenter before 1.0, and of the Cluster Autoscaler.
 const DRAIN_TAINTS: [&str; 3] =
     ["karpenter.sh/disrupted", "karpenter.sh/disruption", "ToBeDeletedByClusterAutoscaler"];
+/// Each costs a call in each tick. Drains stop one chunkserver at a time, so more unready ones mean an outage.
+const NODES_MAX: usize = 16;
 
 /// A taint of a drain counts as a cordon.
 pub(super) async fn list_cordoned(client: &Client, chunkservers: &Group) -> Result<BTreeSet<String>> {
@@ -31,7 +33,11 @@ pub(super) async fn list_cordoned(client: &Client, chunkservers: &Group) -> Resu
 /// No selector finds taints, and all nodes are too much to read in each tick. So a node is read once its pod stops.
 fn nodes_of_unready_pods(group: &Group) -> BTreeSet<String> {
     let unready = group.claims.range(..group.replicas).filter(|(ordinal, _)| !group.is_ready(**ordinal));
-    unready.filter_map(|(_, claim)| claim.node.clone()).collect()
+    unready
+        .filter(|(_, claim)| !claim.has_maintenance)
+        .filter_map(|(_, claim)| claim.node.clone())
+        .take(NODES_MAX)
+        .collect()
 }
 
 fn has_drain_taint(node: &Node) -> bool {
