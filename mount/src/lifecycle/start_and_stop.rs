@@ -405,8 +405,8 @@ async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), 
     let Some(directory) = directory else { return Err(MountError::Lost) };
     let directory = format::directory_for_user(&directory, tree.rights.restricted_name());
     let mut is_all_kept = true;
-    for UnstoredChanges { id, writes, appended } in unstored {
-        let about = tree.kept_file_info(id);
+    for UnstoredChanges { id, writes, appended, unconfirmed } in unstored {
+        let about = format::KeptFileInfo { unconfirmed, ..tree.kept_file_info(id) };
         let at = directory.clone();
         let file = about.path.clone();
         let kept = KeptChanges::new(about, writes, appended);

@@ -27,6 +27,7 @@ use crate::open_files::read_ahead::{ReadAhead, ReadPattern};
 use crate::open_files::visible_attributes::AttributeReport;
 use crate::open_files::write_buffer::{WriteBuffer, WriteLimits};
 use crate::options::MountOptions;
+use crate::unsaved_on_disk::format::UnconfirmedAppend;
 
 /// A file made in a delegated directory is created at the masters after this time, even if it is still open.
 const ANNOUNCED_AFTER: Duration = Duration::from_millis(500);
@@ -65,6 +66,7 @@ pub(crate) struct UnstoredChanges {
     pub(crate) writes: Vec<(u64, Bytes)>,
     /// Data to append to the file.
     pub(crate) appended: Bytes,
+    pub(crate) unconfirmed: Option<UnconfirmedAppend>,
 }
 
 impl UnstoredChanges {
@@ -443,7 +445,8 @@ impl OpenFiles {
         for file in self.unsaved_files() {
             let (writes, appended) = file.copy_unstored().await;
             if !writes.is_empty() || !appended.is_empty() {
-                unstored.push(UnstoredChanges { id: file.id, writes, appended });
+                let unconfirmed = file.unconfirmed_append().await;
+                unstored.push(UnstoredChanges { id: file.id, writes, appended, unconfirmed });
             }
         }
         unstored

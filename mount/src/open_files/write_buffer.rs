@@ -26,6 +26,7 @@ use crate::memory_limit::{MemoryShares, UNIT_BYTES};
 use crate::open_files::deferred_create::UnannouncedFile;
 use crate::open_files::dirty_extents::Extents;
 use crate::open_files::visible_attributes::AttributeReport;
+use crate::unsaved_on_disk::format::UnconfirmedAppend;
 
 /// Scattered writes are sent when this many bytes have been collected. Data is sent to chunkservers in units
 /// of this size.
@@ -341,6 +342,11 @@ impl WriteBuffer {
         }
         appended.extend_from_slice(&self.appended);
         (self.collected.copy_all(), appended.freeze())
+    }
+    /// The append that got no answer, if the file is known to have `known_length` bytes without it.
+    pub(crate) fn unconfirmed_append(&self, known_length: u64) -> Option<UnconfirmedAppend> {
+        let length = self.appending.as_ref()?.data().len() as u64;
+        Some(UnconfirmedAppend { offset: known_length.max(self.appended_end), length })
     }
     /// Gives up creating this file at the masters.
     pub(crate) fn cancel_announcement(&mut self) {

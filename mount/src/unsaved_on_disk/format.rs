@@ -51,6 +51,16 @@ pub(crate) struct KeptFileInfo {
     pub(crate) group: Option<u32>,
     /// Offset and length of each write.
     pub(crate) writes: Vec<(u64, u64)>,
+    /// Older releases neither write nor read this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unconfirmed: Option<UnconfirmedAppend>,
+}
+
+/// The first `length` appended bytes were sent without an answer. The file ended at `offset`, so they may be there.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct UnconfirmedAppend {
+    pub(crate) offset: u64,
+    pub(crate) length: u64,
 }
 
 /// Changes of one file.

@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use crate::attributes::token_rights::Rights;
 use crate::errno::{is_conflict, is_not_found};
 use crate::groups::Groups;
-use crate::unsaved_on_disk::format::{self, KeptChanges, KeptFileInfo};
+use crate::unsaved_on_disk::format::{self, KeptChanges, KeptFileInfo, UnconfirmedAppend};
 
 /// Maximum number of bytes of the original name in the name of an `.unsaved` file.
 const NAME_BYTES: usize = 150;
@@ -133,10 +133,31 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
     };
     let is_unchanged = about.change != 0 && entry.change == about.change;
     if is_unchanged || (about.is_new && entry.length == Some(0)) {
-        write_kept(&file, kept).await?;
+        let appended = Box::pin(settle_unconfirmed_append(&file, kept)).await?;
+        write_kept(&file, &KeptChanges { appended, ..kept.clone() }).await?;
         return Ok(RestoreOutcome::Stored);
     }
     store_beside_file(fs, kept, Some(&entry)).await
+}
+
+/// Returns the appended bytes that the file still lacks. A chunkserver may have carried out the earlier mount's last
+/// append, whose request id has ended with that mount.
+async fn settle_unconfirmed_append(file: &File, kept: &KeptChanges) -> Result<Bytes> {
+    let mut missing = kept.appended.clone();
+    let Some(UnconfirmedAppend { offset, length }) = kept.about.unconfirmed else { return Ok(missing) };
+    // A read doesn't wait for an append that is in flight, but a write is committed after it.
+    if let Some(last) = offset.checked_sub(1) {
+        let byte = file.read_at(last, 1).await?;
+        if !byte.is_empty() {
+            file.write_at(last, byte).await?;
+        }
+    }
+    let present = file.read_at(offset, length).await?;
+    if present.len() as u64 == length && missing.starts_with(&present) {
+        // Only a writer reports the new length to the masters.
+        file.write_at(offset, missing.split_to(present.len())).await?;
+    }
+    Ok(missing)
 }
 
 /// Creates a file that the masters never learnt of. If its name is taken, stores the changes under another name.

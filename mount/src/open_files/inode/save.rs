@@ -12,6 +12,7 @@ use super::{Inode, SaveScope};
 use crate::errno::{KernelResult, into_errno, is_not_found, is_refused_change, to_errno};
 use crate::open_files::visible_attributes::{AttributeReport, ContentVersion, UnsavedChanges};
 use crate::open_files::write_buffer::WriteBuffer;
+use crate::unsaved_on_disk::format::UnconfirmedAppend;
 
 /// Writes that no program has synced are saved after this time, so that other hosts see them.
 const SAVE_AFTER: Duration = Duration::from_secs(3);
@@ -330,5 +331,10 @@ impl Inode {
     }
     pub(crate) async fn copy_unstored(&self) -> (Vec<(u64, Bytes)>, Bytes) {
         self.content.lock().await.copy_unstored()
+    }
+    pub(crate) async fn unconfirmed_append(&self) -> Option<UnconfirmedAppend> {
+        let content = self.content.lock().await;
+        let state = self.state.lock();
+        content.unconfirmed_append(state.length() - state.unsaved().appended)
     }
 }
