@@ -11,7 +11,11 @@ from frame.namespaces import LABEL
 @pytest.fixture(scope="module")
 def shared(shared_namespace: Namespace) -> Release:
     """Without the driver, which these tests don't need."""
-    return shared_namespace.install({"volumes": {"enabled": False}})
+    # One test swaps the disks of two servers on a node, so each master needs a chunkserver beside it.
+    three = {"key": "kubernetes.io/hostname", "operator": "In", "values": ["node1", "node2", "node3"]}
+    terms = {"nodeSelectorTerms": [{"matchExpressions": [three]}]}
+    role = {"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}}
+    return shared_namespace.install({"volumes": {"enabled": False}, "master": role, "chunkserver": role})
 
 
 @pytest.fixture(scope="module")
