@@ -197,7 +197,8 @@ def test_refusals_are_events_and_leave_nothing(shared: Release, namespace: Names
     }
     for words, claim in claims.items():
         claim.wait_for_event(words)
-    Claim.make(namespace, "good").wait()
+    typed = add_class(shared, "typed", parameters={"csi.storage.k8s.io/fstype": "ext4"})
+    Claim.make(namespace, "good", storageClassName=typed).wait()
     namespace.kubectl("delete", "persistentvolumeclaims", "--all")
     wait_for_traces(shared, {claim.volume: set() for claim in claims.values()})
 
@@ -249,6 +250,18 @@ def test_tokens_are_renewed_and_replaced(shared: Release, namespace: Namespace) 
     end_token("add", "--replace")
     lost.start_pod().sh("echo written >/mnt/file")
     pod.sh("echo again >/mnt/file")
+
+
+def test_next_pod_brings_a_new_token_to_the_mount(shared: Release, namespace: Namespace) -> None:
+    claim = Claim.make(namespace, "data")
+    first = claim.start_pod("node1")
+    shared.namespace.kubectl("delete", "secret", claim.volume)
+    secret = until("the Secret is back", lambda: shared.namespace.get("secret", claim.volume))
+    assert "Prune=false" in secret["metadata"]["annotations"]["argocd.argoproj.io/sync-options"]
+    until("the old token is refused", lambda: first.run("mktemp", "--tmpdir=/mnt", check=False).code)
+    second = namespace.start_pod("second", node="node1", claims={"/mnt": claim.name})
+    until("the first pod writes again", lambda: first.sh("echo written | tee /mnt/file"))
+    assert second.sh("cat /mnt/file") == "written\n"
 
 
 def test_missing_directory_is_not_replaced_by_an_empty_one(shared: Release, namespace: Namespace) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from frame import Namespace, Release, get, nodes, stays, until
+from frame import Namespace, Release, get, kubectl, nodes, stays, until
 from frame.care import (
     VALUES,
     budget,
@@ -22,6 +22,12 @@ def shared(shared_namespace: Namespace) -> Release:
 
 def until_budgets_are_open(release: Release) -> None:
     until("the budgets are open", lambda: budget(release, "master") == budget(release, "chunkserver") == 1)
+
+
+def healthy_servers(release: Release) -> int:
+    selector = "app.kubernetes.io/component in (master,chunkserver)"
+    budgets = release.namespace.items("poddisruptionbudgets", selector)
+    return sum(one["status"]["currentHealthy"] for one in budgets)
 
 
 def test_racks_are_the_zones_of_the_nodes(shared: Release) -> None:
@@ -54,6 +60,37 @@ def test_drained_node_causes_no_copies_and_holds_up_the_next(shared: Release) ->
     assert "disruption budget" in shared.namespace.evict(second.name).err
     node.uncordon()
     until("the maintenance has ended", lambda: chunkservers(shared)[first.name]["maintenance_ms"] is None)
+    until_budgets_are_open(shared)
+
+
+def test_autoscalers_taint_counts_as_a_drain(shared: Release) -> None:
+    until_budgets_are_open(shared)
+    pod = shared.pods("chunkserver")[0]
+    node, taint = pod.node().name, "karpenter.sh/disrupted:NoSchedule"
+    kubectl("taint", "node", node, taint)
+    try:
+        assert shared.namespace.evict(pod.name).code == 0
+        until("the maintenance has begun", lambda: chunkservers(shared)[pod.name]["maintenance_ms"])
+    finally:
+        kubectl("taint", "node", node, f"{taint}-")
+    until("the maintenance has ended", lambda: chunkservers(shared)[pod.name]["maintenance_ms"] is None)
+    until_budgets_are_open(shared)
+
+
+def test_no_server_is_evicted_without_a_leader(shared: Release) -> None:
+    last, *others = shared.pods("master")
+    servers = [last, *shared.pods("chunkserver")]
+    cordoned = [pod.node().name for pod in others]
+    kubectl("cordon", *cordoned)
+    try:
+        # The last master undoes this, and the new pods wait for their nodes.
+        shared.namespace.kubectl("scale", "statefulset/gfs-master", "--replicas=1")
+        until("no server is ready", lambda: not any(pod.is_ready() for pod in servers))
+        until("Kubernetes has counted them", lambda: healthy_servers(shared) == 0)
+        for pod in servers[:2]:
+            assert "disruption budget" in shared.namespace.evict(pod.name).err
+    finally:
+        kubectl("uncordon", *cordoned)
     until_budgets_are_open(shared)
 
 

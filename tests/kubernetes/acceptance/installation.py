@@ -15,15 +15,15 @@ s3() {
         "$AWS_ENDPOINT_URL$@"
 }
 """
+UI = "http://gfs-ui:7080"
 
 
 @pytest.fixture(scope="module")
 def installed(shared_namespace: Namespace) -> Release:
     """Without volumes, whose driver needs privileges."""
     shared_namespace.enforce("restricted")
-    release = shared_namespace.install(
-        {"volumes": {"enabled": False}, "gateway": {"count": 2, "buckets": ["photos"]}}
-    )
+    gateway, ui = {"count": 2, "buckets": ["photos"]}, {"enabled": True, "url": UI}
+    release = shared_namespace.install({"volumes": {"enabled": False}, "gateway": gateway, "ui": ui})
     release.gfs("put", "/usr/bin/bash", "/program")
     return release
 
@@ -34,7 +34,7 @@ def test_one_command_makes_a_secured_cluster(installed: Release) -> None:
     assert (len(status["masters"]), len(status["chunkservers"])) == (3, 3)
     assert "".join(installed.namespace.events("Created")).count("made a new cluster") == 1
     assert "is secured" in installed.client().run("env", "GFS_TOKEN_FILE=", "gfs", "ls", "/", check=False).err
-    for component in ("master", "chunkserver", "gateway"):
+    for component in ("master", "chunkserver", "gateway", "ui"):
         assert [pod.name for pod in installed.pods(component) if pod.restarts()] == []
 
 
@@ -55,6 +55,18 @@ def test_s3_works_through_the_service(installed: Release) -> None:
     installed.namespace.kubectl("rollout", "restart", "deployment/gfs-gateway")
     until("the gateways are new", lambda: not old & {gateway.name for gateway in installed.pods("gateway")})
     assert until("the requests have ended", lambda: pod.sh("touch /tmp/stop; cat /tmp/said")) == "done\n"
+
+
+def test_web_ui_shows_files_only_after_a_login(installed: Release) -> None:
+    client = installed.client()
+    curl = f"curl --silent --show-error --location --header Origin:{UI}"
+    until("the Service leads to the form", lambda: 'name="token"' in client.sh(f"{curl} {UI}"))
+    log_in = f"{curl} {UI} --cookie-jar /tmp/cookies --output /dev/null --data-urlencode"
+    assert client.sh(f"{log_in} token=wrong --write-out %{{http_code}}") == "403"
+    home = client.sh(f"{log_in} token@/secret/token --fail --write-out %{{url_effective}}")
+    download = f"{curl} '{home}download?path=/program'"
+    client.sh(f"{download} --cookie /tmp/cookies | cmp - /usr/bin/bash")
+    assert 'name="token"' in client.sh(download)
 
 
 def test_cluster_returns_with_new_addresses(installed: Release) -> None:

@@ -3,7 +3,7 @@
 import contextlib
 import os
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -138,8 +138,20 @@ def test_fs_group_gets_only_the_top_directory(shared: Release) -> None:
     assert pod.sh("stat -c '%u:%g %a' /mnt /mnt/old /mnt/new").splitlines() == [
         "0:4321 2775",
         "0:0 755",
-        "1234:4321 644",
+        "1234:4321 664",
     ]
+
+
+def test_users_with_one_fs_group_share_their_files(shared: Release) -> None:
+    volume = Volume.create(shared, mode="755")
+    one, other = (
+        volume.start_pod(str(user), "node1", spec={"securityContext": {"runAsUser": user, "fsGroup": 4321}})
+        for user in (1000, 1001)
+    )
+    one.sh("mkdir /mnt/team; echo one >/mnt/team/file; umask 077; touch /mnt/private")
+    other.sh("echo other >>/mnt/team/file; touch /mnt/team/new")
+    assert reads(one, "/mnt/team/file") == "one\nother"
+    assert "Permission denied" in reads(other, "/mnt/private")
 
 
 def test_wrong_volume_says_why_and_leaves_nothing(shared: Release) -> None:
@@ -175,12 +187,11 @@ class Calls:
             self.volume.release, self.node, f"Node/Node{method}", {1: self.volume.name, **request}
         )
 
-    def stage(self) -> int:
-        capability: Message = {2: {}, 3: {1: 5}}
+    def stage(self, *options: str, below: str = "") -> int:
+        capability: Message = {2: {2: list(options)}, 3: {1: 5}}
         token: Message = {1: "token", 2: self.token}
-        return self._call(
-            "StageVolume", {3: self.staging, 4: capability, 5: token, 6: {1: "path", 2: self.volume.path}}
-        ).code
+        path: Message = {1: "path", 2: self.volume.path + below}
+        return self._call("StageVolume", {3: self.staging, 4: capability, 5: token, 6: path}).code
 
     def publish(self, read_only: bool = False) -> int:
         return self._call(
@@ -201,7 +212,8 @@ def test_each_call_can_be_repeated_also_after_a_kill(shared: Release) -> None:
     volume = Volume.create(shared)
     calls = Calls(volume, "node3")
     assert (calls.publish(), calls.measure()) == (TOO_EARLY, NOT_FOUND)
-    for call, mounts in [(calls.stage, 1), (calls.publish, 2), (calls.unpublish, 1), (calls.unstage, 0)]:
+    steps: list[Callable[[], int]] = [calls.stage, calls.publish, calls.unpublish, calls.unstage]
+    for call, mounts in zip(steps, [1, 2, 1, 0], strict=True):
         assert (call(), call()) == (OK, OK)
         before = volume.processes("node3")
         kill_driver(shared, "node3")
@@ -218,6 +230,17 @@ def test_each_call_can_be_repeated_also_after_a_kill(shared: Release) -> None:
     assert not Node("node3").path(calls.target).exists()
     assert shared.gfs("cat", f"{volume.path}/file") == "kept"
     assert call_driver(shared, "node3", "Node/NodeUnstageVolume", {2: calls.staging}).code == INVALID
+
+
+def test_staging_refuses_a_missing_path_and_other_access(shared: Release) -> None:
+    volume = Volume.create(shared)
+    calls = Calls(volume, "node3")
+    assert calls.stage(below="/missing") == NOT_FOUND
+    until("the failed mount is gone", lambda: not volume.leftovers("node3"))
+    assert (calls.stage(), calls.publish(), calls.stage("ro")) == (OK, OK, EXISTS)
+    assert (calls.unpublish(), calls.stage("ro")) == (OK, OK)
+    assert [line.split()[5][:2] for line in volume.mounts("node3")] == ["ro"]
+    assert calls.unstage() == OK
 
 
 def test_unmounting_never_deletes_a_file(shared: Release) -> None:

@@ -17,7 +17,7 @@ from frame.claims import (
     size_in_df,
     wait_for_traces,
 )
-from frame.snapshots import Snapshot, snapshot_resources
+from frame.snapshots import CONTENT, Snapshot, snapshot_resources
 
 
 @pytest.fixture(scope="module")
@@ -65,6 +65,17 @@ def test_restore_equals_its_source_whatever_is_deleted(shared: Release, namespac
     shared.gfs("trash", "empty", "/kubernetes")
     pod = second.start_pod()
     assert (pod.sh(DESCRIBE_TREE), size_in_df(pod)) == (tree, 3 * GIB)
+
+
+def test_failed_snapshot_shows_its_error_until_it_works(shared: Release, namespace: Namespace) -> None:
+    source = Claim.make(namespace, "source").wait()
+    shared.gfs("mv", source.data, "/away")
+    snapshot = Snapshot.take(source, "late")
+    status = until("the content has a status", lambda: (get(CONTENT, snapshot.content) or {}).get("status"))
+    assert not status["readyToUse"]
+    assert source.volume in status["error"]["message"]
+    shared.gfs("mv", "/away", source.data)
+    assert "error" not in snapshot.wait()
 
 
 def test_retained_snapshot_is_found_again(
