@@ -15,7 +15,7 @@ use rustix::fs::FlockOperation;
 use tokio::task::spawn_blocking;
 
 use crate::attributes::token_rights::Rights;
-use crate::errno::{is_conflict, is_not_found};
+use crate::errno::{is_conflict, is_denied, is_not_found};
 use crate::groups::Groups;
 use crate::unsaved_on_disk::format::{self, KeptChanges, KeptFileInfo, UnconfirmedAppend};
 
@@ -133,7 +133,11 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
     };
     let is_unchanged = about.change != 0 && entry.change == about.change;
     if is_unchanged || (about.is_new && entry.length == Some(0)) {
-        let appended = Box::pin(settle_unconfirmed_append(&file, kept)).await?;
+        let appended = match Box::pin(settle_unconfirmed_append(&file, kept)).await {
+            // A user may have permission to append to a file, but not to read it.
+            Err(error) if is_denied(&error) => kept.appended.clone(),
+            missing => missing?,
+        };
         write_kept(&file, &KeptChanges { appended, ..kept.clone() }).await?;
         return Ok(RestoreOutcome::Stored);
     }
