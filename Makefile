@@ -48,7 +48,7 @@ Check a release
   make test-ui          clicks through the web UI, and takes screenshots; needs Chromium and npm (PARTS=NAME for one)
   make posix            pjdfstest, fsx, fio and a build on the mount while servers are killed; needs root and /dev/fuse
                         (XFSTESTS=DIRECTORY, a clone of xfstests, adds its tests of locks; OPEN=1: unsecured)
-  make kubernetes       the chart and the driver on three nodes; needs root, Debian and micromamba (ONLY="NAME.." for some)
+  make kubernetes       the chart and the driver on five nodes; needs root, Debian and micromamba (ONLY="NAME.." for some)
   make jepsen           a real cluster under faults of processes, network, disks and members (an hour)
   make jepsen-volumes   only its runs with two metadata volumes (10 minutes)
   make acceptance       16 clients append 10,000 records each under faults; measures failover times (half an hour)
