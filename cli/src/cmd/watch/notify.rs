@@ -31,7 +31,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 const WAITING_MAX: usize = 100;
 
 enum Receiver {
-    Webhook(HttpTarget),
+    Webhook(Box<HttpTarget>),
     Command(String),
     Output { is_json: bool },
 }
@@ -59,7 +59,7 @@ pub(crate) async fn run(top: &TopSettings, args: &Notify) -> Result<()> {
             }
             Receiver::Command(command.clone())
         }
-        (None, Some(url)) => Receiver::Webhook(HttpTarget::parse(&url).map_err(exit::bad_address)?),
+        (None, Some(url)) => Receiver::Webhook(Box::new(HttpTarget::parse(&url).map_err(exit::bad_address)?)),
         (None, None) => Receiver::Output { is_json: settings.json },
     };
     let mut source = OverviewSource::new(settings);
