@@ -21,6 +21,7 @@ use tonic::{Request, Response, Status};
 
 use crate::identity::{DataDir, MemberIdentity};
 use crate::raft::membership::CHECK_PERIOD;
+use crate::raft::reports::apply_backlogs::BACKLOG_MIN;
 use crate::raft::start::log_owner;
 use crate::raft::storage::log::LogStore;
 use crate::raft::storage::types::{Entry, LogId, Vote, is_leader};
@@ -125,9 +126,14 @@ async fn serve(node: Node, listener: Box<dyn Listener>, stop: CancellationToken)
 /// clock. Ends once this node knows that it need not skip ids (`raft::restart`). From then on, tests choose
 /// when to ask.
 async fn tell_clock(node: Node, stop: CancellationToken) {
-    while !node.network().restart.ids_are_safe() && !stop.is_cancelled() {
-        if let Err(error) = node.read_index().await {
-            tracing::debug!(%error, "no leader yet");
+    // The leader remembers a backlog until the next question, and promotes no master that has one.
+    let mut may_have_told_backlog = false;
+    while (may_have_told_backlog || !node.network().restart.ids_are_safe()) && !stop.is_cancelled() {
+        let told = node.applied_index().raw();
+        match node.read_index().await {
+            Ok(applied) => may_have_told_backlog = applied.raw() >= told + BACKLOG_MIN,
+            Err(Error::NotLeader { .. }) => tracing::debug!("no leader yet"),
+            Err(_) => may_have_told_backlog |= told == 0,
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
