@@ -47,7 +47,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Prints and returns the peak resident memory in MiB. More jobs than by default save time, and no memory.
+/// Prints and returns the peak resident memory in MiB. The many jobs shorten the run, and don't lower the peak.
 async fn measure(cluster: &Cluster, name: &str, arguments: &[&str]) -> Result<u64> {
     let mut command = cluster.gfs(&["sync", "--delete-most", "--jobs=256"])?;
     command.args(arguments).current_dir(cluster.directory()).stdout(Stdio::null());

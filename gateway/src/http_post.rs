@@ -189,7 +189,7 @@ impl HttpTarget {
         self.error_of(&Failure::from(format!("it answers {} {text}", answer.status).trim_end()))
     }
 
-    /// The beginning of a text from the receiver. Empty if the text repeats a secret.
+    /// Shortens a receiver's answer for an error message. Empty if it contains a secret of the URL or the headers.
     pub fn excerpt(&self, text: &str) -> String {
         let shown = if self.address.is_revealed_by(text) { 0 } else { SHOWN_CHARS_MAX };
         text.trim().chars().take(shown).collect()

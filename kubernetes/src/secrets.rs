@@ -23,7 +23,7 @@ pub(crate) const NEVER_PRUNED: [(&str, &str); 2] = [
     ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
 ];
 
-/// Options that somebody else has given the Secret stay.
+/// Adds the annotations that keep Argo CD from deleting the Secret. Other options in them are kept.
 pub(crate) fn protect_from_pruning(secret: &mut Secret) {
     for (key, wanted) in NEVER_PRUNED {
         let options = secret.metadata.annotations.get_or_insert_default().entry(key.to_owned()).or_default();

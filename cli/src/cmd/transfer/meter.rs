@@ -56,7 +56,7 @@ impl Meter {
         if self.stop.is_cancelled() { Err(Interrupted) } else { Ok(()) }
     }
 
-    /// Returns when the limit allows these bytes; `None` without a limit.
+    /// Charges these bytes to the bandwidth limit, and returns the time to wait until; `None` without a limit.
     fn reserve(&self, bytes: usize) -> Option<Instant> {
         let time = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second?.get() as f64);
         let mut due = self.due.lock();
