@@ -20,9 +20,11 @@ use crate::leader::leases::writers::{LeaseBlock, Writers};
 use crate::leader::shared::context::Context;
 use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::lookup::{cut, read};
+use crate::state::namespace::cut_search;
 use crate::state::namespace::large_snapshot::{BUILD_ROWS_MAX, writable_chunks_ahead};
 use crate::state::namespace::snapshot::list_snapshot_content;
 use crate::state::namespace::snapshot_cut::{DROPPED_ROWS_MAX, LeaseSearch, WATCHED_PAGE_ROWS};
+use crate::state::schema::command::CUT_LEASES_LEVEL;
 use crate::state::{Applied, Command, Rejected, SnapshotBuild};
 
 /// Maximum time that one tick spends on a snapshot.
@@ -133,6 +135,7 @@ impl Snapshots {
             let wait = CUT_WAIT * (1 << attempt);
             // Each directory that is moved into the source restarts the search, so the last attempt takes a single step.
             let limit = if attempt + 1 < CUT_ATTEMPTS { CUT_STEP_ROWS } else { u32::MAX };
+            self.search_ahead(build.root).await?;
             let leased = self.leased_chunks(build.source).await?;
             let many = Some(leased).filter(|leased| leased.len() > CUT_LEASES_MAX).unwrap_or_default();
             if let Err((handle, _)) = self.grants.revoke_leases(reign, many).await {
@@ -157,6 +160,25 @@ impl Snapshots {
         self.abandon_if_stuck(build, first.unwrap_or_default()).await
     }
 
+    /// Advances the replicated search for leases while writers go on. Ends early if the search is set back, which could
+    /// happen again and again.
+    async fn search_ahead(&self, root: EntryId) -> Result<()> {
+        if read::cluster_level(&*self.context.log.view())? < CUT_LEASES_LEVEL {
+            return Ok(());
+        }
+        let mut position = cut_search::position(&*self.context.log.view())?;
+        while position.as_deref() != Some(cut_search::END.as_slice()) {
+            let step = Command::BuildSnapshot { root, limit: cut_search::SEARCH_ONLY };
+            let is_refused = self.context.log.propose(step).await?.is_err();
+            let reached = cut_search::position(&*self.context.log.view())?;
+            if is_refused || reached <= position {
+                break;
+            }
+            position = reached;
+        }
+        Ok(())
+    }
+
     /// Takes steps until the cut is made or the snapshot has ended, or returns a chunk whose lease is in the way.
     async fn propose_cut(&self, root: EntryId, limit: u32) -> Result<Option<ChunkHandle>> {
         loop {
@@ -170,10 +192,29 @@ impl Snapshots {
 
     /// May miss a lease that is granted meanwhile. The command that makes the cut checks again.
     async fn leased_chunks(&self, source: EntryId) -> Result<BTreeSet<ChunkHandle>> {
-        let (mut search, mut leased) = (LeaseSearch::new(source), BTreeSet::new());
+        let mut search = LeaseSearch::resume(&*self.context.log.view(), source)?;
+        let mut leased = self.listed_leases(source).await?;
         loop {
             leased.extend(search.next_page(&*self.context.log.view(), WATCHED_PAGE_ROWS)?);
             if search.is_done() {
+                return Ok(leased);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// The leases that the replicated search has found, and that have not ended.
+    async fn listed_leases(&self, source: EntryId) -> Result<BTreeSet<ChunkHandle>> {
+        let (mut after, mut leased) = (None, BTreeSet::new());
+        loop {
+            let page = cut_search::listed_chunks(&*self.context.log.view(), after, WATCHED_PAGE_ROWS)?;
+            after = page.get(WATCHED_PAGE_ROWS - 1).copied();
+            for handle in page {
+                if cut_search::is_leased(&*self.context.log.view(), source, handle)? {
+                    leased.insert(handle);
+                }
+            }
+            if after.is_none() {
                 return Ok(leased);
             }
             tokio::task::yield_now().await;

@@ -3,7 +3,7 @@
 //! May use: `change`, `chunks`, `events`, `lookup`, `metadata`, `schema`.
 
 pub(crate) mod append_lock;
-mod cut_search;
+pub(crate) mod cut_search;
 pub(crate) mod delegated_directories;
 pub(crate) mod entries;
 pub(crate) mod held_files;

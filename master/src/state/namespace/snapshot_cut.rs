@@ -47,6 +47,12 @@ impl LeaseSearch {
         Self { source, from: Some(vec![system::WATCHED]) }
     }
 
+    /// Skips the chunks that the replicated search has examined.
+    pub(crate) fn resume(view: &dyn View, source: EntryId) -> Result<Self, Rejected> {
+        Ok(cut_search::position(view)?
+            .map_or_else(|| Self::new(source), |key| Self { source, from: Some(key) }))
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.from.is_none()
     }
@@ -111,7 +117,7 @@ pub(crate) fn note_changes(before: &dyn View, after: &mut Overlay<'_>) -> Result
         return Ok(());
     };
     if !cut.is_made {
-        return cut_search::rewind(before, after);
+        return cut_search::note_changes(before, after);
     }
     save_old_rows(&cut, before, after);
     Ok(())
@@ -136,7 +142,7 @@ pub(crate) fn drop_saved_rows(change: &mut Change<'_>, limit: u32) -> Result<App
         return Ok(Applied::Stepped { more: false });
     }
     let limit = limit.clamp(1, DROPPED_ROWS_MAX) as usize;
-    let rows = change.view().scan(Table::System, &[system::SAVED_ROWS], &[system::SAVED_CHUNKS + 1], limit);
+    let rows = change.view().scan(Table::System, &system::CUT_LEASES, &[system::SAVED_CHUNKS + 1], limit);
     let more = rows.len() == limit;
     for (key, value) in rows {
         if key.first() == Some(&system::SAVED_CHUNKS) {

@@ -26,7 +26,11 @@
 ///   paths
 /// - 18: tag 130. An undeleted hard link that changes the mode of its file gives events for the other names.
 ///   The search for leases before the cut of a snapshot takes steps. Tokens can expire
-pub const LEVEL: u32 = 18;
+/// - 19: no new tags. The search before the cut of a snapshot lists the leases that it finds
+pub const LEVEL: u32 = 19;
+
+/// From this cluster version on, the search before the cut of a large snapshot lists leases instead of stopping at them.
+pub const CUT_LEASES_LEVEL: u32 = 19;
 
 /// From this cluster version on, a token can expire.
 pub const EXPIRY_LEVEL: u32 = 18;

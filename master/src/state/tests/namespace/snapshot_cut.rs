@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use gfs_proto::id::LogIndex;
+use gfs_proto::id::{EntryId, LogIndex};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -10,6 +10,7 @@ use rand::{Rng, SeedableRng};
 use crate::state::chunks::copy_on_write;
 use crate::state::lookup::cut;
 use crate::state::lookup::read;
+use crate::state::namespace::cut_search::{self, SEARCH_ONLY};
 use crate::state::namespace::snapshot_cut::WATCHED_PAGE_ROWS;
 use crate::state::tests::script::path;
 use crate::state::tests::{Counting, World};
@@ -182,4 +183,70 @@ fn search_takes_one_step_at_cluster_version_17() {
     let step = begin(&mut world);
     world.run_lines(&step);
     assert!(is_cut(&world));
+}
+
+/// Takes enough steps for two pages of watched chunks. Returns the root of the copy.
+fn search_ahead(world: &mut World) -> EntryId {
+    let root = read::running_snapshot(&world.memory).unwrap().unwrap().root;
+    (0..2).for_each(|_| world.run_lines(&format!("build {root} {SEARCH_ONLY}")));
+    assert_eq!(cut_search::position(&world.memory), Ok(Some(cut_search::END.to_vec())));
+    assert!(!is_cut(world));
+    root
+}
+
+#[test]
+fn cut_reads_no_leases_outside_of_its_source() {
+    let mut world = world();
+    world.run_lines("level 19; create /a/f");
+    let inside = add_leased_chunk(&mut world, "/a/f").unwrap();
+    lease_a_page_elsewhere(&mut world);
+    let step = begin(&mut world);
+    let root = search_ahead(&mut world);
+    assert_eq!(world.line(&step), format!("built 0 rows, {inside} may still be written"));
+    revoke(&mut world, &inside);
+    assert_eq!(cut_search::listed_chunks(&world.memory, None, 1), Ok(Vec::new()));
+    let view = Counting { base: &world.memory, rows: Cell::new(0) };
+    let proposal = Proposal::internal(Default::default(), Command::BuildSnapshot { root, limit: u32::MAX });
+    apply(&view, LogIndex::from_raw(9999), &proposal).reply.unwrap();
+    assert!(view.rows.get() < WATCHED_PAGE_ROWS, "{} rows", view.rows.get());
+    world.run_lines(&step);
+    assert!(is_cut(&world));
+}
+
+#[test]
+fn cut_waits_for_leases_that_arrive_after_the_search() {
+    for case in 0..5 {
+        let mut world = world();
+        world.run_lines("level 19; mkdir /x; create /x/f; create /a/idle");
+        let [outside, idle] = ["/x/f", "/a/idle"].map(|at| add_leased_chunk(&mut world, at).unwrap());
+        world.run_lines(&format!("revoke {idle} v1 1,2 1,2 1; confirm {idle} v2 0"));
+        let step = begin(&mut world);
+        search_ahead(&mut world);
+        let (arrival, handle, departure) = match case {
+            0 => ("mv /x/f /a/f".to_owned(), outside, "mv /a/f /x/f"),
+            1 => ("mv /x /a/d".to_owned(), outside, "mv /a/d /x"),
+            2 => ("link /x/f /a/g".to_owned(), outside, "rm /a/g"),
+            3 => (format!("grant {idle} v2 1,2 1,2 1; confirm {idle} v3 9"), idle, "mv /a/idle /idle"),
+            _ => {
+                ("mv /a/idle /a/f".to_owned(), add_leased_chunk(&mut world, "/a/idle").unwrap(), "mv /a/f /f")
+            }
+        };
+        world.run_lines(&arrival);
+        assert_eq!(world.line(&step), format!("built 0 rows, {handle} may still be written"), "{arrival}");
+        world.run_lines(&format!("{departure}; {step}"));
+        assert!(is_cut(&world), "{arrival}");
+    }
+}
+
+#[test]
+fn failed_snapshot_drops_its_list_of_leases() {
+    let mut world = world();
+    world.run_lines("level 19; create /a/f");
+    add_leased_chunk(&mut world, "/a/f").unwrap();
+    let step = begin(&mut world);
+    search_ahead(&mut world);
+    assert_eq!(cut_search::listed_chunks(&world.memory, None, 2).unwrap().len(), 1);
+    world.run_lines(&format!("mv /a /b; {step}"));
+    assert_eq!(cut_search::listed_chunks(&world.memory, None, 1), Ok(Vec::new()));
+    assert_eq!(cut::current(&world.memory), Ok(None));
 }
