@@ -11,8 +11,10 @@ use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::quota;
-use crate::state::schema::format::{Entry, Place, TrashRecord};
+use crate::state::schema::command::RELEASED_QUOTA_LEVEL;
+use crate::state::schema::format::{self, Entry, Place, TrashRecord};
 use crate::state::schema::reply::{Applied, Limit, Rejected};
+use crate::state::schema::table::Table;
 
 /// Maximum number of sessions that hold one file. A lookup of a deleted file may have to check all of them.
 const HOLDERS_MAX: usize = 1000;
@@ -59,7 +61,10 @@ pub(crate) fn release_file(
     client: ClientId,
 ) -> Result<Applied, Rejected> {
     match read::file_by_id(change.view(), file) {
-        Ok(entry) if entry.more.held => change.remove_file_holder(file, client),
+        Ok(entry) if entry.more.held => {
+            change.remove_file_holder(file, client);
+            free_if_expired(change, entry)?;
+        }
         // The file is already collected, or was never held.
         Ok(_) | Err(Rejected::NoSuchEntry { .. }) => {}
         // Don't reveal to a user that a guessed id exists.
@@ -67,6 +72,21 @@ pub(crate) fn release_file(
         Err(rejected) => return Err(rejected),
     }
     Ok(Applied::Done {})
+}
+
+/// Frees the quota of an expired file that has lost its last holder, and lets it be collected.
+fn free_if_expired(change: &mut Change<'_>, mut file: Entry) -> Result<(), Rejected> {
+    let Place::Trash { collect_at } = file.place else { return Ok(()) };
+    let has_expired = file.more.is_overdue || collect_at <= change.now();
+    if change.level() < RELEASED_QUOTA_LEVEL || !has_expired || is_held(change.view(), file.id)? {
+        return Ok(());
+    }
+    let trashed = read::row(change.view(), Table::Trash, &format::trash_key(collect_at, file.id))?;
+    let mut trashed: TrashRecord = trashed.ok_or(Rejected::Damaged {})?;
+    trashed.collect_at = collect_at.min(change.now());
+    change.detach_entry(&file);
+    change.put_in_trash(&mut file, &trashed);
+    quota::recount_deleted(change, &file)
 }
 
 fn may_be_held(change: &Change<'_>, entry: &Entry) -> Result<bool, Rejected> {
@@ -93,6 +113,7 @@ pub(crate) fn postpone_collection_if_held(
     }
     let mut file = file.clone();
     change.detach_entry(&file);
+    file.more.is_overdue = change.level() >= RELEASED_QUOTA_LEVEL;
     let collect_at = change.now().plus(HELD);
     change.put_in_trash(&mut file, &TrashRecord { collect_at, ..trashed.clone() });
     quota::recount_deleted(change, &file)?;

@@ -93,6 +93,8 @@ sparse! {
         37 current_since: Option<UnixMs>,
         /// Of a file with versions: the last few paths at which it was current before, each with its date. The oldest first.
         38 earlier_paths: Vec<(String, UnixMs)>,
+        /// Of a deleted file: whether it has expired, and got a later date because it was held. Stored from cluster version 19 on.
+        39 is_overdue: bool,
     }
 }
 
@@ -142,6 +144,7 @@ impl Attributes {
     pub(crate) fn forget_deletion(&mut self) {
         (self.deleted_from, self.counted_entries, self.counted_bytes) = (Vec::new(), 0, 0);
         (self.deleted_in, self.deleted_by, self.former_version, self.removal) = (0, None, None, None);
+        self.is_overdue = false;
     }
     pub(crate) fn forget_version(&mut self) {
         (self.has_version_id, self.is_immutable, self.retention, self.legal_hold) =
@@ -154,6 +157,7 @@ impl Attributes {
             further_names: 0,
             subdirectories: 0,
             held: false,
+            is_overdue: false,
             extended: 0,
             extended_bytes: 0,
             event_queues: Vec::new(),

@@ -142,9 +142,7 @@ async fn mounts_share_a_directory_with_its_quota_and_locks() {
         anyhow::ensure!(shown.trim() == "3600000\n100 96", "{shown}");
         Ok(())
     };
-    // If the masters tried to collect the deleted file while it was open, they try again a minute later.
-    let timeout = std::time::Duration::from_secs(60) + TIMEOUT;
-    eventually("the mount shows all appends, and four names", timeout, is_counted).await.unwrap();
+    eventually("the mount shows all appends, and four names", TIMEOUT, is_counted).await.unwrap();
     first.stop().unwrap();
     second.stop().unwrap();
 }

@@ -26,8 +26,12 @@
 ///   paths
 /// - 18: tag 130. An undeleted hard link that changes the mode of its file gives events for the other names.
 ///   The search for leases before the cut of a snapshot takes steps. Tokens can expire
-/// - 19: no new tags. The search before the cut of a snapshot lists the leases that it finds
+/// - 19: no new tags. The search before the cut of a snapshot lists the leases that it finds. `Release` frees the quota
+///   of an expired file
 pub const LEVEL: u32 = 19;
+
+/// From this cluster version on, an expired file stops counting for quotas when its last holder releases it.
+pub const RELEASED_QUOTA_LEVEL: u32 = 19;
 
 /// From this cluster version on, the search before the cut of a large snapshot lists leases instead of stopping at them.
 pub const CUT_LEASES_LEVEL: u32 = 19;

@@ -7,7 +7,7 @@ use crate::state::metadata::quota;
 use crate::state::schema::actor::Actor;
 use crate::state::schema::attributes::{FormerDirectory, TRASH_INHERITED};
 use crate::state::schema::codec::encode;
-use crate::state::schema::command::USER_TRASH_LEVEL;
+use crate::state::schema::command::{RELEASED_QUOTA_LEVEL, USER_TRASH_LEVEL};
 use crate::state::schema::format;
 use crate::state::schema::reply::{Denial, Quota};
 use crate::state::tests::script::{TRASH_MS, path};
@@ -110,6 +110,23 @@ fn deleted_file_counts_while_it_is_held() {
         home.run(Command::Release { file, client }).unwrap();
         home.collect_at(60_000);
         assert_eq!(home.bytes_left(), 100);
+    }
+}
+
+#[test]
+fn release_frees_the_quota_of_an_expired_file() {
+    for (level, now, left) in
+        [(RELEASED_QUOTA_LEVEL, 10, 100), (RELEASED_QUOTA_LEVEL, 0, 40), (RELEASED_QUOTA_LEVEL - 1, 10, 40)]
+    {
+        let mut home = Home::at_cluster_version(level);
+        home.users.world.line("change /q trash=10");
+        let (file, client) = (home.add_file("/q/f", 60), home.users.session(&home.alice));
+        home.run(Command::Hold { file, client }).unwrap();
+        home.run(delete("/q/f")).unwrap();
+        home.collect_at(now);
+        assert_eq!(home.bytes_left(), 40);
+        home.run(Command::Release { file, client }).unwrap();
+        assert_eq!(home.bytes_left(), left, "version {level} at {now}");
     }
 }
 
