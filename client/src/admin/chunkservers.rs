@@ -70,6 +70,13 @@ pub struct AffectedFile {
     pub below: u32,
 }
 
+/// How several chunkservers are stopped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stop {
+    Together,
+    OneAtATime,
+}
+
 impl StopCheck {
     /// Maximum number of files that are named.
     pub(crate) const FILES_MAX: usize = 1000;
@@ -174,7 +181,12 @@ impl Core {
     }
 
     #[gfs_transport::boxed]
-    pub(crate) async fn check_stop(&self, servers: &[ServerId], enough: Option<u32>) -> Result<StopCheck> {
+    pub(crate) async fn check_stop(
+        &self,
+        servers: &[ServerId],
+        enough: Option<u32>,
+        stop: Stop,
+    ) -> Result<StopCheck> {
         let servers: Vec<u64> = servers.iter().map(|server| server.raw()).collect();
         let (mut all, mut next) = (StopCheck::default(), Some(0));
         while let Some(from) = next {
@@ -182,6 +194,7 @@ impl Core {
                 servers: servers.clone(),
                 enough: enough.unwrap_or(0),
                 from: Some(from),
+                one_at_a_time: stop == Stop::OneAtATime,
             };
             let page;
             (page, next) = self.check_stop_page(request).await?;

@@ -163,6 +163,10 @@ impl Admin {
         /// replicas of a chunk are enough. With `None`, each file needs its full replication.
         check_stop(servers: &[ServerId], enough: Option<u32>) -> StopCheck,
             fails "`NotFound`; `Unavailable` while the leader still counts replicas; `Unsupported`.";
+        /// As [`check_stop`](Self::check_stop), if only one of these chunkservers is stopped at a time. Masters before
+        /// 0.13.0 answer as if all were stopped together.
+        check_stop_each(servers: &[ServerId], enough: Option<u32>) -> StopCheck,
+            fails "`NotFound`; `Unavailable` while the leader still counts replicas; `Unsupported`.";
         /// Checks a page of a file's chunks from index `first` on, and returns those with a problem.
         check_chunks(file: EntryId, first: u32) -> CheckChunksReply, fails "`NotFound`.";
         /// Checks a page of the chunks below a directory, and returns those that are not healthy or are in too few racks.

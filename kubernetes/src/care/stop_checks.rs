@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Deserialize;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::plan::racks::{self, RackPlan};
@@ -19,6 +20,10 @@ const REST_MIN: Duration = Duration::from_secs(20);
 const REST_FACTOR: u32 = 20;
 /// No further question begins after this time in a tick: the budgets must follow the cluster closely.
 const TICK_SHARE: Duration = Duration::from_secs(1);
+/// If more chunkservers than this lack an answer, one question covers them all.
+const UNASKED_MAX: usize = 50;
+/// That question reads all chunks, so it runs beside the ticks. It is asked at most once in this time.
+const BULK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of chunkservers that an upgrade stops together. A zone can have hundreds, and all report their replicas
 /// when they return.
 const RACK_PODS_MAX: usize = 40;
@@ -73,7 +78,24 @@ struct Answer {
 
 /// The last answer for each chunkserver.
 #[derive(Default)]
-pub(super) struct StopChecks(BTreeMap<u64, Answer>);
+pub(super) struct StopChecks {
+    answers: BTreeMap<u64, Answer>,
+    /// At most one question about many servers, and when the last one began.
+    bulk: JoinSet<Vec<(u64, Answer)>>,
+    bulk_began: Option<Instant>,
+}
+
+/// Gives no answers unless each server may stop. The questions about single servers find the obstacle.
+async fn ask_in_bulk(gfs: Gfs, servers: Vec<u64>, keep_replicas: u32) -> Vec<(u64, Answer)> {
+    let began = Instant::now();
+    let answer = may_stop(&gfs, &servers, keep_replicas, &["--each"]).await;
+    if !matches!(answer, Ok(true)) {
+        tracing::debug!(?answer, "checking the chunkservers one by one");
+        return Vec::new();
+    }
+    let next = Instant::now() + began.elapsed().saturating_mul(REST_FACTOR).max(REST_MIN);
+    servers.into_iter().map(|server| (server, Answer { obstacle: None, keep_replicas, next })).collect()
+}
 
 impl StopChecks {
     /// Why not every chunkserver could be the next to stop.
@@ -82,14 +104,17 @@ impl StopChecks {
         let servers =
             facts.status.chunkservers.iter().filter(|server| server.alive && server.ordinal.is_some());
         let mut servers: Vec<u64> = servers.map(|server| server.id).collect();
-        self.0.retain(|server, answer| servers.contains(server) && answer.keep_replicas == keep_replicas);
-        servers.sort_by_key(|server| self.0.get(server).map(|answer| answer.next));
+        self.answer_in_bulk(gfs, &servers, keep_replicas);
+        self.answers
+            .retain(|server, answer| servers.contains(server) && answer.keep_replicas == keep_replicas);
+        servers.sort_by_key(|server| self.answers.get(server).map(|answer| answer.next));
 
         let rest_factor = REST_FACTOR.saturating_mul(u32::try_from(servers.len()).unwrap_or(u32::MAX));
         let tick_began = Instant::now();
         for server in &servers {
             let began = Instant::now();
-            if began > tick_began + TICK_SHARE || self.0.get(server).is_some_and(|answer| answer.next > began)
+            if began > tick_began + TICK_SHARE
+                || self.answers.get(server).is_some_and(|answer| answer.next > began)
             {
                 break;
             }
@@ -97,11 +122,28 @@ impl StopChecks {
             // A "no" may be due to a server that died just then, and must not hold up drains for long.
             let factor = if obstacle.is_some() { REST_FACTOR } else { rest_factor };
             let next = Instant::now() + began.elapsed().saturating_mul(factor).max(REST_MIN);
-            self.0.insert(*server, Answer { obstacle, keep_replicas, next });
+            self.answers.insert(*server, Answer { obstacle, keep_replicas, next });
         }
         let unasked =
-            (self.0.len() < servers.len()).then(|| "the controller is checking the files".to_owned());
-        Ok(self.0.values().find_map(|answer| answer.obstacle.clone()).or(unasked))
+            (self.answers.len() < servers.len()).then(|| "the controller is checking the files".to_owned());
+        Ok(self.answers.values().find_map(|answer| answer.obstacle.clone()).or(unasked))
+    }
+
+    /// Takes the answers of a question about many servers, or begins one. An answer about a single server stays.
+    fn answer_in_bulk(&mut self, gfs: &Gfs, servers: &[u64], keep_replicas: u32) {
+        if let Some(Ok(answers)) = self.bulk.try_join_next() {
+            for (server, answer) in answers {
+                self.answers.entry(server).or_insert(answer);
+            }
+        }
+        let unasked: Vec<u64> =
+            servers.iter().copied().filter(|server| !self.answers.contains_key(server)).collect();
+        let may_ask =
+            self.bulk.is_empty() && self.bulk_began.is_none_or(|began| began.elapsed() > BULK_TIMEOUT);
+        if may_ask && keep_replicas > 0 && unasked.len() > UNASKED_MAX {
+            self.bulk_began = Some(Instant::now());
+            self.bulk.spawn(ask_in_bulk(gfs.with_time_limit(BULK_TIMEOUT), unasked, keep_replicas));
+        }
     }
 }
 
@@ -121,7 +163,8 @@ impl RackChecks {
         let Some(rack) = racks::plan(facts, &for_one, self.pods_max.unwrap_or(RACK_PODS_MAX)) else {
             return for_one;
         };
-        let answer = may_rack_stop(gfs, &rack).await;
+        let answer =
+            may_stop(&gfs.with_time_limit(RACK_TIMEOUT), &rack.servers, rack.keep_replicas, &[]).await;
         self.choose(answer, rack, for_one)
     }
 
@@ -137,12 +180,13 @@ impl RackChecks {
     }
 }
 
-async fn may_rack_stop(gfs: &Gfs, rack: &RackPlan) -> Result<bool> {
-    let names: Vec<String> = rack.servers.iter().map(|server| format!("s{server}")).collect();
-    let enough = rack.keep_replicas.to_string();
+async fn may_stop(gfs: &Gfs, servers: &[u64], keep_replicas: u32, flags: &[&str]) -> Result<bool> {
+    let names: Vec<String> = servers.iter().map(|server| format!("s{server}")).collect();
+    let enough = keep_replicas.to_string();
     let mut command = vec!["ok-to-stop", "--enough", &enough];
+    command.extend_from_slice(flags);
     command.extend(names.iter().map(String::as_str));
-    let reply: Reply = gfs.with_time_limit(RACK_TIMEOUT).output(&command).await?.one()?;
+    let reply: Reply = gfs.output(&command).await?.one()?;
     Ok(reply.ok)
 }
 
@@ -152,6 +196,24 @@ mod tests {
 
     fn text_of(json: &str) -> Option<String> {
         describe(&serde_json::from_str(json).unwrap(), 4, 2)
+    }
+
+    #[tokio::test]
+    async fn one_yes_answers_for_many_servers() {
+        let servers: Vec<u64> = (1..=60).collect();
+        for (ok, answered) in [(true, 60), (false, 0)] {
+            let directory = tempfile::tempdir().unwrap();
+            let script = format!(r#"[ "$4 $#" = "--each 64" ] && echo '{{"ok": {ok}, "files": []}}'"#);
+            let gfs = crate::gfs::testing::scripted(directory.path(), &script);
+            let mut checks = StopChecks::default();
+            checks.answer_in_bulk(&gfs, &servers, 2);
+            assert_eq!((checks.bulk.len(), checks.answers.len()), (1, 0));
+            while !checks.bulk.is_empty() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                checks.answer_in_bulk(&gfs, &servers, 2);
+            }
+            assert_eq!(checks.answers.len(), answered);
+        }
     }
 
     #[test]

@@ -116,6 +116,9 @@ pub(crate) struct OkToStop {
     /// Replicas that each chunk needs while the servers are stopped [default: as many as its file wants]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) enough: Option<u32>,
+    /// Ask about stopping them one at a time instead. Masters before 0.13.0 ignore this
+    #[arg(long)]
+    pub(crate) each: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

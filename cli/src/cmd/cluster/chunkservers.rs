@@ -193,7 +193,13 @@ async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
 pub(crate) async fn ok_to_stop(session: &Session, args: &OkToStop) -> Result<()> {
     let servers: Vec<ServerId> = args.servers.iter().copied().map(ServerId::from_raw).collect();
     let progress = ProgressLine::show(session.json, "checking the chunks of these servers");
-    let check = session.fs.admin().check_stop(&servers, args.enough).await.map_err(explain_unknown_server)?;
+    let admin = session.fs.admin();
+    let check = if args.each {
+        admin.check_stop_each(&servers, args.enough).await
+    } else {
+        admin.check_stop(&servers, args.enough).await
+    };
+    let check = check.map_err(explain_unknown_server)?;
     drop(progress);
     let files = check.files.iter().map(|file| {
         json!({"path": file.path, "id": file.id.to_string(), "unreadable": file.unreadable, "below": file.below})

@@ -8,7 +8,7 @@ use gfs_types::volume::Volume;
 use gfs_types::{Error, Result, pb};
 
 use super::{SHORT_TIMEOUT, Scope, VolumeAnswer};
-use crate::admin::chunkservers::{Drain, ListedServer, StopCheck};
+use crate::admin::chunkservers::{Drain, ListedServer, Stop, StopCheck};
 use crate::admin::cluster_status::{ClusterDetails, VolumeDetails};
 use crate::state::core::Core;
 
@@ -77,11 +77,28 @@ impl Scope {
         Ok(servers)
     }
 
-    #[gfs_transport::boxed]
     pub(crate) async fn check_stop(&self, servers: &[ServerId], enough: Option<u32>) -> Result<StopCheck> {
+        self.check_stop_in_groups(servers, enough, Stop::Together).await
+    }
+
+    pub(crate) async fn check_stop_each(
+        &self,
+        servers: &[ServerId],
+        enough: Option<u32>,
+    ) -> Result<StopCheck> {
+        self.check_stop_in_groups(servers, enough, Stop::OneAtATime).await
+    }
+
+    #[gfs_transport::boxed]
+    async fn check_stop_in_groups(
+        &self,
+        servers: &[ServerId],
+        enough: Option<u32>,
+        stop: Stop,
+    ) -> Result<StopCheck> {
         let check = self
             .ask_all(
-                |core| async move { core.check_stop(servers, enough).await },
+                |core| async move { core.check_stop(servers, enough, stop).await },
                 |all: &mut StopCheck, _: &Volume, its| all.add(its),
             )
             .await?;

@@ -19,6 +19,8 @@ use crate::state::{Chunk, Command, Rejected, Server, View};
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 512;
+/// Each step merges the servers' lists of replicas. For more servers than this, all chunks are read in order instead.
+const MERGED_SERVERS_MAX: usize = 50;
 /// A page of a long command ends after this time, so that even a busy master answers before the client gives up.
 pub(super) const PAGE_TIME: Duration = Duration::from_millis(200);
 /// How long chunks are checked one by one before a drain begins.
@@ -135,14 +137,17 @@ impl pb::servers_server::Servers for Service {
         let request = request.into_inner();
         self.leader.require_leadership()?;
         let stopped: BTreeSet<ServerId> = request.servers.iter().copied().map(ServerId::from_raw).collect();
-        for server in &stopped {
-            self.require_server(*server).await?;
+        if request.from.unwrap_or(0) == 0 {
+            for server in &stopped {
+                self.require_server(*server).await?;
+            }
         }
         if !self.soft.has_all_reports()? {
             return Err(busy_error("the leader", "replicas are still being counted").into());
         }
         let enough = if request.enough == 0 { u32::MAX } else { request.enough };
-        let mut affected = AffectedChunks::default();
+        let mut affected =
+            AffectedChunks { one_at_a_time: request.one_at_a_time, ..AffectedChunks::default() };
         let from = ChunkHandle::from_raw(request.from.unwrap_or(0));
         let visit = |cluster: &Cluster, chunk: &Chunk, now| {
             affected.add_if_affected(cluster, chunk, &stopped, enough, now)
@@ -181,6 +186,8 @@ pub(crate) struct PlanStatus {
 /// The chunks that would have too few replicas after a stop of some servers.
 #[derive(Debug, Default)]
 struct AffectedChunks {
+    /// Whether each chunk loses only the one server that it needs most.
+    one_at_a_time: bool,
     unreadable: u64,
     below: u64,
     /// For each file: the number of chunks without any replica, and with too few replicas.
@@ -201,7 +208,18 @@ impl AffectedChunks {
             return;
         }
         let before = cluster.usable_copies(chunk, &BTreeSet::new(), now);
-        let after = cluster.usable_copies(chunk, stopped, now);
+        let after = if !self.one_at_a_time {
+            cluster.usable_copies(chunk, stopped, now)
+        } else if before > chunk.goal.min(enough) {
+            // One server has at most one copy.
+            return;
+        } else {
+            let members = chunk.members.iter().filter(|server| stopped.contains(*server));
+            members
+                .map(|server| cluster.usable_copies(chunk, &BTreeSet::from([*server]), now))
+                .min()
+                .unwrap_or(before)
+        };
         if after == before || after >= chunk.goal.min(enough) {
             return;
         }
@@ -342,8 +360,14 @@ impl Service {
         let began = self.environment.clock.moment();
         loop {
             let handles = self.soft.with(|cluster, view, now| {
-                let handles = cluster.chunks_on(servers, from, STEP_CHUNKS);
-                let chunks = read::existing_chunks(view, &handles)?;
+                let (handles, chunks) = if servers.len() > MERGED_SERVERS_MAX {
+                    let chunks = read::chunks(view, from, STEP_CHUNKS)?.items;
+                    (chunks.iter().map(|chunk| chunk.handle).collect::<Vec<_>>(), chunks)
+                } else {
+                    let handles = cluster.chunks_on(servers, from, STEP_CHUNKS);
+                    let chunks = read::existing_chunks(view, &handles)?;
+                    (handles, chunks)
+                };
                 let confirmed = chunks.iter().filter(|chunk| chunk.confirmed != ChunkVersion::NONE);
                 confirmed.for_each(|chunk| visit(cluster, chunk, now));
                 Ok::<_, Error>(handles)

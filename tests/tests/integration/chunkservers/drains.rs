@@ -37,6 +37,10 @@ async fn drained_server_can_be_removed() {
     let refused = cluster.run_gfs(&["ok-to-stop", &server, "--enough", "1"]).unwrap();
     let message = String::from_utf8_lossy(&refused.stdout).into_owned();
     assert!(refused.status.code() == Some(5) && message.starts_with("unreadable        /f0\n"), "{message}");
+    // One server at a time takes only the files with a single replica away.
+    let each = cluster.run_gfs(&["ok-to-stop", "--each", "s1", "s2", "s3", "s4", "--enough", "1"]).unwrap();
+    let message = String::from_utf8_lossy(&each.stdout).into_owned();
+    assert!(message.contains(" /f0\n") && !message.contains(" /f1\n"), "{message}");
 
     printed(&cluster.run_gfs(&["server", "drain", &server, "--no-wait"]).unwrap());
     // The drain goes on after a change of the leader.
