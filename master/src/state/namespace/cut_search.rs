@@ -10,7 +10,7 @@ use super::snapshot_cut::{LeaseSearch, WATCHED_PAGE_ROWS, leased_chunks};
 use crate::state::change::Change;
 use crate::state::chunks::write_tracking;
 use crate::state::lookup::{cut, frozen, read};
-use crate::state::schema::codec::encode;
+use crate::state::schema::codec::{decode, encode};
 use crate::state::schema::command::{CUT_LEASES_LEVEL, CUT_SEARCH_LEVEL};
 use crate::state::schema::format::{self, system};
 use crate::state::schema::reply::Rejected;
@@ -100,7 +100,7 @@ pub(crate) fn listed_chunks(
 ) -> Result<Vec<ChunkHandle>, Rejected> {
     let from = list_key(ChunkHandle::from_raw(after.map_or(0, |last| last.raw().saturating_add(1))));
     let rows = view.scan(Table::System, &from, &[system::SAVED_ROWS], limit);
-    rows.iter().map(|(_, value)| read::decode_value(value)).collect()
+    rows.iter().map(|(_, value)| decode(value).map_err(|_| Rejected::Damaged {})).collect()
 }
 
 /// Whether a client may have a lease on this chunk through a file in the source.
