@@ -3,7 +3,9 @@
 //! May use: `values`, `state`.
 
 pub(crate) mod chunk_tokens;
+pub(crate) mod hedging;
 pub(crate) mod leases;
 pub(crate) mod mutations;
 pub(crate) mod read_failover;
+pub(crate) mod renewals;
 pub(crate) mod replica_order;

@@ -1,17 +1,19 @@
 //! Reads one piece of a chunk: tries the nearest replica first, verifies every byte, and tries the next replica after
-//! any error (GFS §2.4). If no replica has the whole piece intact, its blocks are put together from several.
+//! an error or a delay (GFS §2.4). If no replica has the whole piece intact, its blocks are put together from several.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
 use gfs_transport::leader::Master;
-use gfs_transport::link::{Range, ReadOptions};
+use gfs_transport::link::{Links, Range, ReadOptions};
 use gfs_transport::retry::Backoff;
 use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion};
 use gfs_types::size::block_pieces;
 use gfs_types::{Error, Result, Retry, pb};
 
+use crate::chunk::hedging::{Attempt, HedgedRead};
 use crate::chunk::leases::CUTS_MAX;
 use crate::state::core::Core;
 use crate::state::file_state::{FileEnd, FileState};
@@ -258,20 +260,27 @@ async fn read_from_one_replica(
         // The chunk has acknowledged bytes, so a location without a confirmed grant is outdated: skip it.
         let replicas = if is_new { &[][..] } else { &location.replicas };
         let mut round = ReplicaRound::new(&location, !replicas.is_empty());
-        for replica in core.read_order(location.handle, replicas) {
+        let mut read =
+            HedgedRead::new(core, core.read_order_by_latency(location.handle, replicas), piece.length);
+        loop {
+            let waits_since = core.now();
             let time_limit = retries.timeout.min(backoff.remaining());
-            let asked_at = core.now();
-            let error = match read_from_replica(core, &replica, &location, piece, known, time_limit).await {
+            let ask = |replica: Server| {
+                let links = core.links.showing(&location.passes);
+                let options = ReadOptions { verify: false, max_age: core.options.max_staleness };
+                read_from_replica(links, replica, location.clone(), piece, known, options, time_limit).boxed()
+            };
+            let Some(Attempt { server, took, reply }) = read.next_attempt(ask).await else { break };
+            let error = match reply {
                 Ok(answer) => return Ok(Some(answer)),
                 Err(error) => error,
             };
-            tracing::debug!(handle = %location.handle, server = %replica.id, %error, "can't read from replica");
+            tracing::debug!(handle = %location.handle, %server, %error, "can't read from replica");
             if matches!(error, Error::Unavailable { .. }) {
-                core.cache.avoid(replica.id, core.now());
+                core.cache.avoid(server, core.now());
             }
-            let took = core.now().since(asked_at);
             // A read outlasts its timeout only while the server sends keepalives. Don't count that time.
-            backoff.extend_deadline(took.saturating_sub(time_limit));
+            backoff.extend_deadline(took.saturating_sub(time_limit).min(core.now().since(waits_since)));
             round.add_failure(error, took >= time_limit);
         }
         // Guard one_source, the reader's part.
@@ -316,7 +325,7 @@ pub(crate) async fn wait_for_piece(
     piece: Piece,
 ) -> Option<Bytes> {
     let location = core.cache.location(file.id, piece.index, core.now()).filter(|at| at.handle == handle)?;
-    let peer = core.read_order(handle, &location.replicas).first()?.to_peer();
+    let peer = core.read_order_by_latency(handle, &location.replicas).first()?.to_peer();
     let range = Range { handle, version: location.version, offset: piece.within, length: piece.length };
     let reply = core.links.showing(&location.passes).read_after_commit(&peer, &range, ANSWER_TIMEOUT).await;
     Some(reply.ok()?.bytes)
@@ -340,6 +349,7 @@ async fn request_new_grant(
         failed_version: location.version.raw(),
         failed_server: 0,
         reads: true,
+        renews: false,
     };
     let ask = |mut master: Master| async move { master.find_lease(request).await };
     if let Err(error) = core.ask_leader(time_limit.min(PRIMARY_TIMEOUT), ask).await {
@@ -368,11 +378,12 @@ async fn chunk_location(
 
 /// Reads from one replica. If the checksums don't match, reads again and lets the server verify its data.
 async fn read_from_replica(
-    core: &Core,
-    replica: &Server,
-    location: &Location,
+    links: Links,
+    replica: Server,
+    location: Arc<Location>,
     piece: Piece,
     known: u32,
+    options: ReadOptions,
     time_limit: Duration,
 ) -> Result<PieceReply> {
     let peer = replica.to_peer();
@@ -382,13 +393,11 @@ async fn read_from_replica(
         offset: piece.within,
         length: piece.length,
     };
-    let max_age = core.options.max_staleness;
-    let links = core.links.showing(&location.passes);
-    let mut reply = links.read(&peer, &range, ReadOptions { verify: false, max_age }, time_limit).await;
+    let mut reply = links.read(&peer, &range, options, time_limit).await;
     if matches!(reply, Err(Error::Corrupt { .. })) {
         // Damage in transit, damage on the disk, or a concurrent write can cause the mismatch. The server's
         // own check shows which one it was (trap T49).
-        reply = links.read(&peer, &range, ReadOptions { verify: true, max_age }, time_limit).await;
+        reply = links.read(&peer, &range, ReadOptions { verify: true, ..options }, time_limit).await;
     }
     let reply = reply?;
     let there = reply.committed_length.saturating_sub(piece.within).min(piece.length);

@@ -45,6 +45,14 @@ impl Core {
         self.cache.move_avoided_last(&mut servers, self.now());
         servers
     }
+
+    /// Like [`Core::read_order`], but servers that this client has found slow come just before the unresponsive ones.
+    pub(crate) fn read_order_by_latency(&self, handle: ChunkHandle, replicas: &[Server]) -> Vec<Server> {
+        let (mut servers, now) = (self.read_order(handle, replicas), self.now());
+        self.latencies.move_slow_last(&mut servers, now);
+        self.cache.move_avoided_last(&mut servers, now);
+        servers
+    }
 }
 
 impl Server {

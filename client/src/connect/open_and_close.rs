@@ -14,9 +14,11 @@ use gfs_types::{Error, Result};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use crate::chunk::renewals;
 use crate::connect::tell;
 use crate::file::hold_open;
 use crate::state::core::{Core, HeldFiles, UnsupportedCallMemo};
+use crate::state::latencies::Latencies;
 use crate::state::local_host::LocalHost;
 use crate::state::location_cache::Cache;
 use crate::state::session::Sessions;
@@ -59,6 +61,7 @@ async fn connect_to_root_group(
         links,
         options,
         write_budget: Arc::default(),
+        latencies: Arc::default(),
         local_host,
         chunk_bytes,
         volumes,
@@ -93,6 +96,7 @@ struct Shared {
     links: Links,
     options: Options,
     write_budget: Arc<WriteBudget>,
+    latencies: Arc<Latencies>,
     local_host: Arc<LocalHost>,
     chunk_bytes: ChunkBytes,
     volumes: Arc<VolumeList>,
@@ -105,6 +109,7 @@ impl Shared {
             links: core.links.clone(),
             options: core.options.clone(),
             write_budget: core.write_budget.clone(),
+            latencies: core.latencies.clone(),
             local_host: core.local_host.clone(),
             chunk_bytes: core.chunk_bytes,
             volumes: core.volumes.clone(),
@@ -121,7 +126,8 @@ fn start(
     cluster: ClusterId,
     root: Weak<Core>,
 ) -> (Arc<Core>, CancellationToken) {
-    let Shared { links, options, write_budget, local_host, chunk_bytes, volumes, runtime } = shared;
+    let Shared { links, options, write_budget, latencies, local_host, chunk_bytes, volumes, runtime } =
+        shared;
     let (environment, masters) = (sessions.environment().clone(), sessions.masters().clone());
     let stop = CancellationToken::new();
     let background = {
@@ -134,6 +140,7 @@ fn start(
         }
     };
     runtime.spawn(background);
+    let (cache, due) = Cache::with_renewals();
     let core = Core {
         group,
         volumes,
@@ -146,9 +153,10 @@ fn start(
         links,
         door: Default::default(),
         sessions,
-        cache: Cache::new(),
+        cache,
         options,
         write_budget,
+        latencies,
         local_host,
         limited_uid: Default::default(),
         chunk_bytes,
@@ -175,6 +183,7 @@ fn start(
     };
     let core = Arc::new(core);
     core.runtime.spawn(hold_open::renew_holds(Arc::downgrade(&core), core.sessions.subscribe()));
+    core.runtime.spawn(renewals::renew_entries(Arc::downgrade(&core), due));
     (core, stop)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gfs_transport::trace::{RequestCounts, Timing, TrailNote};
 use gfs_types::pb;
 
-use super::Gfs;
+use super::{Gfs, ReadCounts};
 use crate::connect::tell::host_name;
 
 static RELEASE: OnceLock<&str> = OnceLock::new();
@@ -55,6 +55,13 @@ impl Door {
         Self(fs.clone())
     }
 
+    /// Lets connections that have not read or written yet share the latencies, hedging budget and read counts of `fs`.
+    pub fn share_latencies(fs: &Gfs, new_connections: &[&Gfs]) {
+        for connection in new_connections {
+            connection.core().latencies.join(&fs.core().latencies);
+        }
+    }
+
     /// The kind and the name, as in `mount web1/812`.
     pub fn name(&self) -> String {
         self.0.core().name_in_notes()
@@ -73,6 +80,11 @@ impl Door {
     /// The requests since the start.
     pub fn counts(&self) -> RequestCounts {
         self.0.core().notebook.request_counts()
+    }
+
+    /// The reads from chunkservers since the start.
+    pub fn read_counts(&self) -> ReadCounts {
+        self.0.read_counts()
     }
 
     /// The spans of the slowest and the failed requests within this time.

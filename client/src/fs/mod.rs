@@ -107,6 +107,7 @@ pub use crate::values::address::At;
 pub use crate::values::attributes::{Attributes, Kind};
 pub use crate::values::changes::{Changes, New};
 pub use crate::values::client_options::Durability;
+pub use crate::values::read_counts::ReadCounts;
 pub use crate::values::versions::{DefaultRetention, ObjectLock, Retention};
 pub use gfs_transport::trace::{Place, TimeSpent, TrailNote};
 pub use gfs_types::Error as Cause;
@@ -169,6 +170,10 @@ impl Gfs {
     /// The size of the cluster's chunks.
     pub fn chunk_bytes(&self) -> ChunkBytes {
         self.core().chunk_bytes
+    }
+    /// How many reads this connection has sent to chunkservers, and how many it has hedged.
+    pub fn read_counts(&self) -> ReadCounts {
+        self.core().latencies.read_counts()
     }
     /// This client's identity at the masters, and whether the cluster is secured. Older masters count as unsecured.
     ///

@@ -27,6 +27,7 @@ use tonic::{Code, Response, Status};
 use crate::state::call_batching::{GroupAnswer, Groups, Turn};
 use crate::state::delegations::DelegatedDirectories;
 use crate::state::file_state::KeyedLocks;
+use crate::state::latencies::Latencies;
 use crate::state::local_host::LocalHost;
 use crate::state::location_cache::Cache;
 use crate::state::lock_watch::LockWatch;
@@ -57,6 +58,7 @@ pub(crate) struct Core {
     pub(crate) cache: Cache,
     pub(crate) options: Options,
     pub(crate) write_budget: Arc<WriteBudget>,
+    pub(crate) latencies: Arc<Latencies>,
     pub(crate) local_host: Arc<LocalHost>,
     /// The uid of this client's user, if the masters hide the deleted files of others from that user.
     pub(crate) limited_uid: RecentAnswer<Option<u32>>,

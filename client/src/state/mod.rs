@@ -7,6 +7,8 @@ pub(crate) mod core;
 pub(crate) mod delegations;
 pub(crate) mod file_state;
 pub(crate) mod handle;
+pub(crate) mod late_writers;
+pub(crate) mod latencies;
 pub(crate) mod local_host;
 pub(crate) mod location_cache;
 pub(crate) mod lock_watch;

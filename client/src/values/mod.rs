@@ -7,5 +7,6 @@ pub(crate) mod attributes;
 pub(crate) mod changes;
 pub(crate) mod client_options;
 pub(crate) mod entry;
+pub(crate) mod read_counts;
 pub(crate) mod unfinished_names;
 pub(crate) mod versions;

@@ -4,6 +4,7 @@ mod errors;
 mod locations;
 mod logs;
 mod seeking;
+mod slow_servers;
 mod write_budget;
 
 use futures::TryStreamExt;
