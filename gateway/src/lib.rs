@@ -82,6 +82,7 @@ pub async fn run(
     config.validate()?;
     let fs = connect(&config, TIMEOUT).await?;
     let long_timeout_fs = connect(&config, LONG_TIMEOUT).await?;
+    Door::share_latencies(&fs, &[&long_timeout_fs]);
     let identity = fs.identity().await?;
     if let Some(user) =
         identity.user.as_ref().filter(|user| !matches!(user.kind, UserKind::Gateway | UserKind::Admin))
@@ -136,8 +137,12 @@ pub async fn run(
     let interface = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
     let checks = HealthChecks::new(fs.clone());
     if let Some(listener) = health {
-        let shown = metrics.clone();
-        let pages = Arc::new(Pages::new(move || shown.to_prometheus_text(), fs, identity, https.clone()));
+        let (shown, reader) = (metrics.clone(), fs.clone());
+        let render = move || {
+            shown.set_read_counts(reader.read_counts());
+            shown.to_prometheus_text()
+        };
+        let pages = Arc::new(Pages::new(render, fs, identity, https.clone()));
         tokio::spawn(pages.serve(listener, stop.clone()));
     }
     let connections = Arc::new(Semaphore::new(config.connections));

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_client::fs::Cause;
+use gfs_client::fs::{Cause, ReadCounts};
 use hyper::StatusCode;
 use metrics::{
     Counter, Gauge, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
@@ -36,6 +36,9 @@ pub(crate) struct Metrics {
     pub(crate) expired_uploads: Counter,
     pub(crate) expiry_runs: Counter,
     pub(crate) expiry_failures: Counter,
+    replica_reads: Counter,
+    hedged_reads: Counter,
+    hedged_reads_won: Counter,
 }
 
 impl Metrics {
@@ -91,6 +94,18 @@ impl Metrics {
             expired_uploads: counter("gfs_s3_expired_uploads_total", "Uploads that lifecycles have aborted."),
             expiry_runs: counter("gfs_s3_lifecycle_runs_total", "Runs of lifecycles that have ended."),
             expiry_failures: counter("gfs_s3_lifecycle_failures_total", "Failed removals and stalled runs."),
+            replica_reads: counter(
+                "gfs_s3_replica_reads_total",
+                "Reads sent to chunkservers, without hedges.",
+            ),
+            hedged_reads: counter(
+                "gfs_s3_hedged_reads_total",
+                "Extra reads sent because an answer was late.",
+            ),
+            hedged_reads_won: counter(
+                "gfs_s3_hedged_reads_won_total",
+                "Hedged reads that were answered first.",
+            ),
             recorder,
         })
     }
@@ -99,6 +114,12 @@ impl Metrics {
     pub(crate) fn record_request(&self, operation: &str, status: StatusCode, after: Duration) {
         let labels = [("operation", operation.to_owned()), ("status", status.as_str().to_owned())];
         with_local_recorder(&self.recorder, || histogram!(REQUEST_SECONDS, &labels)).record(after);
+    }
+
+    pub(crate) fn set_read_counts(&self, counts: ReadCounts) {
+        self.replica_reads.absolute(counts.requests);
+        self.hedged_reads.absolute(counts.hedges);
+        self.hedged_reads_won.absolute(counts.hedges_won);
     }
 
     pub(crate) fn to_prometheus_text(&self) -> String {

@@ -33,6 +33,12 @@ pub struct MountStatistics {
     pub recent_errors: u64,
     /// Files whose writes were lost, since the start.
     pub lost_files: u64,
+    /// Reads sent to chunkservers, without hedges.
+    pub replica_reads: u64,
+    /// Extra reads sent because an answer was late.
+    pub hedged_reads: u64,
+    /// Hedged reads that were answered first.
+    pub hedged_reads_won: u64,
     /// The slowest and the failed requests of the last 15 minutes.
     pub slow: Vec<SlowRequest>,
 }
@@ -87,12 +93,16 @@ impl MountStatistics {
             slowest_call: note.slowest_call,
             error: note.error,
         });
+        let reads = door.read_counts();
         Self {
             name: door.name(),
             release: Door::release().to_owned(),
             requests: requests.collect(),
             recent_errors: counts.recent_errors,
             lost_files: counts.lost_files,
+            replica_reads: reads.requests,
+            hedged_reads: reads.hedges,
+            hedged_reads_won: reads.hedges_won,
             slow: slow.collect(),
         }
     }
@@ -141,13 +151,26 @@ impl MountStatistics {
         by_request("gfs_mount_request_seconds_total", "Time of the requests.", |it| {
             Duration::from_micros(it.total_us).as_secs_f64().to_string()
         });
-        let name = "gfs_mount_lost_files_total";
-        writeln!(
-            text,
-            "# HELP {name} Files whose writes were lost.\n# TYPE {name} counter\n{name} {}",
-            self.lost_files
-        )
-        .ok();
+        for (name, help, value) in [
+            ("gfs_mount_lost_files_total", "Files whose writes were lost.", self.lost_files),
+            (
+                "gfs_mount_replica_reads_total",
+                "Reads sent to chunkservers, without hedges.",
+                self.replica_reads,
+            ),
+            (
+                "gfs_mount_hedged_reads_total",
+                "Extra reads sent because an answer was late.",
+                self.hedged_reads,
+            ),
+            (
+                "gfs_mount_hedged_reads_won_total",
+                "Hedged reads that were answered first.",
+                self.hedged_reads_won,
+            ),
+        ] {
+            writeln!(text, "# HELP {name} {help}\n# TYPE {name} counter\n{name} {value}").ok();
+        }
         writeln!(
             text,
             "# HELP gfs_info The release.\n# TYPE gfs_info gauge\ngfs_info{{version={:?}}} 1",

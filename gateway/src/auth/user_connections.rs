@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gfs_client::fs::Gfs;
+use gfs_client::fs::{Door, Gfs};
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result, s3_error};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
@@ -102,6 +102,7 @@ impl UserConnections {
             return Err(no_such_user(wanted));
         };
         let own = &self.own.store;
+        Door::share_latencies(&own.fs, &[&fs, &long_timeout_fs]);
         let to_close = [fs.clone(), long_timeout_fs.clone()];
         let acting = Some(Arc::new(Acting { user, own: own.fs.clone(), to_close, _place: place }));
         let store = ObjectStore { fs, long_timeout_fs, acting, ..own.share() };

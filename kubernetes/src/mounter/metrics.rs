@@ -19,6 +19,9 @@ struct Statistics {
     release: String,
     requests: Vec<Requests>,
     lost_files: u64,
+    replica_reads: u64,
+    hedged_reads: u64,
+    hedged_reads_won: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -104,6 +107,12 @@ fn render(mounts: &[Measured], unsaved: &[Unsaved]) -> String {
     );
     let lost = by_volume(|mount| Some(mount.statistics.as_ref()?.lost_files));
     add("gfs_mount_lost_files_total", "Files whose writes were lost.", lost);
+    let requests = by_volume(|mount| Some(mount.statistics.as_ref()?.replica_reads));
+    add("gfs_mount_replica_reads_total", "Reads sent to chunkservers, without hedges.", requests);
+    let hedges = by_volume(|mount| Some(mount.statistics.as_ref()?.hedged_reads));
+    add("gfs_mount_hedged_reads_total", "Extra reads sent because an answer was late.", hedges);
+    let hedges_won = by_volume(|mount| Some(mount.statistics.as_ref()?.hedged_reads_won));
+    add("gfs_mount_hedged_reads_won_total", "Hedged reads that were answered first.", hedges_won);
     add("gfs_mount_requests_total", "Requests of the kernel.", by_request(|kind| kind.count.to_string()));
     add(
         "gfs_mount_errors_total",
