@@ -21,6 +21,9 @@ const WINDOW_MAX: u64 = 32;
 /// kernel sends several requests at a time, and they may arrive in any order.
 const BACK: u64 = 4 << 20;
 const FORWARD: u64 = 16 << 20;
+/// For smaller reads both distances shrink in proportion. Otherwise random reads in a file of some MiB would count as in
+/// order, and fetch the same units again and again.
+const FULL_READ_BYTES: u64 = 128 << 10;
 
 /// Fetched units are dropped when no program has read the file for this time.
 const IDLE: Duration = Duration::from_secs(5);
@@ -39,8 +42,10 @@ pub(crate) struct ReadPattern {
 impl ReadPattern {
     /// Notes a read. Returns how many units to read ahead; 0 if the program does not read in order.
     pub(crate) fn advance_and_size_window(&mut self, range: &Range<u64>) -> u64 {
+        let size = (range.end - range.start).min(FULL_READ_BYTES);
+        let [back, forward] = [BACK, FORWARD].map(|distance| distance / FULL_READ_BYTES * size);
         let is_near =
-            range.start.saturating_add(BACK) >= self.next && range.start <= self.next.saturating_add(FORWARD);
+            range.start.saturating_add(back) >= self.next && range.start <= self.next.saturating_add(forward);
         if !is_near {
             *self = Self { next: range.end, window: 0 };
             return 0;
@@ -192,6 +197,14 @@ impl ReadAhead {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_random_reads_start_no_read_ahead() {
+        let mut pattern = ReadPattern::default();
+        let mut read = |page: u64| pattern.advance_and_size_window(&(page * 4096..(page + 1) * 4096));
+        assert_eq!([700, 200, 1500, 900, 2000].map(&mut read), [0; 5]);
+        assert_eq!([2001, 2002, 2003].map(read), [0, 1, 2]);
+    }
 
     #[test]
     fn read_ahead_grows_while_a_program_reads_in_order() {
