@@ -473,14 +473,18 @@ impl Store {
     }
 
     /// The disk for a new replica. Disks get shares by their free space: if a new one got all, it would also get all the load.
-    /// One that is stuck in a call comes after those that are not, and is not asked for its space.
+    /// One that is stuck in a call comes after those that are not, and is not asked for its space. A slow one comes after
+    /// the quick ones.
     fn disk_for_new_replica(&self) -> Result<&Arc<Disk>> {
         let has_choice = self.inner.disks.len() > 1;
+        let sync_times = self.responsive_disks().map(|disk| disk.calls.sync_us.load(Ordering::Relaxed));
+        let fastest_us = sync_times.min().unwrap_or_default();
         let rank = |disk: &&Arc<Disk>| {
             let is_stuck = has_choice && disk.calls.stuck_call(STUCK).is_some();
             let space = if has_choice && !is_stuck { disk.space_report() } else { disk.last_space_report() };
             let claim = space.free_bytes / (1 + disk.recent_replicas.load(Ordering::Relaxed));
-            (space.free_bytes > 0, std::cmp::Reverse(disk.health.intake()), !is_stuck, claim)
+            let is_slow = disk.calls.has_slow_syncs(fastest_us);
+            (space.free_bytes > 0, std::cmp::Reverse(disk.health.intake()), !is_stuck, !is_slow, claim)
         };
         let open = self.responsive_disks().filter(|disk| disk.health.intake() != Intake::Closed);
         open.max_by_key(rank).inspect(|disk| self.count_new_replica(disk)).ok_or_else(|| {

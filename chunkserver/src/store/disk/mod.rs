@@ -12,6 +12,7 @@ pub(crate) mod idle_chunk;
 pub(crate) mod open_files;
 pub(crate) mod pack;
 pub(crate) mod sharing;
+pub(crate) mod slow_syncs;
 pub(crate) mod state;
 pub(crate) mod watched_files;
 pub(crate) mod work_queue;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::slow_syncs::SlowSyncs;
 use crate::store::files::{File, Files, Lock, Open, Space};
 use crate::store::types::error::{is_device_error, is_disk_full};
 
@@ -27,6 +28,7 @@ pub(crate) struct DiskCalls {
     /// Moving averages.
     pub(crate) device_read_us: AtomicU64,
     pub(crate) sync_us: AtomicU64,
+    slow_syncs: Mutex<SlowSyncs>,
 }
 
 #[derive(Default)]
@@ -50,6 +52,11 @@ impl DiskCalls {
             .first_key_value()
             .filter(|(_, began)| began.elapsed() >= after)
             .map(|(number, _)| *number)
+    }
+
+    /// Whether syncs stay far slower than this average of the server's fastest disk.
+    pub(crate) fn has_slow_syncs(&self, fastest_us: u64) -> bool {
+        self.slow_syncs.lock().is_slow(Duration::from_micros(fastest_us), Instant::now())
     }
 
     /// Runs a call that may get stuck, and whose errors don't matter to the replicas.
@@ -90,7 +97,9 @@ impl DiskCalls {
     }
 
     fn sync(&self, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let began = Instant::now();
         let result = self.run_timed(&self.sync_us, call);
+        self.slow_syncs.lock().record(began.elapsed(), Instant::now());
         self.note_loss_if(&result, |error| !is_disk_full(error));
         result
     }
