@@ -285,7 +285,12 @@ impl Player {
         if logged.length > 0 {
             let replication =
                 publish.changes.as_ref().and_then(|changes| changes.replication).unwrap_or_default();
-            let begin = pb::BeginRequest { at: publish.target.clone(), replication, count: 1 };
+            let begin = pb::BeginRequest {
+                at: publish.target.clone(),
+                replication,
+                count: 1,
+                late_servers: Vec::new(),
+            };
             let draft = call!(self, Master::drafts, begin, begin)?
                 .drafts
                 .pop()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::state::chunk::summary_of;
 use futures::future::{join, join_all};
 use gfs_proto::frame::Payload;
-use gfs_proto::id::ChunkHandle;
+use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::link::{Peer, SIGN_OF_LIFE_PERIOD};
 use gfs_proto::{Error, Result, fault};
 
@@ -28,31 +28,43 @@ impl Chunkserver {
         payload: &Payload,
     ) -> Result<()> {
         fault::try_reach("draft::received").await?;
+        let began = self.now();
         let others = request.others.iter().map(|member| self.forward_draft(request, member, payload));
         let own = async {
             let ticket = self.store_draft_locally(request.handle, payload)?;
             // Guard draft_unsynced: wait until the content is on the disk. Otherwise a power cut could leave
             // an empty chunk, which would be read as an empty file.
-            self.wait_as_disk_call(request.handle, ticket).await?.map_err(|error| self.to_wire_error(&error))
+            self.wait_as_disk_call(request.handle, ticket)
+                .await?
+                .map_err(|error| self.to_wire_error(&error))?;
+            Ok::<_, Error>(self.now().since(began))
         };
         // Send the content to the others before this server writes its own copy.
         let (others, own) = join(join_all(others), own).await;
-        own?;
+        let own = own?;
         // Guard draft_published_early: the client publishes the file after this success, so every member must
         // have stored the content.
-        others.into_iter().collect::<Result<()>>()?;
+        let mut took = others.into_iter().collect::<Result<Vec<_>>>()?;
+        took.push((self.own_id(), own));
+        self.paces.record_mutation(&took, self.now());
         fault::try_reach("draft::before_ack").await
     }
 
     /// Sends a draft to another member. Never retries (guard *draft_repeated*): a delayed duplicate could recreate
-    /// the old content on a server that has lost this replica in the meantime.
-    async fn forward_draft(&self, request: &DraftRequest, member: &Peer, payload: &Payload) -> Result<()> {
+    /// the old content on a server that has lost this replica in the meantime. Returns how long the member took.
+    async fn forward_draft(
+        &self,
+        request: &DraftRequest,
+        member: &Peer,
+        payload: &Payload,
+    ) -> Result<(ServerId, Duration)> {
         // Use a short timeout. The client keeps waiting as long as this server sends signs of life, so a silent
         // member would otherwise delay it for long.
         let timeout = MEMBER_TIMEOUT.min(request.timeout);
+        let began = self.now();
         let sent = self.links.store_draft(member, &[], request.handle, payload, timeout).await;
         let (handle, server) = (request.handle, member.server);
-        sent.map_err(|error| {
+        sent.map(|()| (server, self.now().since(began))).map_err(|error| {
             tracing::debug!(%handle, %server, %error, "could not store a draft on another server");
             Error::MemberFailed { handle, server }
         })
@@ -65,10 +77,10 @@ impl Chunkserver {
                 self.store.create_with_content(handle, payload.bytes.clone())
             });
             let (stored, ticket) = stored.map_err(|error| self.to_wire_error(&error))?;
-            // The content can be marked as committed already: the replica serves no reads until a heartbeat answer
-            // shows that the masters have created its file, and by then all members have the content.
-            state.replica =
-                Some(self.record_new_replica(handle, summary_of(&stored), CommitState::Committed));
+            // The content can be marked as committed already: readers learn of the replica only when the masters
+            // have created its file, and by then all members have the content.
+            let replica = self.record_new_replica(handle, summary_of(&stored), CommitState::Committed);
+            state.replica.insert(replica).mark_as_draft();
             Ok(ticket)
         })
     }
@@ -78,7 +90,6 @@ impl Chunkserver {
 mod tests {
     use bytes::Bytes;
     use gfs_proto::frame::{self, Frame, Head, Kind};
-    use gfs_proto::id::ServerId;
     use gfs_proto::{Environment, pb};
     use tokio::io::AsyncWriteExt;
 

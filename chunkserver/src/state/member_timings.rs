@@ -14,6 +14,9 @@ use parking_lot::Mutex;
 const PERIOD: Duration = MEMBER_TIMINGS_PERIOD;
 /// Fewest members that can be compared: with two, it is unclear which of them is unusually slow or fast.
 const MEMBERS_MIN: usize = 3;
+/// A mutation is a stall of a member if it takes this long there, and this many times as long as on the others.
+const STALL_MIN: Duration = Duration::from_millis(100);
+const STALL_TIMES: u32 = 5;
 
 /// One member's mutations in one period: their number, and their times added up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -23,6 +26,8 @@ struct MutationTimes {
     own: Duration,
     /// Time until the slowest of the other members had applied the mutations.
     others: Duration,
+    /// The part of `own` that comes from stalls.
+    stalled: Duration,
 }
 
 /// How fast the members of this server's chunks apply mutations.
@@ -66,6 +71,9 @@ impl MemberTimings {
                 sum.mutations += 1;
                 sum.own += *own;
                 sum.others += others;
+                if *own >= STALL_MIN.max(others * STALL_TIMES) {
+                    sum.stalled += *own;
+                }
             }
         }
     }
@@ -80,6 +88,7 @@ impl MemberTimings {
             mutations: sum.mutations,
             own_us: micros(sum.own),
             others_us: micros(sum.others),
+            stalled_us: micros(sum.stalled),
         });
         (inner.periods, paces.collect())
     }
@@ -105,5 +114,10 @@ mod tests {
             reported.iter().map(|pace| (pace.mutations, pace.own_us, pace.others_us)).collect();
         assert_eq!((period, reported), (1, vec![(2, 10, 1100), (2, 14, 1100), (2, 1100, 14)]));
         assert_eq!(paces.report(at(20)), (2, vec![]));
+        for times in [[5, 7, 90_000], [5, 7, 300_000], [5, 200_000, 400_000]] {
+            paces.record_mutation(&took(&times), at(21));
+        }
+        let stalled: Vec<u64> = paces.report(at(30)).1.iter().map(|pace| pace.stalled_us).collect();
+        assert_eq!(stalled, [0, 0, 300_000]);
     }
 }

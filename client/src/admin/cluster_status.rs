@@ -64,7 +64,7 @@ pub struct ClusterDetails {
     pub master_releases: Vec<(MasterId, String)>,
     /// Release and commit of each chunkserver. Servers that are too old to report them are left out.
     pub server_releases: Vec<(ServerId, String)>,
-    /// Chunkservers that are far slower than their peers: they get no new chunks and are read last.
+    /// Chunkservers that are far slower than their peers: writes avoid them, and they are read last.
     pub slow: Vec<(ServerId, Slowness)>,
     /// Chunkservers that are being drained, and how far each drain is.
     pub drains: Vec<(ServerId, Drain)>,

@@ -24,11 +24,15 @@ impl FakeMaster {
 impl Drafts for FakeMaster {
     async fn begin(&self, request: Request<pb::BeginRequest>) -> Result<Response<pb::BeginReply>, Status> {
         self.check_drafts()?;
-        let count = request.into_inner().count;
+        let pb::BeginRequest { count, late_servers, .. } = request.into_inner();
         self.call("begin", |cluster| {
             let mut draft = || {
                 let handle = cluster.new_chunk();
-                let servers = cluster.chunks[&handle].members.iter().map(|server| replica(*server)).collect();
+                let mut members = cluster.live_servers();
+                members.sort_by_key(|server| late_servers.contains(server));
+                members.truncate(3);
+                let servers = members.iter().map(|server| replica(*server)).collect();
+                cluster.chunks.get_mut(&handle).unwrap().members = members;
                 pb::Draft { handle, servers, ..Default::default() }
             };
             Ok(pb::BeginReply { drafts: (0..count.max(1)).map(|_| draft()).collect(), can_inherit: false })

@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gfs_types::id::ServerId;
 use gfs_types::limits::DRAFTS_MAX;
 use gfs_types::pb;
 use gfs_types::time::Moment;
 use parking_lot::Mutex;
 
 use crate::state::file_state::KeyedLocks;
+use crate::state::late_writers::LateWriters;
 
 /// How long a spare draft may be used after a master has chosen its servers. Short, because they may fail
 /// meanwhile.
@@ -32,6 +34,7 @@ pub(crate) struct SpareDrafts {
     kept: Mutex<BTreeMap<Placement, KeptDrafts>>,
     /// Held while asking a master, so that concurrent calls share its answer.
     pub(crate) asking: KeyedLocks<Placement>,
+    pub(crate) late: LateWriters,
 }
 
 #[derive(Debug)]
@@ -63,6 +66,21 @@ impl SpareDrafts {
             all.clear();
         }
         all.insert(place, KeptDrafts { drafts, named: now, asked });
+    }
+
+    /// Keeps the next drafts away from a server that has delayed one.
+    pub(crate) fn avoid_late(&self, server: ServerId, delay: Duration, now: Moment) {
+        // Drop drafts only once: if the masters name the server again, they have no other.
+        if self.late.record(server, delay, now) {
+            tracing::debug!(%server, ?delay, "chunkserver is late with a draft: avoiding it");
+            self.drop_those_on(server.raw());
+        }
+    }
+
+    pub(crate) fn drop_those_on(&self, server: u64) {
+        for kept in self.kept.lock().values_mut() {
+            kept.drafts.retain(|draft| draft.servers.iter().all(|replica| replica.server != server));
+        }
     }
 
     /// Drops all drafts, because a server that a master chose for one of them has failed.

@@ -147,6 +147,46 @@ async fn put_ends_within_its_time_limit() {
     }
 }
 
+const STALL: Duration = Duration::from_millis(300);
+
+fn stall_calls(fake: &Fake, what: &'static str) {
+    fake.judge(move |call, _| if call.contains(what) { Verdict::Late(STALL) } else { Verdict::Go });
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_server_is_avoided_at_once_and_tried_again() {
+    let (fake, client) = cluster().await;
+    // Leaves spare drafts on the server that will stall.
+    for path in ["/a", "/b"] {
+        put(&client, path, b"abc").await.unwrap();
+    }
+    stall_calls(&fake, "s2 draft");
+    let timed = async |number: u32| {
+        tokio::time::sleep(Duration::from_millis(20) * number).await;
+        let began = Instant::now();
+        put(&client, &format!("/{number}"), b"abc").await.unwrap();
+        began.elapsed()
+    };
+    let took = join_all((0..50).map(timed)).await;
+    assert!(took[..2].iter().all(|took| *took >= STALL), "a write waits for all replicas: {took:?}");
+    assert!(took[2..].iter().all(|took| *took < Duration::from_millis(10)), "{took:?}");
+    let count = |call| fake.with(|cluster| cluster.calls(call).len());
+    assert_eq!((count("s2 draft"), count(" draft")), (4, 3 * 52));
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    put(&client, "/c", b"abc").await.unwrap();
+    assert_eq!(count("s2 draft"), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_server_is_avoided_if_all_are_slow() {
+    let (fake, client) = cluster().await;
+    stall_calls(&fake, " draft");
+    for path in ["/a", "/b", "/c"] {
+        put(&client, path, b"abc").await.unwrap();
+    }
+    assert!(fake.with(|cluster| cluster.calls("s4 draft").is_empty()));
+}
+
 /// Stores twenty files at once, each with its name as its content. Returns whether each was stored.
 async fn put_many(client: &Client) -> Vec<bool> {
     let one = async |number| {

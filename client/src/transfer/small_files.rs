@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use gfs_transport::leader::Master;
 use gfs_transport::link::{Links, Peer};
 use gfs_types::frame::Payload;
@@ -16,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use crate::file::open_file::OpenFile;
 use crate::state::call_batching::Grouped;
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::late_writers::late_after;
 use crate::state::session::acquire_within;
 use crate::state::spare_drafts::Placement;
 use crate::values::address::At;
@@ -137,9 +139,7 @@ impl Core {
         let payload = Payload::new(0, content.clone());
         let is_avoided = |server: &Peer| self.cache.is_avoided(server.server, self.now());
         let stored = if content.len() <= SPREAD_BYTES_MAX && !servers.iter().any(is_avoided) {
-            let _turn = self.wait_for_turn_to_send_draft().await;
-            let sent = servers.iter().map(|server| self.send_draft(&links, server, &[], handle, &payload));
-            join_all(sent).await.into_iter().collect()
+            self.spread_draft(&links, &servers, handle, &payload).await
         } else {
             // Send along a chain: the first server may reach servers that this client can't.
             self.send_draft(&links, first, others, handle, &payload).await
@@ -153,6 +153,45 @@ impl Core {
         let (length, receipt) = (content.len() as u64, draft.receipt);
         stored.map(|()| StoredDraft { handle, servers: ids, length, receipt })
     }
+
+    /// Sends a draft to each server, and waits for all. A late server is avoided even before it answers.
+    async fn spread_draft(
+        &self,
+        links: &Links,
+        servers: &[Peer],
+        handle: ChunkHandle,
+        payload: &Payload,
+    ) -> Result<()> {
+        let turn = self.wait_for_turn_to_send_draft().await;
+        let began = self.now();
+        let (mut sent, mut waiting) = (FuturesUnordered::new(), Vec::new());
+        for peer in servers {
+            waiting.push(peer.server);
+            sent.push(async move { (peer.server, self.send_draft(links, peer, &[], handle, payload).await) });
+        }
+        let mut stored: Result<()> = Ok(());
+        while sent.len() > 1
+            && let Some((server, answer)) = sent.next().await
+        {
+            waiting.retain(|other| *other != server);
+            stored = stored.and(answer);
+        }
+        let mut last = std::pin::pin!(async { sent.next().await.map_or(Ok(()), |(_, answer)| answer) });
+        let can_compare = servers.len() > 1 && stored.is_ok();
+        let Some(server) = waiting.pop().filter(|_| can_compare) else { return stored.and(last.await) };
+        let others = self.now().since(began);
+        let limit = late_after(others);
+        if let Ok(answer) = tokio::time::timeout(limit.saturating_sub(others), last.as_mut()).await {
+            return answer;
+        }
+        self.spare_drafts.avoid_late(server, limit, self.now());
+        // Drafts for other servers must not wait for this one.
+        drop(turn);
+        last.await?;
+        self.spare_drafts.avoid_late(server, self.now().since(began), self.now());
+        Ok(())
+    }
+
     /// Sends a draft to a server, which passes it on to the others.
     async fn send_draft(
         &self,
@@ -194,7 +233,8 @@ impl Core {
             Ok(draft) => return Ok(draft),
             Err(count) => count,
         };
-        let request = pb::BeginRequest { at: Some(at.clone()), replication, count };
+        let late_servers = self.spare_drafts.late.slowest_first(self.now());
+        let request = pb::BeginRequest { at: Some(at.clone()), replication, count, late_servers };
         let ask = |master: Master| {
             let mut drafts = master.drafts();
             let request = request.clone();
@@ -205,6 +245,12 @@ impl Core {
         let mut drafts = reply.drafts.into_iter();
         let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the draft"))?;
         self.spare_drafts.keep(place, drafts.collect(), count, self.now());
+        // A server may have become late while the master answered.
+        for server in self.spare_drafts.late.slowest_first(self.now()) {
+            if !request.late_servers.contains(&server) {
+                self.spare_drafts.drop_those_on(server);
+            }
+        }
         Ok(draft)
     }
 

@@ -81,7 +81,7 @@ impl Cluster {
             return Err(Obstacle::Suspect);
         }
         let candidate = Candidate {
-            slow: self.is_slow(id),
+            slow: self.is_avoided(id),
             failing: server.has_only_bad_disks(),
             ..server.to_candidate(id)
         };

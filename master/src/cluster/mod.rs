@@ -97,7 +97,7 @@ pub(crate) struct Cluster {
     misplaced: BTreeMap<ChunkHandle, TooFewRacks>,
     /// The chunkservers that are being drained or are in maintenance.
     plans: drain::PlannedServers,
-    /// Number of racks with a live server that is neither slow nor being drained, up to the highest replication.
+    /// Number of racks with a live server that is not being drained, up to the highest replication.
     racks: usize,
     /// After a maintenance has begun or ended: the first weak chunk that was not examined again yet.
     recheck_weak_from: Option<ChunkHandle>,

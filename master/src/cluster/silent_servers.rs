@@ -86,10 +86,11 @@ impl Cluster {
         for (id, server) in self.servers.iter() {
             if !server.is_alive(now) {
                 silent.entry(&server.rack).or_default().push(server.last_heard);
-            // A rack doesn't count if all its servers are slow or being drained, because no replica should move there.
+            // A rack doesn't count if all its servers are being emptied, because no replica should move there.
             } else if usable.len() < REPLICATION_MAX as usize
                 && !usable.contains(&server.rack)
-                && !self.is_slow_or_draining(*id)
+                && !self.is_draining(*id)
+                && !self.has_only_bad_disks(*id)
             {
                 usable.insert(&server.rack);
             }

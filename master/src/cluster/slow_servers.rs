@@ -1,10 +1,10 @@
 //! Finds chunkservers that are far slower than their peers at the same work. Primaries report how long each
 //! member of their chunks took for the same mutations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gfs_proto::id::ServerId;
+use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::{MEMBER_TIMINGS_PERIOD, Moment};
 
 use super::Cluster;
@@ -24,6 +24,14 @@ const SLOW_MIN: Duration = Duration::from_millis(50);
 const FINE_TIMES: u32 = 2;
 /// A slow server counts as normal again if no primary has reported its mutation times for this long.
 const REMEMBERED: Duration = Duration::from_secs(600);
+/// A period can also be bad if the server's stalls add up to this time.
+const STALLED_MIN: Duration = Duration::from_secs(2);
+/// A slow server gets new chunks on trial after this long without mutations. Only work shows whether it has recovered.
+const TRIAL_AFTER: Duration = Duration::from_secs(60);
+/// Each failed trial doubles that time, at most this often. So a trial comes before [`REMEMBERED`] has passed.
+const DOUBLINGS_MAX: u32 = 3;
+/// Maximum number of written chunks that wait for the next step of repair. Heartbeats name the others again.
+const WRITTEN_MAX: usize = 256;
 
 /// A server's pace: a number of mutations, and how long they took on this server and on its peers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -33,6 +41,8 @@ pub(crate) struct Pace {
     pub(crate) own: Duration,
     /// Total time until the slowest other member had applied these mutations.
     pub(crate) others: Duration,
+    /// The part of `own` that comes from long mutations that the other members applied far sooner.
+    pub(crate) stalled: Duration,
 }
 
 impl Pace {
@@ -40,6 +50,12 @@ impl Pace {
     pub(crate) fn average_times(&self) -> (Duration, Duration) {
         let count = u32::try_from(self.mutations.max(1)).unwrap_or(u32::MAX);
         (self.own / count, self.others / count)
+    }
+
+    /// Whether stalls take a third of the server's time, and make it half as slow again as its peers. The average hides
+    /// them: a writer that waits for each answer sends many mutations between two stalls, and one during a stall.
+    fn has_many_stalls(&self) -> bool {
+        self.stalled >= STALLED_MIN.max(self.own / 3) && self.own / 3 >= self.others / 2
     }
 }
 
@@ -51,6 +67,10 @@ pub(super) struct PaceTracker {
     sums: BTreeMap<ServerId, Pace>,
     judged: Moment,
     verdicts: BTreeMap<ServerId, PaceVerdict>,
+    /// The slow servers that are not on trial.
+    avoided: BTreeSet<ServerId>,
+    /// Chunks that are being written, and have a replica on an avoided server.
+    written: BTreeSet<ChunkHandle>,
 }
 
 #[derive(Debug, Default)]
@@ -60,18 +80,26 @@ struct PaceVerdict {
     /// The server's last pace, if it counts as slow.
     slow: Option<Pace>,
     last_heard: Moment,
+    failed_trials: u32,
 }
 
 impl PaceVerdict {
+    fn is_avoided(&self, now: Moment) -> bool {
+        self.slow.is_some() && now.since(self.last_heard) < TRIAL_AFTER * 2_u32.pow(self.failed_trials)
+    }
+
     /// Judges the pace of one period. Returns whether the verdict has changed.
     fn judge_period(&mut self, pace: Pace, now: Moment) -> bool {
         let was_slow = self.slow.is_some();
+        if was_slow && !self.is_avoided(now) {
+            self.failed_trials = (self.failed_trials + 1).min(DOUBLINGS_MAX);
+        }
         self.last_heard = now;
         let (own, others) = pace.average_times();
-        if own >= SLOW_MIN && own >= others * SLOW_TIMES {
+        if (own >= SLOW_MIN && own >= others * SLOW_TIMES) || pace.has_many_stalls() {
             self.periods += 1;
         } else if !was_slow || own < SLOW_MIN || own < others * FINE_TIMES {
-            (self.periods, self.slow) = (0, None);
+            (self.periods, self.slow, self.failed_trials) = (0, None, 0);
         }
         if self.periods >= SLOW_PERIODS {
             self.slow = Some(pace);
@@ -91,6 +119,7 @@ impl Cluster {
             sum.mutations = sum.mutations.saturating_add(pace.mutations);
             sum.own = sum.own.saturating_add(pace.own);
             sum.others = sum.others.saturating_add(pace.others);
+            sum.stalled = sum.stalled.saturating_add(pace.stalled);
         }
     }
 
@@ -107,12 +136,35 @@ impl Cluster {
             }
             let (own, others) = pace.average_times();
             if verdict.slow.is_some() {
-                tracing::warn!(%server, ?own, ?others, "chunkserver is far slower than its peers: it gets no new chunks");
+                tracing::warn!(%server, ?own, ?others, "chunkserver is far slower than its peers: writes avoid it");
             } else {
                 tracing::info!(%server, ?own, ?others, "chunkserver keeps up with its peers again");
             }
         }
         self.paces.verdicts.retain(|_, verdict| now.since(verdict.last_heard) < REMEMBERED);
+        let avoided = self.paces.verdicts.iter().filter(|(_, verdict)| verdict.is_avoided(now));
+        self.paces.avoided = avoided.map(|(server, _)| *server).collect();
+    }
+
+    /// Whether writes avoid a server: it is slow, and not on trial.
+    pub(crate) fn is_avoided(&self, server: ServerId) -> bool {
+        self.paces.avoided.contains(&server)
+    }
+
+    /// Takes note of the chunks whose leases a primary uses.
+    pub(crate) fn note_written_chunks(&mut self, handles: impl Iterator<Item = ChunkHandle>) {
+        for handle in handles {
+            let has_replica = |id: &ServerId| {
+                self.servers.get(id).is_some_and(|server| server.replicas.get(handle).is_some())
+            };
+            if self.paces.written.len() < WRITTEN_MAX && self.paces.avoided.iter().any(has_replica) {
+                self.paces.written.insert(handle);
+            }
+        }
+    }
+
+    pub(crate) fn take_slowly_written_chunks(&mut self) -> BTreeSet<ChunkHandle> {
+        std::mem::take(&mut self.paces.written)
     }
 
     pub(crate) fn is_slow(&self, server: ServerId) -> bool {
@@ -151,8 +203,8 @@ mod tests {
         for (period, (own, others)) in (1..).zip(periods) {
             second += PERIOD.as_secs();
             let [own, others] = [own, others].map(|ms| Duration::from_millis(100 * ms));
-            let fine = Pace { mutations: 100, own: others, others: own };
-            let slow = Pace { mutations: 100, own, others };
+            let fine = Pace { mutations: 100, own: others, others: own, ..Pace::default() };
+            let slow = Pace { mutations: 100, own, others, ..Pace::default() };
             let reported = [(ServerId::from_raw(1), fine), (SLOW, slow), (ServerId::from_raw(99), slow)];
             // A server repeats its last report in every heartbeat until it has a new one.
             for _ in 0..3 {
@@ -173,6 +225,37 @@ mod tests {
         // 500 ms is less than five times 200 ms. 20 ms is below the 50 ms from which a server can count as
         // slow.
         assert!(!after(&[(500, 200); 9]).0.is_slow(SLOW) && !after(&[(20, 1); 9]).0.is_slow(SLOW));
+    }
+
+    #[test]
+    fn stalls_count_although_the_average_is_low() {
+        let is_slow = |seconds: [u64; 3]| {
+            let [own, others, stalled] = seconds.map(Duration::from_secs);
+            let (mut verdict, pace) =
+                (PaceVerdict::default(), Pace { mutations: 2000, own, others, stalled });
+            (0..SLOW_PERIODS).any(|_| verdict.judge_period(pace, Moment::default()))
+        };
+        assert!(is_slow([10, 3, 7]));
+        assert!(!is_slow([10, 9, 7]), "the others stall too");
+        assert!(!is_slow([2, 1, 1]) && !is_slow([30, 15, 3]), "too few stalls");
+    }
+
+    #[test]
+    fn idle_slow_server_is_tried_at_growing_intervals() {
+        let (mut cluster, mut second) = after(&[(500, 10); 3]);
+        let pace = cluster.pace_if_slow(SLOW).unwrap();
+        let mut is_avoided_after = |seconds: u64, reported: &[(ServerId, Pace)]| {
+            second += seconds;
+            cluster.add_pace_report(ServerId::from_raw(1), second, reported);
+            cluster.update_slow_servers(Moment::from_start(Duration::from_secs(second)));
+            assert!(cluster.is_slow(SLOW), "the finding stays during a trial");
+            cluster.is_avoided(SLOW)
+        };
+        for pause in [60, 120, 240, 480, 480] {
+            assert!(is_avoided_after(pause - 10, &[]));
+            assert!(!is_avoided_after(10, &[]));
+            assert!(is_avoided_after(10, &[(SLOW, pace)]));
+        }
     }
 
     #[test]

@@ -28,7 +28,8 @@ pub(crate) struct Candidate {
     pub(crate) recent: u64,
     /// Whether the server is receiving as many copies as it may, and gets no further one now.
     pub(crate) busy: bool,
-    /// Whether the server is far slower than its peers: it gets replicas only if no other server can take them.
+    /// Whether the server is far slower than its peers: it gets a replica only if the chunk would otherwise have fewer
+    /// replicas or racks.
     pub(crate) slow: bool,
     /// Whether all its disks are failing. Only [`pick_failing_servers`] picks it.
     pub(crate) failing: bool,
@@ -68,8 +69,8 @@ pub(crate) enum Urgency {
 }
 
 /// Picks up to `count` of `candidates` for a chunk that has replicas in the racks `used_racks` already. Prefers,
-/// in this order: servers that are not slow, racks with the fewest replicas, a low `placement_cost`. A hash of
-/// `salt` breaks ties. Busy servers are not picked.
+/// in this order: racks without a replica, servers that are not slow, racks with the fewest replicas, a low
+/// `placement_cost`. A hash of `salt` breaks ties. Busy servers are not picked.
 pub(crate) fn pick_servers(
     candidates: &[Candidate],
     used_racks: &[&str],
@@ -82,7 +83,10 @@ pub(crate) fn pick_servers(
     let mut picked: Vec<ServerId> = Vec::new();
     while picked.len() < count {
         let in_rack = |candidate: &Candidate| racks.iter().filter(|rack| **rack == candidate.rack).count();
-        let rank = |candidate: &Candidate| (candidate.slow, in_rack(candidate));
+        let rank = |candidate: &Candidate| {
+            let replicas = in_rack(candidate);
+            (replicas > 0, candidate.slow, replicas)
+        };
         let left = || {
             candidates.iter().filter(|candidate| !candidate.failing && !picked.contains(&candidate.server))
         };
@@ -111,6 +115,28 @@ pub(crate) fn pick_for_new_chunk(
     members
 }
 
+/// Marks the servers that a client has found late as slow, and returns those that it has marked. `late` begins with the
+/// slowest. At least `goal` of the good candidates, and more than half, stay unmarked: they get all the load.
+pub(crate) fn mark_late_servers(
+    candidates: &mut [Candidate],
+    late: &[ServerId],
+    goal: usize,
+) -> Vec<ServerId> {
+    let is_good = |candidate: &Candidate| !candidate.slow && !candidate.failing;
+    let good = candidates.iter().filter(|candidate| is_good(candidate)).count();
+    let spare = good.saturating_sub(goal.max(good / 2 + 1));
+    let mut marked = Vec::new();
+    for server in late {
+        if marked.len() < spare
+            && let Some(candidate) = candidates.iter_mut().find(|it| it.server == *server && is_good(it))
+        {
+            candidate.slow = true;
+            marked.push(*server);
+        }
+    }
+    marked
+}
+
 /// Numbers of replicas.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
@@ -136,7 +162,7 @@ pub(crate) fn choose_move_to_new_rack(
     salt: u64,
 ) -> Option<(ServerId, ServerId)> {
     let replicas = |rack: &str| current.iter().filter(|(_, other)| other == rack).count();
-    let is_better = |candidate: &&Candidate| !candidate.slow && replicas(&candidate.rack) == 0;
+    let is_better = |candidate: &&Candidate| replicas(&candidate.rack) == 0;
     let others: Vec<Candidate> = candidates.iter().filter(is_better).cloned().collect();
     let joins = pick_servers(&others, &[], 1, Urgency::Now, salt).first().copied()?;
     // The primary stays, because clients know it.
@@ -215,16 +241,38 @@ mod tests {
 
     #[test]
     fn slow_server_is_the_last_choice() {
-        let slow = Candidate { slow: true, ..candidate(1, "b", 90, 0) };
+        let slow = Candidate { slow: true, ..candidate(1, "a", 90, 0) };
         let all = [slow.clone(), candidate(2, "a", 50, 0), candidate(3, "a", 50, 0)];
         for salt in 0..20 {
             assert!(!pick_servers(&all, &[], 2, Urgency::Now, salt).contains(&slow.server));
             assert!(pick_servers(&all, &[], 3, Urgency::Now, salt).contains(&slow.server));
         }
-        // No copy waits for the slow server, and no replica moves to its rack.
-        assert_eq!(pick_servers(&all, &["a"], 1, Urgency::Patient, 1).len(), 1);
+    }
+
+    #[test]
+    fn late_servers_are_avoided_while_enough_others_remain() {
+        let late = [99, 2, 2, 1, 3, 4, 5].map(ServerId::from_raw);
+        for (servers, goal, marked) in
+            [(3, 3, vec![]), (4, 3, vec![2]), (5, 3, vec![2, 1]), (6, 1, vec![2, 1])]
+        {
+            let mut all: Vec<Candidate> = (1..=servers).map(|server| candidate(server, "", 50, 0)).collect();
+            assert_eq!(raw(&mark_late_servers(&mut all, &late, goal)), marked);
+            let picked = raw(&pick_servers(&all, &[], goal, Urgency::Now, 7));
+            assert!(picked.len() == goal && picked.iter().all(|server| !marked.contains(server)));
+        }
+    }
+
+    #[test]
+    fn slowness_costs_no_rack() {
+        let slow = Candidate { slow: true, ..candidate(1, "b", 90, 0) };
+        let all = [slow, candidate(2, "a", 50, 0), candidate(3, "a", 10, 0)];
+        assert_eq!(raw(&pick_servers(&all, &[], 2, Urgency::Now, 1)), [2, 1], "it is not the primary");
+        assert_eq!(raw(&pick_servers(&all, &["a", "a", "b"], 1, Urgency::Patient, 1)), [2]);
         let current = [2, 3].map(|server| (ServerId::from_raw(server), "a".to_owned()));
-        assert_eq!(choose_move_to_new_rack(&current, &all, ServerId::from_raw(2), 1), None);
+        assert_eq!(
+            choose_move_to_new_rack(&current, &all, ServerId::from_raw(2), 1),
+            Some((all[2].server, all[0].server))
+        );
     }
 
     #[test]

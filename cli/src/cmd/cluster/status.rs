@@ -275,7 +275,7 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
         ));
         lines.extend(details.slowness_of(server.id).map(|slow| {
             format!(
-                "         far slower than its peers ({} ms for a write, the others {} ms), so it gets no new chunks: check its \
+                "         far slower than its peers ({} ms for a write, the others {} ms), so writes avoid it: check its \
                  disk and network",
                 slow.own.as_millis(),
                 slow.others.as_millis()

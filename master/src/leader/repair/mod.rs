@@ -9,3 +9,4 @@ pub(crate) mod priorities;
 pub(crate) mod rebalance;
 pub(crate) mod repairer;
 pub(crate) mod restored_replicas;
+pub(crate) mod slow_members;

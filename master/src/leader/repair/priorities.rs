@@ -182,7 +182,7 @@ impl<'a> RepairPlanner<'a> {
         read::chunk(self.view, handle).ok()
     }
 
-    fn add_job(&mut self, handle: ChunkHandle, job: RepairJob) {
+    pub(super) fn add_job(&mut self, handle: ChunkHandle, job: RepairJob) {
         let part = if job.purpose == RepairPurpose::Balance { BALANCE_PART } else { 1 };
         self.traffic.start_copy(&job.copy, self.bytes_per_second / part, self.now);
         self.jobs.push((handle, job));
@@ -457,8 +457,18 @@ impl Repairer {
         view: &dyn View,
         now: Moment,
     ) -> Result<Vec<(ChunkHandle, RepairJob)>> {
-        let Repairs { under_way, traffic, backoffs, searched, searched_gaps, passed, balance, pace, .. } =
-            repairs;
+        let Repairs {
+            under_way,
+            traffic,
+            backoffs,
+            searched,
+            searched_gaps,
+            passed,
+            balance,
+            pace,
+            replacements,
+            ..
+        } = repairs;
         let wall = self.context.clock.wall();
         let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
         let servers = cluster.servers_that_take_replicas(chunk_bytes, now);
@@ -481,6 +491,7 @@ impl Repairer {
         let limit = jobs_max.saturating_mul(LOOKED_AT_PER_START).min(repair::LOOKED_AT_MAX);
         let weak =
             next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, limit, repair_failures);
+        let mut slowly_written = cluster.take_slowly_written_chunks();
         let cluster = &*cluster;
         let mut planner = RepairPlanner::new(cluster, view, now, wall, traffic)?;
         planner.jobs_max = jobs_max;
@@ -509,6 +520,8 @@ impl Repairer {
             return Ok(planner.jobs);
         }
         let is_eligible = |handle: ChunkHandle| failures(backoffs, handle).is_some();
+        slowly_written.retain(|handle| is_eligible(*handle));
+        planner.plan_replacements(slowly_written, replacements);
         let surplus = cluster.over_replicated_chunks().iter().copied().take(SEARCHED_MAX);
         let surplus: Vec<_> =
             surplus.filter(|handle| is_eligible(*handle)).take(repair::LOOKED_AT_MAX).collect();

@@ -11,6 +11,7 @@ use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 
 use super::rebalance::Rebalancing;
+use super::slow_members::Replacements;
 use crate::cluster::Reign;
 use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
@@ -34,6 +35,7 @@ pub(crate) struct Repairs {
     pub(crate) traffic: CopyTraffic,
     pub(crate) backoffs: RepairBackoffs,
     pub(crate) balance: Rebalancing,
+    pub(crate) replacements: Replacements,
     /// Where the next search for chunks without a current replica starts.
     pub(crate) searched: ChunkHandle,
     /// The same for chunks with lost blocks.
@@ -90,7 +92,7 @@ pub(crate) enum RepairPurpose {
     Add(RepairStage),
     /// A chunk with too many replicas loses some.
     Trim,
-    /// A replica moves off a drained server or a bad disk, or to a rack that has no replica.
+    /// A replica moves off a drained or slow server or a bad disk, or to a rack that has no replica.
     Move,
     /// A replica moves to an emptier server.
     Balance,

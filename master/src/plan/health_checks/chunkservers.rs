@@ -128,9 +128,13 @@ fn unreachable(server: &ChunkserverOverview, details: &ServerDetails) -> Option<
 fn slow(server: &ChunkserverOverview, details: &ServerDetails) -> Option<Finding> {
     server.slow.then(|| {
         let (name, ServerDetails { slow_ms, others_ms, .. }) = (name_of(server.id), details);
-        let text = format!("{name} at {} takes {slow_ms} ms for a write, the others {others_ms} ms, so it gets no new chunks.", server.address);
+        let text = format!(
+            "{name} at {} takes {slow_ms} ms for a write, the others {others_ms} ms, so writes avoid it.",
+            server.address
+        );
         let advice = "Check its disks and its network. To take it out of use:";
-        Finding::new(Light::ChunkserverSlow, Color::Yellow, text).advise(advice, format!("gfs server drain {name}"))
+        Finding::new(Light::ChunkserverSlow, Color::Yellow, text)
+            .advise(advice, format!("gfs server drain {name}"))
     })
 }
 

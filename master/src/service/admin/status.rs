@@ -98,7 +98,8 @@ impl Service {
                     id: status.id,
                     disks: disks.unwrap_or_default(),
                     release,
-                    slow_ms: to_millis(own),
+                    // 0 means that the server is not slow.
+                    slow_ms: to_millis(own).max(u64::from(pace.is_some())),
                     others_ms: to_millis(others),
                     drains: plans.drains,
                     chunks_left: plans.chunks_left,

@@ -1,6 +1,7 @@
 //! The service `Drafts` creates or fills small files with one commit (docs/develop/protocol.md, Small files).
 
 use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
+use gfs_proto::limits::LATE_SERVERS_MAX;
 use gfs_proto::{Error, Result, pb, trail};
 use tonic::{Request, Response};
 
@@ -28,9 +29,11 @@ impl pb::drafts_server::Drafts for Service {
         let goal = small_files::replication_at(&self.caller_view(), &at, request.replication)
             .map_err(Error::from)?;
         let handles = self.parts.drafts.allocate_handles(request.count.clamp(1, DRAFTS_MAX)).await?;
+        let late: Vec<ServerId> =
+            request.late_servers.iter().copied().take(LATE_SERVERS_MAX).map(ServerId::from_raw).collect();
         let mut drafts = Vec::with_capacity(handles.len());
         for together in handles.chunks(PLACED_TOGETHER) {
-            let (members, _) = self.place_new_chunk(goal)?;
+            let (members, _) = self.place_new_chunk(goal, &late)?;
             let servers: Vec<_> =
                 members.into_iter().map(|server| self.soft.describe_server(server)).collect();
             let draft = |handle: &ChunkHandle| pb::Draft {

@@ -274,7 +274,7 @@ impl pb::master_server::Master for Service {
             // The chunk exists, so no command is needed. This works even if the masters' disks are nearly full.
             Some((index, chunk)) => (index, chunk.handle),
             None => {
-                let (members, primary) = self.place_new_chunk(entry.replication)?;
+                let (members, primary) = self.place_new_chunk(entry.replication, &[])?;
                 let command = Command::AddChunk { file, expected_count, members, primary };
                 let applied = self.propose_mutation(request.request, command).await?.applied;
                 let Applied::ChunkAdded { index, handle, .. } = applied else {
@@ -318,6 +318,11 @@ impl pb::master_server::Master for Service {
             return Ok(Response::new(pb::FindLeaseReply { lease: None, rev }));
         }
         let handle = chunk.handle;
+        if request.renews
+            && (request.handle != handle.raw() || self.parts.leases.running_lease(handle)?.is_none())
+        {
+            return Ok(Response::new(pb::FindLeaseReply { lease: None, rev }));
+        }
         let hint = convert::parse_failure_hint(&request, handle);
         if request.reads {
             self.parts.primaries.ensure_active_primary(&reign, handle).await?;
@@ -471,15 +476,19 @@ impl Service {
     }
 
     /// Chooses servers for the replicas of a new chunk; the first of them is the primary.
-    pub(crate) fn place_new_chunk(&self, goal: u32) -> Result<(Vec<ServerId>, ServerId)> {
+    pub(crate) fn place_new_chunk(&self, goal: u32, late: &[ServerId]) -> Result<(Vec<ServerId>, ServerId)> {
         let salt = self.environment.random.bits64();
         let placed = self.soft.with(|cluster, view, now| {
             let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
-            let candidates = cluster.nearby_candidates(
+            let mut candidates = cluster.nearby_candidates(
                 NewReplicas { members: &[], goal, chunk_bytes, salt },
                 &BTreeSet::new(),
                 now,
             );
+            for server in plan::placement::mark_late_servers(&mut candidates, late, goal as usize) {
+                metrics::counter!("gfs_late_server_reports_total", "server" => server.to_string())
+                    .increment(1);
+            }
             let enough = goal.min(read::min_replicas(view)?);
             let wanted = Wanted { goal: goal as usize, least: enough as usize };
             let members = plan::placement::pick_for_new_chunk(&candidates, wanted, salt);

@@ -114,6 +114,8 @@ impl pb::registry_server::Registry for Service {
             let known = cluster.record_heartbeat(server, epoch, space, now);
             if known {
                 cluster.add_pace_report(server, request.pace_period, &convert::parse_paces(&request));
+                let in_use = request.extend.iter().take(HEARTBEAT_ENTRIES_MAX);
+                cluster.note_written_chunks(in_use.map(|lease| ChunkHandle::from_raw(lease.handle)));
             }
             (known, cluster.is_crowded(), cluster.is_very_crowded())
         });

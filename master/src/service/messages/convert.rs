@@ -212,7 +212,8 @@ pub(crate) fn parse_paces(request: &pb::HeartbeatRequest) -> Vec<(ServerId, Pace
     let pace = |pace: &pb::MemberPace| {
         let own = Duration::from_micros(pace.own_us);
         let others = Duration::from_micros(pace.others_us);
-        (ServerId::from_raw(pace.server), Pace { mutations: pace.mutations, own, others })
+        let stalled = Duration::from_micros(pace.stalled_us);
+        (ServerId::from_raw(pace.server), Pace { mutations: pace.mutations, own, others, stalled })
     };
     request.paces.iter().take(TIMED_SERVERS_MAX).map(pace).collect()
 }

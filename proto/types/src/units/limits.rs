@@ -10,6 +10,8 @@ pub const LEASE_GRACE: Duration = Duration::from_secs(5);
 pub const UNFINISHED_IDLE_MAX: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of drafts in one answer.
 pub const DRAFTS_MAX: u32 = 64;
+/// Most chunkservers that a client can ask the masters to avoid for its drafts.
+pub const LATE_SERVERS_MAX: usize = 16;
 /// Maximum number of unacknowledged requests of a session. It decides what a command does: it can't grow either.
 pub const SESSION_REQUESTS_MAX: u32 = 1024;
 /// Maximum number of ids for new files that one command reserves. It can't grow either, for the same reason.

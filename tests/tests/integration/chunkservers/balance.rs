@@ -95,7 +95,13 @@ async fn repair_small_chunks() -> Duration {
     let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
     put_files(&cluster.connect().await.unwrap(), FILES, 100).await;
     printed(&cluster.run_gfs(&["cluster", "set", "--lost-after", "5s", "--repair-rate", "50MB"]).unwrap());
-    cluster.kill("chunkserver-4").unwrap();
+    // The client may have avoided a server that was late, so take the fullest.
+    let is_reported =
+        |status: &gfs_client::ClusterStatusReply| status.servers.iter().any(|server| server.chunks > 200);
+    let status = cluster.wait_for_status("the replicas are reported", TIMEOUT, is_reported).await.unwrap();
+    let fullest = status.servers.iter().max_by_key(|server| server.chunks).unwrap();
+    let name = cluster.name_at(&fullest.address).unwrap();
+    cluster.kill(&name).unwrap();
     let weak = |count: u64| move |status: &gfs_client::ClusterStatusReply| status.chunks_below_goal <= count;
     let is_lost = |status: &gfs_client::ClusterStatusReply| status.chunks_below_goal > 100;
     let status = cluster.wait_for_status("the lost replicas are counted", TIMEOUT, is_lost).await.unwrap();

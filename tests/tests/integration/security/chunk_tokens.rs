@@ -191,7 +191,7 @@ async fn draft_is_published_only_by_its_holder() {
 
     let at =
         Some(pb::Address { base: gfs_proto::id::EntryId::ROOT.raw(), path: "/file".into(), follow: false });
-    let begin = pb::BeginRequest { at: at.clone(), replication: 3, count: 1 };
+    let begin = pb::BeginRequest { at: at.clone(), replication: 3, count: 1, late_servers: Vec::new() };
     let draft = holder.begin(begin).await.unwrap().into_inner().drafts.remove(0);
     let servers: Vec<Peer> = draft.servers.iter().map(Peer::from).collect();
     let (handle, payload) = (ChunkHandle::from_raw(draft.handle), Payload::new(0, "secret".into()));
