@@ -52,6 +52,7 @@ mod effect;
 mod fence;
 mod locks;
 mod lookups;
+mod new_replicas;
 mod reports;
 mod search;
 mod small;
@@ -149,7 +150,10 @@ const RIGHT: (&str, &str) = ("right", "the rules as they should be");
 fn fences() -> bool {
     let leaving = (fence::LEAVING, "the same with a server that is stopped, and tells the leader");
     let rules = [&[RIGHT, leaving], fence::BUGS].concat();
-    judge(&rules, &["right", fence::LEAVING, "no_lapse_check"], fence::explore)
+    judge(&rules, &["right", fence::LEAVING, "no_lapse_check"], fence::explore) && early_validation()
+}
+fn early_validation() -> bool {
+    judge(&[&[RIGHT], new_replicas::BUGS].concat(), &["right"], new_replicas::explore)
 }
 fn directory_delegations() -> bool {
     judge(&[&[RIGHT], delegations::BUGS].concat(), &["right"], delegations::explore)
@@ -261,6 +265,10 @@ mod tests {
         for (name, text) in fence::BUGS.iter().filter(|bug| bug.0 != "no_lapse_check") {
             assert!(fence::explore(name).1.is_some(), "{text}");
         }
+    }
+    #[test]
+    fn early_reads_are_safe_and_every_seeded_bug_is_caught() {
+        assert!(early_validation());
     }
     #[test]
     fn claims_are_safe_and_every_seeded_bug_is_caught() {
