@@ -23,7 +23,7 @@ use gfs_proto::{Error, Result, fault, pb};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
@@ -34,13 +34,15 @@ use crate::masters::crash_reporter::{CrashReporter, Farewell};
 use crate::masters::master_list::{KnownMasters, MasterList, SilenceMonitor, SilenceNotice};
 use crate::masters::registration::RegistrationStatus;
 use crate::replica::Denied;
-use crate::replica::{ChangeNumber, HeartbeatAnswer};
+use crate::replica::{ANSWER_OVERDUE, ChangeNumber, HeartbeatAnswer};
 use crate::state::groups::{Groups, StoredVolume};
 use crate::state::inventory::ReplicaPage;
 use crate::state::server::Chunkserver;
 
 /// How long an urgent heartbeat or report is delayed, so that one covers many events.
 const HURRY_PAUSE: Duration = Duration::from_millis(10);
+/// Pause between heartbeats to a master that may be about to become the leader.
+const SUCCESSOR_PAUSE: Duration = Duration::from_millis(100);
 /// How long one heartbeat may take: less than a third of the time for which its answer is valid, so that one
 /// lost answer does no harm.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(900);
@@ -222,10 +224,12 @@ impl MasterConnection {
         let mut urgent = self.server.urgent.subscribe();
         let mut ticker = Ticker::new(HEARTBEAT_PERIOD);
         let mut sequence = 0;
+        let mut next_search = Instant::now();
         loop {
             let is_urgent = tokio::select! {
                 () = stop.cancelled() => return,
                 () = ticker.tick() => false,
+                () = tokio::time::sleep_until(next_search), if self.may_be_successor() => false,
                 Ok(()) = urgent.changed() => true,
                 () = self.report_answered.notified() => true,
             };
@@ -246,7 +250,16 @@ impl MasterConnection {
                 () = stop.cancelled() => return,
                 () = self.beat(sequence) => {}
             }
+            next_search = Instant::now() + SUCCESSOR_PAUSE;
         }
+    }
+
+    /// Whether to look for a new leader here between the usual heartbeats: it may be lost, too, before the next of those.
+    /// A crowded master gets no extra heartbeats.
+    fn may_be_successor(&self) -> bool {
+        !self.is_leader.load(Ordering::Relaxed)
+            && !self.is_patient.load(Ordering::Relaxed)
+            && self.server.fence.lock().is_running_out(self.server.now())
     }
 
     async fn run_link(self: Arc<Self>, stop: CancellationToken) {
@@ -268,7 +281,7 @@ impl MasterConnection {
 
     fn can_skip_heartbeat(&self) -> bool {
         let does_leader_answer =
-            self.server.fence.lock().has_answer_within(HEARTBEAT_PERIOD * 3 / 2, self.server.now());
+            self.server.fence.lock().has_answer_within(ANSWER_OVERDUE, self.server.now());
         !self.is_leader.load(Ordering::Relaxed) && self.thrift.lock().skips_follower(does_leader_answer)
     }
 

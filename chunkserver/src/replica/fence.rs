@@ -4,10 +4,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, Term};
-use gfs_proto::time::{Moment, VALIDITY};
+use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, VALIDITY};
 
 /// Masters that skip ids raise their term by at least twice this much. Elections never do.
 const TERMS_SKIPPED_MIN: u64 = 1 << 19;
+/// If the last answer is this old, the leader has missed a heartbeat.
+pub(crate) const ANSWER_OVERDUE: Duration = HEARTBEAT_PERIOD.saturating_add(Duration::from_millis(250));
 
 /// The number of a change to this server's replicas, in the order in which masters learn the changes. A
 /// master that has change 5 has all earlier ones too.
@@ -70,6 +72,10 @@ pub(crate) struct ChunkValidation {
     pub(crate) void_until: Option<Moment>,
     /// The newest version of the chunk whose grant leaves this server out, from the leader's `exclude` order.
     pub(crate) excluded: ChunkVersion,
+    /// When this process made the replica; `None` if it was loaded from the disk.
+    pub(crate) made: Option<Moment>,
+    /// Whether it was made as a draft.
+    pub(crate) is_draft: bool,
 }
 
 /// Decides which chunks this server may serve, from the leader's latest heartbeat answer.
@@ -177,6 +183,11 @@ impl Fence {
         self.answer.as_ref().is_some_and(|answer| now < answer.sent.plus(age))
     }
 
+    /// Whether the leader has left a heartbeat unanswered, and another one can still keep reads from stopping.
+    pub(crate) fn is_running_out(&self, now: Moment) -> bool {
+        self.is_valid(now) && !self.has_answer_within(ANSWER_OVERDUE, now)
+    }
+
     /// Whether the leader knows the replica, and has answered a heartbeat since it was made.
     pub(crate) fn has_passed(&self, validation: &ChunkValidation) -> bool {
         self.answer.as_ref().is_some_and(|answer| {
@@ -203,6 +214,27 @@ impl Fence {
         self.epoch = Epoch::from_raw(next.raw().max(self.epoch.raw() + 1));
     }
 
+    fn answer_for_reader(&self, age: Duration) -> Option<&HeartbeatAnswer> {
+        self.answer.as_ref().or(self.expired.as_ref().filter(|_| age > VALIDITY))
+    }
+
+    /// Like [`Self::allows_read`], for a replica that has become a confirmed member since it was made. No answer needs to
+    /// cover it, and a denial doesn't count, because it may be older than the confirm (decision 0095).
+    pub(crate) fn allows_early_read(
+        &self,
+        now: Moment,
+        age: Duration,
+        validation: &ChunkValidation,
+        version: ChunkVersion,
+    ) -> bool {
+        let (Some(answer), Some(made)) = (self.answer_for_reader(age), validation.made) else { return false };
+        // Guards early_outlasts_answer and early_prolonged: a leader counts the fence from its last answer or from the
+        // prepare that leaves this server out, whichever is earlier. That prepare comes after `made`.
+        now < answer.sent.min(made).plus(age)
+            // Guard early_despite_exclusion: the leader doesn't wait for a server that has acknowledged its exclusion.
+            && version > validation.excluded
+    }
+
     /// Whether a replica at `version` may serve a reader that accepts data of this age.
     pub(crate) fn allows_read(
         &self,
@@ -212,8 +244,7 @@ impl Fence {
         validation: &ChunkValidation,
         version: ChunkVersion,
     ) -> bool {
-        let older = self.expired.as_ref().filter(|_| age > VALIDITY);
-        let Some(answer) = self.answer.as_ref().or(older) else { return false };
+        let Some(answer) = self.answer_for_reader(age) else { return false };
         // Guards no_term_start and no_fence_wait, the chunkserver's part: the server stops serving 3 s after
         // the last heartbeat that was answered.
         now < answer.sent.plus(age)

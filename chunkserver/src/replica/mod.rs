@@ -24,7 +24,7 @@ use gfs_proto::pb::MutationKind;
 use gfs_proto::time::{Moment, VALIDITY};
 
 pub(crate) use commit_progress::{AppliedMutation, ChunkPosition, CommitProgress, CommitState};
-pub(crate) use fence::{ChangeNumber, ChunkValidation, Denied, Fence, HeartbeatAnswer};
+pub(crate) use fence::{ANSWER_OVERDUE, ChangeNumber, ChunkValidation, Denied, Fence, HeartbeatAnswer};
 pub(crate) use grant::{Candidate, Grant, Participation, ReplicaSummary, Step, most_advanced_member};
 pub(crate) use primary::{
     Decision, FailedMember, OrderedMutation, Outcome, Primary, REQUESTS_MAX, Request, StoredRequest,
@@ -480,11 +480,27 @@ impl Replica {
     fn check_validated_within(&self, age: Duration, fence: &Fence, now: Moment) -> Result<(), Error> {
         // Guard whole_replica_refused: bad blocks are no reason, because each block is verified when it is read.
         let whole = !self.summary.partial;
-        if whole && fence.allows_read(now, age, self.handle, &self.validation, self.summary.version) {
-            Ok(())
-        } else {
-            Err(self.not_validated_error())
-        }
+        let version = self.summary.version;
+        let is_allowed = fence.allows_read(now, age, self.handle, &self.validation, version)
+            || (self.is_known_as_confirmed() && fence.allows_early_read(now, age, &self.validation, version));
+        if whole && is_allowed { Ok(()) } else { Err(self.not_validated_error()) }
+    }
+
+    /// Whether a read proves that the masters have confirmed this replica, without a heartbeat answer that says so.
+    // Guard early_before_confirm: a primary is activated after the confirm, and readers learn of a draft after its publish.
+    fn is_known_as_confirmed(&self) -> bool {
+        // Late duplicates of a chunk's first orders can make an empty primary again after its replica was deleted.
+        let has_data = self.progress.committed_position().is_some_and(|end| end.length > 0);
+        (self.primary().is_some() && has_data) || (self.validation.is_draft && self.grant.is_none())
+    }
+
+    pub(crate) fn mark_as_draft(&mut self) {
+        self.validation.is_draft = true;
+    }
+
+    /// Whether the leader's last heartbeat answer validates this replica.
+    pub(crate) fn is_covered_by_answer(&self, fence: &Fence, now: Moment) -> bool {
+        fence.allows_read(now, VALIDITY, self.handle, &self.validation, self.summary.version)
     }
 
     /// Decides whether a read may be answered. The caller has to read the bytes before it releases the chunk's lock.

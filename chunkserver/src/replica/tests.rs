@@ -2,6 +2,7 @@
 //! (docs/develop/protocol.md) has a test that fails without it.
 #![allow(clippy::cast_possible_truncation, reason = "the numbers of the scripts are small")]
 
+mod failover;
 mod fsck_accept;
 mod mutations;
 mod reading;

@@ -94,7 +94,12 @@ impl Chunkserver {
         };
         let (readable, validated) = {
             let (fence, now) = (self.fence.lock(), self.now());
-            (replica.decide_read(query, &fence, now), replica.check_validated(&fence, now).is_ok())
+            let readable = replica.decide_read(query, &fence, now);
+            if readable.is_ok() && fence.is_valid(now) && !replica.is_covered_by_answer(&fence, now) {
+                // An early validation is not prolonged, so a replica that has readers needs an answer soon.
+                self.request_heartbeat();
+            }
+            (readable, replica.check_validated(&fence, now).is_ok())
         };
         let readable = readable.inspect_err(|error| {
             if let Error::NotValidated { .. } = error {

@@ -258,8 +258,9 @@ impl Chunkserver {
         commit: CommitState,
     ) -> Replica {
         let first_change = self.journal.lock().record(handle, Change::Changed);
+        let made = Some(self.now());
         let validation =
-            ChunkValidation { first_change, void_until: Some(self.now()), ..ChunkValidation::default() };
+            ChunkValidation { first_change, void_until: made, made, ..ChunkValidation::default() };
         Replica::from_disk(self.own_id(), handle, held, commit, validation)
     }
 
