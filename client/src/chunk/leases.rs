@@ -16,7 +16,7 @@ use crate::state::session::acquire_within;
 use crate::values::entry::{Chunk, Entry, Server, TokensByChunk};
 
 /// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).
-const LOCATE_COUNT: u32 = 16;
+pub(super) const LOCATE_COUNT: u32 = 16;
 /// Number of chunks of a hole that are added at the same time. The leader puts that many requests in order.
 const ADDED_AT_A_TIME: usize = 8;
 /// A hole is added in parts of this many chunks. After a request came out of order, the rest of a part is added one by one.
@@ -98,6 +98,7 @@ impl Core {
         timeout: Duration,
     ) -> Result<Arc<Lease>> {
         if let Some(lease) = self.cache.lease(file.id, index, self.now()) {
+            self.cache.note_lease_use(file.id, &lease, self.now());
             return Ok(lease);
         }
         let turn = file.lease_locks.lock_for(index).lock_owned();
@@ -258,6 +259,7 @@ impl Core {
         let Some(lease) = lease else { return Ok(None) };
         let Some(lease) = Lease::parse(index, lease, asked_at)?.map(Arc::new) else { return Ok(None) };
         self.cache.put_lease_and_location(file.id, &lease, self.now());
+        self.cache.note_lease_use(file.id, &lease, self.now());
         Ok(Some(lease))
     }
 }

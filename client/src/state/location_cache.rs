@@ -11,11 +11,19 @@ use gfs_types::access::chunk_token::ChunkTokens;
 use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_types::time::Moment;
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
 use crate::values::entry::Server;
 
 /// How long a location is kept.
 const LOCATION_LIFE: Duration = Duration::from_secs(60);
+/// A location or lease is renewed if it is used with less than this time left. The leader extends a lease that is used in
+/// its last 40 s, so this must be less.
+const RENEW_BELOW: Duration = Duration::from_secs(30);
+/// Minimum time between two attempts to renew one entry.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
+/// Maximum number of renewals that wait. Further entries are queued at their next use.
+const RENEWALS_MAX: usize = 1024;
 /// How long a `ListedChunk` is cached. This is long, because renewing the chunk's access tokens needs the file id in
 /// it.
 const LISTED_LIFE: Duration = Duration::from_secs(24 * 3600);
@@ -54,12 +62,34 @@ pub(crate) struct Lease {
     pub(crate) passes: ChunkTokens,
 }
 
+impl Lease {
+    fn location(&self) -> Location {
+        let (replicas, passes) = (self.replicas.clone(), self.passes.clone());
+        Location { handle: self.handle, version: self.version, replicas, lacks_some: false, passes }
+    }
+}
+
 /// The file and chunk access tokens of a [`crate::Chunk`] given to the caller. That public type has no fields for them.
 #[derive(Clone, Debug)]
 pub(crate) struct ListedChunk {
     /// The chunk's file, if it is known.
     pub(crate) file: Option<EntryId>,
     pub(crate) passes: ChunkTokens,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Renewable {
+    Location,
+    Lease,
+}
+
+/// An entry that was used shortly before its end.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Renewal {
+    pub(crate) what: Renewable,
+    pub(crate) file: EntryId,
+    pub(crate) index: ChunkIndex,
+    pub(crate) used: Moment,
 }
 
 type ChunkKey = (EntryId, ChunkIndex);
@@ -89,12 +119,16 @@ impl<K: Ord + Copy, V: Clone> ExpiringMap<K, V> {
     fn find(&self, key: K, now: Moment) -> Option<V> {
         self.entries.get(&key).filter(|(ends, _)| now < *ends).map(|(_, value)| value.clone())
     }
+    fn ends_soon(&self, key: K, now: Moment) -> bool {
+        self.entries.get(&key).is_some_and(|(ends, _)| now < *ends && ends.since(now) < RENEW_BELOW)
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct Cache {
     /// Locked briefly, never across `.await`.
     inner: Mutex<Entries>,
+    renewals: mpsc::Sender<Renewal>,
 }
 
 #[derive(Debug)]
@@ -103,21 +137,78 @@ struct Entries {
     leases: ExpiringMap<ChunkKey, Arc<Lease>>,
     listed: ExpiringMap<ChunkHandle, ListedChunk>,
     avoided: ExpiringMap<ServerId, ()>,
+    recently_queued: ExpiringMap<(Renewable, ChunkKey), ()>,
 }
 
 impl Cache {
+    #[cfg(any(test, fuzzing))]
     pub(crate) fn new() -> Self {
-        Self {
+        Self::with_renewals().0
+    }
+
+    /// A cache, and the queue of its entries that should be renewed.
+    pub(crate) fn with_renewals() -> (Self, mpsc::Receiver<Renewal>) {
+        let (renewals, due) = mpsc::channel(RENEWALS_MAX);
+        let cache = Self {
             inner: Mutex::new(Entries {
                 locations: ExpiringMap::new(ENTRIES_MAX),
                 leases: ExpiringMap::new(ENTRIES_MAX),
                 listed: ExpiringMap::new(ENTRIES_MAX),
                 avoided: ExpiringMap::new(AVOIDED_MAX),
+                recently_queued: ExpiringMap::new(RENEWALS_MAX),
             }),
+            renewals,
+        };
+        (cache, due)
+    }
+
+    /// Whether the entry is still cached, and has not been renewed.
+    pub(crate) fn is_due(&self, renewal: Renewal, now: Moment) -> bool {
+        let (inner, key) = (self.inner.lock(), (renewal.file, renewal.index));
+        match renewal.what {
+            Renewable::Location => inner.locations.ends_soon(key, now),
+            Renewable::Lease => inner.leases.ends_soon(key, now),
+        }
+    }
+    fn queue_if_due(&self, renewal: Renewal) {
+        let Renewal { what, file, index, used } = renewal;
+        if !self.is_due(renewal, used) {
+            return;
+        }
+        let (mut inner, key) = (self.inner.lock(), (what, (file, index)));
+        if inner.recently_queued.find(key, used).is_none() && self.renewals.try_send(renewal).is_ok() {
+            inner.recently_queued.insert(key, (), used.plus(RENEWAL_PAUSE));
+        }
+    }
+    /// Notes that a mutation is about to be sent under this lease.
+    pub(crate) fn note_lease_use(&self, file: EntryId, lease: &Lease, now: Moment) {
+        self.queue_if_due(Renewal { what: Renewable::Lease, file, index: lease.index, used: now });
+    }
+    /// Replaces a cached location of the same chunk. A late answer brings no entry back, and replaces no newer one.
+    pub(crate) fn renew_location(&self, file: EntryId, index: ChunkIndex, location: Location, now: Moment) {
+        let mut inner = self.inner.lock();
+        if let Some((ends, held)) = inner.locations.entries.get_mut(&(file, index))
+            && held.handle == location.handle
+            && held.version <= location.version
+            && !location.replicas.is_empty()
+        {
+            (*ends, *held) = (now.plus(LOCATION_LIFE), Arc::new(location));
+        }
+    }
+    /// Like [`Self::renew_location`], for a lease and the location that it contains.
+    pub(crate) fn renew_lease(&self, file: EntryId, lease: Lease, now: Moment) {
+        self.renew_location(file, lease.index, lease.location(), now);
+        let mut inner = self.inner.lock();
+        if let Some((ends, held)) = inner.leases.entries.get_mut(&(file, lease.index))
+            && (held.handle, held.version) == (lease.handle, lease.version)
+        {
+            (*ends, *held) = (lease.ends, Arc::new(lease));
         }
     }
 
+    /// Also counts as a use of the location.
     pub(crate) fn location(&self, file: EntryId, index: ChunkIndex, now: Moment) -> Option<Arc<Location>> {
+        self.queue_if_due(Renewal { what: Renewable::Location, file, index, used: now });
         self.inner.lock().locations.find((file, index), now)
     }
     pub(crate) fn cache_location_if_confirmed(
@@ -146,11 +237,8 @@ impl Cache {
     }
     /// Caches a lease until it ends. Also caches the location of the replicas, which the lease contains.
     pub(crate) fn put_lease_and_location(&self, file: EntryId, lease: &Arc<Lease>, now: Moment) {
-        let Lease { index, handle, version, .. } = **lease;
-        let (replicas, passes) = (lease.replicas.clone(), lease.passes.clone());
-        let location = Location { handle, version, replicas, lacks_some: false, passes };
-        self.cache_location_if_confirmed(file, index, location, now);
-        self.inner.lock().leases.insert((file, index), lease.clone(), lease.ends);
+        self.cache_location_if_confirmed(file, lease.index, lease.location(), now);
+        self.inner.lock().leases.insert((file, lease.index), lease.clone(), lease.ends);
     }
     /// Drops a wrong lease unless there is a newer one.
     pub(crate) fn drop_lease(&self, file: EntryId, wrong: &Lease) {
@@ -273,6 +361,35 @@ mod tests {
         assert!(
             cache.lease(FILE, index(0), at(1)).is_none() && cache.location(FILE, index(0), at(1)).is_none()
         );
+    }
+
+    #[test]
+    fn late_renewal_undoes_no_change_of_the_cache() {
+        let cache = Cache::new();
+        let renew =
+            |version| cache.renew_lease(FILE, Lease { ends: at(90), ..(*lease(version)).clone() }, at(30));
+        let found = || {
+            (cache.lease(FILE, index(0), at(70)).is_some(), cache.location(FILE, index(0), at(70)).is_some())
+        };
+        cache.put_lease_and_location(FILE, &lease(2), at(0));
+        renew(1);
+        assert_eq!(found(), (false, false));
+        renew(2);
+        assert_eq!(found(), (true, true));
+        cache.purge(FILE);
+        renew(2);
+        assert_eq!(found(), (false, false));
+    }
+
+    #[test]
+    fn busy_entry_is_queued_once_in_five_seconds() {
+        let (cache, mut due) = Cache::with_renewals();
+        cache.cache_location_if_confirmed(FILE, index(0), location(1), at(0));
+        for second in 0..100 {
+            cache.location(FILE, index(0), at(second));
+        }
+        let queued: Vec<_> = std::iter::from_fn(|| due.try_recv().ok()).map(|renewal| renewal.used).collect();
+        assert_eq!(queued, [31, 36, 41, 46, 51, 56].map(at));
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod lengths;
 mod namespace;
 mod reading;
 mod records;
+mod renewals;
 mod server_failures;
 mod sessions;
 mod small_files;

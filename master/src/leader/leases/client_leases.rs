@@ -245,7 +245,7 @@ impl Leases {
     }
 
     /// The running lease, if its primary is alive.
-    fn running_lease(&self, handle: ChunkHandle) -> Result<Option<ClientLease>> {
+    pub(crate) fn running_lease(&self, handle: ChunkHandle) -> Result<Option<ClientLease>> {
         let chunk = self.context.chunk(handle)?;
         Ok(confirmed_lease(&chunk, self.context.clock.wall()).filter(|leased| {
             leased.remaining >= LEASE_LEFT_MIN && self.context.servers.is_responsive(leased.primary)

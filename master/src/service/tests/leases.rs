@@ -75,13 +75,34 @@ async fn reported_failure_of_another_chunk_is_ignored() {
     }
     // The client reports a failure of the second chunk at version 1, but asks for a lease of the first chunk.
     let (failed_version, failed_server) = (leases[0].version, leases[0].primary);
-    let hint =
-        |handle| pb::FindLeaseRequest { file, index: 0, failed_version, failed_server, handle, reads: false };
+    let hint = |handle| pb::FindLeaseRequest {
+        file,
+        index: 0,
+        failed_version,
+        failed_server,
+        handle,
+        ..Default::default()
+    };
     yes.orders.lock().clear();
     find(&stage, hint(leases[1].handle)).await.unwrap();
     assert_eq!(*yes.orders.lock(), Vec::<String>::new(), "no chunkserver is asked");
     find(&stage, hint(leases[0].handle)).await.unwrap();
     assert_eq!(*yes.orders.lock(), ["activate v1"], "the chunk's primary is asked");
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renewal_after_a_snapshot_causes_no_copy() {
+    let (stage, yes) = (Stage::new().await, Yes::default());
+    let (client, file, leases) = written(&stage, &yes).await;
+    let renews = pb::FindLeaseRequest { file, handle: leases[0].handle, renews: true, ..Default::default() };
+    assert_eq!(find(&stage, renews).await.unwrap().version, leases[0].version);
+    let request = pb::SnapshotRequest { request: id(client, 4), source: "/f".into(), target: "/s".into() };
+    let snapshot = async |mut master: MasterClient<Channel>| master.snapshot(request.clone()).await;
+    stage.patiently(snapshot).await.unwrap();
+    let renew = async |mut master: MasterClient<Channel>| master.find_lease(renews).await;
+    assert_eq!(stage.patiently(renew).await.unwrap().lease, None);
+    assert!(!yes.orders.lock().iter().any(|order| order.starts_with("copy")));
     stage.end().await;
 }
 
