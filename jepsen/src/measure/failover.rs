@@ -12,7 +12,6 @@ use gfs_client::Chunk;
 use gfs_client::fs::{File, Gfs};
 use gfs_proto::pb::ClusterStatusReply;
 use gfs_proto::size::CHUNK_BYTES_DEFAULT;
-use gfs_proto::time::HEARTBEAT_PERIOD;
 use gfs_tests::{Cluster, Shape};
 use tokio::task::JoinSet;
 
@@ -37,11 +36,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 const VANISHED_FOR: Duration = Duration::from_secs(2);
 /// In the first seconds of its term, a leader waits for the fence of a lost chunkserver in any case.
 const YOUNG_LEADER: Duration = Duration::from_millis(3500);
-/// Time for a new leader to answer a heartbeat of each chunkserver. If it is lost sooner, a chunkserver may hear no leader
-/// for two elections, and stops serving reads. P10 does not cover that case.
-const LEADER_HEARD: Duration = HEARTBEAT_PERIOD.saturating_mul(2);
-/// A lease and a cached location last a minute. Then a client needs the leader, so the measurement takes a new file before.
-const FILE_AGE_MAX: Duration = Duration::from_secs(45);
 /// Pause of the client that reads and writes while the leader is lost.
 const DATA_PAUSE: Duration = Duration::from_millis(5);
 /// How long the masters may take to notice a missing server.
@@ -234,20 +228,11 @@ pub async fn measure(
                 user.keep_appending(&mut others, site);
             }
         }
-        // Make the chunk well before the first loss: a new chunk is readable only after a leader has validated it.
-        Subject::Leader => user.append(site).await?,
-        Subject::Primary { .. } => {}
+        Subject::Leader | Subject::Primary { .. } => {}
     }
     tokio::time::sleep(YOUNG_LEADER).await;
     let mut measured = Measured { subject, loss, waits: Vec::new(), data_waits: Vec::new() };
-    let mut file_began = Instant::now();
     for round in 0..rounds {
-        if subject == Subject::Leader && file_began.elapsed() > FILE_AGE_MAX {
-            file_began = Instant::now();
-            user.begin_file(round, site).await?;
-            user.append(site).await?;
-            tokio::time::sleep(LEADER_HEARD).await;
-        }
         match one_round(&mut cluster, subject, loss, round, &mut user, site).await {
             Ok(noticed) => {
                 let data = noticed
@@ -299,7 +284,13 @@ async fn one_round(
     let is_over = Arc::new(AtomicBool::new(false));
     let mut data = JoinSet::new();
     if subject == Subject::Leader {
-        data.spawn_on(longest_read_or_write(user.file.clone(), is_over.clone()), &site.clients());
+        // One file is used in all rounds, for longer than a lease lasts. The chunk of the other is begun just before the loss.
+        let mut newcomer = User { client: user.client.clone(), file: user.file.clone() };
+        newcomer.begin_file(round, site).await?;
+        newcomer.append(site).await?;
+        for file in [user.file.clone(), newcomer.file] {
+            data.spawn_on(longest_read_or_write(file, is_over.clone()), &site.clients());
+        }
     }
     // The time that the kernel takes to end a killed process counts, too.
     let lost = Instant::now();
@@ -311,7 +302,10 @@ async fn one_round(
     }
     let wait = lost.elapsed();
     is_over.store(true, Ordering::Relaxed);
-    let data_wait = data.join_next().await.transpose()?.transpose()?;
+    let mut data_wait: Option<Duration> = None;
+    while let Some(longest) = data.join_next().await {
+        data_wait = data_wait.max(Some(longest??));
+    }
     if loss == Loss::Vanish {
         cluster.kill(&victim)?;
         tokio::time::sleep(VANISHED_FOR).await;
@@ -324,8 +318,6 @@ async fn one_round(
     }
     if loss == Loss::Vanish {
         tokio::time::sleep(VANISHED_FOR).await;
-    } else if subject == Subject::Leader && loss != Loss::Kill {
-        tokio::time::sleep(LEADER_HEARD).await;
     }
     Ok(Round { wait, data_wait })
 }
