@@ -29,16 +29,18 @@ pub(crate) fn three_files(directory: &Path, bytes: u64) -> Result<f64> {
     let data = noise(PIECE_BYTES);
     let started = Instant::now();
     in_parallel(COPIES, |copy| {
-        let path = scratch(directory, copy);
-        let mut file = File::create(&path)?;
+        let mut file = File::create(scratch(directory, copy))?;
         for _ in 0..bytes / PIECE_BYTES as u64 {
             file.write_all(&data)?;
         }
         file.sync_data()?;
-        std::fs::remove_file(&path)?;
         Ok(())
     })?;
-    Ok(gigabytes(bytes, started.elapsed()))
+    let elapsed = started.elapsed();
+    for copy in 0..COPIES {
+        std::fs::remove_file(scratch(directory, copy))?;
+    }
+    Ok(gigabytes(bytes, elapsed))
 }
 
 /// Measures sending `bytes` from cached files over loopback sockets with `sendfile`, in GB/s.
