@@ -26,8 +26,10 @@ mod s3;
 mod scrub;
 mod sdk;
 mod secured_cluster;
+mod server_metrics;
 mod small_files;
 mod small_objects;
+mod stalls;
 mod step;
 mod stream;
 mod sync;
@@ -38,12 +40,14 @@ mod versions;
 mod volumes;
 
 use std::io::Write;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Parser, Subcommand, ValueEnum};
+use futures::FutureExt;
 use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Role, Shape};
 
@@ -81,6 +85,15 @@ struct Arguments {
     /// Number of files that the workload `names` creates before it measures.
     #[arg(long, default_value_t = 100_000)]
     files: u64,
+    /// Number of small files with which the workload `mount` is compared with MooseFS.
+    #[arg(long, default_value_t = small_files::FILES, value_parser = clap::value_parser!(u64).range(1..))]
+    mount_files: u64,
+    /// Measures only these sizes of `small-objects` and `medium-objects`, of 4, 64, 1024 and 16384.
+    #[arg(long, value_delimiter = ',', conflicts_with = "beside")]
+    object_kib: Vec<usize>,
+    /// Measures only these numbers of their clients, of 1, 4 and 32.
+    #[arg(long, value_delimiter = ',', conflicts_with = "beside")]
+    object_clients: Vec<usize>,
     /// Prints JSON instead of a table.
     #[arg(long)]
     json: bool,
@@ -89,7 +102,7 @@ struct Arguments {
     #[arg(long)]
     rivals: bool,
     /// Compares with another gfs program, such as an earlier release. The column "bare limit" then shows that program's
-    /// speed. The workloads sdk, logs, sync, secured and scrub are skipped.
+    /// speed. The workloads sdk, logs, sync, secured, scrub and stalls are skipped.
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["masters", "rivals"])]
     beside: Option<PathBuf>,
     /// Makes each round trip on the network this many milliseconds longer. Needs root.
@@ -161,7 +174,8 @@ enum Workload {
     /// Stores and reads objects of 4 and 64 KiB through the S3 gateway. With --rivals, also with a secured cluster and
     /// other systems.
     SmallObjects,
-    /// The same with objects of 1 and 16 MiB.
+    /// The same with objects of 1 and 16 MiB. Those of 16 MiB are also stored with two replicas, which take as many bytes
+    /// as MinIO's shards.
     MediumObjects,
     /// Compares the calls of the SDK with those of older releases: streams, small files, records.
     Sdk,
@@ -173,6 +187,9 @@ enum Workload {
     /// Compares the p99 latency of small reads and writes while each disk is scrubbed as fast as one of 20 TB needs, and
     /// with the default period. Takes about a minute.
     Scrub,
+    /// Compares the latency of small reads and writes while one chunkserver of five stalls, and while all are healthy. Each
+    /// measurement spreads 750 calls over --seconds, or over 3 seconds if that is more.
+    Stalls,
     /// Counts messages, system calls, context switches and syncs for each operation. Needs root and perf.
     Counts,
 }
@@ -182,6 +199,7 @@ struct Bench {
     masters: Vec<String>,
     directory: PathBuf,
     stream_bytes: u64,
+    mount_files: u64,
     duration: Duration,
     processors: Processors,
     rivals: bool,
@@ -198,6 +216,7 @@ impl Bench {
             masters: cluster.map_or_else(|| arguments.masters.clone(), Cluster::masters),
             directory: cluster.map_or(arguments.directory.as_path(), Cluster::directory).to_owned(),
             stream_bytes: arguments.mib << 20,
+            mount_files: arguments.mount_files,
             duration: arguments.duration(),
             processors: Processors::of(cluster.map(processes).unwrap_or_default()),
             rivals: arguments.rivals,
@@ -281,17 +300,25 @@ async fn run(arguments: Arguments) -> Result<()> {
         network_delay::delay_loopback(Duration::from_millis(delay_ms))?;
     }
     let mut table = Table::default();
+    // The rows so far are printed after a failure, too. A cluster panics at its end if a server has logged an error.
+    let outcome = AssertUnwindSafe(Box::pin(measure(&arguments, &mut table))).catch_unwind().await;
+    if matches!(outcome, Ok(Ok(()))) || !table.is_empty() {
+        let directory = if arguments.masters.is_empty() { std::env::temp_dir() } else { arguments.directory };
+        let machine = machine::describe(&directory);
+        let text = if arguments.json { table.json(&machine)? } else { table.text(&machine) };
+        writeln!(std::io::stdout(), "{text}")?;
+    }
+    outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+async fn measure(arguments: &Arguments, table: &mut Table) -> Result<()> {
     match &arguments.beside {
-        Some(other) => other_release::run(&arguments, other, &mut table).await?,
-        None => compare_with_machine_limits(&arguments, &mut table).await?,
+        Some(other) => other_release::run(arguments, other, table).await?,
+        None => compare_with_machine_limits(arguments, table).await?,
     }
     if arguments.wants(Workload::Counts) && arguments.masters.is_empty() {
-        counts::run(&arguments, &mut table).await?;
+        counts::run(arguments, table).await?;
     }
-    let directory = if arguments.masters.is_empty() { std::env::temp_dir() } else { arguments.directory };
-    let machine = machine::describe(&directory);
-    let text = if arguments.json { table.json(&machine)? } else { table.text(&machine) };
-    writeln!(std::io::stdout(), "{text}")?;
     Ok(())
 }
 
@@ -332,6 +359,9 @@ async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -
     }
     if arguments.wants(Workload::Scrub) {
         scrub::run(arguments, table).await?;
+    }
+    if arguments.wants(Workload::Stalls) {
+        Box::pin(stalls::run(arguments, table)).await?;
     }
     Ok(())
 }

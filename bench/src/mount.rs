@@ -13,7 +13,7 @@ use gfs_tests::{Cluster, Mounted, Need, Prerequisite};
 use rustix::fs::{Advice, fadvise};
 use tokio::task::block_in_place;
 
-use crate::small_files::{FILES, write_tree};
+use crate::small_files::write_tree;
 use crate::table::{Round, Table};
 use crate::{Bench, baselines, empty_fuse, run_command, stream};
 
@@ -23,6 +23,12 @@ const PIECE_BYTES: usize = 1 << 20;
 struct StreamSpeeds {
     write: f64,
     read: f64,
+}
+
+/// A local directory of small files.
+struct Tree {
+    directory: tempfile::TempDir,
+    files: u64,
 }
 
 /// How fast `cp -r`, `ls -lR` and `git status` handle a tree of small files, in files per second.
@@ -65,7 +71,7 @@ pub(crate) async fn run(bench: &Bench, cluster: &Cluster, round: usize, table: &
         );
     }
     if bench.rivals {
-        block_in_place(|| compare_with_moosefs(cluster, &directory, bytes, round, &ours, table))?;
+        block_in_place(|| compare_with_moosefs(bench, cluster, &directory, round, &ours, table))?;
     }
     mounted.stop()
 }
@@ -76,31 +82,42 @@ fn add(table: &mut Table, name: &str, unit: &'static str, limit_name: &'static s
 
 /// `directory` is on a mount of the cluster, whose speeds with a large file are `our_stream`.
 fn compare_with_moosefs(
+    bench: &Bench,
     cluster: &Cluster,
     directory: &Path,
-    bytes: u64,
     round: usize,
     our_stream: &StreamSpeeds,
     table: &mut Table,
 ) -> Result<()> {
-    let source = write_tree()?;
-    let tree = source.path();
+    let bytes = bench.stream_bytes;
+    let tree = &Tree { directory: write_tree(bench.mount_files)?, files: bench.mount_files };
     let ours = measure_tree(directory, tree)?;
     let fast_name = format!("fast-{round}");
     let fast = Mounted::new(cluster, &fast_name, &["--fast-close"])?;
     let fast_copy = copy(tree, &fast.point().join("bench").join(fast_name))?;
     fast.stop()?;
     let Some(moosefs) = MooseFs::start(Syncs::No)? else { return Ok(()) };
-    let their_stream = measure_stream(&moosefs.mount(), bytes)?;
+    // The tree comes first, because MooseFS leaves the large file for the kernel to write later.
     let theirs = measure_tree(&moosefs.mount(), tree)?;
+    let their_stream = measure_stream(&moosefs.mount(), bytes)?;
     // Keep its files until the end: deleting them would slow down the next measurement.
     let _files = moosefs.root.clone();
     drop(moosefs);
     let Some(moosefs) = MooseFs::start(Syncs::Yes)? else { return Ok(()) };
     let synced_copy = copy(tree, &moosefs.mount().join("tree"))?;
+    let synced_write = write(&moosefs.mount().join("stream"), bytes)?;
+    add(
+        table,
+        "mount: write a file, both synced",
+        "GB/s",
+        "MooseFS that syncs",
+        our_stream.write,
+        synced_write,
+    );
     add(table, "mount: write a file", "GB/s", "MooseFS", our_stream.write, their_stream.write);
     add(table, "mount: first read", "GB/s", "MooseFS", our_stream.read, their_stream.read);
-    add(table, "mount: cp -r of 5000 files of 12 KiB", "ops/s", "MooseFS that syncs", ours.copy, synced_copy);
+    let name = format!("mount: cp -r of {} files of 12 KiB", tree.files);
+    add(table, &name, "ops/s", "MooseFS that syncs", ours.copy, synced_copy);
     add(table, "mount: the same with --fast-close", "ops/s", "MooseFS", fast_copy, theirs.copy);
     add(table, "mount: the same without --fast-close", "ops/s", "MooseFS", ours.copy, theirs.copy);
     add(table, "mount: ls -lR of them", "ops/s", "MooseFS", ours.list, theirs.list);
@@ -117,23 +134,23 @@ fn measure_stream(directory: &Path, bytes: u64) -> Result<StreamSpeeds> {
 
 /// The copied files stay: the disk's filesystem makes new files slowly after many were deleted, and others are measured
 /// on the same disk.
-fn measure_tree(directory: &Path, tree: &Path) -> Result<TreeSpeeds> {
+fn measure_tree(directory: &Path, tree: &Tree) -> Result<TreeSpeeds> {
     let copied = directory.join("tree");
     let git = |arguments: &[&str]| {
         let mut command = Command::new("git");
         command.arg("-C").arg(&copied).args(["-c", "user.name=a", "-c", "user.email=a@b"]).args(arguments);
-        files_per_second(&mut command)
+        files_per_second(tree, &mut command)
     };
     let copy = copy(tree, &copied)?;
-    let list = files_per_second(Command::new("ls").arg("-lR").arg(&copied))?;
+    let list = files_per_second(tree, Command::new("ls").arg("-lR").arg(&copied))?;
     git(&["init", "-q", "--template="])?;
     git(&["add", "."])?;
     git(&["commit", "-qm", "all"])?;
     Ok(TreeSpeeds { copy, list, status: git(&["status"])? })
 }
 
-fn copy(tree: &Path, target: &Path) -> Result<f64> {
-    files_per_second(Command::new("cp").arg("-r").args([tree, target]))
+fn copy(tree: &Tree, target: &Path) -> Result<f64> {
+    files_per_second(tree, Command::new("cp").arg("-r").args([tree.directory.path(), target]))
 }
 
 fn write(path: &Path, bytes: u64) -> Result<f64> {
@@ -165,11 +182,11 @@ fn read_once(path: &Path, bytes: u64) -> Result<f64> {
 }
 
 /// Runs a command that handles all files of the tree.
-fn files_per_second(command: &mut Command) -> Result<f64> {
+fn files_per_second(tree: &Tree, command: &mut Command) -> Result<f64> {
     let started = Instant::now();
     run_command(command)?;
     #[expect(clippy::cast_precision_loss, reason = "a small number")]
-    let files = FILES as f64;
+    let files = tree.files as f64;
     Ok(files / started.elapsed().as_secs_f64())
 }
 

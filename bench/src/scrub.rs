@@ -4,17 +4,15 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bytes::Bytes;
 use gfs_client::ClusterStatusReply;
 use gfs_client::fs::{File, Gfs};
 use gfs_tests::{Cluster, Role, Shape, TIMEOUT};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::table::{Round, Table};
 use crate::timing::{Rate, closed_loop, median};
-use crate::{Arguments, announce_round, baselines, run_command};
+use crate::{Arguments, announce_round, baselines, run_command, server_metrics};
 
 /// Bytes a second that verify 20 TB in 30 days.
 const NEEDED_RATE: f64 = 20e12 / (30.0 * 86_400.0);
@@ -113,18 +111,5 @@ async fn load(read: &File, written: &File, duration: Duration) -> Result<(Rate, 
 
 /// The metric `gfs_scrubbed_bytes_total` of each chunkserver.
 async fn scrubbed_bytes(cluster: &Cluster) -> Result<Vec<f64>> {
-    let mut all = Vec::new();
-    for name in cluster.names(Role::Chunkserver) {
-        let address = cluster.address_of(&name).context("a chunkserver has no address")?;
-        let mut connection = TcpStream::connect(&address).await?;
-        let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-        connection.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        connection.read_to_string(&mut answer).await?;
-        let line = answer.lines().find(|line| line.starts_with("gfs_scrubbed_bytes_total"));
-        all.push(
-            line.and_then(|line| line.rsplit(' ').next()).context("no metric of the scrubber")?.parse()?,
-        );
-    }
-    Ok(all)
+    server_metrics::read_from_chunkservers(cluster, "gfs_scrubbed_bytes_total").await
 }

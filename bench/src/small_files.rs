@@ -33,7 +33,7 @@ pub(crate) async fn run_beside(
     round: usize,
     table: &mut Table,
 ) -> Result<()> {
-    let source = write_tree()?;
+    let source = write_tree(FILES)?;
     let programs = [gfs_binary()?, other.to_owned()];
     let rounds = in_turns(&programs, round, async |program| put(program, source.path()).await).await?;
     let round = Round { limit: rounds[1].ours, ..rounds[0] };
@@ -41,10 +41,10 @@ pub(crate) async fn run_beside(
     Ok(())
 }
 
-/// Makes a directory with `FILES` small files below it.
-pub(crate) fn write_tree() -> Result<TempDir> {
+/// Makes a directory with this many small files below it.
+pub(crate) fn write_tree(files: u64) -> Result<TempDir> {
     let tree = tempfile::tempdir()?;
-    for file in 0..FILES {
+    for file in 0..files {
         let directory = tree.path().join((file / FILES_PER_DIRECTORY).to_string());
         std::fs::create_dir_all(&directory)?;
         write_noise(&directory.join(file.to_string()), FILE_BYTES, file)?;

@@ -17,7 +17,7 @@ const LARGE_FILES: u64 = 4;
 
 pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> {
     let cluster = Cluster::start(arguments.shape()).await?;
-    let (small, large) = (write_tree()?, tempfile::tempdir()?);
+    let (small, large) = (write_tree(FILES)?, tempfile::tempdir()?);
     for file in 0..LARGE_FILES {
         write_noise(&large.path().join(file.to_string()), (arguments.mib << 20) / LARGE_FILES, file)?;
     }

@@ -21,7 +21,9 @@ struct Row {
 }
 
 /// The result of one round: the speed of the cluster, and the limit of the machine.
+#[derive(Serialize)]
 pub(crate) struct Round {
+    #[serde(rename = "gfs")]
     pub(crate) ours: f64,
     pub(crate) limit: f64,
     /// Median and 99th percentile of the latency.
@@ -44,6 +46,7 @@ struct Shown<'a> {
     p99_ms: Option<f64>,
     cost: f64,
     rounds: usize,
+    samples: &'a [Round],
 }
 
 impl Table {
@@ -59,6 +62,10 @@ impl Table {
                 self.add(workload.clone(), unit, limit, Round { limit: theirs.ours, ..round });
             }
         }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
     }
 
     /// Adds a sentence below the table.
@@ -95,6 +102,7 @@ impl Table {
             p99_ms: time(row, |times| times.1),
             cost: of(row, |round| round.cost),
             rounds: row.rounds.len(),
+            samples: &row.rounds,
         });
         rows.collect()
     }
@@ -164,6 +172,8 @@ mod tests {
         let text = table.text("a machine");
         assert!(text.contains("| stream   | 2.00 GB/s | 4.00 GB/s  | 0.50  |"), "{text}");
         assert!(table.json("a machine").unwrap().contains("\"rounds\": 3"));
+        let json: serde_json::Value = serde_json::from_str(&table.json("a machine").unwrap()).unwrap();
+        assert_eq!(json["rows"][0]["samples"][1]["gfs"], 3.0);
     }
 
     #[test]

@@ -41,6 +41,19 @@ impl Calls {
         let call = |caller, _| (self.call)(caller, self.count.fetch_add(1, Ordering::Relaxed));
         closed_loop(self.callers, duration, call).await
     }
+
+    /// Starts `count` calls at even intervals, whether or not earlier ones have ended, and returns their latencies.
+    pub(crate) async fn start_evenly(&self, count: u32, duration: Duration) -> Result<Vec<Duration>> {
+        let (started, mut running) = (Instant::now(), Vec::new());
+        for number in 0..count {
+            tokio::time::sleep((duration * number / count).saturating_sub(started.elapsed())).await;
+            // Not the scheduled time: the timer is late by about as much as a fast call takes.
+            let begun = Instant::now();
+            let call = (self.call)(0, self.count.fetch_add(1, Ordering::Relaxed));
+            running.push(tokio::spawn(async move { call.await.map(|()| begun.elapsed()) }));
+        }
+        futures::future::try_join_all(running).await?.into_iter().collect()
+    }
 }
 
 /// How many turns each cluster gets to work for this long.
@@ -155,6 +168,19 @@ mod tests {
             [range(0), range(5), range(6), range(100)],
             [None, None, Some([1.0, 6.0]), Some([40.0, 61.0])]
         );
+    }
+
+    #[tokio::test]
+    async fn scheduled_calls_do_not_wait_for_each_other() {
+        let all_started = std::sync::Arc::new(tokio::sync::Barrier::new(3));
+        let calls = Calls::new("wait", 1, move |_, _| {
+            let all_started = all_started.clone();
+            async move {
+                all_started.wait().await;
+                Ok(())
+            }
+        });
+        assert_eq!(calls.start_evenly(3, Duration::ZERO).await.unwrap().len(), 3);
     }
 
     #[tokio::test]

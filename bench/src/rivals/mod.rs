@@ -19,6 +19,7 @@ use tempfile::TempDir;
 
 use crate::s3::{Endpoint, Process, START_TIMEOUT};
 
+pub(crate) const MINIO: &str = "MinIO";
 /// Garage takes only keys and secrets of this form.
 const KEY: &str = "GK0123456789abcdef01234567";
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -137,7 +138,7 @@ async fn start_minio() -> Result<Rival> {
     let processes = vec![Process(server.spawn()?)];
     let endpoint = make_bucket(&address).await?;
     let promise = "two data and two parity shards, synced; all in one process";
-    Ok(Rival { name: "MinIO", promise, endpoint, processes, _directory: directory })
+    Ok(Rival { name: MINIO, promise, endpoint, processes, _directory: directory })
 }
 
 async fn make_bucket(address: &str) -> Result<Endpoint> {
