@@ -13,7 +13,7 @@ export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 .PHONY: help setup setup-tests build build-kube python demo install optimised package check-package check-install docs
 .PHONY: test test-all test-secured test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
-.PHONY: hadoop test-hadoop bench-hadoop
+.PHONY: hadoop test-hadoop bench-hadoop bench-page bench-render
 .PHONY: across-features model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
@@ -60,7 +60,8 @@ Check a release
   make sim              simulates a whole cluster per seed (SEEDS=0..40 TIME=20s); make sim-faults: with fail points
   make model            explores the chunk protocol exhaustively: half an hour and 6 GiB
   make bench            the benchmarks, each next to the limit of the machine without gfs, and the timing claims
-  make bench-long       the other measurements of docs/benchmarks.md: rivals, ten million files, repair; needs root
+  make bench-page       measures and writes docs/benchmarks.md; needs root. make bench-render only writes it
+  make bench-long       the other measurements of the manual: all rivals, ten million files, repair; needs root
   make bench-hadoop     streams, small files, word count and sort, side by side with HDFS
   make check-package    installs and uses the .deb on a temporary copy of this system; needs root
   make check-install    installs this commit with cargo install --git, and runs the README's tour
@@ -306,6 +307,14 @@ bench: setup-tests build
 	$(RUN) gfs-bench
 	@python/run bench
 	@tests/run ignored ::timing_ ten_million_chunks
+
+bench-page: setup-tests
+	$(BUILD) --bin gfs --bin gfs-bench
+	python3 bench/page/measure.py $(TARGET)/release/gfs-bench $(OPTIONS)
+	python3 bench/page/render.py
+
+bench-render:
+	python3 bench/page/render.py
 
 bench-long: setup-tests build
 	$(RUN) gfs-bench -- --rivals
