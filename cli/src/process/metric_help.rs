@@ -16,7 +16,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ("gfs_late_server_reports_total", "Placements of small files for which a client found the server late."),
     ("gfs_lock_holders_ended_total", "Holders of locks that this leader has ended."),
     ("gfs_master_heartbeat_links_total", "Connections that chunkservers have opened for their heartbeats."),
-    ("gfs_master_overload_refusals_total", "Calls and connections refused after waiting for a second."),
+    ("gfs_master_overload_refusals_total", "Calls and connections refused because they waited too long."),
     (
         "gfs_master_reporting_chunkservers",
         "Chunkservers whose replicas this master is still taking or examining.",

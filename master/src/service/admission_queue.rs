@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use gfs_proto::Result;
 use gfs_proto::leader::REQUEST_TIMEOUT;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
-
-use crate::leader::busy_error;
+use tokio::time::error::Elapsed;
 
 /// Work that has waited this long is refused, so that none is done for a caller that has given up.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
 const _: () = assert!(WAIT_MAX.as_millis() < REQUEST_TIMEOUT.as_millis());
 
 /// Needs no length limit: the master already limits its connections and their HTTP/2 streams.
@@ -22,6 +21,8 @@ pub(super) struct AdmissionQueue {
     permits: Semaphore,
     admitted: AtomicUsize,
     refill: usize,
+    /// The runtime of Raft. What it admits for the second runtime goes to the end of that one's queue, so a pass covers both.
+    runtime: Handle,
 }
 
 impl AdmissionQueue {
@@ -30,6 +31,7 @@ impl AdmissionQueue {
             permits: Semaphore::new(per_pass),
             admitted: AtomicUsize::new(0),
             refill: per_pass / 2,
+            runtime: Handle::current(),
         })
     }
 
@@ -37,12 +39,9 @@ impl AdmissionQueue {
         self.permits.try_acquire().map(|permit| self.use_up(permit)).is_ok()
     }
 
-    pub(super) async fn admit(self: Arc<Self>) -> Result<()> {
-        if tokio::time::timeout(WAIT_MAX, self.wait_for_turn()).await.is_err() {
-            metrics::counter!("gfs_master_overload_refusals_total").increment(1);
-            return Err(busy_error("the master", "it gets more calls than it can answer"));
-        }
-        Ok(())
+    pub(super) async fn admit_within(self: &Arc<Self>, limit: Duration) -> Result<(), Elapsed> {
+        let admitted = tokio::time::timeout(limit, self.wait_for_turn()).await;
+        admitted.inspect_err(|_| metrics::counter!("gfs_master_overload_refusals_total").increment(1))
     }
 
     /// For work that can't be refused.
@@ -57,7 +56,7 @@ impl AdmissionQueue {
         permit.forget();
         if (self.admitted.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(self.refill) {
             let queue = self.clone();
-            tokio::spawn(async move {
+            self.runtime.spawn(async move {
                 tokio::task::yield_now().await;
                 queue.permits.add_permits(queue.refill);
             });
@@ -77,7 +76,9 @@ mod tests {
         let mut calls = JoinSet::new();
         for _ in 0..1000 {
             let (queue, done) = (queue.clone(), done.clone());
-            calls.spawn(async move { queue.admit().await.map(|()| done.fetch_add(1, Ordering::Relaxed)) });
+            calls.spawn(async move {
+                queue.admit_within(WAIT_MAX).await.map(|()| done.fetch_add(1, Ordering::Relaxed))
+            });
         }
         let before_heartbeat = tokio::spawn(async move { done.load(Ordering::Relaxed) }).await.unwrap();
         assert_eq!(before_heartbeat, 8);
@@ -88,7 +89,7 @@ mod tests {
     async fn call_is_refused_before_its_client_gives_up() {
         let (queue, began) = (AdmissionQueue::new(2), tokio::time::Instant::now());
         let all = queue.permits.try_acquire_many(2).unwrap();
-        assert!(matches!(queue.clone().admit().await, Err(gfs_proto::Error::Busy { .. })));
+        assert!(queue.admit_within(WAIT_MAX).await.is_err());
         assert!(began.elapsed() < REQUEST_TIMEOUT);
         drop(all);
         assert!(queue.try_admit());

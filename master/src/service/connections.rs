@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use futures::Stream;
 use futures::future::BoxFuture;
-use gfs_proto::access::Gate;
+use gfs_proto::access::{Credential, Gate};
 use gfs_proto::heartbeat_link::GREETING;
 use gfs_proto::net::{Connection, Listener};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::admission_queue::AdmissionQueue;
+use super::admission_queue::{AdmissionQueue, WAIT_MAX};
+use super::overflow::{self, Overflow};
 use super::queued_close::QueuedClose;
 
 /// Pause after a connection could not be accepted, for example because file descriptors ran out.
@@ -35,6 +36,7 @@ struct Acceptor {
     handshakes: Arc<AdmissionQueue>,
     closings: Arc<AdmissionQueue>,
     serve_link: LinkServer,
+    overflow: Overflow,
     silence_max: Duration,
     /// Connections that have sent nothing yet, and heartbeat links. Each has a task of its own, so that
     /// handshakes don't delay the connections of other servers.
@@ -51,6 +53,7 @@ pub(super) fn accept_connections(
     connections_max: usize,
     silence_max: Duration,
     serve_link: LinkServer,
+    overflow: Overflow,
 ) -> impl Stream<Item = io::Result<QueuedClose>> {
     let permits = Arc::new(Semaphore::new(connections_max));
     let handshakes = AdmissionQueue::new(HANDSHAKES_PER_PASS);
@@ -62,6 +65,7 @@ pub(super) fn accept_connections(
         handshakes,
         closings: AdmissionQueue::new(CLOSINGS_PER_PASS),
         serve_link,
+        overflow,
         silence_max,
         tasks: JoinSet::new(),
     };
@@ -72,7 +76,7 @@ pub(super) fn accept_connections(
 }
 
 impl Acceptor {
-    /// The next connection for gRPC that has sent something.
+    /// The next connection for gRPC that has sent something, and stays on this runtime.
     async fn next_connection(&mut self) -> Connection {
         loop {
             tokio::select! {
@@ -84,12 +88,19 @@ impl Acceptor {
                     }
                 },
                 Some(spoken) = self.tasks.join_next() => {
-                    if let Ok(Some(connection)) = spoken {
+                    let Ok(Some(connection)) = spoken else { continue };
+                    if !self.is_overflowing() || matches!(connection.credential(), Credential::Server(_)) {
                         return connection;
                     }
+                    // There is room for all connections, so this fails only while the master stops.
+                    self.overflow.connections.try_send(QueuedClose::new(connection, self.closings.clone())).ok();
                 }
             }
         }
+    }
+
+    fn is_overflowing(&self) -> bool {
+        self.connections_max - self.permits.available_permits() >= self.overflow.from
     }
 
     fn admit_connection(&mut self, connection: Connection) {
@@ -105,11 +116,16 @@ impl Acceptor {
         let has_room_for_link = self.permits.available_permits() >= self.connections_max / 4;
         let accept = timeout(self.silence_max, async move {
             connection.sniff().await.ok()?;
-            handshakes.admit().await.ok()?;
+            handshakes.admit_within(WAIT_MAX).await.ok()?;
             gate.accept(connection).await.ok()
         });
+        let other_runtime = self.is_overflowing().then(overflow::runtime);
         self.tasks.spawn(async move {
-            let (connection, first) = accept.await.ok()??;
+            let accepted = match other_runtime {
+                Some(runtime) => runtime.spawn(accept).await.ok()?,
+                None => accept.await,
+            };
+            let (connection, first) = accepted.ok()??;
             if first != GREETING {
                 return Some(connection);
             }
@@ -146,6 +162,7 @@ mod tests {
                 1,
                 silence_max,
                 Arc::new(|_| Box::pin(async {})),
+                Overflow::never(),
             ),
             address,
         )
@@ -174,6 +191,41 @@ mod tests {
         let mut third = TcpStream::connect(address).await.unwrap();
         third.write_all(b"PRI *").await.unwrap();
         timeout(TIMEOUT, connections.next()).await.unwrap().unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn further_clients_are_served_on_other_threads() {
+        let listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
+        let address = listener.local_address().unwrap();
+        let (sender, overflowing) = tokio::sync::mpsc::channel(8);
+        let mut connections = std::pin::pin!(accept_connections(
+            listener,
+            Gate::in_memory(&gfs_proto::Environment::real()),
+            8,
+            TIMEOUT,
+            Arc::new(|_| Box::pin(async {})),
+            Overflow { from: 2, connections: sender },
+        ));
+        let mut first = TcpStream::connect(address).await.unwrap();
+        first.write_all(b"PRI *").await.unwrap();
+        let _stays = timeout(TIMEOUT, connections.next()).await.unwrap().unwrap().unwrap();
+
+        let mut second = TcpStream::connect(address).await.unwrap();
+        second.write_all(b"PRI * second").await.unwrap();
+        let raft_thread = std::thread::current().id();
+        let serving = overflow::serve(overflowing, |mut incoming| {
+            Box::pin(async move {
+                let (mut connection, mut said) = (incoming.next().await.unwrap().unwrap(), [0; 12]);
+                connection.read_exact(&mut said).await.unwrap();
+                assert_eq!(&said, b"PRI * second");
+                assert_ne!(std::thread::current().id(), raft_thread);
+                Ok(())
+            })
+        });
+        tokio::select! {
+            _ = connections.next() => panic!("the second connection has stayed"),
+            served = timeout(TIMEOUT, serving) => served.unwrap().unwrap(),
+        }
     }
 
     #[tokio::test]

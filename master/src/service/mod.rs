@@ -11,10 +11,12 @@ mod events;
 mod front_page;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod load_shedding;
 mod locks;
 mod members;
 mod messages;
 mod monitor;
+mod overflow;
 mod queued_close;
 mod restoring;
 mod traces;
@@ -24,7 +26,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use gfs_proto::access::{Gate, with_access_check};
+use futures::future::{BoxFuture, TryFutureExt};
+use gfs_proto::access::{CheckedRoutes, Gate, with_access_check};
 use gfs_proto::id::{ClusterId, LogIndex, RequestId};
 use gfs_proto::leader::{CLUSTER_KEY, REQUEST_TIMEOUT};
 use gfs_proto::monitor::with_monitoring_pages;
@@ -59,11 +62,12 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
 
-use admission_queue::AdmissionQueue;
 use clients::caller::SearchedDirectories;
 use clients::delegations::DelegationHolders;
+use load_shedding::LoadShedder;
 use locks::queues::LockQueues;
 use messages::refusal::Refusal;
+use overflow::{Incoming, OVERFLOW_FROM, Overflow};
 
 use crate::access::Access;
 use crate::leader::{Leader, LeaderParts, SoftState, busy_error, explain_if_frozen};
@@ -110,7 +114,7 @@ pub(crate) struct Service {
     environment: Environment,
     /// Bounds the calls in flight; further calls are refused at once.
     calls: Arc<Semaphore>,
-    new_calls: Arc<AdmissionQueue>,
+    new_calls: Arc<LoadShedder>,
     /// Lets only one call at a time read the whole state.
     hashing: Arc<Semaphore>,
     last_issuer: Arc<clients::chunk_tokens::LastIssuer>,
@@ -148,7 +152,7 @@ impl Service {
             told: Arc::default(),
             environment,
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
-            new_calls: AdmissionQueue::new(CALLS_PER_PASS),
+            new_calls: LoadShedder::new(CALLS_PER_PASS),
             hashing: Arc::new(Semaphore::new(1)),
             last_issuer: Arc::default(),
             fresh_at: Arc::default(),
@@ -225,23 +229,21 @@ impl Service {
         let services =
             with_monitoring_pages(services, self.environment.clock.clone(), Arc::new(self.clone()));
         let services = with_access_check(services, Arc::new(self.clone()));
-        let server = tonic::transport::Server::builder()
-            .max_concurrent_streams(STREAMS_MAX)
-            .initial_stream_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(2 * WINDOW_BYTES)
-            .http2_keepalive_interval(Some(Duration::from_secs(10)))
-            .accept_http1(true);
+        let (sender, overflowing) = tokio::sync::mpsc::channel(connections_max.max(1));
         let connections = connections::accept_connections(
             listener,
             self.access.gate.clone(),
             connections_max,
             connections::SILENCE_MAX,
             self.heartbeat_link_server(services.clone()),
+            Overflow { from: OVERFLOW_FROM, connections: sender },
         );
-        let serving =
-            server.serve_with_incoming_shutdown(services, connections, stop.clone().cancelled_owned());
+        let serving = futures::future::try_join(
+            serve_grpc(services.clone(), Box::pin(connections), &stop),
+            overflow::serve(overflowing, |connections| serve_grpc(services, connections, &stop)),
+        );
         tokio::select! {
-            served = serving => served.map_err(Error::unavailable),
+            served = serving => served.map(drop),
             () = async { stop.cancelled().await; tokio::time::sleep(STOP_TIMEOUT).await; } => Ok(()),
         }
     }
@@ -397,6 +399,21 @@ impl Service {
     fn master_addresses(&self) -> Vec<String> {
         self.node.membership().into_iter().map(|member| member.address).collect()
     }
+}
+
+fn serve_grpc(
+    services: CheckedRoutes,
+    connections: Incoming,
+    stop: &CancellationToken,
+) -> BoxFuture<'static, Result<()>> {
+    let serving = tonic::transport::Server::builder()
+        .max_concurrent_streams(STREAMS_MAX)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(2 * WINDOW_BYTES)
+        .http2_keepalive_interval(Some(Duration::from_secs(10)))
+        .accept_http1(true)
+        .serve_with_incoming_shutdown(services, connections, stop.clone().cancelled_owned());
+    Box::pin(serving.map_err(Error::unavailable))
 }
 
 /// Refuses calls that clients meant for another cluster, which may have used this address before. The session and

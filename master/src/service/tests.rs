@@ -325,6 +325,7 @@ async fn chunkserver(stage: &Stage, number: u8, yes: Yes) -> u64 {
         64,
         SILENCE_MAX,
         Arc::new(|_| Box::pin(async {})),
+        super::Overflow::never(),
     );
     tokio::spawn(serving.serve_with_incoming_shutdown(connections, stage.stop.clone().cancelled_owned()));
     let mut registry = RegistryClient::new(stage.channel());

@@ -65,6 +65,8 @@ impl Backoff {
     /// which quotes `last`, if the time would run out during the pause.
     pub async fn pause(&mut self, last: &Error) -> Result<()> {
         let pause = self.pause / 2 + self.pause.mul_f64(jitter(&self.environment)) / 2;
+        // Whatever the server asks for, keep time for another attempt.
+        let pause = pause.max(last.retry_after().unwrap_or_default().min(self.remaining() / 2));
         if pause >= self.remaining() {
             return Err(self.deadline_error(last));
         }
@@ -96,6 +98,16 @@ fn jitter(environment: &Environment) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn pause_that_the_server_asks_for_leaves_time_for_another_attempt() {
+        let mut backoff = Backoff::new(&Environment::real(), Duration::from_secs(11));
+        for expected in [5, 3] {
+            let began = tokio::time::Instant::now();
+            backoff.pause(&Error::overloaded(Duration::from_secs(5))).await.unwrap();
+            assert_eq!(began.elapsed(), Duration::from_secs(expected));
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn pauses_grow_until_the_deadline() {

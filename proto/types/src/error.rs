@@ -345,11 +345,24 @@ pub enum Retry {
 
 /// Clients recognise the progress of a truncation by this text, so it must not change.
 const TRUNCATION_RUNS: &str = "a truncation is under way, chunks left: ";
+/// The same holds for the pause that an overloaded master asks for.
+const OVERLOADED: &str = "it gets more calls than it can answer, with a backlog of ";
 
 impl Error {
     /// The answer while a truncation goes on. It is an [`Error::Busy`], which clients of all releases retry.
     pub fn truncation_runs(chunks_left: u32) -> Self {
         Self::Busy { what: format!("{TRUNCATION_RUNS}{chunks_left}, so the file") }
+    }
+
+    /// The answer of a master that has no time for a call. It is an [`Error::Busy`], too.
+    pub fn overloaded(retry_after: Duration) -> Self {
+        Self::Busy { what: format!("{OVERLOADED}{} ms, so the master", retry_after.as_millis()) }
+    }
+
+    /// The pause that the server has asked for before the next attempt.
+    pub fn retry_after(&self) -> Option<Duration> {
+        let Self::Busy { what } = self else { return None };
+        what.strip_prefix(OVERLOADED)?.split_once(' ')?.0.parse().ok().map(Duration::from_millis)
     }
 
     /// A count from the snapshot or truncation that holds up a call. The caller may wait for as long as it changes.

@@ -1,0 +1,55 @@
+//! A second runtime for the clients of a master that has many connections (docs/develop/decisions/0092).
+//!
+//! Handshakes, pings and the parsing of calls come before admission. Those of thousands of clients would fill the queue in
+//! which Raft and heartbeats wait.
+
+use std::io;
+use std::sync::LazyLock;
+
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt};
+use gfs_proto::{Error, Result};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::mpsc;
+
+use super::queued_close::QueuedClose;
+
+/// With fewer connections everything runs on one runtime, which wakes fewer threads.
+pub(super) const OVERFLOW_FROM: usize = 512;
+
+pub(super) type Incoming = BoxStream<'static, io::Result<QueuedClose>>;
+
+/// Which connections go to the second runtime, and the way there.
+pub(super) struct Overflow {
+    /// The number of open connections from which on new ones of clients overflow.
+    pub(super) from: usize,
+    pub(super) connections: mpsc::Sender<QueuedClose>,
+}
+
+#[cfg(test)]
+impl Overflow {
+    pub(super) fn never() -> Self {
+        Self { from: usize::MAX, connections: mpsc::channel(1).0 }
+    }
+}
+
+/// Starts at its first use and never stops, because calls start tasks that the whole master relies on.
+pub(super) fn runtime() -> Handle {
+    static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+        let workers = Handle::current().metrics().num_workers();
+        let built =
+            Builder::new_multi_thread().worker_threads(workers).thread_name("clients").enable_all().build();
+        built.inspect_err(|error| tracing::warn!(%error, "could not start separate threads for clients")).ok()
+    });
+    RUNTIME.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
+}
+
+/// Runs `server` on the second runtime, once a connection arrives for it.
+pub(super) async fn serve(
+    mut connections: mpsc::Receiver<QueuedClose>,
+    server: impl FnOnce(Incoming) -> BoxFuture<'static, Result<()>>,
+) -> Result<()> {
+    let Some(first) = connections.recv().await else { return Ok(()) };
+    let all = stream::iter([first]).chain(stream::poll_fn(move |cx| connections.poll_recv(cx)));
+    runtime().spawn(server(all.map(Ok).boxed())).await.map_err(Error::unavailable)?
+}
