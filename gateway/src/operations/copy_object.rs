@@ -25,7 +25,7 @@ use crate::storage::object_store::{ContentSource, HeadersAndTags, ObjectWrite, m
 use crate::storage::staging::Staging;
 use crate::transfer::checksums::BodyHasher;
 use crate::transfer::download::Download;
-use crate::transfer::upload::{UploadBody, write_body_to_file};
+use crate::transfer::upload::{LengthReport, UploadBody, write_body_to_file};
 
 pub(crate) struct Source {
     address: ObjectAddress,
@@ -286,7 +286,7 @@ impl Gateway {
         let file = source.file.clone().ok_or_else(no_such_key)?;
         let stream = Download::begin(file, 0..length, store.memory.clone(), None).await?;
         let body = UploadBody::new(stream, length, BodyHasher::new(None));
-        write_body_to_file(&copy, 0, body, &store.memory).await?;
+        write_body_to_file(&copy, 0, body, &store.memory, LengthReport::AfterWriting).await?;
         store.check_quotas(staging, Some(copy.id()), length).await?;
         let parts = store
             .own_fs()

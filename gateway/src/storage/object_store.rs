@@ -19,7 +19,7 @@ use crate::mapping::versions::NewLock;
 use crate::storage::confinement::Confinement;
 use crate::storage::guarded_buckets::GuardedBuckets;
 use crate::transfer::memory_pool::MemoryPool;
-use crate::transfer::upload::{UploadBody, read_body_into_memory, write_body_to_file};
+use crate::transfer::upload::{LengthReport, UploadBody, read_body_into_memory, write_body_to_file};
 
 /// Objects of up to this size are stored in one step.
 const SMALL_BYTES: u64 = 1 << 20;
@@ -196,7 +196,10 @@ impl ObjectStore {
         let stored = async {
             self.check_quotas(&staging, None, body.length_min()).await?;
             let file = self.fs.file_from_attributes(&made).map_err(to_s3_error)?;
-            let hashed = write_body_to_file(&file, 0, body, &self.memory).await?;
+            // Concurrent uploads must see each other's bytes when they check a quota.
+            let report =
+                if staging.has_quota() { LengthReport::AfterWriting } else { LengthReport::WithRename };
+            let hashed = write_body_to_file(&file, 0, body, &self.memory, report).await?;
             let length = hashed.length;
             self.check_quotas(&staging, Some(made.id), length).await?;
             let content = ContentRecord::new(hashed, write.request_id);

@@ -38,11 +38,20 @@ pub(crate) async fn read_body_into_memory(mut body: UploadBody) -> S3Result<(Byt
     Ok((bytes.freeze(), body.hasher.finish_and_verify()?))
 }
 
+/// When the masters learn the length of a written file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LengthReport {
+    AfterWriting,
+    /// The caller passes the length when it renames the file, which saves a commit.
+    WithRename,
+}
+
 pub(crate) async fn write_body_to_file(
     file: &File,
     offset: u64,
     mut body: UploadBody,
     memory: &MemoryPool,
+    report: LengthReport,
 ) -> S3Result<BodyDigest> {
     let mut position = offset;
     let mut is_at_end = false;
@@ -84,7 +93,11 @@ pub(crate) async fn write_body_to_file(
         }
         (received, waited) = (0, Duration::ZERO);
     }
-    writer.finish().await.map_err(to_s3_error)?;
+    let stored = match report {
+        LengthReport::AfterWriting => writer.finish().await.map(drop),
+        LengthReport::WithRename => writer.flush_data().await,
+    };
+    stored.map_err(to_s3_error)?;
     body.hasher.finish_and_verify()
 }
 

@@ -22,7 +22,7 @@ use crate::mapping::versions::NewLock;
 use crate::storage::confinement::Borrower;
 use crate::storage::staging::Staging;
 use crate::transfer::checksums::{Algorithm, S3Checksum};
-use crate::transfer::upload::{UploadBody, write_body_to_file};
+use crate::transfer::upload::{LengthReport, UploadBody, write_body_to_file};
 
 /// Extended attribute of an upload's directory that describes the upload.
 pub(crate) const UPLOAD: &str = "trusted.gfs.s3.upload";
@@ -234,7 +234,8 @@ impl Gateway {
         offset: u64,
         body: UploadBody,
     ) -> S3Result<PartRecord> {
-        let digest = write_body_to_file(file, offset, body, &self.store.memory).await?;
+        let digest =
+            write_body_to_file(file, offset, body, &self.store.memory, LengthReport::AfterWriting).await?;
         if staging.has_quota() {
             // The part must count before the client sends the next one.
             file.report_length().await.map_err(to_no_such_upload_or_s3_error)?;
