@@ -420,6 +420,7 @@ def slow_clients():
     large = os.urandom(MIB) * 24
     put("slow", large)
     many = boto3.client("s3", config=Config(retries={"total_max_attempts": 1}, max_pool_connections=60))
+    read_at_once = many.get_object(Bucket="bucket", Key="slow", Range=f"bytes=1-{16 * MIB}")["Body"]
     held = [many.get_object(Bucket="bucket", Key="slow")["Body"] for _ in range(50)]
     put("quick", large)
     assert get("quick") == large
@@ -432,6 +433,7 @@ def slow_clients():
     while chunks() >= before:
         time.sleep(0.1)
     assert held[0].read() == large and held[-1].read() == large
+    assert read_at_once.read() == large[1 : 16 * MIB + 1]
     [body.close() for body in held]
 
     # Uploads that have stopped halfway keep their memory, and others go on.

@@ -1,5 +1,6 @@
 //! Streams the content of a file to an S3 client, or into a copy of the object.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,13 +14,18 @@ use s3s::S3Result;
 use s3s::dto::StreamingBlob;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::{failed_with, object_replaced, to_replaced_or_s3_error};
 use crate::metrics::Metrics;
-use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, SLOW, UNIT_BYTES, WINDOW};
+use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, ReadAllowance, SLOW, UNIT_BYTES};
 
 /// How long a download waits for the masters to protect its file from deletion. After that it starts unprotected.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest range that is read in one go. Clients commonly fetch large objects in parts of 8 or 16 MiB.
+const AT_ONCE_BYTES_MAX: u64 = 16 * UNIT_BYTES;
+
+type StartedRead = AbortOnDropHandle<Result<Option<Bytes>, Error>>;
 
 /// A part of a file that is being sent.
 pub(crate) struct Download {
@@ -27,12 +33,14 @@ pub(crate) struct Download {
     /// The bytes that are not sent yet.
     range: Range<u64>,
     memory: MemoryPool,
+    /// The reads of all remaining pieces, if the range is read in one go.
+    started: VecDeque<StartedRead>,
     /// Reads ahead for a fast client.
     ahead: Option<(Reader, MemoryReservation)>,
     /// When the client received the last piece.
     last_sent: Instant,
     /// Keeps the file readable even if it is deleted. Dropping this releases the file at the masters.
-    hold: Option<DropGuard>,
+    _hold: Option<DropGuard>,
     /// Counts the bytes that are sent to clients; `None` for a copy.
     metrics: Option<Arc<Metrics>>,
 }
@@ -49,20 +57,27 @@ impl Download {
         if range.is_empty() {
             return Ok(StreamingBlob::from(s3s::Body::empty()));
         }
-        let length = range.end - range.start;
-        let reservation = if length > UNIT_BYTES { memory.try_reserve_window() } else { None };
-        // A range that is read in one go from one chunk needs no hold, which would keep the file readable after a
-        // deletion.
-        let at_once = if reservation.is_some() { WINDOW as u64 * UNIT_BYTES } else { UNIT_BYTES };
-        let chunk_bytes = u64::from(file.chunk_bytes().raw());
-        let needs_hold = length > at_once || range.start / chunk_bytes != (range.end - 1) / chunk_bytes;
-        let hold = if needs_hold {
-            Some(hold_against_deletion(&file).await.ok_or_else(object_replaced)?)
-        } else {
+        let lengths = pieces_to_read_at_once(&range, file.chunk_bytes().raw().into());
+        let is_one_piece = lengths.is_some() && range.end - range.start <= UNIT_BYTES;
+        let pieces =
+            lengths.filter(|_| !is_one_piece).and_then(|lengths| memory.try_reserve_all_reads(&lengths));
+        // A range that is read in one go needs no hold, which would take two commits of the masters.
+        let hold = if is_one_piece || pieces.is_some() {
             None
+        } else {
+            Some(hold_against_deletion(&file).await.ok_or_else(object_replaced)?)
         };
-        let ahead = reservation.map(|reservation| (file.reader_within(range.clone()), reservation));
-        let mut download = Self { file, range, memory, ahead, last_sent: Instant::now(), hold, metrics };
+        let started = start_reads(&file, range.start, pieces.unwrap_or_default());
+        let mut download = Self {
+            file,
+            range,
+            memory,
+            started,
+            ahead: None,
+            last_sent: Instant::now(),
+            _hold: hold,
+            metrics,
+        };
         let first = download.next_piece().await.map_err(to_replaced_or_s3_error)?;
         let rest = stream::try_unfold(download, |mut download| async move {
             let next = download.next_piece().await;
@@ -77,17 +92,9 @@ impl Download {
         if self.range.is_empty() {
             return Ok(None);
         }
-        let is_fast = self.last_sent.elapsed() < SLOW;
-        let is_long = self.range.end - self.range.start > UNIT_BYTES;
-        if !is_fast && self.hold.is_some() {
-            self.ahead = None;
-        } else if is_fast && is_long && self.ahead.is_none() {
-            let reservation = self.memory.try_reserve_window();
-            self.ahead = reservation.map(|memory| (self.file.reader_within(self.range.clone()), memory));
-        }
-        let data = match &mut self.ahead {
-            Some((reader, _)) => reader.next().await?,
-            None => self.read_one_piece().await?,
+        let data = match self.started.pop_front() {
+            Some(read) => read.await.map_err(Cause::internal)??,
+            None => self.read_at_pace_of_client().await?,
         };
         let data = data.ok_or_else(|| Cause::Changed { what: "the length of the file".to_owned() })?;
         self.range.start += data.len() as u64;
@@ -98,6 +105,21 @@ impl Download {
         Ok(Some(data))
     }
 
+    async fn read_at_pace_of_client(&mut self) -> Result<Option<Bytes>, Error> {
+        let is_fast = self.last_sent.elapsed() < SLOW;
+        let is_long = self.range.end - self.range.start > UNIT_BYTES;
+        if !is_fast {
+            self.ahead = None;
+        } else if is_long && self.ahead.is_none() {
+            let reservation = self.memory.try_reserve_window();
+            self.ahead = reservation.map(|memory| (self.file.reader_within(self.range.clone()), memory));
+        }
+        match &mut self.ahead {
+            Some((reader, _)) => reader.next().await,
+            None => self.read_one_piece().await,
+        }
+    }
+
     /// Reads as much as there is memory for, at most one unit (1 MiB).
     async fn read_one_piece(&mut self) -> Result<Option<Bytes>, Error> {
         let start = self.range.start;
@@ -106,6 +128,34 @@ impl Download {
         let data = self.file.reader_within(start..start + piece.bytes).next().await?;
         Ok(data.map(|data| piece.attach_to(data)))
     }
+}
+
+/// The lengths of a range's pieces, which end at the borders of its chunk's units. `None` if the range is too long to be
+/// read in one go, or lies in several chunks.
+fn pieces_to_read_at_once(range: &Range<u64>, chunk_bytes: u64) -> Option<Vec<u64>> {
+    let start = range.start % chunk_bytes;
+    let end = start + (range.end - range.start);
+    if end - start > AT_ONCE_BYTES_MAX || end > chunk_bytes {
+        return None;
+    }
+    let units = start / UNIT_BYTES..end.div_ceil(UNIT_BYTES);
+    Some(units.map(|unit| end.min((unit + 1) * UNIT_BYTES) - start.max(unit * UNIT_BYTES)).collect())
+}
+
+/// Reads consecutive pieces in tasks, which don't wait for the client.
+fn start_reads(file: &File, mut offset: u64, pieces: Vec<ReadAllowance>) -> VecDeque<StartedRead> {
+    let mut started = VecDeque::with_capacity(pieces.len());
+    for piece in pieces {
+        let mut reader = file.reader_within(offset..offset + piece.bytes);
+        offset += piece.bytes;
+        let read = async move {
+            // A short piece would shift all later ones.
+            let data = reader.next().await?.filter(|data| data.len() as u64 == piece.bytes);
+            Ok::<_, Error>(data.map(|data| piece.attach_to(data)))
+        };
+        started.push_back(AbortOnDropHandle::new(tokio::spawn(gfs_proto::trail::inherit(read))));
+    }
+    started
 }
 
 /// Keeps a file readable until the result is dropped, even if it is deleted and the trash is emptied. `None` if
@@ -132,4 +182,26 @@ async fn hold_against_deletion(file: &File) -> Option<DropGuard> {
     });
     let is_gone = tokio::time::timeout(HOLD_TIMEOUT, is_gone).await;
     (!matches!(is_gone, Ok(Ok(true)))).then(|| release.drop_guard())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = UNIT_BYTES;
+
+    #[test]
+    fn only_short_ranges_in_one_chunk_are_read_at_once() {
+        let pieces = |range: Range<u64>| pieces_to_read_at_once(&range, 64 * MIB);
+        assert_eq!(pieces(48 * MIB..64 * MIB), Some(vec![MIB; 16]));
+        assert_eq!(pieces(0..16 * MIB + 1), None);
+        assert_eq!(pieces(63 * MIB..64 * MIB + 1), None);
+    }
+
+    #[test]
+    fn pieces_end_at_the_units_of_their_chunk() {
+        let chunk = 5 * MIB / 2;
+        assert_eq!(pieces_to_read_at_once(&(7..9), chunk), Some(vec![2]));
+        assert_eq!(pieces_to_read_at_once(&(chunk + 1..2 * chunk), chunk), Some(vec![MIB - 1, MIB, MIB / 2]));
+    }
 }

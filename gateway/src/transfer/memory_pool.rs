@@ -120,6 +120,16 @@ impl MemoryPool {
         let permits = u32::try_from(2 * bytes / PERMIT_BYTES + 1).ok()?;
         self.small.clone().try_acquire_many_owned(permits).ok().map(|permits| MemoryReservation { permits })
     }
+    /// Memory for all pieces of a download, by their lengths. `None` if less than half of the streams' memory would
+    /// stay free.
+    pub(crate) fn try_reserve_all_reads(&self, lengths: &[u64]) -> Option<Vec<ReadAllowance>> {
+        let reserve = |&bytes: &u64| {
+            let permits = u32::try_from(bytes.div_ceil(PERMIT_BYTES)).ok()?;
+            let permits = Some(self.streams.clone().try_acquire_many_owned(permits).ok()?);
+            (self.streams.available_permits() >= self.half).then_some(ReadAllowance { bytes, permits })
+        };
+        lengths.iter().map(reserve).collect()
+    }
     /// Memory for the next piece of a download, of at most `wanted` bytes.
     pub(crate) fn reserve_next_read(&self, wanted: u64) -> ReadAllowance {
         let permits = u32::try_from(wanted.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
@@ -153,6 +163,18 @@ mod tests {
         // What has been sent is free again.
         drop(held);
         assert_eq!(memory.reserve_next_read(UNIT_BYTES).bytes, UNIT_BYTES);
+    }
+
+    #[test]
+    fn downloads_read_at_once_leave_half_of_the_memory() {
+        let memory = MemoryPool::new(192 << 20);
+        let free = memory.streams.available_permits();
+        let reserve = || memory.try_reserve_all_reads(&[UNIT_BYTES; 16]);
+        let mut downloads: Vec<_> = std::iter::from_fn(reserve).collect();
+        assert_eq!(downloads.len(), 4);
+        assert_eq!(memory.streams.available_permits(), free - 64 * UNIT as usize, "a refusal keeps nothing");
+        downloads[0].truncate(8);
+        assert!(reserve().is_some(), "sent pieces are free again");
     }
 
     #[test]
