@@ -405,7 +405,7 @@ impl Filesystem for FuseHandler {
         reply: ReplyWrite,
     ) {
         let caller = Caller(request.pid());
-        let (data, length) = (Bytes::copy_from_slice(data), data.len());
+        let (data, length) = (gfs_proto::buffer::copy_from_slice(data), data.len());
         // Pages of a mapped file are written at their offset, even if the file was opened to append.
         let opened = to_open_flags(opened.0);
         let is_page = how.contains(WriteFlags::FUSE_WRITE_CACHE);
