@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use super::push_buffer::Reservation;
 
-/// Data is received, checked and forwarded in pieces of this size (chosen by measurement).
-const PIECE_BYTES: u32 = 256 * 1024;
+/// Data is received, checked and forwarded in pieces of this many blocks (chosen by measurement).
+const PIECE_BLOCKS: usize = 4;
 /// Buffer for a payload that is thrown away. Small, because unauthenticated peers can send such payloads.
 const DISCARD_BYTES: usize = 16 * 1024;
 /// If the first piece of a push takes longer than this, the push is forwarded only when it is complete.
@@ -70,22 +70,27 @@ impl Push {
     ) -> io::Result<Result<ReceivedPush>> {
         let length = self.frame.head.length;
         let began = Instant::now();
-        let mut buffer = BytesMut::with_capacity(length as usize);
+        let mut buffer = gfs_proto::buffer::with_capacity(length as usize);
         let mut next = None;
         let mut stays = self.chain.is_empty();
         let mut failed = None;
         let mut crcs = self.frame.crcs.iter();
         let mut start = 0;
-        for piece_length in block_pieces(self.frame.head.offset, length) {
-            let begin = buffer.len();
+        let block_lengths: Vec<u32> = block_pieces(self.frame.head.offset, length).collect();
+        for piece in block_lengths.chunks(PIECE_BLOCKS) {
+            let mut begin = buffer.len();
+            let piece_length: u32 = piece.iter().sum();
             frame::read_exact_appending(reader, &mut buffer, piece_length as usize).await?;
-            if crcs.next() != Some(&crc32fast::hash(&buffer[begin..])) && failed.is_none() {
-                let block = frame::block_of(self.frame.head.offset, start + begin).unwrap_or(u32::MAX);
-                failed = Some(Error::Corrupt { handle: self.handle(), block });
+            for block_length in piece {
+                let end = begin + *block_length as usize;
+                if crcs.next() != Some(&crc32fast::hash(&buffer[begin..end])) && failed.is_none() {
+                    let block = frame::block_of(self.frame.head.offset, start + begin).unwrap_or(u32::MAX);
+                    failed = Some(Error::Corrupt { handle: self.handle(), block });
+                }
+                begin = end;
             }
             let is_last = start + buffer.len() == length as usize;
-            let is_piece = is_last || buffer.len() >= PIECE_BYTES as usize;
-            if failed.is_none() && is_piece && next.is_none() && !stays {
+            if failed.is_none() && next.is_none() && !stays {
                 stays = is_last || began.elapsed() > PIECE_QUICK;
                 if !stays {
                     match self.begin_forward(links).await {
@@ -100,7 +105,7 @@ impl Push {
                 next = None;
                 start += buffer.len();
                 buffer.clear();
-            } else if is_piece && let Some((peer, forward)) = &mut next {
+            } else if let Some((peer, forward)) = &mut next {
                 start += buffer.len();
                 if let Err(error) = forward.send(buffer.split()).await {
                     failed = Some(self.blame_next_server(peer, error));
@@ -114,7 +119,7 @@ impl Push {
         assert!(next.is_none() || buffer.is_empty(), "a forwarded push keeps no bytes back");
         let held = match next {
             Some((peer, forward)) => PushedBytes::Forwarding(peer, forward),
-            None => PushedBytes::InMemory(buffer.freeze()),
+            None => PushedBytes::InMemory(gfs_proto::buffer::freeze(buffer)),
         };
         Ok(Ok(ReceivedPush { push: self, reservation, held }))
     }

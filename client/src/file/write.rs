@@ -110,6 +110,8 @@ struct Tail {
     stream: Arc<SharedStream>,
     /// Bytes of an incomplete unit. Its whole capacity is reserved in `account`.
     buffer: BytesMut,
+    /// The caller's own bytes, if they complete a unit. They take the place of `buffer`, which is then empty.
+    whole_unit: Option<Bytes>,
     /// The chunk of the buffer's first byte, and its position there.
     start: (ChunkIndex, u32),
     /// Bytes that were submitted after the last job that syncs.
@@ -173,6 +175,7 @@ impl Writer {
         let tail = Tail {
             stream: stream.clone(),
             buffer: BytesMut::new(),
+            whole_unit: None,
             start: (ChunkIndex::from_raw(0), 0),
             unsynced_bytes: 0,
             account: Account::new(&file.core.write_budget),
@@ -248,7 +251,7 @@ impl Writer {
         {
             let mut tail = self.tail.lock();
             tail.start = start;
-            tail.buffer = data.into();
+            tail.whole_unit = Some(data);
             tail.account.retain(memory);
         }
         self.advance(room).await
@@ -309,7 +312,8 @@ impl Writer {
     }
 
     fn has_buffered_bytes(&self) -> bool {
-        !self.tail.lock().buffer.is_empty()
+        let tail = self.tail.lock();
+        !tail.buffer.is_empty() || tail.whole_unit.is_some()
     }
 
     /// The memory by which the buffer must grow to accept bytes. `room` is the rest of the unit.
@@ -347,7 +351,7 @@ impl Writer {
             tail.start = self.file.locate_offset(self.position)?;
         }
         if let Some(memory) = memory {
-            let mut larger = BytesMut::with_capacity(tail.buffer.len() + memory.num_permits());
+            let mut larger = gfs_types::buffer::with_capacity(tail.buffer.len() + memory.num_permits());
             larger.extend_from_slice(&tail.buffer);
             tail.buffer = larger;
             tail.account.retain(memory);
@@ -442,11 +446,11 @@ impl Writer {
     /// After a failure: the data that the writer accepted but has perhaps not stored, with its offsets. It is safe
     /// to write all of it again.
     pub fn into_unstored(self) -> Vec<(u64, Bytes)> {
-        let buffer = std::mem::take(&mut self.tail.lock().buffer);
+        let buffer = self.tail.lock().take_buffered_bytes();
         let mut unstored: Vec<(u64, Bytes)> =
             std::mem::take(&mut *self.stream.unstored.lock()).into_values().collect();
         if !buffer.is_empty() {
-            unstored.push((self.position - buffer.len() as u64, buffer.freeze()));
+            unstored.push((self.position - buffer.len() as u64, buffer));
         }
         unstored
     }
@@ -469,10 +473,19 @@ impl Writer {
 }
 
 impl Tail {
+    fn take_buffered_bytes(&mut self) -> Bytes {
+        let copied = gfs_types::buffer::freeze(std::mem::take(&mut self.buffer));
+        assert!(
+            copied.is_empty() || self.whole_unit.is_none(),
+            "a whole unit is submitted before more bytes"
+        );
+        self.whole_unit.take().unwrap_or(copied)
+    }
+
     /// Starts a task that writes the buffered bytes. Without any, the task only syncs.
     fn submit(&mut self, syncs: bool, permit: Option<OwnedSemaphorePermit>) {
         let (index, within) = self.start;
-        let data = std::mem::take(&mut self.buffer).freeze();
+        let data = self.take_buffered_bytes();
         assert!(data.len() <= (UNIT_BYTES - within % UNIT_BYTES) as usize, "a unit ends at its border");
         self.unsynced_bytes += data.len() as u64;
         let syncs = syncs || data.is_empty() || self.unsynced_bytes >= UNSYNCED_BYTES_MAX;
@@ -684,6 +697,19 @@ mod tests {
             }
         }
         assert_eq!(writer.into_unstored(), [(0, Bytes::from_static(b"abc"))]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn shared_unit_is_written_without_a_copy() {
+        let fake = Fake::start();
+        let file = fake.client(Options::default()).await.create("/a", 0).await.unwrap();
+        let unit = Bytes::from(vec![7; UNIT_BYTES as usize]);
+        let mut writer = file.writer(0);
+        writer.write_bytes(unit.clone()).await.unwrap();
+        assert_eq!(writer.stream.unstored.lock()[&1].1.as_ptr(), unit.as_ptr());
+        writer.write(b"end").await.unwrap();
+        writer.finish().await.unwrap();
+        assert!(fake.with(|cluster| cluster.content("/a")) == [&unit[..], &b"end"[..]].concat());
     }
 
     #[tokio::test(start_paused = true)]

@@ -16,7 +16,7 @@ mod wire;
 
 pub use error::{Error, Result, Retry};
 pub use units::{blocks, limits, size, text, time};
-pub use wire::{frame, method, schema};
+pub use wire::{buffer, frame, method, schema};
 
 /// The generated messages and services of `proto/proto/*.proto`.
 #[allow(

@@ -119,7 +119,7 @@ impl Forward {
                 // The pieces come back in the order in which they were split off, so joining them copies nothing.
                 whole.unsplit(piece);
             }
-            whole.freeze()
+            gfs_types::buffer::freeze(whole)
         };
         let (whole, (answer, _)) = tokio::try_join!(async { Ok(whole.await) }, async {
             end_timing(timed, call.wait_for_answer(timeout).await)

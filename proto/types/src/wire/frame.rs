@@ -23,7 +23,7 @@ use crate::id::TraceId;
 use crate::id::{ChunkHandle, ChunkVersion};
 use crate::pb;
 use crate::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX, block_pieces};
-use crate::wire::buffer::POOL;
+use crate::wire::buffer;
 
 /// First four bytes of every frame.
 pub const MAGIC: [u8; 4] = *b"GFSD";
@@ -403,23 +403,23 @@ pub async fn read_and_verify_payload(
     frame: &Frame,
 ) -> io::Result<Result<Bytes, u32>> {
     let length = frame.head.payload_length();
-    let mut payload = POOL.take_buffer(length as usize);
+    let mut payload = buffer::for_payload(length as usize);
     let mut damaged = None;
     let mut start = 0;
     for (piece, crc) in block_pieces(frame.head.offset, length).zip(&frame.crcs) {
         let end = start + piece as usize;
-        while payload.bytes.len() < end {
-            let wanted = (length as usize - payload.bytes.len()).min(READ_BYTES_MAX);
-            if stream.read_buf(&mut (&mut payload.bytes).limit(wanted)).await? == 0 {
+        while payload.len() < end {
+            let wanted = (length as usize - payload.len()).min(READ_BYTES_MAX);
+            if stream.read_buf(&mut (&mut payload).limit(wanted)).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        if crc32fast::hash(&payload.bytes[start..end]) != *crc {
+        if crc32fast::hash(&payload[start..end]) != *crc {
             damaged = damaged.or(block_of(frame.head.offset, start));
         }
         start = end;
     }
-    Ok(damaged.map_or(Ok(payload.freeze()), Err))
+    Ok(damaged.map_or(Ok(buffer::freeze(payload)), Err))
 }
 
 /// Reads exactly `length` bytes and appends them to `buffer`, without clearing the memory first.

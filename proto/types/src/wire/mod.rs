@@ -2,7 +2,7 @@
 //!
 //! May use: `error`, `id`, `units`.
 
-mod buffer;
+pub mod buffer;
 pub mod frame;
 pub mod method;
 pub mod schema;
