@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::{Shared, join, join_all};
 use gfs_proto::frame::{Head, Kind as FrameKind, Payload};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, RequestId, Serial, ServerId};
 use gfs_proto::link::{Peer, SIGN_OF_LIFE_PERIOD};
 use gfs_proto::pb::MutationKind;
+use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::{Error, Result, Retry, fault, pb};
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -121,8 +121,7 @@ impl Chunkserver {
             )));
         }
         let WriteRequest { version, first_unacked, durability, .. } = *asked;
-        let mutation =
-            to_store_mutation(version, &order, payload.bytes.clone(), first_unacked, durability.into());
+        let mutation = to_store_mutation(version, &order, &payload, first_unacked, durability.into());
         let ticket = self
             .apply_to_store(chunk.handle, &mutation)
             .inspect_err(|error| self.report_own_failure_if_at_fault(chunk, state, version, error))?;
@@ -405,7 +404,7 @@ impl Chunkserver {
                 "the payload has {found} bytes, but the order says {named}"
             )));
         }
-        let mutation = to_store_mutation(version, &order, payload.bytes, first_unacked, durability.into());
+        let mutation = to_store_mutation(version, &order, &payload, first_unacked, durability.into());
         let ticket = self.apply_to_store(chunk.handle, &mutation)?;
         if let Some(replica) = &mut state.replica {
             replica.record_applied(&order);
@@ -473,10 +472,13 @@ fn to_replica_request(request: &WriteRequest) -> Result<Request> {
 fn to_store_mutation(
     version: ChunkVersion,
     order: &OrderedMutation,
-    data: Bytes,
+    payload: &Payload,
     first_unacked: u64,
     durability: Durability,
 ) -> Mutation {
     let OrderedMutation { serial, kind, offset, request, .. } = *order;
-    Mutation { version, serial, kind, offset, data, request, first_unacked, durability }
+    let data = payload.bytes.clone();
+    let block_crcs =
+        if payload.offset.is_multiple_of(BLOCK_BYTES) { payload.crcs.clone() } else { Vec::new() };
+    Mutation { version, serial, kind, offset, data, block_crcs, request, first_unacked, durability }
 }

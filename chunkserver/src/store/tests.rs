@@ -85,6 +85,7 @@ fn mutation(serial: u64, kind: MutationKind, data: Bytes) -> Mutation {
         kind,
         offset: 0,
         data,
+        block_crcs: Vec::new(),
         request: None,
         first_unacked: 0,
         durability: Durability::Synced,

@@ -37,7 +37,7 @@ use crate::store::types::ticket::{Completion, Ticket};
 /// the file, which is cheaper (decision 0011).
 const LOGGED_BYTES_MAX: usize = 64 * 1024;
 /// Ranges of this size are written to the disk as soon as they are full, so that the final sync has little to do.
-const WRITEBACK_BYTES: u32 = 8 << 20;
+const WRITEBACK_BYTES: u32 = 2 << 20;
 
 /// Where the bytes of a mutation go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -202,8 +202,13 @@ fn apply_extension(
         disk.reserve_space(mutation.data.len() as u64)?;
         let length = state.length();
         let hole = change.offset - length;
-        (change.first_block, change.crcs) =
-            checksums::crcs_after_append(&state.meta.content.block_crcs, length, hole, &mutation.data);
+        let has_crcs = mutation.block_crcs.len() == mutation.data.len().div_ceil(BLOCK_BYTES as usize);
+        (change.first_block, change.crcs) = if has_crcs && hole == 0 && length.is_multiple_of(BLOCK_BYTES) {
+            // The sender's checksums also reveal damage to the bytes while they waited in memory.
+            (checksums::block_of(length), mutation.block_crcs.clone())
+        } else {
+            checksums::crcs_after_append(&state.meta.content.block_crcs, length, hole, &mutation.data)
+        };
         write_past_end(disk, chunk, state, change.offset, &mutation.data)?;
         fault::at("store::apply::file_written");
         start_writeback(disk, chunk, state, change.chunk_length);

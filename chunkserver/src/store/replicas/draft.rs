@@ -52,6 +52,7 @@ pub(crate) fn create_with_content(
         kind: MutationKind::Write,
         offset: 0,
         data,
+        block_crcs: Vec::new(),
         request: None,
         first_unacked: 0,
         durability: Durability::Synced,

@@ -411,6 +411,7 @@ impl Run {
             kind,
             offset: offset as u32,
             data,
+            block_crcs: Vec::new(),
             request: id,
             first_unacked,
             durability,

@@ -103,6 +103,24 @@ fn mutations_need_the_next_serial_and_current_version() {
 }
 
 #[test]
+fn sent_checksums_are_stored_only_at_block_borders() {
+    let (_memory, store) = one();
+    let apply = |mutation: Mutation| {
+        let mutation = Mutation { block_crcs: vec![7], ..mutation };
+        store.apply(handle(1), &mutation).unwrap().wait().unwrap();
+    };
+    let block = pattern(BLOCK_BYTES as usize, 1);
+    apply(append(1, block.clone()));
+    // After a hole, and then within a block.
+    apply(write(2, 2 * BLOCK_BYTES, block.slice(..10)));
+    apply(append(3, block.slice(10..)));
+    let zeros = vec![0; block.len()];
+    let crcs = store.content(handle(1)).unwrap().block_crcs;
+    assert_eq!(crcs, [7, crc32fast::hash(&zeros), crc32fast::hash(&block)]);
+    assert!(matches!(store.read(handle(1), 0, 1), Err(Error::Corrupt { block: 0, .. })));
+}
+
+#[test]
 fn a_hole_reads_as_zeros_and_has_checksums() {
     let (_memory, store) = one();
     store.apply(handle(1), &write(1, 200_000, pattern(10, 1))).unwrap().wait().unwrap();

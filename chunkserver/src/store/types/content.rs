@@ -123,6 +123,8 @@ pub struct Mutation {
     pub offset: u32,
     /// The data, empty for seal and sync.
     pub data: Bytes,
+    /// The verified checksums of `data`, one for each 64 KiB from its first byte on. Empty if they are not known.
+    pub block_crcs: Vec<u32>,
     /// The client's request id, stored with the content.
     pub request: Option<RequestId>,
     /// The client will not repeat its requests below this number, so their outcomes are forgotten.
