@@ -209,10 +209,11 @@ impl AnswerWriter {
 
     async fn send_file(&mut self, handle: ChunkHandle, range: &FileRange) -> io::Result<()> {
         let end = range.offset + u64::from(range.length);
+        let mut at = range.offset;
         if let Some(descriptor) = range.file.descriptor() {
             self.read_ahead(handle, descriptor, range.offset, end);
+            at += self.writer.try_send_file(descriptor, at, end - at)?;
         }
-        let mut at = range.offset;
         while at < end {
             let piece = (PIECE_BYTES as u64).min(end - at);
             match range.file.descriptor() {

@@ -54,6 +54,8 @@ pub const WINDOW_BYTES: u32 = 4 << 20;
 /// Limit on the headers of an answer. The headers can contain an error with two paths, of which every byte
 /// may be escaped.
 const HEADER_BYTES_MAX: u32 = 128 << 10;
+/// A longer call of `sendfile` would hold up the other tasks of its thread.
+const SENDFILE_BYTES_MAX: usize = 1 << 20;
 /// Buffer for sending a file where `sendfile` is not available.
 const COPY_BYTES: usize = 256 * 1024;
 /// Maximum number of copy buffers kept for reuse. Each read over TLS needs one, and a new one has to be zeroed.
@@ -138,6 +140,22 @@ pub struct WriteHalf {
 }
 
 impl WriteHalf {
+    /// Sends as much of a range as is possible without waiting for the disk or the peer. Returns the number of bytes.
+    pub fn try_send_file(&mut self, file: BorrowedFd<'_>, offset: u64, length: u64) -> io::Result<u64> {
+        let Some(tcp) = self.writer.tcp() else { return Ok(0) };
+        let piece = usize::try_from(length).unwrap_or(usize::MAX).min(SENDFILE_BYTES_MAX);
+        let _waiting = trace::waiting(Place::Disk);
+        if !is_probably_cached(file, offset..offset + piece as u64) {
+            return Ok(0);
+        }
+        let mut from = offset;
+        let send = || rustix::fs::sendfile(tcp, file, Some(&mut from), piece).map_err(io::Error::from);
+        match tcp.try_io(tokio::io::Interest::WRITABLE, send) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
+            sent => sent.map(|count| count as u64),
+        }
+    }
+
     /// Sends a part of a file, like [`Connection::send_file`].
     pub async fn send_file(&mut self, file: impl AsFd, offset: u64, length: u64) -> io::Result<()> {
         match self.writer.tcp() {
@@ -303,7 +321,7 @@ async fn send_file_tcp(tcp: &TcpStream, file: BorrowedFd<'_>, offset: u64, lengt
     let end = offset + length;
     while at < end {
         tcp.writable().await?;
-        let piece = usize::try_from((end - at).min(1 << 20)).unwrap_or(1 << 20);
+        let piece = usize::try_from(end - at).unwrap_or(usize::MAX).min(SENDFILE_BYTES_MAX);
         let sent = tcp.try_io(tokio::io::Interest::WRITABLE, || {
             let mut from = at;
             let _waiting = trace::waiting(Place::Disk);
