@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_proto::access::Method;
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -36,7 +37,12 @@ impl LoadShedder {
         self.queue.try_admit()
     }
 
-    pub(super) async fn admit(self: Arc<Self>) -> Result<()> {
+    pub(super) async fn admit(self: Arc<Self>, method: Method) -> Result<()> {
+        // A pause could cost their client its session, locks or delegations.
+        if matches!(method, Method::MasterRenewSession | Method::LocksWatch | Method::ClaimsWatch) {
+            self.queue.wait_for_turn().await;
+            return Ok(());
+        }
         let is_overloaded = self.last_refusal.lock().is_some_and(|last| last.at.elapsed() < OVERLOAD_LASTS);
         let limit = if is_overloaded { OVERLOADED_WAIT_MAX } else { WAIT_MAX };
         self.queue.admit_within(limit).await.map_err(|_| self.refuse())
@@ -57,6 +63,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn renewal_of_locks_is_not_refused() {
+        let waiting = LoadShedder::new(0).admit(Method::LocksWatch);
+        assert!(tokio::time::timeout(2 * WAIT_MAX, waiting).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn refusals_come_early_while_the_overload_lasts() {
         let shedder = LoadShedder::new(0);
         for (idle, wait) in
@@ -64,7 +76,7 @@ mod tests {
         {
             tokio::time::sleep(idle).await;
             let began = Instant::now();
-            assert!(matches!(shedder.clone().admit().await, Err(Error::Busy { .. })));
+            assert!(matches!(shedder.clone().admit(Method::MasterStat).await, Err(Error::Busy { .. })));
             assert_eq!(began.elapsed(), wait);
         }
     }

@@ -59,7 +59,7 @@ impl Authenticator for Service {
         if method.is_only_for_servers() || self.new_calls.try_admit() {
             return None;
         }
-        Some(Box::pin(self.new_calls.clone().admit()))
+        Some(Box::pin(self.new_calls.clone().admit(method)))
     }
 
     fn record_call(&self, call: &Call, method: Method, notes: Option<&CallNotes>, error: Option<&Error>) {
