@@ -21,7 +21,8 @@ const WAIT_MAX: Duration = Duration::from_millis(10);
 /// How long the next group is held back, so that the callers of the last one can join it. tokio rounds the deadline up to
 /// a whole millisecond.
 const EXPECTED_WAIT_MAX: Duration = Duration::from_micros(500);
-/// Nobody waits for the callers of a smaller group: they may have met by chance, and not call again.
+/// Nobody waits if the last and the next group together have fewer callers: they may have met by chance, and not call
+/// again. Both groups count, or two small ones would take turns for ever.
 const EXPECTED_CALLS_MIN: usize = 4;
 /// Maximum size of the requests of a group, well below the limit of the masters for one message.
 const BYTES_MAX: usize = 48 * 1024;
@@ -181,12 +182,13 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
     /// Notes that the `members` of a group will probably call again at once. Call it before they get their answers.
     pub(crate) fn expect_calls(&self, members: usize) {
         let newest = self.newest.lock();
-        let room = match newest.as_ref().map(|group| group.lock()).filter(|group| !group.has_left) {
-            Some(group) if group.is_overflow => 0,
-            Some(group) => GROUP_MAX - group.members.len(),
-            None => GROUP_MAX,
+        let waiting = match newest.as_ref().map(|group| group.lock()).filter(|group| !group.has_left) {
+            Some(group) if group.is_overflow => GROUP_MAX,
+            Some(group) => group.members.len(),
+            None => 0,
         };
-        self.expected_calls.send_replace(if members < EXPECTED_CALLS_MIN { 0 } else { members.min(room) });
+        let are_few = members + waiting < EXPECTED_CALLS_MIN;
+        self.expected_calls.send_replace(if are_few { 0 } else { members.min(GROUP_MAX - waiting) });
     }
 
     /// Ends a turn when the expected calls have joined the next group. That would otherwise leave just before them, nearly
@@ -359,6 +361,14 @@ mod tests {
     async fn callers_that_come_back_wait_for_one_round_each_time() {
         assert!(time_of_calls(&[20; 16], false).await >= 38 * ROUND);
         assert!(time_of_calls(&[20; 16], true).await <= 23 * ROUND);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_small_groups_become_one() {
+        for callers in EXPECTED_CALLS_MIN..2 * EXPECTED_CALLS_MIN {
+            let calls = vec![20; callers];
+            assert!(time_of_calls(&calls, true).await <= 23 * ROUND, "{callers}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
