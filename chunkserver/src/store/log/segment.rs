@@ -12,8 +12,9 @@ use crate::store::formats::records::{
 };
 use crate::store::types::error::{Error, Result};
 
-/// Bytes written at a time when a new segment is filled with zeros.
-const FILL_BYTES: usize = 1 << 20;
+/// Bytes written at a time when a new segment is filled with zeros. The page cache keeps each write as one folio, and
+/// ext4 visits all blocks of a folio whenever a record in it is written or synced.
+const FILL_BYTES: usize = 256 << 10;
 /// Bytes that a replay reads ahead.
 const WINDOW_BYTES: u64 = 1 << 20;
 
