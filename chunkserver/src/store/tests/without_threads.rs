@@ -33,6 +33,28 @@ async fn a_mutation_is_durable_after_the_simulated_delay() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_appends_to_many_chunks_share_one_sync() {
+    let (memory, files) = memory();
+    let store = open_inline(&files);
+    for chunk in 1..=16 {
+        store.create(handle(chunk), version(1)).unwrap();
+    }
+    let syncs = memory.sync_count();
+    let append_to = |chunk| store.apply(handle(chunk), &append(1, pattern(4096, chunk))).unwrap();
+    let tickets: Vec<Ticket> = (1..=16).map(append_to).collect();
+    for ticket in tickets {
+        ticket.await.unwrap();
+    }
+    assert_eq!(memory.sync_count(), syncs + 1);
+    memory.cut_power(&SeededRandom::new(0));
+    drop(store);
+    let store = open_inline(&files);
+    for chunk in 1..=16 {
+        assert_eq!(whole(&store, handle(chunk)).unwrap(), pattern(4096, chunk));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_threads_the_caller_makes_room_in_the_log() {
     let (_memory, files) = memory();
     let store = open_inline(&files);
