@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::access::Method;
+use gfs_proto::access::table::Method;
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 use tokio::time::Instant;
