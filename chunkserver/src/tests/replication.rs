@@ -276,6 +276,7 @@ async fn denied_and_excluded_chunks_are_not_served() {
     cluster.master.0.lock().denied.clear();
     cluster.read(1, 1).await;
     cluster.master.0.lock().silent = true;
+    let deadline = tokio::time::Instant::now() + DEADLINE;
     while cluster.read_once(1, 1).await != refused {
         assert!(tokio::time::Instant::now() < deadline);
         tokio::time::sleep(Duration::from_millis(20)).await;
