@@ -96,9 +96,11 @@ impl PaceVerdict {
         }
         self.last_heard = now;
         let (own, others) = pace.average_times();
+        // The period in which writes leave a server has only a few stalls, but that is no recovery.
+        let still_stalls = pace.stalled > pace.own / 10 && own > others;
         if (own >= SLOW_MIN && own >= others * SLOW_TIMES) || pace.has_many_stalls() {
             self.periods += 1;
-        } else if !was_slow || own < SLOW_MIN || own < others * FINE_TIMES {
+        } else if !was_slow || (!still_stalls && (own < SLOW_MIN || own < others * FINE_TIMES)) {
             (self.periods, self.slow, self.failed_trials) = (0, None, 0);
         }
         if self.periods >= SLOW_PERIODS {
@@ -238,6 +240,19 @@ mod tests {
         assert!(is_slow([10, 3, 7]));
         assert!(!is_slow([10, 9, 7]), "the others stall too");
         assert!(!is_slow([2, 1, 1]) && !is_slow([30, 15, 3]), "too few stalls");
+    }
+
+    #[test]
+    fn short_period_with_stalls_is_no_recovery() {
+        let stays_slow = |millis: [u64; 3]| {
+            let [own, others, stalled] = millis.map(Duration::from_millis);
+            let pace = Pace { mutations: 100, own, others, stalled };
+            let mut verdict =
+                PaceVerdict { periods: SLOW_PERIODS, slow: Some(pace), ..PaceVerdict::default() };
+            !verdict.judge_period(pace, Moment::default())
+        };
+        assert!(stays_slow([800, 200, 600]));
+        assert!(!stays_slow([200, 200, 0]) && !stays_slow([800, 900, 600]));
     }
 
     #[test]
