@@ -53,6 +53,16 @@ pub(crate) fn sendfile(directory: &Path, bytes: u64, streams: usize) -> Result<f
             file.write_all(&data)?;
         }
     }
+    // The second pass counts, as it does for gfs.
+    send_files(directory, each, streams)?;
+    let elapsed = send_files(directory, each, streams)?;
+    for stream in 0..streams {
+        std::fs::remove_file(scratch(directory, stream))?;
+    }
+    Ok(gigabytes(each * streams as u64, elapsed))
+}
+
+fn send_files(directory: &Path, each: u64, streams: usize) -> Result<Duration> {
     let started = Instant::now();
     in_parallel(streams, |stream| {
         let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -72,11 +82,7 @@ pub(crate) fn sendfile(directory: &Path, bytes: u64, streams: usize) -> Result<f
             Ok(())
         })
     })?;
-    let elapsed = started.elapsed();
-    for stream in 0..streams {
-        std::fs::remove_file(scratch(directory, stream))?;
-    }
-    Ok(gigabytes(each * streams as u64, elapsed))
+    Ok(started.elapsed())
 }
 
 fn receive(mut socket: TcpStream) -> Result<u64> {

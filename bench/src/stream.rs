@@ -32,6 +32,8 @@ pub(crate) async fn write_and_read(
     if is_wanted(Workload::Read) {
         let bare =
             bench.limit(async { baselines::sendfile(&bench.directory, bench.stream_bytes, streams) }).await?;
+        // Some machines evict clean pages although memory is free.
+        read(&client, streams, each).await?;
         let round = bench.throughput(bare, read(&client, streams, each)).await?;
         let name = format!("read, {streams} stream{}, cached", plural(streams));
         table.add(name, "GB/s", "sendfile over loopback, unchecked", round);
