@@ -33,6 +33,8 @@ pub(crate) use without_thread::InlineHooks;
 const QUEUE_BYTES_MAX: u64 = 64 << 20;
 /// Maximum number of bytes that one write takes from the queue.
 const BATCH_BYTES: usize = 4 << 20;
+/// Writes end at a multiple of this. To change part of a page that is not cached, the kernel first reads it from the disk.
+const PAGE_BYTES: u64 = 4096;
 
 struct Entry {
     sequence: u64,
@@ -354,8 +356,8 @@ impl Writer {
         // End with an all-zero record head, which hides the remains of older records. Recovery can then tell the
         // end of the log from a damaged record (see `segment::ends_clean`). The next write overwrites this head.
         let end = self.buffer.len();
-        let room = usize::try_from(left).unwrap_or(usize::MAX);
-        self.buffer.resize((end + HEAD_BYTES).min(room), 0);
+        let padded = padded_bytes(self.shared.segment_bytes - left, end).min(left);
+        self.buffer.resize(usize::try_from(padded).unwrap_or(usize::MAX), 0);
         self.flush(&segment, left)?;
         left -= end as u64;
         self.shared.queue.lock().current_left = left;
@@ -423,5 +425,22 @@ impl Writer {
         self.shared.room.notify_all();
         self.shared.progress.notify_all();
         batch.into_iter().filter_map(|entry| entry.done).collect()
+    }
+}
+
+/// The length of a write at `offset`: the records, an all-zero head, and zeros up to the end of the page.
+fn padded_bytes(offset: u64, record_bytes: usize) -> u64 {
+    (offset + (record_bytes + HEAD_BYTES) as u64).next_multiple_of(PAGE_BYTES) - offset
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_end_with_the_page_of_the_zero_head() {
+        assert_eq!(padded_bytes(96, 200), 4000);
+        assert_eq!(padded_bytes(96, 4000 - HEAD_BYTES), 4000);
+        assert_eq!(padded_bytes(96, 4000), 4000 + PAGE_BYTES);
     }
 }
