@@ -8,6 +8,8 @@ use futures::future::join_all;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, Serial, ServerId};
 use gfs_proto::link::Peer;
 use gfs_proto::size::HEARTBEAT_ENTRIES_MAX;
+use gfs_proto::time::MEMBER_TIMINGS_PERIOD;
+use gfs_proto::trace::recent_freezes;
 use gfs_proto::{Result, pb};
 
 use crate::replica::{ChunkPosition, Grant};
@@ -237,6 +239,7 @@ impl Chunkserver {
             disks,
             paces,
             pace_period,
+            freezes: recent_freezes(MEMBER_TIMINGS_PERIOD),
             access: Some(self.gate.report()),
             traffic: is_root.then(|| self.shared.traffic.totals()),
             lock_marks_changed: self.lock_marks.lock().changed(),

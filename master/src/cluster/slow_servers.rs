@@ -8,6 +8,7 @@ use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::{MEMBER_TIMINGS_PERIOD, Moment};
 
 use super::Cluster;
+use super::freezing_servers::{FreezeTracker, Freezes};
 
 /// How often the reports are evaluated.
 const PERIOD: Duration = MEMBER_TIMINGS_PERIOD;
@@ -67,6 +68,9 @@ pub(super) struct PaceTracker {
     sums: BTreeMap<ServerId, Pace>,
     judged: Moment,
     verdicts: BTreeMap<ServerId, PaceVerdict>,
+    freezes: FreezeTracker,
+    /// These count as slow too. They need no trial: their reports show a recovery.
+    freezing: BTreeMap<ServerId, Freezes>,
     /// The slow servers that are not on trial.
     avoided: BTreeSet<ServerId>,
     /// Chunks that are being written, and have a replica on an avoided server.
@@ -125,12 +129,29 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn add_freeze_report(&mut self, server: ServerId, count: u32, total: Duration) {
+        self.paces.freezes.record(server, Freezes { count, total });
+    }
+
+    fn update_freezing_servers(&mut self) {
+        let freezing = self.paces.freezes.judge_period();
+        for (server, freezes) in &freezing {
+            if self.paces.freezing.remove(server).is_none() {
+                tracing::warn!(%server, ?freezes, "chunkserver's process often stands still: writes avoid it");
+            }
+        }
+        for server in std::mem::replace(&mut self.paces.freezing, freezing).into_keys() {
+            tracing::info!(%server, "chunkserver no longer reports that its process stands still");
+        }
+    }
+
     /// Decides once per `PERIOD` which servers are slow.
     pub(super) fn update_slow_servers(&mut self, now: Moment) {
         if now.since(self.paces.judged) < PERIOD {
             return;
         }
         self.paces.judged = now;
+        self.update_freezing_servers();
         for (server, pace) in std::mem::take(&mut self.paces.sums) {
             let verdict = self.paces.verdicts.entry(server).or_default();
             if pace.mutations < MUTATIONS_MIN || !verdict.judge_period(pace, now) {
@@ -146,6 +167,7 @@ impl Cluster {
         self.paces.verdicts.retain(|_, verdict| now.since(verdict.last_heard) < REMEMBERED);
         let avoided = self.paces.verdicts.iter().filter(|(_, verdict)| verdict.is_avoided(now));
         self.paces.avoided = avoided.map(|(server, _)| *server).collect();
+        self.paces.avoided.extend(self.paces.freezing.keys().copied());
     }
 
     /// Whether writes avoid a server: it is slow, and not on trial.
@@ -173,13 +195,19 @@ impl Cluster {
         self.pace_if_slow(server).is_some()
     }
 
-    /// The last pace of a server, if it is far slower than its peers.
+    /// The last pace of a server, if it is far slower than its peers. A freeze counts as a mutation that waits for its end.
     pub(crate) fn pace_if_slow(&self, server: ServerId) -> Option<Pace> {
-        self.paces.verdicts.get(&server)?.slow
+        self.paces.verdicts.get(&server).and_then(|verdict| verdict.slow).or_else(|| {
+            let Freezes { count, total } = *self.paces.freezing.get(&server)?;
+            Some(Pace { mutations: count.into(), own: total, others: Duration::ZERO, stalled: total })
+        })
     }
 
     pub(crate) fn slow_servers(&self) -> impl Iterator<Item = ServerId> {
-        self.paces.verdicts.iter().filter(|(_, verdict)| verdict.slow.is_some()).map(|(server, _)| *server)
+        let slow = self.paces.verdicts.iter().filter(|(_, verdict)| verdict.slow.is_some());
+        let mut servers: BTreeSet<ServerId> = slow.map(|(server, _)| *server).collect();
+        servers.extend(self.paces.freezing.keys().copied());
+        servers.into_iter()
     }
 }
 
@@ -253,6 +281,18 @@ mod tests {
         };
         assert!(stays_slow([800, 200, 600]));
         assert!(!stays_slow([200, 200, 0]) && !stays_slow([800, 900, 600]));
+    }
+
+    #[test]
+    fn freezing_server_is_slow_without_any_mutation() {
+        let (mut cluster, _) = after(&[]);
+        for (period, seconds) in (1..).zip([6, 6, 6, 0]) {
+            (1..=2).for_each(|raw| cluster.add_freeze_report(ServerId::from_raw(raw), 0, Duration::ZERO));
+            cluster.add_freeze_report(SLOW, 20, Duration::from_secs(seconds));
+            cluster.update_slow_servers(Moment::from_start(PERIOD.saturating_mul(period)));
+            let is_listed = cluster.slow_servers().any(|server| server == SLOW);
+            assert_eq!([is_listed, cluster.is_slow(SLOW), cluster.is_avoided(SLOW)], [period == 3; 3]);
+        }
     }
 
     #[test]

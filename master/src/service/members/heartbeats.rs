@@ -114,6 +114,9 @@ impl pb::registry_server::Registry for Service {
             let known = cluster.record_heartbeat(server, epoch, space, now);
             if known {
                 cluster.add_pace_report(server, request.pace_period, &convert::parse_paces(&request));
+                if let Some(freezes) = &request.freezes {
+                    cluster.add_freeze_report(server, freezes.count, Duration::from_micros(freezes.total_us));
+                }
                 let in_use = request.extend.iter().take(HEARTBEAT_ENTRIES_MAX);
                 cluster.note_written_chunks(in_use.map(|lease| ChunkHandle::from_raw(lease.handle)));
             }

@@ -30,7 +30,7 @@ pub use grpc::{TracedChannel, answer_with_span, trace_of_request};
 pub use outgoing::{Callee, OutgoingCall};
 pub use requests::{RequestCounts, RequestTotals};
 pub use span_store::{SPANS_TOLD_MAX, SpanStore, TRACES_ASKED_MAX, keep_worst};
-pub use stalls::watch_for_stalls;
+pub use stalls::{recent_freezes, watch_for_stalls};
 pub use timing::{Backlog, SPENT_MAX, Timing, Waiting};
 pub use worst::Worst;
 

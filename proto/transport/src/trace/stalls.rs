@@ -13,6 +13,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use gfs_types::pb;
 use parking_lot::Mutex;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
@@ -40,6 +41,8 @@ const GAP_US: u64 = 150_000;
 const HOPS: usize = 4;
 /// Stalls that are remembered: those of ten seconds, at least.
 const STALLS_MAX: usize = 128;
+/// Shorter stalls of the whole process are not reported as freezes: they are usual on a busy machine.
+const FREEZE_MIN_US: u64 = 100_000;
 
 static STARTED: OnceLock<Instant> = OnceLock::new();
 /// The last second since the start in which an operation was timed.
@@ -121,6 +124,12 @@ pub(super) fn frozen(time: Range<Instant>) -> Duration {
     measure(time, |time| OF_THREAD.within(time))
 }
 
+/// The freezes of the whole process within this time before now. `None` without the tickers.
+pub fn recent_freezes(time: Duration) -> Option<pb::Freezes> {
+    let now = since_start(Instant::now())?;
+    Some(OF_THREAD.freezes(&(now.saturating_sub(to_micros(time))..now)))
+}
+
 /// For how much of this time the runtime was behind.
 pub(super) fn behind(time: Range<Instant>) -> Duration {
     measure(time, |time| OF_TASK.within(time))
@@ -180,6 +189,18 @@ impl Stalls {
         self.touching(&time).iter().map(|stall| stall.end.min(time.end) - stall.start.max(time.start)).sum()
     }
 
+    fn freezes(&self, time: &Range<u64>) -> pb::Freezes {
+        let mut freezes = pb::Freezes::default();
+        for stall in self.touching(time) {
+            let length = stall.end.min(time.end).saturating_sub(stall.start.max(time.start));
+            if length >= FREEZE_MIN_US {
+                freezes.count += 1;
+                freezes.total_us += length;
+            }
+        }
+        freezes
+    }
+
     fn before(&self, moment: u64) -> u64 {
         let (mut sum, mut reached) = (0, moment);
         for _ in 0..HOPS {
@@ -206,6 +227,7 @@ mod tests {
         }
         assert_eq!(stalls.within(0..160_000), 0, "ten milliseconds are not late");
         assert_eq!(stalls.within(500_000..700_000), 60_000 + 90_000);
+        assert_eq!(stalls.freezes(&(500_000..1_020_000)), pb::Freezes { count: 1, total_us: 400_000 });
         assert_eq!(stalls.before(1_020_000), 800_000, "stalls in a row add up");
         assert_eq!(stalls.before(1_360_000), 800_000 + 300_000, "the ticker has not run yet");
         (1060..1300).step_by(50).for_each(|ms| stalls.tick(ms * 1000, PERIOD));
