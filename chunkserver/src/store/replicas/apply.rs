@@ -37,7 +37,7 @@ use crate::store::types::ticket::{Completion, Ticket};
 /// the file, which is cheaper (decision 0011).
 const LOGGED_BYTES_MAX: usize = 64 * 1024;
 /// Ranges of this size are written to the disk as soon as they are full, so that the final sync has little to do.
-const WRITEBACK_BYTES: u32 = 2 << 20;
+const WRITEBACK_BYTES: u32 = 8 << 20;
 
 /// Where the bytes of a mutation go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
