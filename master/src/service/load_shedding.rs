@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::admission_queue::{AdmissionQueue, WAIT_MAX};
 
-/// A client that waits longer begins to ask other masters and to send pings, which adds to the load.
+/// A client that waits longer begins to ask other masters, which adds to the load.
 const OVERLOADED_WAIT_MAX: Duration = Duration::from_millis(200);
 /// How long after its last refusal a master counts as overloaded.
 const OVERLOAD_LASTS: Duration = Duration::from_secs(3);

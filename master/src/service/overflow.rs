@@ -16,6 +16,8 @@ use super::queued_close::QueuedClose;
 
 /// With fewer connections everything runs on one runtime, which wakes fewer threads.
 pub(super) const OVERFLOW_FROM: usize = 512;
+/// While all cores are busy, a thread for clients gets a third as much time as one for Raft.
+const NICENESS: i32 = 5;
 
 pub(super) type Incoming = BoxStream<'static, io::Result<QueuedClose>>;
 
@@ -37,11 +39,20 @@ impl Overflow {
 pub(super) fn runtime() -> Handle {
     static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
         let workers = Handle::current().metrics().num_workers();
-        let built =
-            Builder::new_multi_thread().worker_threads(workers).thread_name("clients").enable_all().build();
+        let built = Builder::new_multi_thread()
+            .worker_threads(workers)
+            .thread_name("clients")
+            .on_thread_start(lower_priority)
+            .enable_all()
+            .build();
         built.inspect_err(|error| tracing::warn!(%error, "could not start separate threads for clients")).ok()
     });
     RUNTIME.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
+}
+
+fn lower_priority() {
+    // On Linux this changes only the calling thread. Without it, clients merely get an equal share.
+    rustix::process::nice(NICENESS).ok();
 }
 
 /// Runs `server` on the second runtime, once a connection arrives for it.

@@ -421,7 +421,7 @@ impl KnownMasters {
         if self.masters.len() >= MASTERS_MAX {
             self.make_room()?;
         }
-        let channel = net::channel(net.clone(), address, REQUEST_TIMEOUT)?;
+        let channel = net::client_channel(net.clone(), address, REQUEST_TIMEOUT)?;
         let channel =
             TracedChannel::new(channel, Callee::Master(address.into()), Some(self.span_store.clone()));
         self.masters.push((address.to_owned(), Master::for_cluster(channel, self.expected_cluster.clone())));

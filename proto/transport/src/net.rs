@@ -510,6 +510,17 @@ pub fn patient_channel(
     )
 }
 
+/// Like [`channel`], for callers that turn to other masters by themselves. It keeps its connection to a slow master, which
+/// would only get slower if all its clients sent pings and connected again.
+pub(crate) fn client_channel(
+    net: std::sync::Arc<dyn Net>,
+    address: &str,
+    request_timeout: Duration,
+) -> gfs_types::Result<Channel> {
+    let pings = Pings { after: request_timeout + PING_AFTER, timeout: UNACKNOWLEDGED_MAX };
+    channel_with_pings(Role::Master, net, address, request_timeout, pings)
+}
+
 /// Like [`channel`], to a server of this kind.
 pub fn channel_to(
     role: Role,
