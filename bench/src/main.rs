@@ -278,12 +278,7 @@ fn processes(cluster: &Cluster) -> Vec<u32> {
 }
 
 fn main() -> Result<()> {
-    let (arguments, mut runtime) = (Arguments::parse(), tokio::runtime::Builder::new_multi_thread());
-    if matches!(arguments.command, Some(OtherCommand::Fleet(_))) {
-        // The tasks of a thousand servers can overflow into tokio's global queue, so poll it often.
-        runtime.global_queue_interval(2);
-    }
-    runtime.enable_all().build()?.block_on(run(arguments))
+    tokio::runtime::Runtime::new()?.block_on(run(Arguments::parse()))
 }
 
 async fn run(arguments: Arguments) -> Result<()> {

@@ -25,6 +25,8 @@ const CONNECTING_MAX: usize = 64;
 /// How many calls begin in one pass of the clients' thread through its tasks. Any number may wait for the master. With long
 /// passes the clients would miss the answers to their pings and all reconnect, which clients on separate machines don't.
 const CALLS_PER_PASS: usize = 16;
+/// Clients on separate machines would take no processor time from chunkservers. The master's threads for clients have the same value.
+const CROWD_NICENESS: i32 = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mix {
@@ -108,21 +110,27 @@ impl Client {
             pb::RequestId { client: self.session, sequence: self.sequence, first_unacked: self.sequence };
         let send = |mut master: Master| {
             let (path, request) = (path.clone(), Some(id));
+            // As in the SDK, a lookup accepts no stale state.
+            let freshness = Some(pb::Freshness::default());
             async move {
                 match call {
-                    Call::Open => drop(master.stat(pb::StatRequest { path, ..Default::default() }).await?),
+                    Call::Open => {
+                        drop(master.stat(pb::StatRequest { path, freshness, ..Default::default() }).await?)
+                    }
                     Call::Locate => {
                         let first = rand::random_range(0..count);
-                        master.locate(pb::LocateRequest { file, first, count: 1, freshness: None }).await?;
+                        master.locate(pb::LocateRequest { file, first, count: 1, freshness }).await?;
                     }
                     Call::FindLease => {
                         master
                             .find_lease(pb::FindLeaseRequest { file, index: count - 1, ..Default::default() })
                             .await?;
                     }
-                    Call::List => {
-                        drop(master.list(pb::ListRequest { path, limit: 100, ..Default::default() }).await?)
-                    }
+                    Call::List => drop(
+                        master
+                            .list(pb::ListRequest { path, limit: 100, freshness, ..Default::default() })
+                            .await?,
+                    ),
                     Call::Create => {
                         drop(master.create(pb::CreateRequest { request, path, replication: 0 }).await?)
                     }
@@ -185,8 +193,13 @@ impl Load {
                 .collect();
             Ok(clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat())
         };
-        let times = tokio::task::spawn_blocking(|| {
-            tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(run)
+        let times = tokio::task::spawn_blocking(move || {
+            // A new thread, because a lower priority can't be taken back.
+            let thread = std::thread::Builder::new().name("load".into()).spawn(move || {
+                rustix::process::nice(if mix == Mix::Paper { CROWD_NICENESS } else { 0 })?;
+                tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(run)
+            })?;
+            thread.join().map_err(|_| anyhow::anyhow!("the clients' thread has panicked"))?
         });
         let Ok(began) = start.await else {
             times.await??;

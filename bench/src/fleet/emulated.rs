@@ -17,6 +17,7 @@ use gfs_proto::work::Workers;
 use gfs_proto::{Environment, pb};
 use gfs_tests::{Cluster, Role, TIMEOUT, eventually};
 use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +25,7 @@ use super::layout::Layout;
 use super::orders::Orders;
 use super::replicas::Replicas;
 
+const THREADS: usize = 4;
 const TICK: Duration = Duration::from_millis(20);
 /// With a longer delay, the emulator itself could be why a server has lapsed.
 const DELAY_MAX: Duration = Duration::from_millis(2500);
@@ -90,22 +92,33 @@ impl EmulatedFleet {
             delay: Mutex::default(),
             faults: Mutex::default(),
         });
-        for (machine, config) in fleet.machines.iter().zip(configs) {
-            let listener = environment.net.listen("127.0.0.1:0").await?;
+        let threads = (0..THREADS).map(|_| fleet.start_thread()).collect::<Result<Vec<_>>>()?;
+        for ((machine, config), thread) in fleet.machines.iter().zip(configs).zip(threads.iter().cycle()) {
+            let (machine, fleet, environment) = (machine.clone(), fleet.clone(), environment.clone());
             let orders = with_batches(Orders { machine: machine.clone(), fleet: fleet.clone() });
-            let running =
-                machine.server.run(config, environment.clone(), listener, orders, machine.stop.clone());
-            let fleet = fleet.clone();
-            tokio::spawn(async move {
+            let running = async move {
+                let listener = environment.net.listen("127.0.0.1:0").await?;
+                anyhow::Ok(
+                    machine.server.run(config, environment, listener, orders, machine.stop.clone()).await?,
+                )
+            };
+            thread.spawn(async move {
                 if let Err(error) = running.await {
                     fleet.faults.lock().push(format!("a server has ended: {error}"));
                 }
             });
         }
-        tokio::spawn(fleet.stop.clone().run_until_cancelled_owned(fleet.clone().measure_delays()));
         let ids = eventually("all servers register", 2 * TIMEOUT, async || fleet.ids()).await?;
         fleet.by_id.get_or_init(|| ids.into_iter().zip(fleet.machines.iter().cloned()).collect());
         Ok(fleet)
+    }
+
+    /// Each thread has its own runtime, which takes its tasks in order. A shared one lets some of a thousand servers starve.
+    fn start_thread(self: &Arc<Self>) -> Result<Handle> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let (handle, measuring) = (runtime.handle().clone(), runtime.spawn(self.clone().measure_delays()));
+        std::thread::Builder::new().name("emulator".into()).spawn(move || runtime.block_on(measuring))?;
+        Ok(handle)
     }
 
     async fn measure_delays(self: Arc<Self>) {
