@@ -60,6 +60,7 @@ pub(crate) fn lead(server: &Chunkserver, handle: u64) {
 /// Appends ten bytes to a chunk in the store.
 pub(crate) fn append_to(server: &Chunkserver, handle: u64, serial: u64) -> crate::store::Result<()> {
     let append = Mutation {
+        block_crcs: Vec::new(),
         version: ChunkVersion::from_raw(1),
         serial: Serial::from_raw(serial),
         kind: MutationKind::Append,
@@ -134,6 +135,7 @@ fn only_a_stopped_disk_loses_its_chunks() {
     // All syncs fail from now on. An idle server notices this at its next sync.
     files.fail_syncs(true);
     let sync = Mutation {
+        block_crcs: Vec::new(),
         version: ChunkVersion::from_raw(1),
         serial: Serial::from_raw(1),
         kind: MutationKind::Sync,
