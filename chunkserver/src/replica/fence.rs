@@ -72,8 +72,8 @@ pub(crate) struct ChunkValidation {
     pub(crate) void_until: Option<Moment>,
     /// The newest version of the chunk whose grant leaves this server out, from the leader's `exclude` order.
     pub(crate) excluded: ChunkVersion,
-    /// When this process made the replica; `None` if it was loaded from the disk.
-    pub(crate) made: Option<Moment>,
+    /// [`Fence::valid_since`] at the moment when this process made the replica; `None` if it was loaded from the disk.
+    pub(crate) early_since: Option<Moment>,
     /// Whether it was made as a draft.
     pub(crate) is_draft: bool,
 }
@@ -179,6 +179,11 @@ impl Fence {
         self.has_answer_within(VALIDITY, now)
     }
 
+    /// When the heartbeat of the last accepted answer was sent.
+    pub(crate) fn valid_since(&self) -> Option<Moment> {
+        self.answer.as_ref().map(|answer| answer.sent)
+    }
+
     pub(crate) fn has_answer_within(&self, age: Duration, now: Moment) -> bool {
         self.answer.as_ref().is_some_and(|answer| now < answer.sent.plus(age))
     }
@@ -227,10 +232,10 @@ impl Fence {
         validation: &ChunkValidation,
         version: ChunkVersion,
     ) -> bool {
-        let (Some(answer), Some(made)) = (self.answer_for_reader(age), validation.made) else { return false };
-        // Guards early_outlasts_answer and early_prolonged: a leader counts the fence from its last answer or from the
-        // prepare that leaves this server out, whichever is earlier. That prepare comes after `made`.
-        now < answer.sent.min(made).plus(age)
+        // Guards early_from_creation and early_prolonged: only an answer from before the replica was made is certainly older
+        // than a prepare that leaves this server out. The leader doesn't wait for later ones.
+        self.answer_for_reader(age).is_some()
+            && validation.early_since.is_some_and(|since| now < since.plus(age))
             // Guard early_despite_exclusion: the leader doesn't wait for a server that has acknowledged its exclusion.
             && version > validation.excluded
     }

@@ -258,9 +258,10 @@ impl Chunkserver {
         commit: CommitState,
     ) -> Replica {
         let first_change = self.journal.lock().record(handle, Change::Changed);
-        let made = Some(self.now());
+        let early_since = self.fence.lock().valid_since();
+        let void_until = Some(self.now());
         let validation =
-            ChunkValidation { first_change, void_until: made, made, ..ChunkValidation::default() };
+            ChunkValidation { first_change, void_until, early_since, ..ChunkValidation::default() };
         Replica::from_disk(self.own_id(), handle, held, commit, validation)
     }
 

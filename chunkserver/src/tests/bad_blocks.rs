@@ -86,10 +86,10 @@ async fn a_replica_that_verifies_again_is_reported_as_whole() {
     assert_eq!(cluster.refused_blocks(1, 1, &data).await, [2]);
     let last_report = || {
         let said = cluster.master.0.lock();
-        let replica = said.reports.iter().rev().find_map(|report| report.replicas.first()).unwrap();
-        (replica.corrupt, replica.bad_blocks.as_ref().map(|bad| bad.corrupt.to_vec()))
+        let replica = said.reports.iter().rev().find_map(|report| report.replicas.first())?;
+        Some((replica.corrupt, replica.bad_blocks.as_ref().map(|bad| bad.corrupt.to_vec())))
     };
-    until("the block is reported", || last_report() == (true, Some(vec![0b100]))).await;
+    until("the block is reported", || last_report() == Some((true, Some(vec![0b100])))).await;
     cluster.flip(1, 2);
-    until("the replica is reported as whole", || last_report() == (false, None)).await;
+    until("the replica is reported as whole", || last_report() == Some((false, None))).await;
 }

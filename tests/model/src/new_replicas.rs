@@ -5,10 +5,10 @@
 use crate::small;
 
 const FENCE: u8 = 3;
-const END: u8 = 6;
+const END: u8 = 5;
 pub(crate) const BUGS: &[(&str, &str)] = &[
     ("early_before_confirm", "a new replica serves reads before it is a confirmed member"),
-    ("early_outlasts_answer", "an early validation lasts longer than the server's last answer"),
+    ("early_from_creation", "an early validation counts from the making of the replica"),
     ("early_prolonged", "later answers prolong an early validation"),
     ("early_despite_exclusion", "an exclusion does not end an early validation"),
 ];
@@ -19,6 +19,8 @@ struct State {
     // the server: when it made the replica, and when it sent the heartbeat whose answer it holds
     made: Option<u8>,
     sent: Option<u8>,
+    /// The value of `sent` when the replica was made.
+    early_since: Option<u8>,
     is_excluded: bool,
     // the masters: the last answer of any leader, and since when the present one knows of a grant without this server
     is_confirmed: bool,
@@ -40,7 +42,7 @@ fn successors(s: &State) -> Vec<(String, State)> {
     }
     go("a new leader", State { term_start: s.now, left_out: s.left_out.map(|_| s.now), ..*s });
     if s.made.is_none() {
-        go("the server makes the replica", State { made: Some(s.now), ..*s });
+        go("the server makes the replica", State { made: Some(s.now), early_since: s.sent, ..*s });
     } else if s.left_out.is_none() {
         go("its grant is confirmed, or its draft is published", State { is_confirmed: true, ..*s });
     }
@@ -60,9 +62,13 @@ fn successors(s: &State) -> Vec<(String, State)> {
 
 fn is_serving(s: &State, bug: &str) -> bool {
     let (Some(made), Some(sent)) = (s.made, s.sent) else { return false };
+    let since = match bug {
+        "early_from_creation" => Some(made.min(sent)),
+        "early_prolonged" => Some(sent),
+        _ => s.early_since,
+    };
     (s.is_confirmed || bug == "early_before_confirm")
-        && (s.now < sent + FENCE || bug == "early_outlasts_answer")
-        && (s.now < made + FENCE || bug == "early_prolonged")
+        && since.is_some_and(|since| s.now < since + FENCE)
         && (!s.is_excluded || bug == "early_despite_exclusion")
 }
 

@@ -7,7 +7,7 @@ fn new_replica(members: &str) -> Bench {
     let mut bench = Bench::new(1);
     bench.run("answer @600");
     bench.run(&format!("store v1 {members} fresh"));
-    bench.replica.as_mut().unwrap().validation.made = Some(at(1000));
+    bench.replica.as_mut().unwrap().validation.early_since = bench.fence.valid_since();
     bench
 }
 
@@ -46,9 +46,16 @@ fn early_validation_ends_with_the_last_answer() {
 #[test]
 fn later_answers_do_not_prolong_an_early_validation() {
     for mut bench in [written_primary(), draft()] {
-        assert!(serves_after(&mut bench, &["wait 2000", "answer denied", "wait 999"]));
+        assert!(serves_after(&mut bench, &["wait 2000", "answer denied", "wait 599"]));
         assert!(!serves_after(&mut bench, &["wait 1"]));
     }
+}
+
+#[test]
+fn replica_made_without_an_answer_is_not_validated_early() {
+    let mut bench = draft();
+    bench.replica.as_mut().unwrap().validation.early_since = Bench::new(1).fence.valid_since();
+    assert!(!serves_after(&mut bench, &["wait 1", "answer denied"]));
 }
 
 #[test]
