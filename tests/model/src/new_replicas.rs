@@ -5,7 +5,7 @@
 use crate::small;
 
 const FENCE: u8 = 3;
-const END: u8 = 5;
+const END: u8 = 6;
 pub(crate) const BUGS: &[(&str, &str)] = &[
     ("early_before_confirm", "a new replica serves reads before it is a confirmed member"),
     ("early_from_creation", "an early validation counts from the making of the replica"),
