@@ -92,13 +92,27 @@ impl Corruption {
         if file.metadata()?.ino() != self.number {
             return Ok(Fate::Gone);
         }
-        let mut now = vec![0; self.bytes.len()];
-        let stands = if self.bytes.is_empty() {
-            length <= self.at
-        } else {
-            file.read_exact_at(&mut now, self.at).is_ok() && now == self.bytes
-        };
+        let stands = if self.bytes.is_empty() { length <= self.at } else { self.is_in(&file) };
         Ok(if stands { Fate::Hidden } else { Fate::Gone })
+    }
+
+    /// Whether a client has since written just the bytes of the damage, as happens with a counter. All other replicas then have them.
+    pub(crate) fn was_written_since(&self, cluster: &Cluster) -> bool {
+        let (servers, handle) = (cluster.names(Role::Chunkserver), ChunkHandle::from_raw(self.handle));
+        self.is_in_all_others(
+            servers.iter().filter_map(|server| chunk_file(cluster, server, handle).ok()?).collect(),
+        )
+    }
+
+    fn is_in_all_others(&self, mut replicas: Vec<PathBuf>) -> bool {
+        replicas.retain(|path| *path != self.path);
+        let has_bytes = |path| File::open(path).is_ok_and(|file| self.is_in(&file));
+        !self.bytes.is_empty() && !replicas.is_empty() && replicas.iter().all(has_bytes)
+    }
+
+    fn is_in(&self, file: &File) -> bool {
+        let mut now = vec![0; self.bytes.len()];
+        file.read_exact_at(&mut now, self.at).is_ok() && now == self.bytes
     }
 
     /// Whether the server has logged damage of this chunk since the corruption.
@@ -229,6 +243,12 @@ mod tests {
             log_bytes: earlier.len() as u64,
         };
         assert_eq!(corruption(3, b"3").fate().unwrap(), Fate::Hidden);
+        let (equal, different) = (directory.path().join("equal"), directory.path().join("different"));
+        fs::write(&equal, b"0123").unwrap();
+        fs::write(&different, b"0122").unwrap();
+        assert!(corruption(3, b"3").is_in_all_others(vec![path.clone(), equal.clone()]));
+        assert!(!corruption(3, b"3").is_in_all_others(vec![equal, different]), "damage that has spread");
+        assert!(!corruption(3, b"3").is_in_all_others(vec![path.clone()]));
         assert_eq!(corruption(3, b"x").fate().unwrap(), Fate::Gone);
         assert_eq!(corruption(10, b"").fate().unwrap(), Fate::Hidden, "the file is still cut off");
         assert_eq!(corruption(5, b"").fate().unwrap(), Fate::Gone, "the file has grown again");

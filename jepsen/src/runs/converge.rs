@@ -51,7 +51,7 @@ pub(crate) async fn check(
         }
     }
     match compare_chunks(cluster, verdict).await {
-        Ok(sound) => count_corruptions(corruptions, &sound, verdict)?,
+        Ok(sound) => count_corruptions(cluster, corruptions, &sound, verdict)?,
         Err(error) => verdict.violation(format!("replicas not restored: {error:#}")),
     }
     release_orphans(cluster, verdict).await?;
@@ -193,7 +193,12 @@ type SoundChunks = BTreeMap<u64, u64>;
 
 /// Counts how many injected corruptions the servers found, how many of these were repaired or deleted with
 /// their file, and how many vanished unnoticed.
-fn count_corruptions(corruptions: &[Corruption], sound: &SoundChunks, verdict: &mut Verdict) -> Result<()> {
+fn count_corruptions(
+    cluster: &Cluster,
+    corruptions: &[Corruption],
+    sound: &SoundChunks,
+    verdict: &mut Verdict,
+) -> Result<()> {
     for corruption in corruptions {
         let length = sound.get(&corruption.handle());
         let is_in_chunk = length.is_some_and(|length| corruption.offset() < *length);
@@ -205,8 +210,10 @@ fn count_corruptions(corruptions: &[Corruption], sound: &SoundChunks, verdict: &
                 verdict.count(then, 1);
             }
             Fate::Gone => verdict.count("corruptions.gone", 1),
-            Fate::Hidden if is_in_chunk => verdict.violation(format!("unnoticed damage: {corruption}")),
-            // The file with the damaged chunk was deleted. Or the bytes belong to a copy that shares the chunk's file after a
+            Fate::Hidden if is_in_chunk && !corruption.was_written_since(cluster) => {
+                verdict.violation(format!("unnoticed damage: {corruption}"))
+            }
+            // The damage was overwritten, or its file was deleted. Or the bytes belong to a copy that shares the chunk's file after a
             // snapshot, and whose replicas were compared, too.
             Fate::Hidden => verdict.count("corruptions.gone", 1),
         }
