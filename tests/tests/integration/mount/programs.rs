@@ -427,12 +427,21 @@ async fn closed_files_and_new_ones_survive_an_outage() {
     let mounted = Mounted::new(&cluster, "mount", &flags).unwrap();
     let directory = mounted.point().join("d");
     fs::create_dir(&directory).unwrap();
+    // A path from the mount point would need the masters, once the kernel has forgotten the root's attributes.
+    let opened = rustix::fs::open(
+        &directory,
+        rustix::fs::OFlags::PATH | rustix::fs::OFlags::CLOEXEC,
+        rustix::fs::Mode::empty(),
+    )
+    .unwrap();
+    let letter = format!("/proc/self/fd/{}/letter", std::os::fd::AsRawFd::as_raw_fd(&opened));
     make_many(&directory, "old");
     let mut log = File::create(directory.join("log")).unwrap();
     log.write_all(b"before").unwrap();
     let servers = [cluster.names(Role::Master), cluster.names(Role::Chunkserver)].concat();
     servers.iter().for_each(|server| cluster.pause(server).unwrap());
-    fs::write(directory.join("letter"), "important").unwrap();
+    fs::write(letter, "important").unwrap();
+    drop(opened);
     std::thread::sleep(OUTAGE);
     servers.iter().for_each(|server| cluster.resume(server).unwrap());
     cluster.wait_until_up().await.unwrap();
