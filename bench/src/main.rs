@@ -91,7 +91,7 @@ struct Arguments {
     /// Measures only these sizes of `small-objects` and `medium-objects`, of 4, 64, 1024 and 16384.
     #[arg(long, value_delimiter = ',', conflicts_with = "beside")]
     object_kib: Vec<usize>,
-    /// Measures only these numbers of their clients, of 1, 4 and 32.
+    /// Measures objects only with these numbers of clients. Choose from 1, 4 and 32.
     #[arg(long, value_delimiter = ',', conflicts_with = "beside")]
     object_clients: Vec<usize>,
     /// Prints JSON instead of a table.

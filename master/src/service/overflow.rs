@@ -23,7 +23,7 @@ pub(super) type Incoming = BoxStream<'static, io::Result<QueuedClose>>;
 
 /// Which connections go to the second runtime, and the way there.
 pub(super) struct Overflow {
-    /// The number of open connections from which on new ones of clients overflow.
+    /// With this many open connections or more, new clients go to the second runtime.
     pub(super) from: usize,
     pub(super) connections: mpsc::Sender<QueuedClose>,
 }

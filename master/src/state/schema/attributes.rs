@@ -93,7 +93,7 @@ sparse! {
         37 current_since: Option<UnixMs>,
         /// Of a file with versions: the last few paths at which it was current before, each with its date. The oldest first.
         38 earlier_paths: Vec<(String, UnixMs)>,
-        /// Of a deleted file: whether it has expired, and got a later date because it was held. Stored from cluster version 19 on.
+        /// Whether a deleted file has expired, but is kept because it is open. Stored from cluster version 19 on.
         39 is_overdue: bool,
     }
 }

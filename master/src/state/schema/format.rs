@@ -510,7 +510,7 @@ pub(crate) mod system {
     pub(crate) const CUT: [u8; 1] = [0x44];
     /// The key in `WATCHED` at which the search before a cut continues. Needs cluster version 18.
     pub(crate) const CUT_SEARCH: [u8; 2] = [0x44, 0x01];
-    /// Followed by a handle, which is also the value: that search has found a lease on this chunk. Needs cluster version 19.
+    /// Followed by a handle: a chunk on which that search has found a lease. The value is the handle. Needs cluster version 19.
     pub(crate) const CUT_LEASES: [u8; 2] = [0x44, 0x02];
     /// Followed by a table's number and a key: that row at the cut, as an `Option`.
     pub(crate) const SAVED_ROWS: u8 = 0x45;
