@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_transport::leader::Master;
-use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId};
+use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_types::time::Moment;
 use gfs_types::{Error, Result, Retry, pb};
 
@@ -51,14 +51,8 @@ impl Core {
         count: u32,
         timeout: Duration,
     ) -> Result<LocatedChunks> {
-        let freshness = self.freshness(self.options.max_staleness);
-        let request =
-            pb::LocateRequest { file: file.id.raw(), first: first.raw(), count, freshness: Some(freshness) };
-        let ask = |mut master: Master| async move { master.locate(request).await };
-        let mut reply = self.ask_master_with_freshness(freshness, timeout, ask).await?;
-        self.observe_rev(reply.rev);
+        let mut reply = self.ask_for_locations(file.id, first, count, timeout).await?;
         file.update_chunk_count(reply.chunk_count, reply.rev);
-        self.cache.avoid_slow(&reply.slow, self.now());
         let passes = TokensByChunk::take_from(&mut reply.chunks);
         let chunks: Vec<Chunk> = reply.chunks.into_iter().map(Chunk::from).collect();
         for chunk in &chunks {
@@ -66,6 +60,24 @@ impl Core {
             self.cache.cache_location_if_confirmed(file.id, chunk.index, location, self.now());
         }
         Ok(LocatedChunks { chunks, chunk_count: reply.chunk_count, passes })
+    }
+
+    /// Caches no location, but notes the slow servers that the answer names.
+    pub(super) async fn ask_for_locations(
+        &self,
+        file: EntryId,
+        first: ChunkIndex,
+        count: u32,
+        timeout: Duration,
+    ) -> Result<pb::LocateReply> {
+        let freshness = self.freshness(self.options.max_staleness);
+        let request =
+            pb::LocateRequest { file: file.raw(), first: first.raw(), count, freshness: Some(freshness) };
+        let ask = |mut master: Master| async move { master.locate(request).await };
+        let reply = self.ask_master_with_freshness(freshness, timeout, ask).await?;
+        self.observe_rev(reply.rev);
+        self.cache.avoid_slow(&reply.slow, self.now());
+        Ok(reply)
     }
 
     /// The lease of a chunk: from the cache, else from the master. If the file ends before this chunk, adds

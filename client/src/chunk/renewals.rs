@@ -42,17 +42,7 @@ pub(crate) async fn renew_entries(core: Weak<Core>, mut due: mpsc::Receiver<Rene
 /// Also renews the following chunks, which a stream reads next.
 #[gfs_transport::boxed]
 async fn renew_locations(core: &Core, file: EntryId, first: ChunkIndex) -> Result<()> {
-    let freshness = core.freshness(core.options.max_staleness);
-    let request = pb::LocateRequest {
-        file: file.raw(),
-        first: first.raw(),
-        count: LOCATE_COUNT,
-        freshness: Some(freshness),
-    };
-    let ask = |mut master: Master| async move { master.locate(request).await };
-    let mut reply = core.ask_master_with_freshness(freshness, RENEWAL_TIMEOUT, ask).await?;
-    core.observe_rev(reply.rev);
-    core.cache.avoid_slow(&reply.slow, core.now());
+    let mut reply = core.ask_for_locations(file, first, LOCATE_COUNT, RENEWAL_TIMEOUT).await?;
     let passes = TokensByChunk::take_from(&mut reply.chunks);
     for chunk in reply.chunks.into_iter().map(Chunk::from) {
         core.cache.renew_location(file, chunk.index, Location::new(&chunk, &passes), core.now());
