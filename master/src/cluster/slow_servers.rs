@@ -12,8 +12,10 @@ use super::freezing_servers::{FreezeTracker, Freezes};
 
 /// How often the reports are evaluated.
 const PERIOD: Duration = MEMBER_TIMINGS_PERIOD;
-/// A server is not judged by a period with fewer mutations than this.
+/// A period counts only if a server has had this many mutations, or has taken this long for fewer. A writer that waits
+/// for each answer can't send many to a very slow server.
 const MUTATIONS_MIN: u64 = 10;
+const BUSY_MIN: Duration = Duration::from_secs(5);
 /// A server counts as slow after this many bad periods in a row. `SLOW_TIMES` and `SLOW_MIN` define a bad period.
 const SLOW_PERIODS: u32 = 3;
 /// In a bad period, mutations take at least this many times as long on a server as on the slowest other member.
@@ -154,7 +156,8 @@ impl Cluster {
         self.update_freezing_servers();
         for (server, pace) in std::mem::take(&mut self.paces.sums) {
             let verdict = self.paces.verdicts.entry(server).or_default();
-            if pace.mutations < MUTATIONS_MIN || !verdict.judge_period(pace, now) {
+            let has_enough_work = pace.mutations >= MUTATIONS_MIN || pace.own >= BUSY_MIN;
+            if !has_enough_work || !verdict.judge_period(pace, now) {
                 continue;
             }
             let (own, others) = pace.average_times();
@@ -255,6 +258,19 @@ mod tests {
         // 500 ms is less than five times 200 ms. 20 ms is below the 50 ms from which a server can count as
         // slow.
         assert!(!after(&[(500, 200); 9]).0.is_slow(SLOW) && !after(&[(20, 1); 9]).0.is_slow(SLOW));
+    }
+
+    #[test]
+    fn few_mutations_count_only_if_they_take_long() {
+        for (seconds, is_slow) in [(9, true), (2, false)] {
+            let (mut cluster, _) = after(&[]);
+            let pace = Pace { mutations: 6, own: Duration::from_secs(seconds), ..Pace::default() };
+            for period in 1..=SLOW_PERIODS {
+                cluster.add_pace_report(ServerId::from_raw(1), u64::from(period), &[(SLOW, pace)]);
+                cluster.update_slow_servers(Moment::from_start(PERIOD.saturating_mul(period)));
+            }
+            assert_eq!(cluster.is_avoided(SLOW), is_slow);
+        }
     }
 
     #[test]
