@@ -2,6 +2,7 @@
 //!
 //! May use: `auth`, `config`, `error`, `forms`, `metrics`, `s3s_fixes`, `settings`, `unsupported_headers`.
 
+mod congestion;
 mod cors;
 pub(crate) mod health_paths;
 pub(crate) mod https;

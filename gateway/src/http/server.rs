@@ -25,6 +25,7 @@ use tokio_util::task::TaskTracker;
 use crate::auth::access_check::OperationName;
 use crate::auth::origin::Peer;
 use crate::auth::request_context::GatewaysInUse;
+use crate::http::congestion::CongestionControl;
 use crate::http::health_paths::{Health, HealthChecks};
 use crate::http::https::{Accepted, Https};
 use crate::http::routing::{Router, error_to_response};
@@ -71,7 +72,8 @@ impl Server {
     /// Accepts connections until the gateway is stopped, then waits a little for the requests in progress.
     pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let tasks = TaskTracker::new();
-        while let Some((mut socket, _)) = next_connection(|| listener.accept(), &stop).await {
+        let congestion = CongestionControl::replace_bbr(&listener);
+        while let Some((mut socket, client)) = next_connection(|| listener.accept(), &stop).await {
             let Ok(permit) = self.connections.clone().try_acquire_owned() else {
                 gfs_proto::monitor::count_refused_connection();
                 // Too many connections. An HTTPS client gets no 503, which would need a TLS handshake first.
@@ -82,6 +84,7 @@ impl Server {
                 drop(socket.shutdown().await);
                 continue;
             };
+            congestion.restore_if_public(&socket, client.ip());
             let server = self.clone();
             let stop = stop.clone();
             tasks.spawn(async move {
