@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, FileType, Filesystem, FopenFlags,
     INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenAccMode, OpenFlags, Owner, PollEvents,
@@ -33,7 +32,7 @@ use crate::fuse::dispatch::FuseHandler;
 use crate::fuse::flags::{cache_flags, file_type_of_mode, to_open_flags};
 use crate::fuse::lock_calls::KernelLock;
 use crate::fuse::reply::{
-    GENERATION, forget_unsent, reply_attributes, reply_empty, reply_entry, reply_xattr,
+    GENERATION, forget_unsent, reply_attributes, reply_data, reply_empty, reply_entry, reply_xattr,
 };
 use crate::killed::Order;
 use crate::locks::Locks;
@@ -382,14 +381,7 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         self.answer("read", caller, move |tree| async move {
             let read = async { tree.files.handle(handle.0)?.read(offset, size).await };
-            let send = |reply: ReplyData, read: KernelResult<Bytes>| match read {
-                Ok(data) => {
-                    trail::with_timing(|timing| timing.add_bytes(data.len()));
-                    reply.data(&data);
-                }
-                Err(error) => reply.error(error),
-            };
-            tree.calls_on(tree.view.entry_id(ino)).run(caller, Order::Free, reply, read, send).await;
+            tree.calls_on(tree.view.entry_id(ino)).run(caller, Order::Free, reply, read, reply_data).await;
         });
     }
     fn write(

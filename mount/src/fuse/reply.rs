@@ -1,6 +1,10 @@
 //! Sends the results of calls to the kernel.
 
-use fuser::{Errno, Generation, ReplyAttr, ReplyEmpty, ReplyEntry, ReplyXattr};
+use std::io::IoSlice;
+
+use bytes::Bytes;
+use fuser::{Errno, Generation, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry, ReplyXattr};
+use gfs_proto::trail;
 
 use crate::errno::KernelResult;
 use crate::operations::tree::{KernelEntry, Tree};
@@ -29,6 +33,17 @@ pub(super) fn reply_attributes(tree: &Tree, reply: ReplyAttr, shown: KernelResul
         Ok(shown) => {
             tree.record_answer(&shown);
             reply.attr(&shown.validity.attributes, &shown.attributes);
+        }
+        Err(error) => reply.error(error),
+    }
+}
+pub(super) fn reply_data(reply: ReplyData, pieces: KernelResult<Vec<Bytes>>) {
+    match pieces {
+        Ok(pieces) => {
+            let bytes: usize = pieces.iter().map(Bytes::len).sum();
+            trail::with_timing(|timing| timing.add_bytes(bytes));
+            let slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+            reply.data_vectored(&slices);
         }
         Err(error) => reply.error(error),
     }

@@ -167,7 +167,8 @@ impl Handle {
         self.report_lost_writes(ReportingCall::Close)
     }
 
-    pub(crate) async fn read(&self, offset: u64, size: u32) -> KernelResult<Bytes> {
+    /// Returns the data in consecutive pieces.
+    pub(crate) async fn read(&self, offset: u64, size: u32) -> KernelResult<Vec<Bytes>> {
         let file = &self.file;
         let end = offset.saturating_add(size.into());
         self.check_lock_not_lost()?;
@@ -177,15 +178,15 @@ impl Handle {
             file.refresh_attributes().await.map_err(into_errno)?;
         }
         if let Some(data) = file.read_buffered_or_save(offset..end).await? {
-            return Ok(data);
+            return Ok(vec![data]);
         }
         let (length, epoch) = file.length_and_epoch();
         let range = offset..end.min(length);
         if range.is_empty() {
-            return Ok(Bytes::new());
+            return Ok(Vec::new());
         }
         if let Some(data) = file.read_copy(&range) {
-            return Ok(data);
+            return Ok(vec![data]);
         }
         let window = self.pace.lock().advance_and_size_window(&range);
         let read = file.ahead.read(&file.file, epoch, range, length, window).await;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use gfs_client::fs::{Cause, ErrorKind, File, Result};
 use parking_lot::Mutex;
@@ -97,7 +97,7 @@ impl ReadAhead {
     }
 
     /// Reads `range` of a file of at least `length` bytes, and prefetches the next `window` MiB. `epoch` rises
-    /// when the content changes: data that was prefetched at another `epoch` is dropped.
+    /// when the content changes: data that was prefetched at another `epoch` is dropped. Returns the data in consecutive pieces.
     pub(crate) async fn read(
         &self,
         file: &File,
@@ -105,11 +105,11 @@ impl ReadAhead {
         range: Range<u64>,
         length: u64,
         window: u64,
-    ) -> Result<Bytes> {
+    ) -> Result<Vec<Bytes>> {
         let size = range.end - range.start;
         let is_in_order = window > 0 && size > 0;
         let units = is_in_order.then(|| self.fetch_units(file, epoch, &range, length, window)).flatten();
-        let Some(units) = units else { return file.read_at(range.start, size).await };
+        let Some(units) = units else { return Ok(vec![file.read_at(range.start, size).await?]) };
         let alone = async {
             tokio::time::sleep(UNIT_TIMEOUT).await;
             file.read_at(range.start, size).await
@@ -117,18 +117,17 @@ impl ReadAhead {
         let indexes = range.start / UNIT_BYTES..range.end.div_ceil(UNIT_BYTES);
         let read = tokio::select! {
             biased;
-            joined = self.join_units(units, &range) => match joined {
+            pieces = self.slice_units(units, &range) => match pieces {
                 Err(error) if error.kind() == ErrorKind::Damaged => file.read_at(range.start, size).await,
-                joined => return joined,
+                pieces => return pieces,
             },
             read = alone => read,
         };
         self.fetched.lock().avoided = indexes;
-        read
+        Ok(vec![read?])
     }
 
-    async fn join_units(&self, units: Vec<(u64, FetchedUnit)>, range: &Range<u64>) -> Result<Bytes> {
-        let size = range.end - range.start;
+    async fn slice_units(&self, units: Vec<(u64, FetchedUnit)>, range: &Range<u64>) -> Result<Vec<Bytes>> {
         let mut pieces = Vec::with_capacity(units.len());
         for (index, unit) in units {
             // Drop the failed unit, so that later reads fetch it again.
@@ -139,14 +138,7 @@ impl ReadAhead {
             let until = within(range.end).min(data.len());
             pieces.push(data.slice(from..until));
         }
-        Ok(match <[Bytes; 1]>::try_from(pieces) {
-            Ok([whole]) => whole,
-            Err(pieces) => {
-                let mut all = BytesMut::with_capacity(usize::try_from(size).map_err(Cause::internal)?);
-                pieces.iter().for_each(|piece| all.extend_from_slice(piece));
-                all.freeze()
-            }
-        })
+        Ok(pieces)
     }
 
     /// Returns the units of a range, and fetches the units after it in the background. `None` if there is no
