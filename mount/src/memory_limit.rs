@@ -4,7 +4,7 @@
 pub(crate) const UNIT_BYTES: u64 = MIB;
 /// What the writer of a sequentially written file keeps in memory: data in flight, and data that is not synced yet.
 const STREAM_BYTES: u64 = 40 * MIB;
-/// The shares at the default limit: five files that are written sequentially, and the read-ahead of six programs.
+/// The shares at the default limit: five files that are written sequentially, and the read-ahead of five programs.
 const STREAMS: u64 = 5;
 const BUFFERED_BYTES: u64 = 64 * MIB;
 const UNITS: u64 = 192;

@@ -23,7 +23,7 @@ use crate::groups::{Groups, PerGroup};
 use crate::memory_limit::MemoryShares;
 use crate::open_files::deferred_create::{UnannouncedFile, UnannouncedFiles};
 use crate::open_files::inode::{COPIES_BYTES_MAX, Inode, MountContext, SaveScope};
-use crate::open_files::read_ahead::{ReadAhead, ReadPattern};
+use crate::open_files::read_ahead::{ReadAhead, ReadPattern, Window};
 use crate::open_files::visible_attributes::AttributeReport;
 use crate::open_files::write_buffer::{WriteBuffer, WriteLimits};
 use crate::options::MountOptions;
@@ -100,6 +100,7 @@ pub(crate) enum Caching {
 #[derive(Debug)]
 pub(crate) struct Handle {
     pub(crate) file: Arc<Inode>,
+    number: u64,
     access: Access,
     caching: Caching,
     /// The file's change counter at `open`, until the first read or the release passes it to `file`; then 0.
@@ -188,7 +189,8 @@ impl Handle {
         if let Some(data) = file.read_copy(&range) {
             return Ok(vec![data]);
         }
-        let window = self.pace.lock().advance_and_size_window(&range);
+        let units = self.pace.lock().advance_and_size_window(&range);
+        let window = Window { handle: self.number, units };
         let read = file.ahead.read(&file.file, epoch, range, length, window).await;
         // Programs would take `ENOENT` to mean that no file has this name.
         read.map_err(|error| if is_not_found(&error) { Errno::ESTALE } else { into_errno(error) })
@@ -319,6 +321,7 @@ impl OpenFiles {
         let number = self.next_handle.fetch_add(1, Ordering::Relaxed);
         let handle = Handle {
             file: inode,
+            number,
             access,
             caching,
             opened_at_change: AtomicU64::new(change),

@@ -1,6 +1,6 @@
 //! Reads files, and reads ahead for programs that read in order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,12 @@ const FORWARD: u64 = 16 << 20;
 /// For smaller reads both distances shrink in proportion. Otherwise random reads in a file of some MiB would count as in
 /// order, and fetch the same units again and again.
 const FULL_READ_BYTES: u64 = 128 << 10;
+
+/// Number of units that stay behind a read. The kernel has up to four requests in flight, and the last may arrive first.
+const KEPT_BEHIND: u64 = 3;
+/// The units of this many handles are safe from the reads of other handles, each for this time after its last read.
+const READERS_MAX: usize = 8;
+const READER_IDLE: Duration = Duration::from_secs(1);
 
 /// Fetched units are dropped when no program has read the file for this time.
 const IDLE: Duration = Duration::from_secs(5);
@@ -56,6 +62,39 @@ impl ReadPattern {
     }
 }
 
+/// How many units to read ahead, and for which handle.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Window {
+    pub(crate) handle: u64,
+    pub(crate) units: u64,
+}
+
+/// The handles that read a file in order, with the latest at the end.
+#[derive(Debug, Default)]
+struct Readers(VecDeque<Reader>);
+
+#[derive(Debug)]
+struct Reader {
+    handle: u64,
+    units: Range<u64>,
+    read_at: Instant,
+}
+
+impl Readers {
+    fn note_read(&mut self, handle: u64, wanted: Range<u64>, now: Instant) {
+        self.0.retain(|reader| reader.handle != handle && now - reader.read_at < READER_IDLE);
+        if self.0.len() == READERS_MAX {
+            self.0.pop_front();
+        }
+        let units = wanted.start.saturating_sub(KEPT_BEHIND)..wanted.end;
+        self.0.push_back(Reader { handle, units, read_at: now });
+    }
+
+    fn is_needed(&self, unit: u64) -> bool {
+        self.0.iter().any(|reader| reader.units.contains(&unit))
+    }
+}
+
 /// The fetched parts of an open file.
 #[derive(Debug)]
 pub(crate) struct ReadAhead {
@@ -67,6 +106,7 @@ pub(crate) struct ReadAhead {
 #[derive(Debug, Default)]
 struct FetchedUnits {
     units: BTreeMap<u64, FetchedUnit>,
+    readers: Readers,
     /// The file's content counter (`epoch`) when the units were fetched. It rises whenever the content changes.
     epoch: u64,
     /// When a program last read.
@@ -96,7 +136,7 @@ impl ReadAhead {
         }
     }
 
-    /// Reads `range` of a file of at least `length` bytes, and prefetches the next `window` MiB. `epoch` rises
+    /// Reads `range` of a file of at least `length` bytes, and prefetches the `window` after it. `epoch` rises
     /// when the content changes: data that was prefetched at another `epoch` is dropped. Returns the data in consecutive pieces.
     pub(crate) async fn read(
         &self,
@@ -104,10 +144,10 @@ impl ReadAhead {
         epoch: u64,
         range: Range<u64>,
         length: u64,
-        window: u64,
+        window: Window,
     ) -> Result<Vec<Bytes>> {
         let size = range.end - range.start;
-        let is_in_order = window > 0 && size > 0;
+        let is_in_order = window.units > 0 && size > 0;
         let units = is_in_order.then(|| self.fetch_units(file, epoch, &range, length, window)).flatten();
         let Some(units) = units else { return Ok(vec![file.read_at(range.start, size).await?]) };
         let alone = async {
@@ -149,7 +189,7 @@ impl ReadAhead {
         epoch: u64,
         range: &Range<u64>,
         length: u64,
-        window: u64,
+        window: Window,
     ) -> Option<Vec<(u64, FetchedUnit)>> {
         let first = range.start / UNIT_BYTES;
         let last = (range.end - 1) / UNIT_BYTES;
@@ -161,10 +201,11 @@ impl ReadAhead {
         if (first..=last).any(|index| fetched.avoided.contains(&index)) {
             return None;
         }
-        let units = &mut fetched.units;
-        // Drop units that the program has already read.
-        *units = units.split_off(&first.saturating_sub(1));
-        for index in first..=last + window {
+        let FetchedUnits { units, readers, .. } = &mut *fetched;
+        let wanted = first..last + 1 + window.units;
+        readers.note_read(window.handle, wanted.clone(), Instant::now());
+        units.retain(|&index, _| index >= first || readers.is_needed(index));
+        for index in wanted {
             let start = index * UNIT_BYTES;
             let until = length.min(start + UNIT_BYTES);
             if start >= length {
@@ -189,6 +230,21 @@ impl ReadAhead {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn units_stay_for_late_requests_and_other_handles() {
+        let (mut readers, now) = (Readers::default(), Instant::now());
+        let needed =
+            |readers: &Readers| (0..200).filter(|&unit| readers.is_needed(unit)).collect::<Vec<u64>>();
+        readers.note_read(1, 0..2, now);
+        readers.note_read(2, 50..52, now);
+        readers.note_read(2, 100..102, now);
+        assert_eq!(needed(&readers), [0, 1, 97, 98, 99, 100, 101]);
+        readers.note_read(2, 101..102, now + READER_IDLE);
+        assert_eq!(needed(&readers), [98, 99, 100, 101]);
+        (0..100).for_each(|handle| readers.note_read(handle, 0..1, now + READER_IDLE));
+        assert_eq!(readers.0.len(), READERS_MAX);
+    }
 
     #[test]
     fn small_random_reads_start_no_read_ahead() {
