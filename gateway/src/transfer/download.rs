@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{Cause, Error, File, Reader};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
@@ -24,8 +25,13 @@ use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, ReadAllowance,
 const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest range that is read in one go. Clients commonly fetch large objects in parts of 8 or 16 MiB.
 const AT_ONCE_BYTES_MAX: u64 = 16 * UNIT_BYTES;
+/// The reads of such a range stay this many pieces ahead of a fast client. More would delay the first piece, and push each
+/// other out of the processor's cache.
+const PIECES_AHEAD: usize = 4;
+/// After this time all pieces are read, however slow the client is: nothing protects the file from deletion.
+const READ_DELAY_MAX: Duration = Duration::from_millis(20);
 
-type StartedRead = AbortOnDropHandle<Result<Option<Bytes>, Error>>;
+type PieceResult = Result<Option<Bytes>, Error>;
 
 /// A part of a file that is being sent.
 pub(crate) struct Download {
@@ -34,7 +40,7 @@ pub(crate) struct Download {
     range: Range<u64>,
     memory: MemoryPool,
     /// The reads of all remaining pieces, if the range is read in one go.
-    started: VecDeque<StartedRead>,
+    started: StartedReads,
     /// Reads ahead for a fast client.
     ahead: Option<(Reader, MemoryReservation)>,
     /// When the client received the last piece.
@@ -92,7 +98,7 @@ impl Download {
         if self.range.is_empty() {
             return Ok(None);
         }
-        let data = match self.started.pop_front() {
+        let data = match self.started.take_next() {
             Some(read) => read.await.map_err(Cause::internal)??,
             None => self.read_at_pace_of_client().await?,
         };
@@ -142,9 +148,36 @@ fn pieces_to_read_at_once(range: &Range<u64>, chunk_bytes: u64) -> Option<Vec<u6
     Some(units.map(|unit| end.min((unit + 1) * UNIT_BYTES) - start.max(unit * UNIT_BYTES)).collect())
 }
 
-/// Reads consecutive pieces in tasks, which don't wait for the client.
-fn start_reads(file: &File, mut offset: u64, pieces: Vec<ReadAllowance>) -> VecDeque<StartedRead> {
-    let mut started = VecDeque::with_capacity(pieces.len());
+/// The tasks that read the pieces of a range, in order.
+#[derive(Default)]
+struct StartedReads {
+    tasks: VecDeque<AbortOnDropHandle<PieceResult>>,
+    /// One for each task that waits for its turn. Dropping it ends the wait.
+    delays: VecDeque<DropGuard>,
+}
+
+impl StartedReads {
+    fn push(&mut self, read: BoxFuture<'static, PieceResult>) {
+        // The caller takes the first piece at once, which starts one more read.
+        let turn = (self.tasks.len() + 1 >= PIECES_AHEAD).then(CancellationToken::new);
+        self.delays.extend(turn.clone().map(CancellationToken::drop_guard));
+        let task = async move {
+            if let Some(turn) = turn {
+                tokio::time::timeout(READ_DELAY_MAX, turn.cancelled()).await.ok();
+            }
+            read.await
+        };
+        self.tasks.push_back(AbortOnDropHandle::new(tokio::spawn(gfs_proto::trail::inherit(task))));
+    }
+
+    fn take_next(&mut self) -> Option<AbortOnDropHandle<PieceResult>> {
+        drop(self.delays.pop_front());
+        self.tasks.pop_front()
+    }
+}
+
+fn start_reads(file: &File, mut offset: u64, pieces: Vec<ReadAllowance>) -> StartedReads {
+    let mut started = StartedReads::default();
     for piece in pieces {
         let mut reader = file.reader_within(offset..offset + piece.bytes);
         offset += piece.bytes;
@@ -153,7 +186,7 @@ fn start_reads(file: &File, mut offset: u64, pieces: Vec<ReadAllowance>) -> VecD
             let data = reader.next().await?.filter(|data| data.len() as u64 == piece.bytes);
             Ok::<_, Error>(data.map(|data| piece.attach_to(data)))
         };
-        started.push_back(AbortOnDropHandle::new(tokio::spawn(gfs_proto::trail::inherit(read))));
+        started.push(read.boxed());
     }
     started
 }
@@ -189,6 +222,21 @@ mod tests {
     use super::*;
 
     const MIB: u64 = UNIT_BYTES;
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_wait_only_briefly_for_the_client() {
+        let mut started = StartedReads::default();
+        for _ in 0..16 {
+            started.push(std::future::ready(Ok(None)).boxed());
+        }
+        for _ in 0..2 {
+            started.take_next().unwrap().await.unwrap().unwrap();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            assert_eq!(started.tasks.iter().filter(|task| task.is_finished()).count(), PIECES_AHEAD - 1);
+        }
+        tokio::time::sleep(2 * READ_DELAY_MAX).await;
+        assert!(started.tasks.iter().all(AbortOnDropHandle::is_finished));
+    }
 
     #[test]
     fn only_short_ranges_in_one_chunk_are_read_at_once() {
