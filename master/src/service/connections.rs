@@ -114,11 +114,14 @@ impl Acceptor {
             (self.gate.clone(), self.handshakes.clone(), self.serve_link.clone());
         // Keep the last quarter of the connections for gRPC. Heartbeat links only save time, and clients have no other way in.
         let has_room_for_link = self.permits.available_permits() >= self.connections_max / 4;
-        let accept = timeout(self.silence_max, async move {
+        let handshake = async move {
             connection.sniff().await.ok()?;
             handshakes.admit_within(WAIT_MAX).await.ok()?;
             gate.accept(connection).await.ok()
-        });
+        };
+        // Make the timer on the runtime that polls it. One of this runtime would panic there when the master stops.
+        let silence_max = self.silence_max;
+        let accept = async move { timeout(silence_max, handshake).await };
         let other_runtime = self.is_overflowing().then(overflow::runtime);
         self.tasks.spawn(async move {
             let accepted = match other_runtime {
