@@ -66,11 +66,11 @@ fn send_files(directory: &Path, each: u64, streams: usize) -> Result<Duration> {
     let started = Instant::now();
     in_parallel(streams, |stream| {
         let listener = TcpListener::bind("127.0.0.1:0")?;
+        rustix::net::sockopt::set_tcp_congestion(&listener, "cubic").ok();
         let address = listener.local_addr()?;
         thread::scope(|scope| {
             let receiver = scope.spawn(move || receive(TcpStream::connect(address)?));
             let (socket, _) = listener.accept()?;
-            rustix::net::sockopt::set_tcp_congestion(&socket, "cubic").ok();
             let file = File::open(scratch(directory, stream))?;
             let mut at = 0;
             while at < each {

@@ -18,7 +18,7 @@ use gfs_types::access::{Credential, Role};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::tcp::OwnedWriteHalf;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -439,7 +439,7 @@ pub struct TcpNet;
 impl Net for TcpNet {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
         Box::pin(async move {
-            let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
+            let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect_unpaced(address))
                 .await
                 .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
             set_tcp_options(&stream)?;
@@ -450,6 +450,7 @@ impl Net for TcpNet {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let listener = TcpListener::bind(address).await?;
+            avoid_pacing(&listener);
             rustix::net::listen(&listener, LISTEN_BACKLOG)?;
             Ok(Box::new(listener) as Box<dyn Listener>)
         })
@@ -468,9 +469,28 @@ impl Listener for TcpListener {
     }
 }
 
-/// Sets TCP options: no Nagle delay; keepalive and timeouts, so that both sides notice a lost peer; and cubic
-/// congestion control. The pacing of bbr would halve the speed in a fast local network (measured). A kernel
-/// without cubic keeps its default.
+/// Tries each address of the name in turn.
+async fn connect_unpaced(address: &str) -> io::Result<TcpStream> {
+    let mut result = Err(io::Error::new(io::ErrorKind::InvalidInput, "could not resolve to any address"));
+    for address in tokio::net::lookup_host(address).await? {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+        result = async { socket.inspect(avoid_pacing)?.connect(address).await }.await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+/// Chooses CUBIC as the congestion control, if the kernel allows it. The pacing of BBR would halve the speed in a fast local
+/// network (measured). Call this before the socket connects or accepts: pacing outlasts a later change.
+fn avoid_pacing(socket: &impl AsFd) {
+    if let Err(error) = rustix::net::sockopt::set_tcp_congestion(socket, "cubic") {
+        tracing::trace!(target: LOG_TARGET, %error, "could not set the congestion control");
+    }
+}
+
+/// Sets TCP options: no Nagle delay; keepalive and timeouts, so that both sides notice a lost peer.
 fn set_tcp_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let unacknowledged_ms = u32::try_from(UNACKNOWLEDGED_MAX.as_millis()).map_err(io::Error::other)?;
@@ -479,9 +499,6 @@ fn set_tcp_options(stream: &TcpStream) -> io::Result<()> {
     rustix::net::sockopt::set_tcp_keepintvl(stream, PROBE)?;
     rustix::net::sockopt::set_tcp_keepcnt(stream, PROBES)?;
     rustix::net::sockopt::set_socket_keepalive(stream, true)?;
-    if let Err(error) = rustix::net::sockopt::set_tcp_congestion(stream, "cubic") {
-        tracing::trace!(target: LOG_TARGET, %error, "could not set the congestion control");
-    }
     Ok(())
 }
 
