@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use gfs_proto::frame::{Frame, Head, Kind};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::net::{WriteHalf, blocking};
+use gfs_proto::page_cache::is_probably_cached;
 use gfs_proto::size::block_pieces;
 use gfs_proto::trail::{self, Timing};
 use gfs_proto::{Error, pb};
@@ -256,6 +257,9 @@ impl AnswerWriter {
                 (offset, end)
             }
         };
+        if is_probably_cached(file, from..to) {
+            return;
+        }
         // Reading ahead is only a hint: if it fails, the read is just slower. `fadvise` can block while the disk's
         // queue is full; `AHEAD` then moves other tasks off the thread before the next calls.
         let length = std::num::NonZeroU64::new(to.saturating_sub(from));
