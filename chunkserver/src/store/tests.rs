@@ -24,6 +24,7 @@ mod damage;
 mod detach;
 mod draft;
 mod duplicate_replicas;
+mod early_syncs;
 mod failed_syncs;
 mod full_log;
 mod idle_chunks;

@@ -152,6 +152,13 @@ fn run_worker(disk: &Arc<Disk>) {
 fn do_job(disk: &Arc<Disk>, job: Job) {
     match job {
         Job::Sync(chunk) => sync_for_waiters(disk, &chunk),
+        Job::EarlySync(chunk) => {
+            // A failed sync stops the disk, so the writer's own sync fails too.
+            if let Err(error) = disk.sync_file(&chunk, chunk.state.lock()) {
+                tracing::debug!(handle = %chunk.handle, %error, "could not sync a file early");
+            }
+            disk.work.early_syncs.lock().end_sync();
+        }
         Job::WriteBack(chunk) => {
             chunk.write_back_queued.store(false, Ordering::SeqCst);
             if let Err(error) = disk.write_back_durable_overlays(&chunk, &mut chunk.state.lock()) {

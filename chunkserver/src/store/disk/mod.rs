@@ -5,6 +5,7 @@
 pub(crate) mod chunk;
 pub(crate) mod chunk_table;
 pub(crate) mod damage;
+pub(crate) mod early_sync;
 pub(crate) mod free_space;
 pub(crate) mod hanging;
 pub(crate) mod health;

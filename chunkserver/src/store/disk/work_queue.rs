@@ -9,6 +9,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
 use super::chunk::Chunk;
+use super::early_sync::EarlySyncs;
 
 /// How long a commit mark may wait before it is written, so that one write includes many marks.
 pub(crate) const LAZY_PERIOD: Duration = Duration::from_secs(1);
@@ -16,6 +17,8 @@ pub(crate) const LAZY_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) enum Job {
     /// Syncs the file for its waiting mutations. At most one per chunk is queued (`State::sync_queued`).
     Sync(Arc<Chunk>),
+    /// Syncs the file of a stream, although nothing waits for that yet. At most one per disk is queued.
+    EarlySync(Arc<Chunk>),
     /// Writes a chunk's logged overwrites to its file. There is at most one job per logged overwrite, so the size
     /// of the log limits the number of these jobs.
     WriteBack(Arc<Chunk>),
@@ -38,6 +41,7 @@ pub(crate) struct WorkQueue {
     queue: Mutex<Queue>,
     jobs: Condvar,
     keeper: Condvar,
+    pub(crate) early_syncs: Mutex<EarlySyncs>,
     /// Wakes the async task that does the work of the disk's threads in simulations.
     task: Notify,
     /// Makes room in the log. Only set in simulations, where the store starts no threads.
@@ -47,6 +51,9 @@ pub(crate) struct WorkQueue {
 impl WorkQueue {
     pub(crate) fn queue_sync(&self, chunk: Arc<Chunk>) {
         self.push(Job::Sync(chunk));
+    }
+    pub(crate) fn queue_early_sync(&self, chunk: Arc<Chunk>) {
+        self.push(Job::EarlySync(chunk));
     }
     pub(crate) fn queue_write_back(&self, chunk: Arc<Chunk>) {
         // The worker clears the flag before it looks at the chunk's logged overwrites. So an overwrite is either

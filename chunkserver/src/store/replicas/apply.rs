@@ -24,6 +24,7 @@ use gfs_proto::size::BLOCK_BYTES;
 
 use super::read::{self, ReadFrom};
 use crate::store::disk::chunk::{Chunk, Overlay, State};
+use crate::store::disk::early_sync::EarlySync;
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
 use crate::store::formats::checksums;
 use crate::store::formats::records::{Change, Record};
@@ -211,7 +212,13 @@ fn apply_extension(
         };
         write_past_end(disk, chunk, state, change.offset, &mutation.data)?;
         fault::at("store::apply::file_written");
-        start_writeback(disk, chunk, state, change.chunk_length);
+        let early_sync = (mutation.durability == Durability::Deferred)
+            .then(|| disk.work.early_syncs.lock().record_write(chunk.handle, mutation.data.len()));
+        match early_sync {
+            Some(EarlySync::Now) => disk.work.queue_early_sync(chunk.clone()),
+            Some(EarlySync::Later) => {}
+            Some(EarlySync::NotAlone) | None => start_writeback(disk, chunk, state, change.chunk_length),
+        }
     }
     let completion = Completion::default();
     let ticket = Ticket::new(change.offset, change.chunk_length, completion.clone());
