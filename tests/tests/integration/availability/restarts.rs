@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gfs_tests::{Cluster, Role, Shape, eventually};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const WRITERS: u8 = 3;
 
@@ -85,4 +86,18 @@ async fn writes_work_during_a_rolling_restart() {
     })
     .await
     .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn master_stops_cleanly_during_hundreds_of_handshakes() {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    let mut cluster =
+        Cluster::start(Shape { masters: 1, chunkservers: 1, ..Shape::default() }).await.unwrap();
+    let (name, address) = (cluster.leader().await.unwrap(), cluster.masters().remove(0));
+    let _silent: Vec<_> = (0..600).map(|_| std::net::TcpStream::connect(&address).unwrap()).collect();
+    // Connections are accepted in order, so the master now has them all.
+    cluster.connect().await.unwrap();
+    cluster.stop_cleanly(&name).await.unwrap();
+    assert_eq!(cluster.unexpected_errors(), Vec::<String>::new());
 }
