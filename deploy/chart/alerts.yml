@@ -41,10 +41,13 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "the chunkserver {{ $labels.server }} at {{ $labels.address }} is silent"}
       - alert: GfsChunkserverSlow
-        expr: max by (server, address) (gfs_chunkserver_slow) == 1
+        # Only the health check has the verdicts of metadata volumes.
+        expr: >-
+          max by (server, address) (gfs_chunkserver_slow) == 1
+          or (max by (light) (gfs_finding{light="chunkserver_slow"}) > 0 unless on () max by (server) (gfs_chunkserver_slow) == 1)
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "the chunkserver {{ $labels.server }} is far slower than its peers: check its disk and network"}
+        annotations: {summary: "the chunkserver {{ or $labels.server `that gfs cluster status names` }} is far slower than its peers: check its disk and network"}
       - alert: GfsDiskFailed
         expr: max by (server, address) (gfs_chunkserver_failed_disks) > 0
         labels: {severity: warning}

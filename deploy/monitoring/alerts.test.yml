@@ -73,6 +73,7 @@ tests:
   - interval: 15s
     input_series:
       - {series: 'gfs_chunkserver_slow{server="s4",address="c:1",instance="a:1"}', values: '0 1x2000'}
+      - {series: 'gfs_finding{light="chunkserver_slow",instance="a:1"}', values: '0 2x2000'}
     alert_rule_test:
       - {alertname: GfsChunkserverSlow, eval_time: 0s}
       - alertname: GfsChunkserverSlow
@@ -80,6 +81,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, server: s4, address: "c:1"}
             exp_annotations: {summary: "the chunkserver s4 is far slower than its peers: check its disk and network"}
+  - interval: 15s
+    input_series:
+      - {series: 'gfs_chunkserver_slow{server="s4",address="c:1",instance="a:1"}', values: '0x2000'}
+      - {series: 'gfs_finding{light="chunkserver_slow",instance="a:1"}', values: '0 2x2000'}
+    alert_rule_test:
+      - alertname: GfsChunkserverSlow
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, light: chunkserver_slow}
+            exp_annotations: {summary: "the chunkserver that gfs cluster status names is far slower than its peers: check its disk and network"}
   - interval: 15s
     input_series:
       - {series: 'gfs_chunkserver_failed_disks{server="s4",address="c:1",instance="a:1"}', values: '0 1x2000'}
