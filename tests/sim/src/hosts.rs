@@ -308,6 +308,8 @@ impl Server {
             },
             ..NodeConfig::new(self.life_directory(), format!("{}:{port}", self.name))
         };
+        // If all masters move at once, each needs `--join` to find the others (docs/run/operations.md).
+        let needs_addresses = moves && self.life.get() > 0;
         let origin = if self.group != ROOT_GROUP {
             let path = FilePath::parse(&plan.path_of(self.group)).map_err(Error::internal)?;
             let volume = VolumeStart { path, root_masters: servers.masters() };
@@ -315,7 +317,7 @@ impl Server {
                 true => StartMode::Volume(volume),
                 false => StartMode::JoinVolume { volume, shadow: false },
             }
-        } else if self.name == FIRST_MASTER {
+        } else if self.name == FIRST_MASTER && !needs_addresses {
             StartMode::Bootstrap(BootstrapConfig {
                 chunk_bytes: ChunkBytes::parse(plan.chunk_bytes).map_err(Error::internal)?,
                 replication: plan.replication,
