@@ -22,7 +22,7 @@ impl CongestionControl {
         Self { is_default_replaced: is_paced && set_tcp_congestion(listener, UNPACED).is_ok() }
     }
 
-    /// Gives a client with a public address the host's default back.
+    /// Switches a connection back to BBR if its client has a public address.
     pub(super) fn restore_if_public(&self, socket: &TcpStream, client: IpAddr) {
         if self.is_default_replaced
             && !is_private(client)

@@ -152,13 +152,13 @@ fn pieces_to_read_at_once(range: &Range<u64>, chunk_bytes: u64) -> Option<Vec<u6
 #[derive(Default)]
 struct StartedReads {
     tasks: VecDeque<AbortOnDropHandle<PieceResult>>,
-    /// One for each task that waits for its turn. Dropping it ends the wait.
+    /// One guard for each delayed read, in order. Dropping a guard starts its read.
     delays: VecDeque<DropGuard>,
 }
 
 impl StartedReads {
     fn push(&mut self, read: BoxFuture<'static, PieceResult>) {
-        // The caller takes the first piece at once, which starts one more read.
+        // Start one read fewer than `PIECES_AHEAD`, because the first `take_next` starts another.
         let turn = (self.tasks.len() + 1 >= PIECES_AHEAD).then(CancellationToken::new);
         self.delays.extend(turn.clone().map(CancellationToken::drop_guard));
         let task = async move {

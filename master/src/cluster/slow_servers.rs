@@ -12,9 +12,9 @@ use super::freezing_servers::{FreezeTracker, Freezes};
 
 /// How often the reports are evaluated.
 const PERIOD: Duration = MEMBER_TIMINGS_PERIOD;
-/// A period counts only if a server has had this many mutations, or has taken this long for fewer. A writer that waits
-/// for each answer can't send many to a very slow server.
+/// A server is judged only by periods with at least this many mutations, or with [`BUSY_MIN`] of work.
 const MUTATIONS_MIN: u64 = 10;
+/// Fewer mutations are enough if they took this long in total: a very slow server completes only a few in a period.
 const BUSY_MIN: Duration = Duration::from_secs(5);
 /// A server counts as slow after this many bad periods in a row. `SLOW_TIMES` and `SLOW_MIN` define a bad period.
 const SLOW_PERIODS: u32 = 3;

@@ -119,7 +119,7 @@ impl Acceptor {
             handshakes.admit_within(WAIT_MAX).await.ok()?;
             gate.accept(connection).await.ok()
         };
-        // Make the timer on the runtime that polls it. One of this runtime would panic there when the master stops.
+        // Create the timer on the runtime that polls it: polling a timer of a stopped runtime panics.
         let silence_max = self.silence_max;
         let accept = async move { timeout(silence_max, handshake).await };
         let other_runtime = self.is_overflowing().then(overflow::runtime);

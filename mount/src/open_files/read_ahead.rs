@@ -27,8 +27,9 @@ const FULL_READ_BYTES: u64 = 128 << 10;
 
 /// Number of units that stay behind a read. The kernel has up to four requests in flight, and the last may arrive first.
 const KEPT_BEHIND: u64 = 3;
-/// The units of this many handles are safe from the reads of other handles, each for this time after its last read.
+/// Maximum number of handles whose read-ahead is kept while another handle reads further on in the file.
 const READERS_MAX: usize = 8;
+/// A handle's read-ahead may be dropped once it has not read for this long.
 const READER_IDLE: Duration = Duration::from_secs(1);
 
 /// Fetched units are dropped when no program has read the file for this time.
@@ -69,7 +70,7 @@ pub(crate) struct Window {
     pub(crate) units: u64,
 }
 
-/// The handles that read a file in order, with the latest at the end.
+/// The handles that read a file sequentially, sorted by the time of their last read.
 #[derive(Debug, Default)]
 struct Readers(VecDeque<Reader>);
 

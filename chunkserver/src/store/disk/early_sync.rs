@@ -1,18 +1,19 @@
 //! Decides when the file of a stream is synced before its writer asks for that.
 //!
 //! A writer sends nothing while it waits for a sync. If it is alone on the disk, early syncs let the disk work while the data
-//! still arrives. Writeback is not enough for that, because it ends in the cache of the device. Several streams keep the disk
-//! busy anyway, and more syncs would only slow them down.
+//! still arrives. Writeback is not enough for that, because it does not flush the device's write cache. Several streams keep
+//! the disk busy anyway, so they get no early syncs.
 
 use gfs_proto::id::ChunkHandle;
 
-/// A stream counts as alone after this many bytes without another one. It is also the least that an early sync covers.
+/// An early sync begins once a chunk has received this many bytes since the last one, with no other stream in between.
 const EARLY_SYNC_BYTES: usize = 2 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum EarlySync {
     /// The caller syncs the file, and then calls [`EarlySyncs::end_sync`].
     Now,
+    /// An early sync is running, or too few bytes have arrived since the last one.
     Later,
     /// Other streams are writing to the disk.
     NotAlone,

@@ -9,7 +9,7 @@ use super::chunks_of;
 use crate::json_lines;
 use crate::monitoring::slow_requests::{slow_disk_flag, start_with_slow_disks};
 
-/// The leader watches a server for 30 s, and starts again if the others are slow too.
+/// The leader needs 30 s to find a slow server, and longer on a busy machine, where the other servers are slow too.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread")]
