@@ -2,6 +2,7 @@
 //! messages. Nothing here opens a connection or a file.
 
 pub mod access;
+pub mod coding;
 pub mod disk;
 pub mod error;
 pub mod id;

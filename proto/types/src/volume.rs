@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::id::{ClusterId, EntryId};
+use crate::id::{ChunkHandle, ClusterId, EntryId};
 use crate::path::FilePath;
 use crate::{Error, Result, pb};
 
@@ -27,11 +27,13 @@ impl Group {
     pub fn from_number(number: u32) -> Option<Self> {
         (number <= VOLUMES_MAX).then_some(Self(number))
     }
-    /// The group that gives out this id of an entry, chunk, session or master.
+    /// The group that gives out this id of an entry, chunk, shard, session or master.
     ///
     /// A cluster that has never had a volume may have ids of any range, after its clocks were decades ahead. So use
     /// this only in a cluster with volumes. Ids above all ranges count as the root group's.
     pub fn of_id(id: u64) -> Self {
+        // Guard shard_of_root: with its index, the handle of a shard is above all ranges.
+        let id = ChunkHandle::from_raw(id).chunk().raw();
         u32::try_from(id >> RANGE_BITS).ok().and_then(Self::from_number).unwrap_or(Self::ROOT)
     }
 
@@ -44,6 +46,11 @@ impl Group {
     /// The ids that this group gives out.
     pub const fn ids(self) -> std::ops::Range<u64> {
         (self.0 as u64) << RANGE_BITS..(self.0 as u64 + 1) << RANGE_BITS
+    }
+    /// The stored handles of this group's replicas, and then those of its shards of each index.
+    pub fn piece_ranges(self) -> impl Iterator<Item = std::ops::Range<u64>> + Clone {
+        let firsts = ChunkHandle::from_raw(self.ids().start).pieces();
+        firsts.map(|first| first.raw()..first.raw() + (1 << RANGE_BITS))
     }
     pub fn owns(self, id: u64) -> bool {
         Self::of_id(id) == self
