@@ -83,7 +83,7 @@ impl Service {
 
     /// Refuses to drain a disk if neither the server's other disks nor the other servers can take its replicas.
     async fn check_room_for_disk_drain(&self, all: &ServerDisks, disk: &Disk) -> Result<()> {
-        if disk.chunks == 0 || disk.health.as_ref().is_some_and(|health| health.draining) {
+        if is_known_to_be_empty(all, disk) || disk.health.as_ref().is_some_and(|health| health.draining) {
             return Ok(());
         }
         let (server, directory) = (all.server, escape_controls(&disk.directory));
@@ -123,6 +123,11 @@ fn check_takes_orders(server: ServerId, disk: &Disk) -> Result<()> {
     Err(Error::bad_argument(format!("the disk {} of {server} {what}", escape_controls(&disk.directory))))
 }
 
+/// The counts are those of the last heartbeat. If all are 0, replicas that were stored since may be on this disk.
+fn is_known_to_be_empty(all: &ServerDisks, disk: &Disk) -> bool {
+    disk.chunks == 0 && all.disks.iter().any(|other| other.chunks > 0)
+}
+
 /// The free bytes on the server's other disks that take new data; `None` if there is no such disk.
 fn room_beside(all: &ServerDisks, disk: &Disk) -> Option<u64> {
     let others =
@@ -157,6 +162,16 @@ mod tests {
         let directory = directory.to_owned();
         pb::DiskReport { directory, chunks, free_bytes, used_bytes: 1000, health, ..Default::default() }
             .into()
+    }
+
+    #[test]
+    fn only_disk_is_checked_although_its_last_report_was_empty() {
+        let is_first_empty = |disks| {
+            let all = ServerDisks::new(ServerId::from_raw(1), true, disks);
+            is_known_to_be_empty(&all, &all.disks[0])
+        };
+        assert!(!is_first_empty(vec![disk("/a", 0, 7, false)]));
+        assert!(is_first_empty(vec![disk("/a", 0, 7, false), disk("/b", 1, 0, false)]));
     }
 
     #[test]
