@@ -30,15 +30,14 @@ impl Chunkserver {
         let version = grant.version;
         let (file, index) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
         let lineage = (request.file != 0).then_some(Lineage { file, index, supersedes_below: handle });
-        let (partial, restored) = self.with_chunk_or_create(handle, |state| {
+        let held = self.with_chunk_or_create(handle, |state| {
             let here = state.replica.as_ref().map(|replica| replica.summary().version);
             let participation = Replica::decide_participation(us, handle, here, &grant)?;
             let stored = match participation {
                 Participation::AlreadyStored => {
                     let replica = state.replica(handle)?;
                     replica.refuse_earlier_readers_unless_kept(&grant);
-                    let held = replica.summary();
-                    return Ok((held.partial, held.restored));
+                    return Ok(replica.summary());
                 }
                 Participation::Fresh => self.store.create_with_lineage(handle, version, lineage),
                 Participation::Base => self.store.store_version(handle, version, Membership::Base),
@@ -52,8 +51,9 @@ impl Chunkserver {
             state.replica(handle)?.on_version_stored(grant, participation, stored, self.now());
             state.wake_waiters_and_drop_tickets();
             self.record_change(handle, Change::Changed);
-            Ok((stored.partial, stored.restored))
+            Ok(stored)
         })?;
+        let partial = held.partial;
         if let Some(chunk) = self.find_chunk(handle) {
             chunk.record_members(version, uuids);
         }
@@ -66,8 +66,10 @@ impl Chunkserver {
             version: version.raw(),
             partial: partial || only_damaged,
             epoch,
-            restored,
+            restored: held.restored,
             only_damaged,
+            adopted: held.adopted.raw(),
+            serial: held.end.serial.raw(),
         })
     }
 

@@ -310,11 +310,12 @@ impl GrantDriver {
         let is_base = |server: &ServerId| pending.fresh || pending.base.contains(server);
         let (base, joiners): (Vec<ServerId>, Vec<ServerId>) =
             pending.members.iter().partition(|at| is_base(at));
-        self.store_version_on(reign, chunk, pending, readers, &base).await?;
-        self.store_version_on(reign, chunk, pending, readers, &joiners).await
+        let points = self.store_version_on(reign, chunk, pending, readers, &base).await?;
+        self.older.record_base(chunk.handle, pending.version, &points);
+        self.store_version_on(reign, chunk, pending, readers, &joiners).await.map(drop)
     }
 
-    /// Grant step 2 for some members: tells them in parallel to store the version.
+    /// Grant step 2 for some members: tells them in parallel to store the version. Returns the points of their replicas.
     async fn store_version_on(
         &self,
         reign: &Reign,
@@ -322,9 +323,9 @@ impl GrantDriver {
         pending: &PendingGrant,
         readers: EarlierReaders,
         servers: &[ServerId],
-    ) -> Result<(), Setback> {
+    ) -> Result<Vec<Point>, Setback> {
         if servers.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let members = self.context.soft.describe_servers(pending.members.iter().copied());
         let mut member_uuids = Vec::new();
@@ -368,7 +369,7 @@ impl GrantDriver {
         let has_whole = replies.iter().any(|reply| reply.as_ref().is_ok_and(|reply| !is_partial(reply)));
         let may_compare = has_whole
             || self.context.soft.with(|cluster, _, now| cluster.has_only_restored_replicas(chunk, now));
-        let mut failed = Vec::new();
+        let (mut points, mut failed) = (Vec::new(), Vec::new());
         for (server, reply) in servers.iter().zip(replies) {
             match reply {
                 Ok(reply) if reply.version > pending.version.raw() => {
@@ -385,12 +386,15 @@ impl GrantDriver {
                     failed.push((*server, Error::NotValidated { handle: chunk.handle, damaged: false }));
                 }
                 // Guard version_not_durable: only a member that has stored the version counts.
-                Ok(reply) if reply.version == pending.version.raw() => {}
+                Ok(reply) if reply.version == pending.version.raw() => {
+                    points
+                        .push(Point { version: ChunkVersion::from_raw(reply.adopted), serial: reply.serial });
+                }
                 Ok(_) => failed.push((*server, Error::internal("the version was not stored"))),
                 Err(error) => failed.push((*server, self.suspect_if_unusable(*server, error)?)),
             }
         }
-        if failed.is_empty() { Ok(()) } else { Err(Setback::Members(failed)) }
+        if failed.is_empty() { Ok(points) } else { Err(Setback::Members(failed)) }
     }
 
     /// Grant steps 3 and 4: the primary answers when every member has adopted the content. Returns the points (version

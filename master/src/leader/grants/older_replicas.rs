@@ -23,11 +23,13 @@ use crate::state::{Chunk, Point, View};
 
 /// Maximum number of chunks in `OlderReplicas::origins`.
 const ORIGINS_MAX: usize = 10_000;
+/// Maximum number of points that one grant adds. The state drops the oldest ones first, so there must be room for later grants.
+const SOURCES_MAX: usize = POINTS_MAX / 2;
 
 /// Finds older replicas that have all data. Tracks the points (version and mutation count) that prove this.
 pub(crate) struct OlderReplicas {
     context: Arc<Context>,
-    /// By chunk: the version that the members adopted last, and the points (version and mutation count) at which
+    /// By chunk: the version of the last grant, and the points (version and mutation count) at which
     /// older replicas have the same content. If that version is never confirmed, the next grant reuses the points.
     origins: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, Vec<Point>)>>,
 }
@@ -35,6 +37,17 @@ pub(crate) struct OlderReplicas {
 impl OlderReplicas {
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self { context, origins: Mutex::default() }
+    }
+
+    /// Records the source of a grant before its members adopt, if the whole base is at one point. They may adopt although the
+    /// reconciliation fails or its answer is lost, and then no longer know where their content came from.
+    pub(crate) fn record_base(&self, handle: ChunkHandle, version: ChunkVersion, base: &[Point]) {
+        if let [first, others @ ..] = base
+            && first.version < version
+            && others.iter().all(|other| other == first)
+        {
+            self.record_source(handle, version, *first);
+        }
     }
 
     /// Records and returns the points (version and mutation count) from which a grant's members took their content. An
@@ -47,20 +60,24 @@ impl OlderReplicas {
     ) -> Vec<Point> {
         let source =
             Point { version: ChunkVersion::from_raw(reply.source_version), serial: reply.source_serial };
+        self.record_source(handle, version, source)
+    }
+
+    fn record_source(&self, handle: ChunkHandle, version: ChunkVersion, source: Point) -> Vec<Point> {
         if source.version == ChunkVersion::NONE {
             return Vec::new();
         }
         let mut origins = self.origins.lock();
         let mut sources = match origins.remove(&handle) {
-            // The primary has reconciled this version before: keep the points found then.
-            Some((known, sources)) if known == version => sources,
+            Some((_, sources)) if sources.contains(&source) => sources,
             Some((known, sources)) if source == (Point { version: known, serial: 0 }) => sources,
             Some(_) | None => Vec::new(),
         };
-        if !sources.contains(&source) && sources.len() < POINTS_MAX {
+        if !sources.contains(&source) {
+            // Left-out replicas are at the first points.
+            sources.truncate(SOURCES_MAX - 1);
             sources.push(source);
         }
-        assert!((1..=POINTS_MAX).contains(&sources.len()), "the confirm can store all points");
         if origins.len() >= ORIGINS_MAX {
             origins.clear();
         }
@@ -97,6 +114,7 @@ impl OlderReplicas {
         let mut replies = replies.into_iter();
         candidates.retain(|(server, _)| {
             replies.next().and_then(Result::ok).is_some_and(|replica| {
+                tracing::debug!(handle = %chunk.handle, %server, replica.adopted, replica.serial, ?points, "older replica inspected");
                 // Only members have adopted the confirmed version, and each mutation since has needed all of them.
                 let was_a_members = has_content(&replica) && replica.adopted == chunk.confirmed.raw();
                 was_a_members && heirs.contains(server) || has_all_acknowledged_data(chunk, &points, &replica)

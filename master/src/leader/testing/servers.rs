@@ -117,6 +117,12 @@ impl Servers {
         }
         Ok(mood)
     }
+    /// The newest of the earlier versions that a server has stored. Its content comes from there.
+    fn version_before(&self, server: ServerId, handle: u64, version: u64) -> u64 {
+        let stored = self.stored.lock();
+        let mut earlier = stored.range((handle, 0, 0)..(handle, version, 0));
+        earlier.rfind(|(_, _, holder)| *holder == server.raw()).map_or(0, |(_, version, _)| *version)
+    }
     /// The error of a primary that reaches no other member. With a single other member, the primary can't
     /// tell which side is cut off.
     fn cut_off(&self, primary: ServerId, handle: u64, version: u64) -> Result<()> {
@@ -167,7 +173,8 @@ impl Orders for Servers {
             let lost = mood == Mood::Partial || mood == Mood::Emptied;
             let partial = lost || (!is_base && !request.fresh);
             let version = if mood == Mood::Behind { request.version - 1 } else { request.version };
-            Ok(pb::StoreVersionReply { version, partial, epoch: 1, ..Default::default() })
+            let adopted = self.version_before(target.server, request.handle, request.version);
+            Ok(pb::StoreVersionReply { version, partial, epoch: 1, adopted, ..Default::default() })
         })
     }
     fn reconcile(
@@ -200,16 +207,8 @@ impl Orders for Servers {
             }
             let verified = if request.verify { ", verified" } else { "" };
             self.record(format!("{}: reconcile v{}{verified}", target.server, request.version));
-            // Earlier versions that this server has stored. Its content comes from the newest of them.
-            let before = |(chunk, version, server): &&(u64, u64, u64)| {
-                *chunk == request.handle && *server == target.server.raw() && *version < request.version
-            };
-            let stored = self.stored.lock();
-            let source_version = stored.iter().filter(before).map(|(_, version, _)| *version).max();
-            Ok(pb::ReconcileReply {
-                source_version: source_version.unwrap_or_default(),
-                ..Default::default()
-            })
+            let source_version = self.version_before(target.server, request.handle, request.version);
+            Ok(pb::ReconcileReply { source_version, ..Default::default() })
         })
     }
     fn activate(&self, target: ServerAddress, request: pb::ActivateRequest) -> BoxFuture<'_, Result<()>> {

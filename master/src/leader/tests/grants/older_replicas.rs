@@ -60,6 +60,23 @@ async fn older_replicas_replace_a_lost_last_member() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn older_replicas_stay_usable_after_a_failed_reconciliation() {
+    let stage = Stage::new(3);
+    let handle = reported_chunk(&stage).await;
+    set(&stage, Mood::Dead, &[1, 2]);
+    // Server 3 adopts version 2, but the leader only gets an error. The next grant names version 2 as its source.
+    set(&stage, Mood::Restarted, &[3]);
+    stage.pass(Duration::from_secs(4)).await;
+    stage.parts.primaries.ensure_active_primary(&stage.reign, handle).await.unwrap_err();
+    let chunk = stage.chunk(handle);
+    assert_eq!((chunk.confirmed.raw(), chunk.members), (3, vec![server(3)]));
+    set(&stage, Mood::Dead, &[3]);
+    set(&stage, Mood::Well, &[1, 2]);
+    repair(&stage).await;
+    assert_eq!(stage.chunk(handle).members, [server(1), server(2)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lease_outdates_replicas_of_former_members() {
     // Guard told_before_forgotten: a client with a lease may write what older replicas don't have.
     let stage = Stage::new(3);
