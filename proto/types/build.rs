@@ -39,6 +39,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "servers.proto",
         "masters.proto",
         "chunkserver.proto",
+        "shards.proto",
         "diagnosis.proto",
         "call_log.proto",
         "raft.proto",

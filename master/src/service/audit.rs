@@ -173,6 +173,11 @@ fn audited(method: Method) -> Audited {
         | ChunkserverCopyReplica
         | ChunkserverInspectReplica
         | ChunkserverControlDisk
+        | ShardsDescribeChunk
+        | ShardsMakeShard
+        | ShardsNameShards
+        | ShardsDecodeChunk
+        | ShardsReadDescription
         | ChunkserverProbe
         | BatchesFromLeader
         | BatchesFromPrimary

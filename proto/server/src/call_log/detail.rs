@@ -23,6 +23,11 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | ChunkserverCopyReplica
         | ChunkserverInspectReplica
         | ChunkserverControlDisk
+        | ShardsDescribeChunk
+        | ShardsMakeShard
+        | ShardsNameShards
+        | ShardsDecodeChunk
+        | ShardsReadDescription
         | ChunkserverProbe
         | ChunkserverCollect
         | ChunkserverAdopt

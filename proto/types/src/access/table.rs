@@ -175,6 +175,11 @@ impl Method {
             | Self::ChunkserverCopyReplica
             | Self::ChunkserverInspectReplica
             | Self::ChunkserverControlDisk
+            | Self::ShardsDescribeChunk
+            | Self::ShardsMakeShard
+            | Self::ShardsNameShards
+            | Self::ShardsDecodeChunk
+            | Self::ShardsReadDescription
             | Self::ChunkserverCalls
             | Self::BatchesFromLeader
             | Self::ChunkserverProbe => Allowed::Masters,

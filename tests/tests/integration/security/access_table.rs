@@ -159,12 +159,14 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
     for method in Method::ALL {
         let mut admitted = Vec::new();
         for (name, master, chunkserver) in &channels {
-            let channel =
-                if ["Chunkserver/", "Batches/"].iter().any(|service| method.name().starts_with(service)) {
-                    chunkserver
-                } else {
-                    master
-                };
+            let channel = if ["Chunkserver/", "Batches/", "Shards/"]
+                .iter()
+                .any(|service| method.name().starts_with(service))
+            {
+                chunkserver
+            } else {
+                master
+            };
             admitted.extend(is_let_through(channel, *method).await.then_some(*name));
         }
         rows.entry(admitted).or_default().push(method.name());
