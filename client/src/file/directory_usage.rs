@@ -15,6 +15,7 @@ use crate::namespace::search::Search;
 use crate::state::core::Core;
 use crate::values::address::At;
 use crate::values::attributes::Kind;
+use crate::values::coding::Coding;
 use crate::values::versions::ObjectLock;
 
 /// The total of everything below a directory, without the directory itself and the trash. For a file, only
@@ -61,6 +62,8 @@ pub struct Usage {
     pub versioned_directories: u64,
     /// Whether a watcher or a webhook gets the events of this directory.
     pub is_watched: bool,
+    /// The erasure code of this directory, or of the nearest one above it that has the setting.
+    pub coding: Option<Coding>,
 }
 
 /// One group's part of the usage of a directory.
@@ -156,6 +159,7 @@ impl Core {
             object_lock: reply.lock.map(ObjectLock::parse),
             versioned_directories: reply.versioned_directories,
             is_watched: reply.is_watched,
+            coding: reply.coding.map(Coding::parse),
         };
         Ok(GroupUsage { usage, volumes: reply.volumes.into_iter().filter_map(Group::from_number).collect() })
     }

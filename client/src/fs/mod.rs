@@ -107,11 +107,13 @@ pub use crate::values::address::At;
 pub use crate::values::attributes::{Attributes, Kind};
 pub use crate::values::changes::{Changes, New};
 pub use crate::values::client_options::Durability;
+pub use crate::values::coding::Coding;
 pub use crate::values::read_counts::ReadCounts;
 pub use crate::values::versions::{DefaultRetention, ObjectLock, Retention};
 pub use gfs_transport::trace::{Place, TimeSpent, TrailNote};
 pub use gfs_types::Error as Cause;
 pub use gfs_types::access::{Invitation, Token};
+pub use gfs_types::coding::Code;
 pub use gfs_types::id::EntryId;
 pub use gfs_types::id::{TraceId, TraceId as TrailId};
 pub use gfs_types::overview::{
@@ -119,6 +121,7 @@ pub use gfs_types::overview::{
     MasterOverview, TrafficCurve, TrafficPoint,
 };
 pub use gfs_types::pb::{CheckStatus, ListedLock, LockList, StateComparison, VolumeOverview};
+pub use gfs_types::pb::{CodingEstimate, CodingOverview, CodingWait};
 pub use gfs_types::pb::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation, ProcessReport};
 pub use gfs_types::versions::{RetentionMode, VersionId, VersionRule, Versioning};
 pub use gfs_types::volume::VolumeState;

@@ -357,6 +357,6 @@ impl Core {
             Grouped::Answered(reply) => reply?,
             Grouped::Alone(_turn) => self.change_via_files_service(self.timeout(), call).await?,
         };
-        self.attributes_from_reply(reply)
+        changes.check_coding_is_kept(self.attributes_from_reply(reply)?)
     }
 }

@@ -142,6 +142,7 @@ impl DirectoryDelegation {
             settled: true,
             created: now,
             current_since: now,
+            coding: None,
             earlier_paths: Vec::new(),
             modified: now,
             changed: now,

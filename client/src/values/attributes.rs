@@ -9,6 +9,7 @@ use gfs_types::versions::{VersionId, Versioning};
 use gfs_types::volume::Group;
 use gfs_types::{Error, Result, pb};
 
+use crate::values::coding::Coding;
 use crate::values::entry::{Chunk, Entry, EntryKind, TokensByChunk};
 use crate::values::versions::{ObjectLock, Retention};
 
@@ -114,6 +115,8 @@ pub struct Attributes {
     pub replication: Option<u32>,
     /// How long the entry stays in the trash once it is deleted; `None` if inherited from a directory above.
     pub trash: Option<Duration>,
+    /// The erasure code of a directory; `None` if inherited from a directory above.
+    pub coding: Option<Coding>,
     /// What a symbolic link points to; else empty.
     pub target: String,
     /// Major and minor number of a device.
@@ -210,6 +213,7 @@ impl Attributes {
             chunk_count: file.chunk_count,
             replication: file.replication,
             trash: file.trash_ms.map(Duration::from_millis),
+            coding: file.coding.map(Coding::parse),
             target: file.target,
             device: is_device.then(|| split_device(file.device)),
             extended: file.extended.into_iter().map(|one| (one.name, one.value)).collect(),
@@ -270,6 +274,7 @@ impl From<Entry> for Attributes {
             chunk_count: entry.chunk_count,
             replication: (entry.replication != 0).then_some(entry.replication),
             trash: None,
+            coding: None,
             target: String::new(),
             device: None,
             extended: BTreeMap::new(),

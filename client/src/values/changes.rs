@@ -7,6 +7,7 @@ use gfs_types::id::EntryId;
 use gfs_types::pb;
 
 use crate::values::attributes::{Attributes, Kind, to_ns};
+use crate::values::coding::Coding;
 use crate::values::versions::Retention;
 
 /// Attributes to set; the others stay as they are.
@@ -86,6 +87,20 @@ impl Changes {
         self.0.trash_ms = Some(time.into().map_or(u64::MAX, ms));
         self
     }
+    /// Sets the erasure code of the files below a directory. With `None`, a directory above decides.
+    pub fn coding(mut self, coding: impl Into<Option<Coding>>) -> Self {
+        self.0.coding = coding.into().map(Coding::to_message);
+        self.0.inherits_coding = self.0.coding.is_none();
+        self
+    }
+    /// Fails if the masters have not stored the erasure code: older ones ignore the field.
+    pub(crate) fn check_coding_is_kept(&self, changed: Attributes) -> gfs_types::Result<Attributes> {
+        if self.0.coding.is_none() || changed.coding.is_some() {
+            return Ok(changed);
+        }
+        let what = "the masters are too old for erasure coding: upgrade them";
+        Err(gfs_types::Error::NotUpgraded { what: what.to_owned() })
+    }
     /// Sets the maximum number of files and directories below a directory. `None` means no limit.
     pub fn entries_max(mut self, entries: impl Into<Option<u64>>) -> Self {
         self.0.entries_max = Some(entries.into().unwrap_or(0));
@@ -142,6 +157,8 @@ impl Changes {
             accessed_now: if sets_accessed { new.accessed_now } else { old.accessed_now },
             replication: new.replication.or(old.replication),
             trash_ms: new.trash_ms.or(old.trash_ms),
+            coding: new.coding.or(old.coding).filter(|_| !new.inherits_coding),
+            inherits_coding: new.inherits_coding || (old.inherits_coding && new.coding.is_none()),
             entries_max: new.entries_max.or(old.entries_max),
             bytes_max: new.bytes_max.or(old.bytes_max),
             extended,
@@ -358,6 +375,13 @@ mod tests {
         let expected =
             Changes::new().mode(0o600).owner(2).modified_now().extended("b", "1").extended("a", "2");
         assert_eq!(both, expected);
+    }
+
+    #[test]
+    fn later_coding_replaces_an_earlier_one() {
+        let (own, inherited) = (Changes::new().coding(Coding::none()), Changes::new().coding(None));
+        assert_eq!(own.clone().and(inherited.clone()), inherited);
+        assert_eq!(inherited.and(own.clone()).and(Changes::new()), own);
     }
 
     #[test]

@@ -6,6 +6,7 @@ pub(crate) mod address;
 pub(crate) mod attributes;
 pub(crate) mod changes;
 pub(crate) mod client_options;
+pub(crate) mod coding;
 pub(crate) mod entry;
 pub(crate) mod read_counts;
 pub(crate) mod unfinished_names;

@@ -294,6 +294,7 @@ impl Gateway {
         let (parent, usage) = (fs.attributes(parent).await?, fs.own_usage(directory).await?);
         let has_limit = usage.bytes_max.or(usage.entries_max).is_some() || usage.is_watched;
         let has_setting = directory.trash.is_some()
+            || directory.coding.is_some()
             || directory.replication.is_some()
             || directory.versioning != Versioning::Off;
         Ok(has_limit || has_setting || has_own_rights(directory, &parent))

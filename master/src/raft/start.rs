@@ -376,8 +376,10 @@ async fn make_cluster(
     };
     propose_at_first_start(inner, command, environment).await?;
     if let Some(new) = volume {
-        propose_at_first_start(inner, Command::RaiseLevel { level: VOLUMES_LEVEL }, environment).await?;
-        return propose_at_first_start(inner, Command::BecomeVolume { new }, environment).await;
+        let command = Command::BecomeVolume { new };
+        propose_at_first_start(inner, Command::RaiseLevel { level: command.required_level() }, environment)
+            .await?;
+        return propose_at_first_start(inner, command, environment).await;
     }
     // Secure the cluster before it serves its first call.
     if config.access.closed {

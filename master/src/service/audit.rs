@@ -108,6 +108,7 @@ fn audited(method: Method) -> Audited {
         | VersionsList
         | ServersList
         | ServersCheckStop
+        | ServersEstimateCoding
         | ServersSurvey
         | LocksLock
         | LocksList

@@ -30,6 +30,7 @@ fn needs_restored_files(method: Method) -> bool {
             | FilesTruncate
             | FilesSettle
             | DraftsPublishInto
+            | ServersEstimateCoding
             | ServersSurvey
             | LocksLock
     )

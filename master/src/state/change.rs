@@ -10,7 +10,7 @@ use gfs_proto::id::{
 };
 use gfs_proto::time::UnixMs;
 
-use crate::state::lookup::read;
+use crate::state::lookup::{coding_rules, read};
 use crate::state::schema::actor::Actor;
 use crate::state::schema::codec::{Encodable, encode};
 use crate::state::schema::command::{ACCESS_LEVEL, ATTRIBUTES_LEVEL, DATES_LEVEL};
@@ -234,6 +234,10 @@ impl<'a> Change<'a> {
     }
 
     pub(crate) fn put_entry(&mut self, entry: &Entry) {
+        let has_code = entry.more.coding.is_some_and(|rule| rule.code.is_some());
+        if has_code && !coding_rules::is_coding_used(self.view()) {
+            self.overlay.put(Table::System, system::USES_CODING.to_vec(), Vec::new());
+        }
         self.overlay.put(Table::Entry, format::entry_key(entry.id), encode(entry));
     }
     /// Writes a row with a key of `schema/file_versions.rs`.

@@ -134,6 +134,7 @@ impl Run {
             losses.extend((usage.versioning != Versioning::Off).then_some("versions"));
             losses.extend(usage.object_lock.is_some().then_some("object_lock"));
             losses.extend(source.replication.is_some().then_some("replication"));
+            losses.extend(source.coding.is_some().then_some("erasure_code"));
             losses.extend(source.is_volume_top().then_some("metadata_volume"));
             if self.buckets_with_settings.contains(&source.id) {
                 let names = Box::pin(settings::stored_names(fs, source.id)).await?;

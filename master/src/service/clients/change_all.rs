@@ -32,5 +32,5 @@ fn parse_part(part: pb::ChangeRequest) -> Result<AttributeChange> {
         return Err(Error::bad_argument("a change with a condition must be sent alone"));
     }
     let at = attributes::parse_address(part.at.as_ref())?;
-    Ok(AttributeChange { at, changes: attributes::parse_changes(part.changes) })
+    Ok(AttributeChange { at, changes: attributes::parse_changes(part.changes)? })
 }

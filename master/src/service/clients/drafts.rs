@@ -73,14 +73,14 @@ impl pb::drafts_server::Drafts for Service {
         let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
         let length = request.length;
         if request.entry != 0 {
-            let changes = attributes::parse_changes(request.changes);
+            let changes = attributes::parse_changes(request.changes)?;
             let entry = EntryId::from_raw(request.entry);
             let command = Command::Add { at, entry, length, handle, members: members.clone(), changes };
             let added = self.propose_mutation(request.request, command).await?;
             self.parts.drafts.record_published([(handle, &*members)]);
             return self.file_reply(added);
         }
-        let mut changes = attributes::parse_changes_of_replacement(request.changes, self.cluster_version()?);
+        let mut changes = attributes::parse_changes_of_replacement(request.changes, self.cluster_version()?)?;
         let (mut replace, mut condition) = (request.replace, attributes::parse_condition(request.condition));
         if request.inherits
             && request.condition.is_none()
@@ -143,7 +143,7 @@ impl Service {
             length: file.length,
             handle: self.verified_handle_or_dummy(file.handle, &file.servers, &file.receipt)?,
             members: file.servers.into_iter().map(ServerId::from_raw).collect(),
-            changes: attributes::parse_changes(file.changes),
+            changes: attributes::parse_changes(file.changes)?,
         })
     }
 

@@ -19,6 +19,7 @@ use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
 use crate::service::{Answer, CommittedCommand, Service, parse_request_id};
 use crate::state::chunks::write_tracking;
+use crate::state::lookup::coding_rules::nearest_rule;
 use crate::state::lookup::find::Search;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read::NameFilter;
@@ -105,7 +106,7 @@ impl pb::files_server::Files for Service {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
         let kind = attributes::parse_kind(&request)?;
-        let changes = attributes::parse_changes(request.changes);
+        let changes = attributes::parse_changes(request.changes)?;
         let command = Command::Make { at, kind, parents: request.parents, changes };
         self.file_reply(self.propose_file_change(request.request, command).await?)
     }
@@ -151,7 +152,7 @@ impl pb::files_server::Files for Service {
         let condition = attributes::parse_condition(request.condition);
         self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
         let file = self.file_with_undecided_condition(request.request, &at, condition).await?;
-        let changes = attributes::parse_changes(request.changes);
+        let changes = attributes::parse_changes(request.changes)?;
         if changes.modified.is_some() {
             self.record_writes_to_earlier_chunks(&at).await?;
         }
@@ -289,10 +290,11 @@ impl pb::files_server::Files for Service {
             let trash_ms =
                 entry.is_directory().then(|| nearest_trash_ms(view, ancestors.iter())).transpose()?;
             let below = volumes::volumes_below(view, &entry)?;
+            let coding = nearest_rule(&ancestors).map(attributes::describe_coding_rule);
             let top = ancestors.into_iter().find(Entry::has_versions).map(|top| top.more).unwrap_or_default();
-            Ok((entry, sums, trash, trash_ms, is_complete, allowance, below, top))
+            Ok((entry, sums, trash, trash_ms, is_complete, allowance, below, top, coding))
         };
-        let ((entry, sums, trash, trash_ms, complete, allowance, below, top), rev) =
+        let ((entry, sums, trash, trash_ms, complete, allowance, below, top, coding), rev) =
             self.read_state(request.freshness, usage).await?;
         if !below.is_empty() && !request.knows_volumes {
             return Err(Error::HasVolumes {}.into());
@@ -317,6 +319,7 @@ impl pb::files_server::Files for Service {
             versioning: pb::Versioning::from(top.versioning).into(),
             lock: top.lock.map(attributes::describe_object_lock),
             versioned_directories: sums.versioned,
+            coding,
             is_watched: !entry.more.event_queues.is_empty(),
         }))
     }
@@ -367,7 +370,7 @@ impl Service {
         let at = attributes::parse_address(request.target.as_ref())?;
         let target = at.clone();
         let condition = attributes::parse_condition(request.condition);
-        let changes = attributes::parse_changes_of_replacement(request.changes, self.cluster_version()?);
+        let changes = attributes::parse_changes_of_replacement(request.changes, self.cluster_version()?)?;
         let mut _no_leases = None;
         let command = if let Some(source_condition) = source_condition {
             self.node.require_level(MOVE_IF_LEVEL).await?;

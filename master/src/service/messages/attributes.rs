@@ -1,5 +1,6 @@
 //! Converts between the messages of the service `Files` and our own types.
 
+use gfs_proto::coding::Code;
 use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::RetentionMode;
@@ -12,6 +13,7 @@ use crate::state::lookup::{permissions, read};
 use crate::state::metadata::extended_attributes;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition, to_nanoseconds};
+use crate::state::schema::coding_rule::CodingRule;
 use crate::state::schema::command::{KindFilter, UNDO_LEVEL};
 use crate::state::schema::file_versions::{DefaultRetention, ObjectLock, Retention};
 use crate::state::{Entry, EntryKind, Rejected, View};
@@ -45,9 +47,10 @@ pub(crate) fn parse_kind(request: &pb::MakeRequest) -> Result<EntryKind> {
     })
 }
 
-pub(crate) fn parse_changes(changes: Option<pb::Changes>) -> Changes {
+pub(crate) fn parse_changes(changes: Option<pb::Changes>) -> Result<Changes> {
     let changes = changes.unwrap_or_default();
-    Changes {
+    let rule = changes.coding.map(parse_coding_rule).transpose()?;
+    Ok(Changes {
         mode: changes.mode,
         owner: changes.owner,
         group: changes.group,
@@ -62,15 +65,39 @@ pub(crate) fn parse_changes(changes: Option<pb::Changes>) -> Changes {
         extended: changes.extended.into_iter().map(|one| (one.name, one.value.into())).collect(),
         retention: changes.retention.map(parse_retention),
         legal_hold: changes.legal_hold,
+        coding: (rule.is_some() || changes.inherits_coding).then_some(rule),
         ..Changes::default()
+    })
+}
+
+pub(crate) fn parse_code(raw: u32) -> Result<Code> {
+    Code::from_raw(raw)
+        .ok_or_else(|| Error::bad_argument("the request has no valid erasure code, such as 4+2"))
+}
+
+fn parse_coding_rule(pb::CodingRule { code, after_ms, racks }: pb::CodingRule) -> Result<CodingRule> {
+    if code == 0 {
+        return Ok(CodingRule { code: None, after_ms: 0, racks: None });
     }
+    let code = parse_code(code)?;
+    if racks.is_some_and(|racks| racks > u32::from(code.parity())) {
+        let most = code.parity();
+        return Err(Error::bad_argument(format!(
+            "the code {code} can't survive that many lost racks: choose at most racks={most}, or more parity shards"
+        )));
+    }
+    Ok(CodingRule { code: Some(code), after_ms, racks })
+}
+
+pub(crate) fn describe_coding_rule(CodingRule { code, after_ms, racks }: CodingRule) -> pb::CodingRule {
+    pb::CodingRule { code: code.map_or(0, Code::raw), after_ms, racks }
 }
 
 /// Like [`parse_changes`], for a file that may replace another one.
-pub(crate) fn parse_changes_of_replacement(changes: Option<pb::Changes>, level: u32) -> Changes {
+pub(crate) fn parse_changes_of_replacement(changes: Option<pb::Changes>, level: u32) -> Result<Changes> {
     let Some(asked) = changes.as_ref().filter(|_| level >= UNDO_LEVEL) else { return parse_changes(changes) };
     let pb::Changes { inherits_mode, inherits_owner, inherits_group, .. } = *asked;
-    Changes { inherits_mode, inherits_owner, inherits_group, ..parse_changes(changes) }
+    Ok(Changes { inherits_mode, inherits_owner, inherits_group, ..parse_changes(changes)? })
 }
 
 pub(crate) fn parse_retention(retention: pb::Retention) -> Retention {
@@ -204,6 +231,7 @@ fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
         chunk_count: entry.chunk_count,
         replication: Some(replication).filter(|replicas| *replicas > 0),
         trash_ms: more.trash_ms,
+        coding: more.coding.map(describe_coding_rule),
         target,
         device,
         settled,

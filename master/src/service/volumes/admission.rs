@@ -31,6 +31,7 @@ fn concerns_all_groups(method: Method) -> bool {
             | ServersList
             | ServersDrain
             | ServersCheckStop
+            | ServersEstimateCoding
             | ServersSurvey
             | ServersOrderDisks
             | MastersBackup

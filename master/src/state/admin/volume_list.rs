@@ -8,6 +8,7 @@ use gfs_proto::volume::{Group, VolumeState};
 
 use crate::state::change::Change;
 use crate::state::id_skip;
+use crate::state::lookup::coding_rules::nearest_rule;
 use crate::state::lookup::volumes::{own_volume, volume_list};
 use crate::state::lookup::{frozen, path_permissions, path_walk, read};
 use crate::state::metadata::{directory_sums, extended_attributes};
@@ -161,6 +162,7 @@ fn attributes_of(view: &dyn View, directory: &Entry) -> Result<Changes, Rejected
         group: more.group,
         replication: Some(more.replication),
         trash_ms: more.trash_ms,
+        coding: more.coding.map(Some),
         entries_max: Some(more.entries_max),
         bytes_max: Some(more.bytes_max),
         extended: extended_attributes::list(view, directory.id)?,
@@ -178,6 +180,7 @@ pub(crate) fn describe_new_volume(
     let Some(row) = list.in_tree().find(|row| row.cluster == cluster) else { return Ok(None) };
     let settings = read::settings(view)?;
     let mut above = path_walk::directories_from_root(view, row.group.top_directory())?;
+    let coding = nearest_rule(&above).map(Some);
     let stub = above.pop().ok_or(Rejected::Damaged {})?;
     Ok(Some(NewVolume {
         group: row.group,
@@ -189,6 +192,6 @@ pub(crate) fn describe_new_volume(
         trash_ms: directory_sums::nearest_trash_ms(view, above.iter())?,
         session_ms: settings.session_ms,
         above: above.iter().skip(1).map(|directory| directory.id).collect(),
-        top: attributes_of(view, &stub)?,
+        top: Changes { coding, ..attributes_of(view, &stub)? },
     }))
 }

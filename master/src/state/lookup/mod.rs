@@ -4,6 +4,7 @@
 
 pub(crate) mod checksum;
 pub(crate) mod chunk_rows;
+pub(crate) mod coding_rules;
 pub(crate) mod confinement;
 pub(crate) mod cut;
 pub(crate) mod deleted_chunks;

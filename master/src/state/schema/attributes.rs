@@ -4,11 +4,13 @@ use std::borrow::Cow;
 use std::fmt;
 
 use gfs_proto::id::{ClientId, EntryId};
+use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::Versioning;
 use gfs_proto::volume::Group;
 
 use crate::state::schema::codec::{record, sparse};
+use crate::state::schema::coding_rule::CodingRule;
 use crate::state::schema::file_versions::{FormerVersion, ObjectLock, Retention};
 use crate::state::schema::format::{Entry, EntryKind, Place};
 use crate::state::schema::reply::Rejected;
@@ -95,6 +97,8 @@ sparse! {
         38 earlier_paths: Vec<(String, UnixMs)>,
         /// Whether a deleted file has expired, but is kept because it is open. Stored from cluster version 19 on.
         39 is_overdue: bool,
+        /// Of a directory. `None` if inherited from a directory above. Stored from cluster version 20 on.
+        40 coding: Option<CodingRule>,
     }
 }
 
@@ -241,6 +245,8 @@ sparse! {
         15 inherits_mode: bool,
         16 inherits_owner: bool,
         17 inherits_group: bool,
+        /// Of a directory. `Some(None)` inherits the rule from a directory above. Needs cluster version 20.
+        18 coding: Option<Option<CodingRule>>,
     }
 }
 
@@ -430,11 +436,16 @@ impl Entry {
             more.trash_ms = Some(trash_ms).filter(|time| *time != TRASH_INHERITED);
         }
         if !self.is_directory() {
+            if changes.coding.flatten().is_some() {
+                let path = FilePath::root().join(self.name()).unwrap_or_else(|_| FilePath::root());
+                return Err(Rejected::NotADirectory { path });
+            }
             let is_limited = changes.entries_max.or(changes.bytes_max).is_some_and(|limit| limit > 0);
             return if is_limited { Err(Rejected::NoQuota { entry: self.id }) } else { Ok(()) };
         }
         let more = &mut self.more;
         more.replication = changes.replication.unwrap_or(more.replication);
+        more.coding = changes.coding.unwrap_or(more.coding);
         more.entries_max = changes.entries_max.unwrap_or(more.entries_max);
         more.bytes_max = changes.bytes_max.unwrap_or(more.bytes_max);
         Ok(())
@@ -480,6 +491,10 @@ impl fmt::Display for Changes {
             ("bytes_max", bytes_max.map(|limit| limit.to_string())),
             ("extended", (!extended.is_empty()).then(|| extended.len().to_string())),
             ("retention", self.retention.map(|retention| format!("{}:{}", retention.mode, retention.until))),
+            (
+                "code",
+                self.coding.map(|own| own.map_or_else(|| "default".to_owned(), |rule| rule.to_string())),
+            ),
             ("legal_hold", self.legal_hold.map(|is_on| is_on.to_string())),
         ];
         words.iter().try_for_each(|(name, value)| match value {

@@ -53,6 +53,7 @@
 //!             3a                                    VolumeList (`volumes.rs` has this and the next one)
 //!             3b                                    OwnVolume
 //!             40 to 42                              events and their queues (`events.rs`)
+//!             4c                                    nothing: some directory has had an erasure code
 //! entry       id(8)                                 Entry
 //!             id(8) 01                              Sums of a directory that is not empty
 //!             id(8) 02 name                         bytes of an extended attribute
@@ -522,6 +523,8 @@ pub(crate) mod system {
     pub(crate) const UNINDEXED_TRASH: [u8; 2] = [0x47, 0x01];
     /// Followed by a path, a zero, and a key of the trash: the bytes of that entry when it was deleted.
     pub(crate) const TRASH_PATHS: u8 = 0x48;
+    /// Exists once a directory has had an erasure code. Coded chunks can outlast that directory. Needs cluster version 20.
+    pub(crate) const USES_CODING: [u8; 1] = [0x4c];
     pub(crate) const DIRECTORY_EPOCH: [u8; 1] = [0x35];
     pub(crate) const VOLUMES: [u8; 1] = [0x3a];
     pub(crate) const OWN_VOLUME: [u8; 1] = [0x3b];

@@ -9,6 +9,7 @@ pub mod address;
 pub mod attributes;
 pub mod checks;
 pub(crate) mod codec;
+pub mod coding_rule;
 pub mod command;
 pub mod events;
 pub mod file_versions;

@@ -112,6 +112,7 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | ServersSetRepairRate
         | ServersCheckStop
         | ServersOrderDisks
+        | ServersEstimateCoding
         | ServersSurvey => Detail::Messages,
         AccessIdentify
         | AccessPrepare

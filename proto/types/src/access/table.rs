@@ -126,6 +126,7 @@ impl Method {
             | Self::ServersSetLostAfter
             | Self::ServersSetRepairRate
             | Self::ServersCheckStop
+            | Self::ServersEstimateCoding
             | Self::ServersSurvey
             | Self::ServersOrderDisks
             | Self::LocksEndHolder

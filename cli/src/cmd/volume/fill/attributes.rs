@@ -33,6 +33,7 @@ pub(super) fn with_extended(changes: Changes, extended: &Extended) -> Changes {
 /// The attributes of a new copy.
 pub(super) fn changes_for_copy(original: &Attributes, extended: &Extended) -> Changes {
     let changes = original.replication.into_iter().fold(Changes::like(original), Changes::replication);
+    let changes = original.coding.into_iter().fold(changes, Changes::coding);
     with_extended(original.trash.into_iter().fold(changes, Changes::trash), extended)
 }
 
@@ -60,6 +61,9 @@ impl Adjustment {
         }
         if copy.replication != original.replication {
             changes = changes.replication(original.replication);
+        }
+        if copy.coding != original.coding {
+            changes = changes.coding(original.coding);
         }
         if copy.trash != original.trash {
             changes = changes.trash(original.trash);

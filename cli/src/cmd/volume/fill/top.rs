@@ -95,5 +95,6 @@ fn is_closed(top: &Attributes) -> bool {
 /// Where the source has no setting of its own, the volume keeps the one that it has inherited.
 fn own_settings(source: &Attributes) -> Changes {
     let changes = source.replication.into_iter().fold(Changes::new(), Changes::replication);
+    let changes = source.coding.into_iter().fold(changes, Changes::coding);
     source.trash.into_iter().fold(changes, Changes::trash)
 }

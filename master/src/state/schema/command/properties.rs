@@ -159,8 +159,26 @@ impl Command {
                 if users.iter().any(|row| row.user.expires.is_some()))
     }
 
+    fn sets_coding_rule(&self) -> bool {
+        if let Self::Make { changes, .. }
+        | Self::Change { changes, .. }
+        | Self::Move { changes, .. }
+        | Self::MoveIf { changes, .. }
+        | Self::Publish { changes, .. }
+        | Self::Add { changes, .. } = self
+        {
+            return changes.coding.is_some();
+        }
+        matches!(self, Self::PublishAll { files } if files.iter().any(|file| file.0.changes.coding.is_some()))
+            || matches!(self, Self::ChangeAll { parts } if parts.iter().any(|part| part.0.changes.coding.is_some()))
+            || matches!(self, Self::BecomeVolume { new } if new.top.coding.is_some())
+    }
+
     /// The lowest cluster version at which the command may be proposed.
     pub fn required_level(&self) -> u32 {
+        if self.sets_coding_rule() {
+            return super::CODING_LEVEL;
+        }
         if let Self::Move { changes, .. } | Self::MoveIf { changes, .. } | Self::Publish { changes, .. } =
             self
             && changes.inherits_rights()
