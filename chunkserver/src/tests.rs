@@ -83,6 +83,7 @@ struct Said {
     asked_clients: std::collections::BTreeSet<u64>,
     /// The epochs of the servers that have left.
     left: Vec<u64>,
+    located_shards: pb::LocateShardsReply,
 }
 
 impl Said {
@@ -204,6 +205,12 @@ impl pb::registry_server::Registry for Master {
         };
         tokio::time::sleep(travel).await;
         Ok(Response::new(reply))
+    }
+    async fn locate_shards(
+        &self,
+        _: Request<pb::LocateShardsRequest>,
+    ) -> std::result::Result<Response<pb::LocateShardsReply>, Status> {
+        Ok(Response::new(self.0.lock().located_shards.clone()))
     }
     async fn expired_clients(
         &self,

@@ -251,7 +251,7 @@ fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
     })?;
     Some(match error {
         Error::NotEnoughServers { .. } => MORE_SERVERS,
-        Error::NoReplica { .. } => START_SERVERS,
+        Error::NoReplica { .. } | Error::TooFewShards { .. } => START_SERVERS,
         Error::DiskFull { .. } => FREE_SPACE,
         Error::VolumeUnavailable { .. } => VOLUME_DOWN,
         Error::Unavailable { .. } | Error::DeadlineExceeded { .. } | Error::NotLeader { .. } => SERVERS_DOWN,

@@ -148,6 +148,7 @@ pub(super) fn location(cluster: &Cluster, index: usize, handle: u64) -> pb::Chun
         primary: 0,
         members: u32::try_from(chunk.members.len()).unwrap(),
         passes: Vec::new(),
+        data_shards: None,
     }
 }
 

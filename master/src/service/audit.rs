@@ -166,6 +166,7 @@ fn audited(method: Method) -> Audited {
         | RegistryReport
         | RegistryHeartbeat
         | RegistryExpiredClients
+        | RegistryLocateShards
         | ChunkserverStoreVersion
         | ChunkserverReconcile
         | ChunkserverActivate

@@ -330,6 +330,7 @@ impl MasterChannel {
             // Only a leader returns these errors: keep asking it.
             Error::NotEnoughServers { .. }
             | Error::NoReplica { .. }
+            | Error::TooFewShards { .. }
             | Error::GrantPending { .. }
             | Error::SnapshotRuns { .. }
             | Error::MastersFull { .. } => false,

@@ -268,6 +268,9 @@ pub enum Error {
     /// No current replica of the chunk is reachable.
     #[error("{handle}: no live replica")]
     NoReplica { handle: ChunkHandle },
+    /// Too few shards of an erasure-coded chunk are reachable to decode it.
+    #[error("{handle}: only {readable} of its shards can be read, and {needed} are needed")]
+    TooFewShards { handle: ChunkHandle, readable: u32, needed: u32 },
     /// A replica of the chunk failed a mutation. The master is making a new grant without it.
     #[error("{server} failed as a replica of {handle}")]
     MemberFailed { handle: ChunkHandle, server: ServerId },
@@ -420,6 +423,7 @@ impl Error {
             Self::DataUnknown { .. } => Retry::PushAgain,
             Self::NotEnoughServers { .. }
             | Self::NoReplica { .. }
+            | Self::TooFewShards { .. }
             | Self::GrantPending { .. }
             | Self::Busy { .. }
             | Self::SnapshotRuns { .. }

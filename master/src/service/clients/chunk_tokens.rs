@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gfs_proto::access::pass::{PassIssuer, Right, Terms};
 use gfs_proto::access::{Caller, current_call};
+use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
 use gfs_proto::{Result, pb};
 use parking_lot::Mutex;
@@ -90,6 +91,20 @@ impl Service {
         let Some(passes) = self.callers_chunk_tokens()? else { return Ok(Vec::new()) };
         let servers: Vec<_> = chunk.replicas.iter().filter_map(|checked| checked.replica.clone()).collect();
         Ok(passes.issue(Right::Read, chunk.handle, version, &servers))
+    }
+
+    /// Issues a read token for a shard. The caller must be a chunkserver that is a member of the shard's chunk.
+    pub(crate) fn chunk_token_for_sibling(
+        &self,
+        shard: ShardHandle,
+        holder: &pb::Replica,
+    ) -> Result<Option<pb::Pass>> {
+        let Some(mut passes) = self.callers_chunk_tokens()? else { return Ok(None) };
+        // Chunkservers must show each other their certificates, even where clients may use plain connections.
+        passes.transport = pb::Transport::Tls;
+        Ok(passes
+            .issue(Right::Read, shard.stored().raw(), ChunkVersion::NONE, std::slice::from_ref(holder))
+            .pop())
     }
 
     /// Adds write tokens to a lease; the caller must have the right to write the file. If the caller may

@@ -552,6 +552,15 @@ impl Service {
             primary: running.map(|lease| lease.primary.raw()).unwrap_or_default(),
             members: u32::try_from(chunk.members.len()).unwrap_or(u32::MAX),
             passes: Vec::new(),
+            data_shards: chunk.coded().map(|coded| pb::DataShards {
+                code: coded.code.raw(),
+                length: coded.length,
+                holders: coded
+                    .code
+                    .data_indexes()
+                    .map(|index| coded.holder(index).map_or(0, ServerId::raw))
+                    .collect(),
+            }),
         }
     }
 }

@@ -166,6 +166,13 @@ impl pb::registry_server::Registry for Service {
         Ok(Response::new(pb::LeaveReply {}))
     }
 
+    async fn locate_shards(
+        &self,
+        request: Request<pb::LocateShardsRequest>,
+    ) -> Answer<pb::LocateShardsReply> {
+        Ok(Response::new(self.locate_siblings(&request.into_inner())?))
+    }
+
     async fn expired_clients(
         &self,
         request: Request<pb::ExpiredClientsRequest>,

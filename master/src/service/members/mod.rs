@@ -6,3 +6,4 @@ pub(crate) mod data_directories;
 pub(crate) mod heartbeats;
 pub(crate) mod peer;
 pub(crate) mod report_admission;
+pub(crate) mod siblings;

@@ -146,6 +146,7 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | RegistryReport
         | RegistryHeartbeat
         | RegistryExpiredClients
+        | RegistryLocateShards
         | RegistryLeave
         | PeerJoin
         | PeerReadIndex

@@ -192,7 +192,7 @@ impl Links {
         timeout: Duration,
     ) -> Result<ReadReply> {
         let max_age_ms = u64::try_from(options.max_age.as_millis()).unwrap_or(u64::MAX);
-        let meta = pb::ReadMeta { verify: options.verify, max_age_ms, waits: false };
+        let meta = pb::ReadMeta { verify: options.verify, max_age_ms, ..pb::ReadMeta::default() };
         self.request_range(replica, Kind::Read, range, meta, timeout).await
     }
 
@@ -215,6 +215,20 @@ impl Links {
         self.request_range(primary, Kind::Fetch, range, meta, timeout).await
     }
 
+    /// Reads the stored bytes of a shard, for another chunkserver. `meta` must identify the shard's description.
+    pub async fn read_shard(
+        &self,
+        holder: &Peer,
+        range: &Range,
+        meta: pb::ReadMeta,
+        timeout: Duration,
+    ) -> Result<Payload> {
+        let (frame, bytes) =
+            self.call(holder, range_request(Kind::Read, range, &meta, timeout), Vec::new()).await?;
+        decode_range_answer(&frame, range)?;
+        Ok(Payload { offset: range.offset, bytes, crcs: frame.crcs })
+    }
+
     async fn request_range(
         &self,
         replica: &Peer,
@@ -223,20 +237,14 @@ impl Links {
         meta: pb::ReadMeta,
         timeout: Duration,
     ) -> Result<ReadReply> {
-        let mut head = with_deadline(Head::new(kind, 0), timeout).of_chunk(range.handle, range.version);
-        head.offset = range.offset;
-        head.length = range.length;
-        let question = Frame::new(head, &meta);
+        let question = range_request(kind, range, &meta, timeout);
         let (frame, bytes) = if kind == Kind::Fetch {
             // Only chunkservers send `Fetch`. The links between chunkservers are fast, so a slow link counts as failed.
             self.call(replica, question, Vec::new()).await?
         } else {
             self.call_allowing_slow_link(replica, question, Vec::new()).await?
         };
-        if frame.head.offset != range.offset || frame.head.length > range.length {
-            return Err(Error::internal("a read was answered with another range than requested"));
-        }
-        let meta: pb::ReadReplyMeta = decode_answer(&frame, Kind::Data)?;
+        let meta = decode_range_answer(&frame, range)?;
         Ok(ReadReply { bytes, committed_length: meta.committed_length, sealed: meta.sealed })
     }
 
@@ -300,6 +308,20 @@ impl Links {
         };
         decode_answer(&frame, Kind::Applied)
     }
+}
+
+fn range_request(kind: Kind, range: &Range, meta: &pb::ReadMeta, timeout: Duration) -> Frame {
+    let mut head = with_deadline(Head::new(kind, 0), timeout).of_chunk(range.handle, range.version);
+    head.offset = range.offset;
+    head.length = range.length;
+    Frame::new(head, meta)
+}
+
+fn decode_range_answer(frame: &Frame, range: &Range) -> Result<pb::ReadReplyMeta> {
+    if frame.head.offset != range.offset || frame.head.length > range.length {
+        return Err(Error::internal("a read was answered with another range than requested"));
+    }
+    decode_answer(frame, Kind::Data)
 }
 
 fn with_deadline(mut head: Head, timeout: Duration) -> Head {

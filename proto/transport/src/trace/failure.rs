@@ -28,6 +28,7 @@ impl From<&Error> for Failure {
             _ if error.is_damage() => Self::fault("damaged"),
             Error::NotEnoughServers { .. } => Self::fault("too few servers"),
             Error::NoReplica { .. } => Self::fault("no replica"),
+            Error::TooFewShards { .. } => Self::fault("too few shards"),
             Error::MemberFailed { .. } | Error::CutOff { .. } => Self::fault("replica failed"),
             Error::Busy { .. } => Self::fault("busy"),
             Error::Unavailable { .. } => Self::fault("unavailable"),

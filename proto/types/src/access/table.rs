@@ -189,6 +189,7 @@ impl Method {
             | Self::RegistryHeartbeat
             | Self::RegistryExpiredClients
             | Self::RegistryLeave
+            | Self::RegistryLocateShards
             | Self::AccessRenew
             | Self::BatchesFromPrimary
             | Self::ChunkserverCollect

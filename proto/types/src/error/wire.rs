@@ -108,6 +108,7 @@ impl Error {
             | Self::IsVolume { .. }
             | Self::VolumeUnavailable { .. }
             | Self::Unreadable { .. }
+            | Self::TooFewShards { .. }
             | Self::SnapshotRuns { .. } => false,
             Self::BadPath { .. }
             | Self::BadArgument { .. }
