@@ -187,6 +187,7 @@ fn location(dice: &mut Dice<'_>) -> Location {
         version: ChunkVersion::from_raw(dice.below(4)),
         replicas: (0..dice.below(4)).map(|_| server(dice)).collect(),
         lacks_some: false,
+        data_shards: None,
         passes: Default::default(),
     }
 }

@@ -1,4 +1,6 @@
 //! Reads single replicas to compare them. A normal read would hide their differences.
+//!
+//! All members of an erasure-coded chunk return the same bytes. In these reads each also verifies its own shard.
 
 use std::time::Duration;
 
@@ -157,7 +159,7 @@ impl OpenFile {
 
     async fn locate_chunk(&self, index: ChunkIndex) -> Result<Chunk> {
         let located = self.core.locate_chunks(&self.state, index, self.core.timeout()).await?;
-        self.core.remember_listed_chunks(self.id(), located.passes);
+        self.core.remember_listed_chunks(self.id(), located.details);
         let chunk = located.chunks.into_iter().find(|chunk| chunk.index == index);
         chunk.ok_or_else(|| Error::NotFound { what: format!("chunk {index} of {}", self.path()) })
     }

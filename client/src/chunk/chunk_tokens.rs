@@ -8,12 +8,12 @@ use gfs_types::{Result, pb};
 use crate::state::core::Core;
 use crate::state::file_state::FileState;
 use crate::state::location_cache::ListedChunk;
-use crate::values::entry::{Chunk, TokensByChunk};
+use crate::values::entry::{Chunk, ReadDetails};
 
 impl Core {
     /// Caches the access tokens of chunks that are listed for the caller, who may then read single replicas of them.
-    pub(crate) fn remember_listed_chunks(&self, file: EntryId, passes: TokensByChunk) {
-        for (handle, passes) in passes.0 {
+    pub(crate) fn remember_listed_chunks(&self, file: EntryId, details: ReadDetails) {
+        for (handle, passes) in details.tokens {
             self.cache.put_listed_chunk(handle, ListedChunk { file: Some(file), passes }, self.now());
         }
     }
@@ -30,7 +30,7 @@ impl Core {
             Some(file) => {
                 let located =
                     self.locate_chunks(&FileState::new(file, 0), chunk.index, self.timeout()).await?;
-                located.passes.of(chunk.handle)
+                located.details.tokens_of(chunk.handle)
             }
             None => {
                 let request = pb::InspectChunkRequest { handle: chunk.handle.raw() };

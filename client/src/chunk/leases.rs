@@ -13,7 +13,7 @@ use crate::state::core::Core;
 use crate::state::file_state::FileState;
 use crate::state::location_cache::{Lease, Location};
 use crate::state::session::acquire_within;
-use crate::values::entry::{Chunk, Entry, Server, TokensByChunk};
+use crate::values::entry::{Chunk, Entry, ReadDetails, Server};
 
 /// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).
 pub(super) const LOCATE_COUNT: u32 = 16;
@@ -29,7 +29,7 @@ pub(crate) const CUTS_MAX: u32 = 16;
 pub(crate) struct LocatedChunks {
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) chunk_count: u32,
-    pub(crate) passes: TokensByChunk,
+    pub(crate) details: ReadDetails,
 }
 
 impl Core {
@@ -53,10 +53,10 @@ impl Core {
     ) -> Result<LocatedChunks> {
         let mut reply = self.ask_for_locations(file.id, first, count, timeout).await?;
         file.update_chunk_count(reply.chunk_count, reply.rev);
-        let passes = TokensByChunk::take_from(&mut reply.chunks);
+        let details = ReadDetails::take_from(&mut reply.chunks);
         let chunks: Vec<Chunk> = reply.chunks.into_iter().map(Chunk::from).collect();
         for chunk in &chunks {
-            let location = Location::new(chunk, &passes);
+            let location = Location::new(chunk, &details);
             self.cache.cache_location_if_confirmed(file.id, chunk.index, location, self.now());
         }
         Ok(LocatedChunks { chunks, chunk_count: reply.chunk_count, passes })
@@ -297,10 +297,17 @@ impl Lease {
 }
 
 impl Location {
-    pub(crate) fn new(chunk: &Chunk, passes: &TokensByChunk) -> Self {
+    pub(crate) fn new(chunk: &Chunk, details: &ReadDetails) -> Self {
         let lacks_some = chunk.replicas.len() < chunk.members as usize;
         let Chunk { handle, version, .. } = *chunk;
-        Self { handle, version, replicas: chunk.replicas.clone(), lacks_some, passes: passes.of(handle) }
+        Self {
+            handle,
+            version,
+            replicas: chunk.replicas.clone(),
+            lacks_some,
+            passes: details.tokens_of(handle),
+            data_shards: details.data_shards.get(&handle).cloned(),
+        }
     }
 }
 

@@ -125,7 +125,10 @@ impl ReplicaRound {
             self.passing = Some(error.clone());
         }
         self.any_slow |= was_slow;
-        self.last_error = error;
+        // A member of a coded chunk has tried all the others, so its error says more than that of a silent server.
+        if !matches!((&self.last_error, &error), (Error::TooFewShards { .. }, Error::Unavailable { .. })) {
+            self.last_error = error;
+        }
     }
 }
 
@@ -258,10 +261,9 @@ async fn read_from_one_replica(
             return Ok(Some(PieceReply { bytes: Bytes::new(), committed_length: 0, sealed: false, handle }));
         }
         // The chunk has acknowledged bytes, so a location without a confirmed grant is outdated: skip it.
-        let replicas = if is_new { &[][..] } else { &location.replicas };
+        let replicas = if is_new { Vec::new() } else { core.read_order_at(&location, piece.within) };
         let mut round = ReplicaRound::new(&location, !replicas.is_empty());
-        let mut read =
-            HedgedRead::new(core, core.read_order_by_latency(location.handle, replicas), piece.length);
+        let mut read = HedgedRead::new(core, replicas, piece.length);
         loop {
             let waits_since = core.now();
             let time_limit = retries.timeout.min(backoff.remaining());
@@ -325,7 +327,7 @@ pub(crate) async fn wait_for_piece(
     piece: Piece,
 ) -> Option<Bytes> {
     let location = core.cache.location(file.id, piece.index, core.now()).filter(|at| at.handle == handle)?;
-    let peer = core.read_order_by_latency(handle, &location.replicas).first()?.to_peer();
+    let peer = core.read_order_at(&location, piece.within).first()?.to_peer();
     let range = Range { handle, version: location.version, offset: piece.within, length: piece.length };
     let reply = core.links.showing(&location.passes).read_after_commit(&peer, &range, ANSWER_TIMEOUT).await;
     Some(reply.ok()?.bytes)
@@ -372,7 +374,7 @@ async fn chunk_location(
         .chunks
         .iter()
         .find(|chunk| chunk.index == index)
-        .map(|chunk| Arc::new(Location::new(chunk, &located.passes)))
+        .map(|chunk| Arc::new(Location::new(chunk, &located.details)))
         .ok_or_else(|| Error::NotFound { what: format!("chunk {index} of file {}", file.id) })
 }
 
@@ -432,6 +434,7 @@ mod tests {
             version: ChunkVersion::from_raw(1),
             replicas: Vec::new(),
             lacks_some,
+            data_shards: None,
             passes: Default::default(),
         };
         let mut round = ReplicaRound::new(&location, !errors.is_empty());

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use crate::chunk::leases::LOCATE_COUNT;
 use crate::state::core::Core;
 use crate::state::location_cache::{Lease, Location, Renewable, Renewal};
-use crate::values::entry::{Chunk, TokensByChunk};
+use crate::values::entry::{Chunk, ReadDetails};
 
 /// Time from a use to the renewal. Meanwhile the primary reports the use of its lease, and the leader extends it.
 const RENEWAL_DELAY: Duration = HEARTBEAT_PERIOD.saturating_mul(3);
@@ -43,9 +43,9 @@ pub(crate) async fn renew_entries(core: Weak<Core>, mut due: mpsc::Receiver<Rene
 #[gfs_transport::boxed]
 async fn renew_locations(core: &Core, file: EntryId, first: ChunkIndex) -> Result<()> {
     let mut reply = core.ask_for_locations(file, first, LOCATE_COUNT, RENEWAL_TIMEOUT).await?;
-    let passes = TokensByChunk::take_from(&mut reply.chunks);
+    let details = ReadDetails::take_from(&mut reply.chunks);
     for chunk in reply.chunks.into_iter().map(Chunk::from) {
-        core.cache.renew_location(file, chunk.index, Location::new(&chunk, &passes), core.now());
+        core.cache.renew_location(file, chunk.index, Location::new(&chunk, &details), core.now());
     }
     Ok(())
 }

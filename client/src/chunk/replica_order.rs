@@ -7,7 +7,7 @@ use gfs_types::Error;
 use gfs_types::id::ChunkHandle;
 
 use crate::state::core::Core;
-use crate::state::location_cache::Lease;
+use crate::state::location_cache::{Lease, Location};
 use crate::values::entry::Server;
 
 impl Core {
@@ -46,9 +46,15 @@ impl Core {
         servers
     }
 
-    /// Like [`Core::read_order`], but servers that this client has found slow come just before the unresponsive ones.
-    pub(crate) fn read_order_by_latency(&self, handle: ChunkHandle, replicas: &[Server]) -> Vec<Server> {
-        let (mut servers, now) = (self.read_order(handle, replicas), self.now());
+    /// Like [`Core::read_order`], for a read at this offset of the chunk. Servers that this client has found slow come just
+    /// before the unresponsive ones.
+    pub(crate) fn read_order_at(&self, location: &Location, offset: u32) -> Vec<Server> {
+        let (mut servers, now) = (self.read_order(location.handle, &location.replicas), self.now());
+        if let Some(shards) = &location.data_shards {
+            // If the holder fails, a server with parity decodes the range, because it has no other readers.
+            let holder = shards.holder_of(offset);
+            servers.sort_by_key(|server| (Some(server.id) != holder, shards.is_holder(server.id)));
+        }
         self.latencies.move_slow_last(&mut servers, now);
         self.cache.move_avoided_last(&mut servers, now);
         servers
@@ -111,10 +117,12 @@ fn distance(host: &str, rack: &str, to: &Server) -> u32 {
 #[cfg(test)]
 mod tests {
     use gfs_types::id::ServerId;
+    use gfs_types::pb;
 
     use super::*;
     use crate::fake::Fake;
     use crate::values::client_options::Options;
+    use crate::values::data_shards::DataShards;
 
     fn server(id: u64, address: &str, rack: &str) -> Server {
         Server { id: ServerId::from_raw(id), address: address.into(), rack: rack.into() }
@@ -145,6 +153,31 @@ mod tests {
         let orders: std::collections::BTreeSet<Vec<u64>> =
             (1..100).map(|handle| ids(&core.read_order(ChunkHandle::from_raw(handle), &servers))).collect();
         assert_eq!(Vec::from_iter(orders), [[2, 3, 1], [3, 2, 1]]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn coded_range_is_read_from_its_holder_then_from_parity() {
+        let core = Fake::start().client(Options::default()).await.core;
+        let location = Location {
+            handle: ChunkHandle::from_raw(1),
+            version: Default::default(),
+            replicas: vec![
+                server(1, "127.0.0.1:1", ""),
+                server(2, "127.0.0.2:1", ""),
+                server(3, "127.0.0.3:1", ""),
+            ],
+            lacks_some: false,
+            passes: Default::default(),
+            data_shards: DataShards::parse(&pb::DataShards {
+                code: 0x21,
+                length: 2 << 20,
+                holders: vec![3, 1],
+            }),
+        };
+        assert_eq!(ids(&core.read_order_at(&location, 0)), [3, 2, 1]);
+        assert_eq!(ids(&core.read_order_at(&location, 1 << 20)), [1, 2, 3]);
+        core.cache.avoid(ServerId::from_raw(3), core.now());
+        assert_eq!(ids(&core.read_order_at(&location, 0)), [2, 1, 3]);
     }
 
     #[test]

@@ -48,7 +48,7 @@ impl Core {
             Some(length) => LengthAtMasters::Exact(length),
             None => LengthAtMasters::Inexact(LocatedChunks {
                 chunks: looked.chunks,
-                passes: looked.passes,
+                details: looked.details,
                 chunk_count: attributes.chunk_count,
             }),
         })

@@ -14,7 +14,7 @@ use crate::state::file_state::{FileEnd, FileState};
 use crate::state::location_cache::Location;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind, LookupReply};
-use crate::values::entry::{Chunk, Entry, TokensByChunk};
+use crate::values::entry::{Chunk, Entry, ReadDetails};
 
 /// Number of chunks that are located when a file is opened: most files have fewer.
 pub(crate) const OPEN_CHUNKS: u32 = 16;
@@ -153,7 +153,7 @@ impl Core {
     }
     /// Opens the file with these attributes without asking a master.
     pub(crate) fn file_from_attributes(self: &Arc<Self>, attributes: &Attributes) -> Result<OpenFile> {
-        let passes = TokensByChunk::default();
+        let details = ReadDetails::default();
         let looked = LookupReply { attributes: attributes.clone(), chunks: Vec::new(), passes, rev: 0 };
         OpenFile::from_lookup(self, &looked, &attributes.name)
     }
@@ -163,7 +163,7 @@ impl Core {
         let attributes = &looked.attributes;
         file.update_chunk_count(attributes.chunk_count, looked.rev);
         for chunk in &looked.chunks {
-            let location = Location::new(chunk, &looked.passes);
+            let location = Location::new(chunk, &looked.details);
             self.cache.cache_location_if_confirmed(file.id, chunk.index, location, self.now());
         }
         let length = attributes.length.unwrap_or(0);

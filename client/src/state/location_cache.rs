@@ -13,6 +13,7 @@ use gfs_types::time::Moment;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use crate::values::data_shards::DataShards;
 use crate::values::entry::Server;
 
 /// How long a location is kept.
@@ -45,6 +46,8 @@ pub(crate) struct Location {
     /// Whether `replicas` lacks a confirmed member. That server is down, but may have good data.
     pub(crate) lacks_some: bool,
     pub(crate) passes: ChunkTokens,
+    /// Set for an erasure-coded chunk.
+    pub(crate) data_shards: Option<DataShards>,
 }
 
 /// The lease of a chunk: names the primary, which orders the mutations.
@@ -65,7 +68,14 @@ pub(crate) struct Lease {
 impl Lease {
     fn location(&self) -> Location {
         let (replicas, passes) = (self.replicas.clone(), self.passes.clone());
-        Location { handle: self.handle, version: self.version, replicas, lacks_some: false, passes }
+        Location {
+            handle: self.handle,
+            version: self.version,
+            replicas,
+            lacks_some: false,
+            data_shards: None,
+            passes,
+        }
     }
 }
 
@@ -211,6 +221,10 @@ impl Cache {
         self.queue_if_due(Renewal { what: Renewable::Location, file, index, used: now });
         self.inner.lock().locations.find((file, index), now)
     }
+    /// Where the next shard begins after `offset`, if the chunk is known to be erasure-coded.
+    pub(crate) fn next_shard_border(&self, file: EntryId, index: ChunkIndex, offset: u32) -> Option<u32> {
+        self.inner.lock().locations.entries.get(&(file, index))?.1.data_shards.as_ref()?.next_border(offset)
+    }
     pub(crate) fn cache_location_if_confirmed(
         &self,
         file: EntryId,
@@ -318,6 +332,7 @@ mod tests {
             version: ChunkVersion::from_raw(version),
             replicas: vec![server(1)],
             lacks_some: false,
+            data_shards: None,
             passes: ChunkTokens::default(),
         }
     }

@@ -10,7 +10,7 @@ use gfs_types::volume::Group;
 use gfs_types::{Error, Result, pb};
 
 use crate::values::coding::Coding;
-use crate::values::entry::{Chunk, Entry, EntryKind, TokensByChunk};
+use crate::values::entry::{Chunk, Entry, EntryKind, ReadDetails};
 use crate::values::versions::{ObjectLock, Retention};
 
 /// Mode that is shown for a file if the masters are of an older release, which stores no modes.
@@ -228,7 +228,7 @@ pub(crate) struct LookupReply {
     pub(crate) attributes: Attributes,
     /// The first chunks, if they were asked for.
     pub(crate) chunks: Vec<Chunk>,
-    pub(crate) passes: TokensByChunk,
+    pub(crate) details: ReadDetails,
     /// The log index of the answer.
     pub(crate) rev: u64,
 }
@@ -237,7 +237,7 @@ impl LookupReply {
     pub(crate) fn parse(mut reply: pb::FileReply, freshness: pb::Freshness) -> Result<Self> {
         Ok(Self {
             attributes: Attributes::parse_lookup(reply.file, freshness)?,
-            passes: TokensByChunk::take_from(&mut reply.chunks),
+            details: ReadDetails::take_from(&mut reply.chunks),
             chunks: reply.chunks.into_iter().map(Chunk::from).collect(),
             rev: reply.rev,
         })

@@ -7,6 +7,8 @@ use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_types::time::UnixMs;
 use gfs_types::{Error, Result, pb};
 
+use crate::values::data_shards::DataShards;
+
 /// File or directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryKind {
@@ -119,20 +121,30 @@ impl From<pb::ChunkLocation> for Chunk {
     }
 }
 
-/// The chunk access tokens for the chunks of one answer of a master; none in an unsecured cluster.
+/// What readers need from one answer of a master, and the public [`Chunk`] has no fields for.
 #[derive(Debug, Default)]
-pub(crate) struct TokensByChunk(pub(crate) BTreeMap<ChunkHandle, ChunkTokens>);
+pub(crate) struct ReadDetails {
+    /// None in an unsecured cluster.
+    pub(crate) tokens: BTreeMap<ChunkHandle, ChunkTokens>,
+    pub(crate) data_shards: BTreeMap<ChunkHandle, DataShards>,
+}
 
-impl TokensByChunk {
-    /// Moves the chunk access tokens out of these locations.
+impl ReadDetails {
+    /// Moves the details out of these locations.
     pub(crate) fn take_from(chunks: &mut [pb::ChunkLocation]) -> Self {
-        let with_chunk_tokens = chunks.iter_mut().filter(|chunk| !chunk.passes.is_empty());
-        let take = |chunk: &mut pb::ChunkLocation| {
-            (ChunkHandle::from_raw(chunk.handle), std::mem::take(&mut chunk.passes).into())
-        };
-        Self(with_chunk_tokens.map(take).collect())
+        let mut details = Self::default();
+        for chunk in chunks {
+            let handle = ChunkHandle::from_raw(chunk.handle);
+            if !chunk.passes.is_empty() {
+                details.tokens.insert(handle, std::mem::take(&mut chunk.passes).into());
+            }
+            if let Some(shards) = chunk.data_shards.as_ref().and_then(DataShards::parse) {
+                details.data_shards.insert(handle, shards);
+            }
+        }
+        details
     }
-    pub(crate) fn of(&self, handle: ChunkHandle) -> ChunkTokens {
-        self.0.get(&handle).cloned().unwrap_or_default()
+    pub(crate) fn tokens_of(&self, handle: ChunkHandle) -> ChunkTokens {
+        self.tokens.get(&handle).cloned().unwrap_or_default()
     }
 }
