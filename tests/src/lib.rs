@@ -2,6 +2,7 @@
 
 mod binary;
 mod cluster;
+mod coded_files;
 mod disks;
 mod failing_disks;
 mod hosts;
@@ -20,6 +21,7 @@ mod wait;
 
 pub use binary::{gfs_binary, gfs_has_faults, program};
 pub use cluster::{Cluster, LoneMaster, LoneMasters, ROOT_GROUP, Role, Shape};
+pub use coded_files::{explain_chunks, is_fully_coded, set_code, wait_until_coded};
 pub use disks::Disks;
 pub use failing_disks::{DiskFault, DiskOperation, FailingDisks};
 pub use gfs_prerequisites::{Prerequisite, require, skip, test_name};

@@ -6,6 +6,7 @@ mod across_features;
 mod availability;
 mod chunkservers;
 mod cli;
+mod coding;
 mod disk_commands;
 mod files;
 mod monitoring;
