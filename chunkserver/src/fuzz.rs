@@ -14,6 +14,7 @@ use gfs_proto::size::{CHUNK_BYTES_MIN, ChunkBytes};
 use gfs_proto::time::Moment;
 use prost::Message;
 
+use crate::codec::fuzz as codec;
 use crate::data;
 use crate::replica::{
     ApplyTurn, ChangeNumber, ChunkPosition, ChunkValidation, CommitState, Decision, Fence, Grant,
@@ -33,6 +34,9 @@ const READ_AHEAD_BYTES_HELD: usize = 3 << 20;
 /// Memory limit of the target `orders`, which holds a whole server with its log and files.
 const SERVER_BYTES_HELD: usize = 16 << 20;
 
+/// Memory limit of the target `shard_coding`, which holds a chunk and all its shards.
+const SHARDS_BYTES_HELD: usize = 6 << 20;
+
 /// All targets of this crate.
 pub const TARGETS: &[Target] = &[
     Target::new("log_record", store::log_record),
@@ -41,6 +45,8 @@ pub const TARGETS: &[Target] = &[
     Target::new("requests", requests),
     Target::new("replica", replica),
     Target::new("orders", orders::orders).holding(SERVER_BYTES_HELD),
+    Target::new("shard_header", codec::shard_header),
+    Target::new("shard_coding", codec::shard_coding).holding(SHARDS_BYTES_HELD),
 ];
 
 /// The server under test.

@@ -9,6 +9,7 @@
 //!
 //! With volumes, each group of masters has its own chunks, heartbeats and fence: `state/groups.rs`.
 
+pub mod codec;
 mod config;
 mod data;
 mod detach;
