@@ -59,7 +59,7 @@ impl Core {
             let location = Location::new(chunk, &details);
             self.cache.cache_location_if_confirmed(file.id, chunk.index, location, self.now());
         }
-        Ok(LocatedChunks { chunks, chunk_count: reply.chunk_count, passes })
+        Ok(LocatedChunks { chunks, chunk_count: reply.chunk_count, details })
     }
 
     /// Caches no location, but notes the slow servers that the answer names.

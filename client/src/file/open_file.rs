@@ -80,9 +80,9 @@ impl OpenFile {
         let mut all: Vec<Chunk> = Vec::new();
         loop {
             let next = ChunkIndex::from_raw(u32::try_from(all.len()).unwrap_or(u32::MAX));
-            let LocatedChunks { chunks, chunk_count, passes } =
+            let LocatedChunks { chunks, chunk_count, details } =
                 self.core.locate_page_of_chunks(&self.state, next, PAGE_CHUNKS, self.core.timeout()).await?;
-            self.core.remember_listed_chunks(self.id(), passes);
+            self.core.remember_listed_chunks(self.id(), details);
             let is_end = chunks.is_empty();
             all.extend(chunks);
             if is_end || all.len() >= chunk_count as usize {
@@ -154,7 +154,7 @@ impl Core {
     /// Opens the file with these attributes without asking a master.
     pub(crate) fn file_from_attributes(self: &Arc<Self>, attributes: &Attributes) -> Result<OpenFile> {
         let details = ReadDetails::default();
-        let looked = LookupReply { attributes: attributes.clone(), chunks: Vec::new(), passes, rev: 0 };
+        let looked = LookupReply { attributes: attributes.clone(), chunks: Vec::new(), details, rev: 0 };
         OpenFile::from_lookup(self, &looked, &attributes.name)
     }
 
