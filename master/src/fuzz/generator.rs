@@ -4,6 +4,7 @@
 //! command needs one line in `recipes.rs`.
 
 mod events;
+mod forms;
 mod pick;
 mod recipes;
 mod versions;

@@ -8,7 +8,9 @@ use gfs_proto::time::UnixMs;
 use super::admin::{access, checks, own_volume, registration, version_upgrade, volume_list};
 use super::change::Change;
 use super::chunks::lease::{self, BaseMembers};
-use super::chunks::{add_chunk, copy_on_write, replace_lost, set_replication, truncate, write_tracking};
+use super::chunks::{
+    add_chunk, copy_on_write, forms, replace_lost, set_replication, truncate, write_tracking,
+};
 use super::events::queues::{self, DeliveryReport};
 use super::lookup::{path_walk, permissions, read};
 use super::metadata::extended_attributes;
@@ -280,6 +282,18 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             set_attributes::change_attributes(change, at, *condition, changes)
         }
         Command::ChangeAll { parts } => set_attributes::change_all(change, parts),
+        Command::PrepareForm { handle, expected_version, form } => {
+            forms::prepare_form(change, *handle, *expected_version, form)
+        }
+        &Command::RestoreForm { handle, expected_version, ref form, content, accepted } => {
+            if accepted.is_some() {
+                object_lock::check_may_lose_data(change, handle)?;
+            }
+            forms::restore_form(
+                change,
+                &forms::RestoredForm { handle, expected_version, form, content, accepted },
+            )
+        }
         Command::FollowGoal { limit } => set_replication::continue_replication_changes(change, *limit),
         Command::OpenDrafts { count, given_up } => small_files::reserve_handles(change, *count, given_up),
         &Command::Publish { ref at, replace, condition, length, handle, ref members, ref changes } => {

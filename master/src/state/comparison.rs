@@ -7,8 +7,9 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, EntryId, LogIndex, Serv
 use super::admin::checks;
 use super::invariant::rows::{Broken, Rules};
 use super::lookup::read;
+use super::schema::command::CODING_LEVEL;
 use super::schema::format;
-use super::{Rejected, Table, View, Writes};
+use super::{Chunk, CodedForm, Rejected, Table, View, Writes};
 
 /// Number of rows of a page.
 const PAGE_ROWS: usize = 1000;
@@ -67,21 +68,27 @@ pub(crate) fn examine_page(view: &dyn View, table: Table, from: &[u8]) -> Examin
     page
 }
 
-/// A checksum of the rows that allow the deletion of a replica; 0 if they forbid it.
+/// A checksum of the rows that allow the deletion of a replica or a shard; 0 if they forbid it.
 pub(crate) fn garbage_checksum(
     view: &dyn View,
     server: ServerId,
-    handle: ChunkHandle,
+    stored: ChunkHandle,
     version: ChunkVersion,
 ) -> Result<u32, Rejected> {
+    // Masters of older releases take a shard for a chunk that is newer than their state.
+    if stored.is_shard() && read::cluster_level(view)? < CODING_LEVEL {
+        return Ok(0);
+    }
+    let handle = stored.chunk();
     if checks::are_deletions_stopped(view) || read::is_orphaned(view, handle, version)? {
         return Ok(0);
     }
     let key = format::chunk_key(handle);
     let (is_needed, is_draft) = match read::chunk(view, handle) {
         Ok(chunk) => {
-            let joins = chunk.pending.is_some_and(|grant| grant.members.contains(&server));
-            (joins || chunk.members.contains(&server) || version > chunk.version, false)
+            let is_named = chunk.names_piece(server, stored.shard_index());
+            let involves_shards = stored.is_shard() || chunk.coded().is_some();
+            (is_named || (involves_shards && !names_complete_form(&chunk)) || version > chunk.version, false)
         }
         Err(Rejected::NoSuchChunk { .. }) => {
             let is_draft = read::is_in_draft_ranges(&read::draft_ranges(view)?, handle);
@@ -91,6 +98,12 @@ pub(crate) fn garbage_checksum(
     };
     let crc = add_row(is_draft.into(), Table::Chunk, &key, view.get(Table::Chunk, &key).as_deref());
     Ok(if is_needed { 0 } else { crc.max(1) })
+}
+
+/// Whether no grant is pending, and the confirmed one names all shards or as many replicas as the chunk wants.
+fn names_complete_form(chunk: &Chunk) -> bool {
+    chunk.pending.is_none()
+        && chunk.coded().map_or(chunk.members.len() >= chunk.goal as usize, CodedForm::has_all_shards)
 }
 
 /// Names a row for operators, by its table and ids. The rest of a key may be the name of a file or a user.

@@ -11,7 +11,9 @@ use gfs_proto::volume::Group;
 
 use crate::state::change::Change;
 use crate::state::lookup::{read, volumes};
+use crate::state::schema::format::Chunk;
 use crate::state::schema::reply::{Applied, Rejected};
+use crate::state::schema::table::View;
 
 /// The start of 2026. Ids are computed from the time that has passed since then.
 const DATED_FROM: UnixMs = UnixMs::from_raw(1_767_225_600_000);
@@ -71,6 +73,12 @@ pub(crate) fn next_version(
     let next = ChunkVersion::from_raw(first);
     change.put_skipped_versions(handle, last, next);
     Ok(next)
+}
+
+/// Whether no grant of the chunk was confirmed since the last skip of ids. Only then can its row be older than its pieces.
+pub(crate) fn was_confirmed_before_skip(view: &dyn View, chunk: &Chunk) -> Result<bool, Rejected> {
+    let first = read::first_id_after_skip(view)?;
+    Ok(chunk.handle.raw() < first && chunk.confirmed.raw() < first)
 }
 
 /// Forgets which handles `skip_ids` has skipped. Replicas with these handles are then deleted as garbage.

@@ -240,16 +240,20 @@ fn check_drafts(view: &dyn View, counters: &Counters) -> Result<(), String> {
     Ok(())
 }
 
-/// Each `AcceptedReplica` record belongs to a pending grant whose only member is the accepted server.
+/// Each `AcceptedReplica` record belongs to a pending grant of shards, or one whose only member is the accepted server.
 fn check_operator_decisions(view: &dyn View) -> Result<(), String> {
     for row in &view.scan(Table::System, &[system::ACCEPTED], &[system::ACCEPTED + 1], usize::MAX) {
         let accepted: AcceptedReplica = decode_row(row)?;
         let handle = row.0.get(1..).and_then(|handle| handle.try_into().ok()).map(u64::from_be_bytes);
         let chunk = read::chunk(view, ChunkHandle::from_raw(handle.unwrap_or_default()));
+        let names_shards = chunk.as_ref().is_ok_and(|chunk| chunk.pending_coded().is_some());
         let pending = chunk.ok().and_then(|chunk| chunk.pending);
         let fits = pending.is_some_and(|pending| {
             let alone = pending.members == [accepted.server] && pending.base == pending.members;
-            pending.version == accepted.version && alone && !pending.writer && !pending.fresh
+            pending.version == accepted.version
+                && (alone || names_shards)
+                && !pending.writer
+                && !pending.fresh
         });
         ensure(fits, || format!("{accepted:?} belongs to no pending grant of {handle:?}"))?;
     }

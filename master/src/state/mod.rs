@@ -15,7 +15,7 @@ pub(crate) mod comparison;
 pub(crate) mod events;
 #[doc(hidden)]
 pub mod generated_files;
-mod id_skip;
+pub(crate) mod id_skip;
 pub(crate) mod incarnation;
 pub mod invariant;
 pub(crate) mod locks;
@@ -41,6 +41,7 @@ pub use schema::format::{
     PendingGrant, Place, Point, Server, ServerDirectories, ServerPlans, Session, Settings, SnapshotBuild,
     TrashRecord, UncountedEntries, WatchedChunk,
 };
+pub use schema::forms::{CodedForm, Form};
 pub use schema::reply::{Applied, Rejected, Reply};
 #[cfg(any(test, fuzzing))]
 pub(crate) use schema::table::MemoryState;

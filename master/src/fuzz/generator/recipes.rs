@@ -203,6 +203,8 @@ const OTHERS: &[Recipe] = &[
         let part = |_| Framed(AttributeChange { at: pick.existing_address(), changes: pick.changes() });
         Command::ChangeAll { parts: (0..3).map(part).collect() }
     }),
+    (6, super::forms::prepare_form),
+    (1, super::forms::restore_form),
     (1, volumes::change_list),
     (1, volumes::change_volume),
 ];

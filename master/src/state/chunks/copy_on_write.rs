@@ -85,6 +85,7 @@ pub(crate) fn replace_chunk_by_copy(
     if shared.version != version {
         return Err(Rejected::VersionMismatch { handle: old, asked: version, here: shared.version });
     }
+    lease::check_is_not_outdated(&shared)?;
     // A truncation may copy a chunk while the grant that revokes its lease is still pending.
     let is_revoked = shared.lease.is_none() && shared.pending.as_ref().is_some_and(|pending| !pending.writer);
     let is_frozen = references_min == 1 && is_revoked && read::copy_origin(change.view(), old)?.is_none();
@@ -98,9 +99,11 @@ pub(crate) fn replace_chunk_by_copy(
     if !needs_copy || copy >= next || !is_new {
         return Err(Rejected::BadGrant { rule: GrantRule::Copy {} });
     }
-    lease::check_members(change.view(), members, |_| true)?;
+    // Any server can decode a coded chunk into the copy.
+    let is_coded = shared.coded().is_some();
+    lease::check_members(change.view(), members, |server| !is_coded || shared.members.contains(server))?;
     // Only confirmed members are sure to have copied all acknowledged data (traps T16).
-    if !members.iter().all(|server| shared.members.contains(server)) {
+    if !is_coded && !members.iter().all(|server| shared.members.contains(server)) {
         return Err(Rejected::BadGrant { rule: GrantRule::BaseConfirmed {} });
     }
     let first = ChunkVersion::NONE.next();

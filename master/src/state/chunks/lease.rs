@@ -15,6 +15,7 @@ use crate::state::id_skip;
 use crate::state::lookup::{file_versions, read};
 use crate::state::schema::command::VERSIONS_LEVEL;
 use crate::state::schema::format::{AcceptedReplica, Chunk, Lease, PendingGrant, Point};
+use crate::state::schema::forms::CodedForm;
 use crate::state::schema::reply::{Applied, GrantRule, Limit, Rejected};
 use crate::state::schema::table::View;
 
@@ -44,12 +45,34 @@ pub(crate) enum BaseMembers {
     ConfirmedOrFormer,
 }
 
-/// First commit of a grant. It ends the running lease. The old members still apply mutations until they store the
-/// new version. A mutation needs all members, so none can be acknowledged once one member has stored it.
+/// First commit of a grant for a chunk that has replicas.
 pub(crate) fn prepare_grant(change: &mut Change<'_>, grant: &GrantRequest<'_>) -> Result<Applied, Rejected> {
-    let mut chunk = read::chunk(change.view(), grant.handle)?;
     // Of two concurrent grants, perhaps one from a deposed leader, the second is refused.
-    check_version(&chunk, grant.expected_version)?;
+    let chunk = chunk_at_version(change.view(), grant.handle, grant.expected_version)?;
+    check_is_not_outdated(&chunk)?;
+    if chunk.coded().is_some() {
+        return Err(Rejected::BadGrant { rule: GrantRule::Form {} });
+    }
+    Ok(Applied::Prepared { version: begin_grant(change, chunk, grant, None)? })
+}
+
+/// Guard restore_falls_back: an ordinary grant would confirm the pieces of the backup, although newer ones were found.
+pub(super) fn check_is_not_outdated(chunk: &Chunk) -> Result<(), Rejected> {
+    if chunk.history.restored_content.is_some() {
+        return Err(Rejected::StillWritable { handle: chunk.handle });
+    }
+    Ok(())
+}
+
+/// Makes a grant of either form the pending one. This ends the running lease. The old members still apply mutations
+/// until they store the new version. A mutation needs all members, so none can be acknowledged once one member has
+/// stored it.
+pub(super) fn begin_grant(
+    change: &mut Change<'_>,
+    mut chunk: Chunk,
+    grant: &GrantRequest<'_>,
+    coded: Option<&CodedForm>,
+) -> Result<ChunkVersion, Rejected> {
     let has_it =
         |server: &ServerId| !grant.fresh && (grant.base.contains(server) || chunk.members.contains(server));
     check_members(change.view(), grant.members, has_it)?;
@@ -86,10 +109,11 @@ pub(crate) fn prepare_grant(change: &mut Change<'_>, grant: &GrantRequest<'_>) -
         writer: grant.writer,
         fresh: grant.fresh,
     });
+    chunk.history.pending_coded = coded.cloned().map(Box::new);
     change.put_chunk(&chunk);
     // An operator's acceptance of a partial replica is valid only for its own grant, which this one replaces.
     end_and_count_decision(change, grant.handle)?;
-    Ok(Applied::Prepared { version })
+    Ok(version)
 }
 
 /// First commit of a grant in which an operator accepts a replica that may have lost data (docs/develop/decisions/0020).
@@ -102,6 +126,14 @@ pub(crate) fn accept_replica(
     server: ServerId,
     allowed: BaseMembers,
 ) -> Result<Applied, Rejected> {
+    let mut chunk = chunk_at_version(change.view(), handle, expected_version)?;
+    // The members of a coded chunk have shards, so none of its replicas is a confirmed one.
+    if chunk.coded().is_some() && allowed == BaseMembers::Confirmed {
+        return Err(Rejected::BadGrant { rule: GrantRule::Form {} });
+    }
+    if chunk.coded().is_some() {
+        chunk.history.restored_content.get_or_insert(ChunkVersion::NONE);
+    }
     let only = &[server];
 
     // A chunk without any confirmed grant has no content to accept. With `fresh: false`, `check_and_return_base`
@@ -116,11 +148,9 @@ pub(crate) fn accept_replica(
         fresh: false,
         allowed,
     };
-    let prepared = prepare_grant(change, &grant)?;
-    if let Applied::Prepared { version } = prepared {
-        change.put_accepted_replica(handle, &AcceptedReplica { version, server });
-    }
-    Ok(prepared)
+    let version = begin_grant(change, chunk, &grant, None)?;
+    change.put_accepted_replica(handle, &AcceptedReplica { version, server });
+    Ok(Applied::Prepared { version })
 }
 
 /// Checks the base of a grant and returns it: the members that hold all acknowledged data.
@@ -158,23 +188,24 @@ pub(crate) fn confirm_grant(
     lease_expires_at: UnixMs,
     sources: &[Point],
 ) -> Result<Applied, Rejected> {
-    let mut chunk = read::chunk(change.view(), handle)?;
     // Guard confirm_not_cas: refuse this grant if a later grant was prepared, even if all members have
     // adopted the content.
-    check_version(&chunk, version)?;
+    let mut chunk = chunk_at_version(change.view(), handle, version)?;
     let Some(pending) = chunk.pending.take() else {
         // The grant is already confirmed: the leader repeats the command because it got no answer.
         return Ok(Applied::Confirmed { version });
     };
     chunk.confirmed = version;
     chunk.members = pending.members;
+    chunk.history.coded = chunk.history.pending_coded.take();
+    chunk.history.restored_content = None;
     chunk.lease = pending.writer.then_some(Lease { primary: pending.primary, expires_at: lease_expires_at });
     change.put_chunk(&chunk);
     write_tracking::update_point_after_grant(change, &chunk, sources)?;
     end_and_count_decision(change, handle)?;
     // With enough members, the replicas of former members aren't needed, so their points are dropped.
     let is_whole = chunk.members.len() >= chunk.goal as usize;
-    let older = if sources.is_empty() || is_whole {
+    let older = if sources.is_empty() || is_whole || chunk.coded().is_some() {
         Vec::new()
     } else {
         merge_older_points(read::older_points(change.view(), handle)?, sources, version)
@@ -259,11 +290,16 @@ pub(crate) fn check_members(
     Ok(())
 }
 
-fn check_version(chunk: &Chunk, asked: ChunkVersion) -> Result<(), Rejected> {
+pub(super) fn chunk_at_version(
+    view: &dyn View,
+    handle: ChunkHandle,
+    asked: ChunkVersion,
+) -> Result<Chunk, Rejected> {
+    let chunk = read::chunk(view, handle)?;
     if chunk.version == asked {
-        return Ok(());
+        return Ok(chunk);
     }
-    Err(Rejected::VersionMismatch { handle: chunk.handle, asked, here: chunk.version })
+    Err(Rejected::VersionMismatch { handle, asked, here: chunk.version })
 }
 
 fn are_distinct(servers: &[ServerId]) -> bool {

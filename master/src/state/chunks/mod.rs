@@ -4,6 +4,7 @@
 
 pub(crate) mod add_chunk;
 pub(crate) mod copy_on_write;
+pub(crate) mod forms;
 pub(crate) mod lease;
 pub(crate) mod replace_lost;
 pub(crate) mod set_replication;

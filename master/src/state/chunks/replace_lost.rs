@@ -47,12 +47,12 @@ pub(crate) fn replace_lost_chunk(
         return Err(Rejected::NoSuchChunk { handle: lost });
     }
     // The copy must be an orphan, made after the backup: then no other file has this chunk.
-    if !read::is_orphaned(change.view(), copy, ChunkVersion::NONE)? || members.is_empty() {
+    if copy.is_shard() || !read::is_orphaned(change.view(), copy, ChunkVersion::NONE)? || members.is_empty() {
         return Err(Rejected::BadGrant { rule: GrantRule::Copy {} });
     }
     lease::check_members(change.view(), members, |_| true)?;
     // Start at version 1, although the replicas have a higher one. The next grant compares the replicas and gives
-    // all of them a new version.
+    // all of them a new version. If the copy is coded, that grant finds its shards, which are newer than this row.
     let version = ChunkVersion::NONE.next();
     change.increment_chunk_count()?;
     change.put_chunk(&Chunk {

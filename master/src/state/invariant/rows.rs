@@ -14,6 +14,7 @@ use crate::state::schema::file_versions::{self, Edition, EditionKey};
 use crate::state::schema::format::{
     self, Chunk, CopyOrigin, Counters, Entry, Place, Session, StoredReply, TrashRecord, system,
 };
+use crate::state::schema::forms::CodedForm;
 use crate::state::schema::table::{Table, View};
 
 /// How a row breaks an invariant. The text is stored when an operator accepts the fault, so it should not change.
@@ -39,6 +40,28 @@ fn decoded<T: Encodable>(value: &[u8]) -> Result<T, Broken> {
 /// The number with which a key begins.
 fn leading_number(key: &[u8]) -> Result<u64, Broken> {
     key.first_chunk().copied().map(u64::from_be_bytes).ok_or(WRONG_KEY)
+}
+
+fn check_forms(chunk: &Chunk) -> Result<(), Broken> {
+    if let Some(coded) = chunk.coded() {
+        check_shards(coded, &chunk.members, chunk.confirmed)?;
+        require(chunk.lease.is_none(), "the chunk is coded and has a lease")?;
+    }
+    let read_only_grant = chunk.pending.as_ref().filter(|grant| !grant.writer && !grant.fresh);
+    if let Some(coded) = chunk.pending_coded() {
+        let grant = read_only_grant.ok_or("pending shards need a pending grant without a writer")?;
+        check_shards(coded, &grant.members, grant.version)?;
+    }
+    require(
+        chunk.history.restored_content.is_none() || read_only_grant.is_some(),
+        "restored content needs a pending grant without a writer",
+    )
+}
+
+fn check_shards(coded: &CodedForm, members: &[ServerId], version: ChunkVersion) -> Result<(), Broken> {
+    require(coded.is_decodable(), "the grant names too few shards, or a wrong index")?;
+    require(coded.servers() == members, "the members are not the servers of the shards")?;
+    require(coded.source < version, "the shards are not older than their grant")
 }
 
 impl<'a> Rules<'a> {
@@ -198,6 +221,7 @@ impl<'a> Rules<'a> {
         let is_leased_to_member =
             chunk.lease.as_ref().is_none_or(|lease| chunk.members.contains(&lease.primary));
         require(is_leased_to_member, "the lease holder is no member")?;
+        check_forms(chunk)?;
         self.check_pending_grant(chunk)
     }
 
@@ -220,9 +244,9 @@ impl<'a> Rules<'a> {
             self.are_distinct_servers(&grant.base) && within(&grant.base, &grant.members),
             "the base names a server twice, or one that is no member",
         )?;
-        // Former members can be in the base only if the grant allows no mutations.
+        // Former members can be in the base only if the grant allows no mutations. Any server can decode shards.
         require(
-            never || within(&grant.base, &chunk.members) || !grant.writer,
+            never || within(&grant.base, &chunk.members) || !grant.writer || chunk.coded().is_some(),
             "the base has a server that is not a confirmed member",
         )?;
         require(grant.base.contains(&grant.primary), "the primary is not in the base")?;

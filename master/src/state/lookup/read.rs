@@ -117,8 +117,9 @@ pub fn is_skipped(view: &dyn View, handle: ChunkHandle) -> Result<bool, Rejected
     Ok(from.is_some_and(|from| from <= handle))
 }
 
-/// Whether a replica is an orphan: its handle or version was assigned after the backup that this state comes from.
-pub fn is_orphaned(view: &dyn View, handle: ChunkHandle, version: ChunkVersion) -> Result<bool, Rejected> {
+/// Whether a piece is an orphan: its handle or version was assigned after the backup that this state comes from.
+pub fn is_orphaned(view: &dyn View, stored: ChunkHandle, version: ChunkVersion) -> Result<bool, Rejected> {
+    let handle = stored.chunk();
     match chunk(view, handle) {
         Err(Rejected::NoSuchChunk { .. }) => return is_skipped(view, handle),
         found => found.map(drop)?,

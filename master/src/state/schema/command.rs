@@ -24,6 +24,7 @@ use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
 use crate::state::schema::events::EventPosition;
 use crate::state::schema::file_versions::{ObjectLock, ProtectionChange, VersionRemoval};
 use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
+use crate::state::schema::forms::Form;
 use crate::state::schema::locks::HolderInfo;
 use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow};
 
@@ -512,7 +513,7 @@ tagged! {
             lost: ChunkHandle,
             /// The handle of the copy. The restored state has no chunk with this handle.
             copy: ChunkHandle,
-            /// The servers that have a whole replica of the copy.
+            /// The servers that have a whole replica of the copy, or a shard. The next grant names the shards.
             members: Vec<ServerId>,
             /// Whether the file's later chunks are lost, too. If so, they are removed: the file ends with the
             /// copy.
@@ -698,6 +699,23 @@ tagged! {
         /// the same entry. Needs cluster version 18.
         130 ChangeAll {
             parts: Vec<Framed<AttributeChange>>,
+        }
+        /// First commit of a grant that names shards, or turns a coded chunk back. This and the following commands need
+        /// cluster version 20.
+        131 PrepareForm {
+            handle: ChunkHandle,
+            expected_version: ChunkVersion,
+            form: Form,
+        }
+        /// Like [`Command::PrepareForm`], for the pieces that restored masters have found (decision 0102).
+        132 RestoreForm {
+            handle: ChunkHandle,
+            expected_version: ChunkVersion,
+            form: Form,
+            /// The source version of the shards, or the version that the replicas have adopted.
+            content: ChunkVersion,
+            /// The server whose shard an operator has accepted, although its content is not the newest.
+            accepted: Option<ServerId>,
         }
     }
 }

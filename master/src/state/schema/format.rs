@@ -84,6 +84,7 @@ use crate::state::schema::actor::Ownership;
 pub use crate::state::schema::attributes::{Attributes, Sums};
 use crate::state::schema::codec::{record, sparse, tagged};
 use crate::state::schema::file_versions::EditionKey;
+use crate::state::schema::forms::CodedForm;
 use crate::state::schema::reply::Reply;
 
 record! {
@@ -211,7 +212,7 @@ record! {
         version: ChunkVersion,
         /// Version of the last confirmed grant.
         confirmed: ChunkVersion,
-        /// Members of the confirmed grant, in the order that the leader gave. Only their replicas can be current.
+        /// Members of the confirmed grant, in the order that the leader gave. Only their pieces can be current.
         members: Vec<ServerId>,
         /// The last prepared grant, until it is confirmed.
         pending: Option<PendingGrant>,
@@ -240,6 +241,13 @@ sparse! {
     pub struct ChunkHistory {
         /// Whether a snapshot has shared the chunk. A backup of the masters may still have that snapshot.
         1 was_shared: bool,
+        /// The shards of the confirmed grant. This and the following fields begin with cluster version 20.
+        2 coded: Option<Box<CodedForm>>,
+        /// The shards of the pending grant.
+        3 pending_coded: Option<Box<CodedForm>>,
+        /// Set while a grant is pending that replaces pieces which may be outdated (decision 0102). The value is the
+        /// version of the content that the grant names, or 0 if an operator has accepted a replica.
+        4 restored_content: Option<ChunkVersion>,
     }
 }
 
@@ -470,7 +478,12 @@ impl fmt::Display for Chunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { handle, version, confirmed, members, .. } = self;
         write!(f, "{handle} {version} confirmed {confirmed} on {members:?}")?;
-        if let Some(PendingGrant { members, base, primary, writer, fresh, .. }) = &self.pending {
+        if let Some(coded) = self.coded() {
+            write!(f, " as {coded}")?;
+        }
+        if let Some(coded) = self.pending_coded() {
+            write!(f, ", pending {coded}")?;
+        } else if let Some(PendingGrant { members, base, primary, writer, fresh, .. }) = &self.pending {
             let kind = if *fresh { "fresh " } else { "" };
             let purpose = if *writer { "grant" } else { "revocation" };
             write!(f, ", pending {kind}{purpose} to {members:?} base {base:?} primary {primary}")?;

@@ -14,6 +14,7 @@ pub mod command;
 pub mod events;
 pub mod file_versions;
 pub mod format;
+pub mod forms;
 pub mod locks;
 pub mod reply;
 pub mod table;

@@ -3,6 +3,8 @@
 
 mod text;
 
+use std::fmt;
+
 use gfs_proto::Error;
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, ClientId, ClusterId, EntryId, LogIndex, MasterId, RequestId,
@@ -533,6 +535,12 @@ tagged! {
         5 Fresh {}
         /// A copy-on-write copy needs a reserved, unused handle, and an original that is shared or truncated.
         6 Copy {}
+        /// The command suits the form of the chunk. This and the following rules begin with cluster version 20.
+        7 Form {}
+        /// At least k different shards of the code are named. A chunk is coded with all shards, on different servers.
+        8 Shards {}
+        /// The pieces have the latest content of the chunk.
+        9 Source {}
     }
 }
 

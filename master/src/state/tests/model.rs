@@ -199,6 +199,8 @@ impl Model {
             | Command::AbandonSnapshot { .. }
             | Command::RaiseLevel { .. }
             | Command::PrepareOlder { .. }
+            | Command::PrepareForm { .. }
+            | Command::RestoreForm { .. }
             | Command::AcceptOlder { .. }
             | Command::SetMinReplicas { .. }
             | Command::SkipIds {}

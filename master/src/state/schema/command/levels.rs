@@ -28,7 +28,10 @@
 ///   The search for leases before the cut of a snapshot takes steps. Tokens can expire
 /// - 19: no new tags. The search before the cut of a snapshot lists the leases that it finds. `Release` frees the quota
 ///   of an expired file
-pub const LEVEL: u32 = 19;
+/// - 20: tags from 131 on. Directories can have an erasure code, and chunks can have shards
+pub const LEVEL: u32 = 20;
+
+pub use gfs_proto::coding::CODING_LEVEL;
 
 /// From this cluster version on, an expired file stops counting for quotas when its last holder releases it.
 pub const RELEASED_QUOTA_LEVEL: u32 = 19;

@@ -61,6 +61,8 @@ impl Command {
             | Self::RaiseLevel { .. }
             | Self::ConfirmUnasked { .. }
             | Self::PrepareOlder { .. }
+            | Self::PrepareForm { .. }
+            | Self::RestoreForm { .. }
             | Self::AcceptOlder { .. }
             | Self::SetMinReplicas { .. }
             | Self::SkipIds { .. }
@@ -221,6 +223,7 @@ impl Command {
             114..=119 => UNDO_LEVEL,
             120..=129 => super::CUT_LEVEL,
             130 => CHANGE_ALL_LEVEL,
+            131..=139 => super::CODING_LEVEL,
             _ => LEVEL,
         }
     }

@@ -70,6 +70,13 @@ impl fmt::Display for Command {
                 write!(f, "confirm the grant of {handle} {version} with the content of")?;
                 sources.iter().try_for_each(|Point { version, serial }| write!(f, " {version}/{serial}"))
             }
+            Self::PrepareForm { handle, expected_version, form } => {
+                write!(f, "prepare {handle} after {expected_version} as {form}")
+            }
+            Self::RestoreForm { handle, expected_version, form, content, accepted } => {
+                let verb = if accepted.is_some() { "accept" } else { "restore" };
+                write!(f, "{verb} {content} of {handle} after {expected_version} as {form}")
+            }
             Self::PrepareOlder { handle, expected_version, members, base, primary } => write!(
                 f,
                 "prepare a revocation of {handle} after {expected_version} to {members:?}, \

@@ -1,5 +1,6 @@
 //! Tests of commands that change chunks.
 
+pub(crate) mod forms;
 pub(crate) mod fsck_accept;
 pub(crate) mod grants;
 pub(crate) mod lengths;

@@ -160,6 +160,7 @@ fn locks() -> Vec<Command> {
     .chain(crate::state::tests::events::golden::commands())
     .chain(commands_of_undo())
     .chain([change_all()])
+    .chain(crate::state::tests::chunks::forms::golden_commands())
     .collect()
 }
 fn change_all() -> Command {
@@ -376,6 +377,8 @@ fn newer_commands_keep_their_golden_bytes() {
         EndRestore           0175
         DropSavedRows        017809
         ChangeAll            0182020a00042f612f6e010180030a00042f612f6e01018003
+        PrepareForm          018301030102010201010101
+        RestoreForm          01840103010101010101000500
     "#]]
     .assert_eq(&encoded);
 }

@@ -343,7 +343,7 @@ fn refusals_keep_their_golden_bytes() {
         GrantRule::Fresh {},
         GrantRule::Copy {},
     ];
-    let mut encoded = golden_enum(GrantRule::TAGS, &all, GrantRule::tag);
+    let mut encoded = golden_enum(&GrantRule::TAGS[..all.len()], &all, GrantRule::tag);
     let all = [
         Limit::Chunks {},
         Limit::Replication {},
