@@ -36,7 +36,8 @@ pub(crate) enum KeepReason {
     /// The masters' state was restored from an older copy, and this replica may be the only one with the later writes.
     NewerThanState,
     UnpublishedDraft,
-    /// The replica belongs to a running copy on write or truncation, whose new chunk is not in the state yet.
+    /// The replica belongs to a running copy on write or truncation, whose new chunk is not in the state yet. Or it may be
+    /// a new piece that a grant is about to name.
     UnfinishedCopy,
 }
 

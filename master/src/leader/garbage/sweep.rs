@@ -1,6 +1,7 @@
-//! Deletes garbage: stale replicas, and replicas of deleted chunks (GFS §4.4, §4.5).
+//! Deletes garbage: stale replicas, and replicas of deleted chunks (GFS §4.4, §4.5). Shards are swept in the same way,
+//! under their stored handles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::plan::garbage::{KeepReason, keep_reason_from_membership};
 use crate::raft::Node;
 use crate::state::admin::checks::are_deletions_stopped;
 use crate::state::lookup::read;
-use crate::state::{DraftRange, Rejected, View};
+use crate::state::{Chunk, DraftRange, Rejected, View};
 
 /// Maximum number of pages that a step examines on one server. A page has up to `DELETIONS_MAX` replicas, and one order
 /// deletes its garbage. Also limits the damage of a mistake (trap T23).
@@ -34,6 +35,8 @@ const KEPT_MAX: usize = 2000;
 #[derive(Debug, Default)]
 pub(crate) struct SweptPage {
     pub(crate) garbage: Vec<GarbageReplica>,
+    /// The existing chunks in `garbage` that are coded, or that lose a shard.
+    with_shards: BTreeSet<ChunkHandle>,
     /// Number of replicas that have to stay.
     kept: usize,
     /// Where the next page begins; `None` after the last one.
@@ -134,7 +137,7 @@ impl Sweeper {
             let Some(mut page) = self.find_garbage(server, pass.next)? else { break };
             drop(turn);
             if let Some(clearance) = clearance {
-                page.garbage = clearance.confirm(server, page.garbage).await?;
+                page.garbage = clearance.confirm(server, page.garbage, &page.with_shards).await?;
             }
             check_state()?;
             let answered = self.delete_garbage(reign, step, &page.garbage).await?;
@@ -181,10 +184,19 @@ impl Sweeper {
                     break;
                 }
                 let Some(replica) = server.replicas.get(handle) else { continue };
-                if self.reason_to_keep(&inputs, id, handle, replica.version)?.is_some() {
+                let chunk = match read::chunk(view, handle.chunk()) {
+                    Ok(chunk) => Some(chunk),
+                    Err(Rejected::NoSuchChunk { .. }) => None,
+                    // If the state can't be read, fail rather than delete anything.
+                    Err(damaged) => return Err(damaged.into()),
+                };
+                if self.reason_to_keep(&inputs, id, handle, replica.version, chunk.as_ref())?.is_some() {
                     page.kept += 1;
                 } else {
                     page.garbage.push(GarbageReplica { handle, version: replica.version });
+                    if chunk.is_some_and(|chunk| handle.is_shard() || chunk.coded().is_some()) {
+                        page.with_shards.insert(handle.chunk());
+                    }
                     bytes += u64::from(replica.length);
                 }
             }
@@ -197,18 +209,14 @@ impl Sweeper {
         &self,
         inputs: &SweepInputs<'_>,
         server: ServerId,
-        handle: ChunkHandle,
+        stored: ChunkHandle,
         version: ChunkVersion,
+        chunk: Option<&Chunk>,
     ) -> Result<Option<KeepReason>> {
+        let handle = stored.chunk();
         if read::is_orphaned(inputs.view, handle, version)? {
             return Ok(Some(KeepReason::Orphan));
         }
-        let chunk = match read::chunk(inputs.view, handle) {
-            Ok(chunk) => Some(chunk),
-            Err(Rejected::NoSuchChunk { .. }) => None,
-            // If the state can't be read, fail rather than delete anything.
-            Err(damaged) => return Err(damaged.into()),
-        };
         // Guard open_draft_swept: a client may still publish a file with this content.
         if chunk.is_none()
             && read::is_in_draft_ranges(&inputs.drafts, handle)
@@ -216,9 +224,11 @@ impl Sweeper {
         {
             return Ok(Some(KeepReason::UnpublishedDraft));
         }
-        let membership = inputs.cluster.membership_of(server, chunk.as_ref(), inputs.now);
+        let membership = inputs.cluster.membership_of(server, stored, chunk, inputs.now);
         let reason = keep_reason_from_membership(handle, membership, inputs.next_handle);
-        Ok(reason.or_else(|| self.parts.copies.is_reserved(handle).then_some(KeepReason::UnfinishedCopy)))
+        let is_unfinished =
+            || self.parts.copies.is_reserved(handle) || self.parts.grants.has_unfinished_pieces(handle);
+        Ok(reason.or_else(|| is_unfinished().then_some(KeepReason::UnfinishedCopy)))
     }
 
     /// Deletes garbage with one order, or with one for each replica on a server of an older release. Returns for how many

@@ -1,11 +1,12 @@
 //! A second opinion before the sweep deletes. A leader with a wrong row would delete replicas long before a round of
 //! comparisons reaches that row.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use gfs_proto::id::ServerId;
+use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Clock;
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ use tokio::sync::OnceCell;
 use super::comparison::{Comparison, history_question};
 use super::verdict;
 use crate::leader::shared::chunkserver_calls::GarbageReplica;
+use crate::leader::shared::interfaces::SoftState;
 use crate::raft::{Member, Node};
 use crate::state::Table;
 use crate::state::lookup::read;
@@ -56,11 +58,13 @@ impl<'a> Clearance<'a> {
     }
 
     /// Returns the replicas that may be deleted. The others stay until the next pass, or raise the alarm.
+    /// For the chunks in `with_shards`, the witness must also have reports of all confirmed pieces.
     // Guard swept_on_one_opinion: the leader's row may be the only wrong one.
     pub(crate) async fn confirm(
         &self,
         server: ServerId,
         garbage: Vec<GarbageReplica>,
+        with_shards: &BTreeSet<ChunkHandle>,
     ) -> Result<Vec<GarbageReplica>> {
         if garbage.is_empty() {
             return Ok(garbage);
@@ -76,7 +80,9 @@ impl<'a> Clearance<'a> {
             handle: replica.handle.raw(),
             version: replica.version.raw(),
         });
-        let question = pb::ExamineRequest { replicas: replicas.collect(), ..pb::ExamineRequest::default() };
+        let chunks = with_shards.iter().map(|handle| handle.raw()).collect();
+        let question =
+            pb::ExamineRequest { replicas: replicas.collect(), chunks, ..pb::ExamineRequest::default() };
         let (ours, theirs) =
             tokio::try_join!(comparison.ask(leader, &question), comparison.ask(witness, &question))?;
         if ours.garbage != theirs.garbage {
@@ -84,11 +90,15 @@ impl<'a> Clearance<'a> {
             comparison.raise_alarm(&verdict::faults_of_garbage(&question.replicas, &answers)).await?;
             return Ok(Vec::new());
         }
+        // Guard complete_on_one_opinion: the leader takes the answers to its own orders for reports.
+        let complete: BTreeSet<ChunkHandle> =
+            theirs.complete_chunks.into_iter().map(ChunkHandle::from_raw).collect();
+        let incomplete = with_shards - &complete;
         // A replica that has become garbage since the comparison began waits for the next one.
         Ok(garbage
             .into_iter()
             .zip(ours.garbage)
-            .filter(|(_, crc)| *crc != 0)
+            .filter(|(replica, crc)| *crc != 0 && !incomplete.contains(&replica.handle.chunk()))
             .map(|(replica, _)| replica)
             .collect())
     }
@@ -128,6 +138,16 @@ impl<'a> Clearance<'a> {
             from = next;
         }
         Ok(Basis::Withheld)
+    }
+}
+
+impl SoftState {
+    /// Whether no grant is pending, and live servers have reported all shards or enough replicas to this master as whole.
+    pub(crate) fn has_complete_form(&self, handle: ChunkHandle) -> bool {
+        self.with(|cluster, view, now| {
+            read::chunk(view, handle)
+                .is_ok_and(|chunk| chunk.pending.is_none() && cluster.is_complete(&chunk, now))
+        })
     }
 }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use gfs_proto::id::MasterId;
+use gfs_proto::id::{ChunkHandle, MasterId};
+use gfs_proto::size::DELETIONS_MAX;
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
@@ -77,10 +78,14 @@ impl pb::checks_server::Checks for Service {
     }
 
     async fn examine(&self, request: Request<pb::ExamineRequest>) -> Answer<pb::ExamineReply> {
-        let question = request.into_inner();
+        let mut question = request.into_inner();
         self.check_cluster(&question.cluster)?;
         let _permit = self.acquire_call_permit()?;
-        Ok(Response::new(self.node.answer_examination(question).await?))
+        let chunks = std::mem::take(&mut question.chunks);
+        let reply = self.node.answer_examination(question).await?;
+        let is_complete = |handle: &u64| self.soft.has_complete_form(ChunkHandle::from_raw(*handle));
+        let complete_chunks = chunks.into_iter().take(DELETIONS_MAX).filter(is_complete).collect();
+        Ok(Response::new(pb::ExamineReply { complete_chunks, ..reply }))
     }
 }
 
