@@ -11,8 +11,8 @@ use crate::s3::{BUCKET, start_gateway};
 use crate::table::{Round, Table};
 use crate::{Bench, baselines};
 
-const OBJECT_BYTES: u64 = 64 << 20;
-const PIECE_BYTES: usize = 1 << 20;
+pub(crate) const OBJECT_BYTES: u64 = 64 << 20;
+pub(crate) const PIECE_BYTES: usize = 1 << 20;
 
 /// Stores and reads `bench.stream_bytes` in this many streams, first with the SDK, then through a gateway.
 pub(crate) async fn run(bench: &Bench, streams: u64, table: &mut Table) -> Result<()> {
@@ -51,7 +51,7 @@ pub(crate) async fn run(bench: &Bench, streams: u64, table: &mut Table) -> Resul
 }
 
 /// Runs `work` for each object. Each stream handles one object at a time. Returns GB/s.
-async fn in_streams<F>(streams: u64, count: u64, work: impl Fn(u64) -> F) -> Result<f64>
+pub(crate) async fn in_streams<F>(streams: u64, count: u64, work: impl Fn(u64) -> F) -> Result<f64>
 where
     F: Future<Output = Result<()>> + Send + 'static,
 {

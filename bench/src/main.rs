@@ -6,6 +6,7 @@
 
 mod append;
 mod baselines;
+mod coding;
 mod core_shares;
 mod counts;
 mod empty_fuse;
@@ -102,7 +103,7 @@ struct Arguments {
     #[arg(long)]
     rivals: bool,
     /// Compares with another gfs program, such as an earlier release. The column "bare limit" then shows that program's
-    /// speed. The workloads sdk, logs, sync, secured, scrub and stalls are skipped.
+    /// speed. The workloads sdk, logs, sync, secured, scrub, stalls, encoder, coding and lost-drive are skipped.
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["masters", "rivals"])]
     beside: Option<PathBuf>,
     /// Makes each round trip on the network this many milliseconds longer. Needs root.
@@ -190,6 +191,12 @@ enum Workload {
     /// Compares the latency of small reads and writes while one chunkserver of five stalls, and while all are healthy. Each
     /// measurement spreads 750 calls over --seconds, or over 3 seconds if that is more.
     Stalls,
+    /// Compares the encoder for erasure codes with ISA-L, if that is installed.
+    Encoder,
+    /// Measures the p99 latency of clients while chunks are coded 4+2, reads of coded files, and the first write to them.
+    Coding,
+    /// Reads erasure-coded objects through S3 with one drive of four lost, beside MinIO, if that is installed.
+    LostDrive,
     /// Counts messages, system calls, context switches and syncs for each operation. Needs root and perf.
     Counts,
 }
@@ -358,7 +365,7 @@ async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -
     if arguments.wants(Workload::Stalls) {
         Box::pin(stalls::run(arguments, table)).await?;
     }
-    Ok(())
+    coding::run(arguments, table).await
 }
 
 /// Returns the output of a command that must succeed.

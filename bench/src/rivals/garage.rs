@@ -44,5 +44,5 @@ pub(super) async fn start() -> Result<Rival> {
     ask(0, &format!("key allow --create-bucket {KEY}")).await?;
     let endpoint = make_bucket(&endpoints[0]).await?;
     let promise = "two of three copies of data and name, synced";
-    Ok(Rival { name: "Garage", promise, endpoint, processes, _directory: directory })
+    Ok(Rival { name: "Garage", promise, endpoint, processes, directory })
 }

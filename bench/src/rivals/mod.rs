@@ -31,7 +31,7 @@ pub(crate) struct Rival {
     pub(crate) promise: &'static str,
     pub(crate) endpoint: Endpoint,
     pub(crate) processes: Vec<Process>,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 pub(crate) async fn start_object_stores() -> Result<Vec<Rival>> {
@@ -73,7 +73,7 @@ fn three_free_addresses() -> Result<Vec<String>> {
     (0..3).map(|_| Loopback.address("rival")).collect()
 }
 
-fn is_installed(program: &str, argument: &str) -> bool {
+pub(crate) fn is_installed(program: &str, argument: &str) -> bool {
     let is_installed = Command::new(program).arg(argument).output().is_ok();
     if !is_installed {
         gfs_tests::skip(&format!("the comparison with `{program}`, which is not installed"));
@@ -124,11 +124,11 @@ async fn start_seaweedfs() -> Result<Rival> {
     ensure!(shell.wait()?.success(), "`weed shell` failed");
     let promise =
         "three copies, and the name in one filer. `fs.configure -fsync` is set, but 4.18 syncs no PUT";
-    Ok(Rival { name: "SeaweedFS", promise, endpoint, processes, _directory: directory })
+    Ok(Rival { name: "SeaweedFS", promise, endpoint, processes, directory })
 }
 
 /// One server with four drives.
-async fn start_minio() -> Result<Rival> {
+pub(crate) async fn start_minio() -> Result<Rival> {
     let directory = tempfile::tempdir()?;
     let address = Loopback.address("minio")?;
     let mut server = command(&directory, &format!("minio server --address {address} ./d{{1...4}}"));
@@ -138,7 +138,14 @@ async fn start_minio() -> Result<Rival> {
     let processes = vec![Process(server.spawn()?)];
     let endpoint = make_bucket(&address).await?;
     let promise = "two data and two parity shards, synced; all in one process";
-    Ok(Rival { name: MINIO, promise, endpoint, processes, _directory: directory })
+    Ok(Rival { name: MINIO, promise, endpoint, processes, directory })
+}
+
+/// Puts a file in the place of a drive, so that MinIO can't heal it.
+pub(crate) fn remove_minio_drive(minio: &Rival) -> Result<()> {
+    let drive = minio.directory.path().join("d1");
+    std::fs::rename(&drive, drive.with_extension("lost"))?;
+    Ok(std::fs::write(drive, "")?)
 }
 
 async fn make_bucket(address: &str) -> Result<Endpoint> {

@@ -1,0 +1,147 @@
+//! Measures what the code 4+2 costs clients: latency while chunks are coded, reads, and the first write to a coded chunk.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use gfs_client::fs::{Changes, Coding, Gfs};
+use gfs_proto::coding::Code;
+use gfs_tests::{Cluster, Role, Shape, explain_chunks, set_code};
+
+use super::{CODING_TIMEOUT, beside, wait_until_replicas_are_deleted};
+use crate::table::{Round, Table};
+use crate::timing::{Calls, in_turns, median, rate};
+use crate::{Arguments, announce_round, baselines};
+
+const REPLICATED: &str = "/replicated";
+const WRITTEN_FILE_BYTES: usize = 8 << 20;
+const PIECE_BYTES: usize = 4096;
+/// The load runs in slices, and the progress of coding is checked between them.
+const SLICE: Duration = Duration::from_millis(500);
+/// This many reads, and as many writes, begin in each slice.
+const CALLS_PER_SLICE: u32 = 100;
+const READS_PER_ROUND: usize = 5;
+const FIRST_WRITE_GOAL_MS: f64 = 1500.0;
+
+pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> {
+    let (code, rounds) = (Code::new(4, 2)?, arguments.rounds.max(1));
+    let mut cluster =
+        Cluster::start(Shape { masters: 1, chunkservers: code.shards().into(), ..arguments.shape() }).await?;
+    let fs = cluster.connect().await?;
+    let chunk_bytes = arguments.chunk_mib << 20;
+    let file_bytes = (arguments.mib << 20).next_multiple_of(chunk_bytes);
+    let content = baselines::noise(usize::try_from(file_bytes)?);
+    fs.upload(REPLICATED, &content[..]).await?;
+    let load = small_calls(&fs, content.len()).await?;
+    let mut coding_rates = Vec::new();
+    for round in 0..rounds {
+        announce_round(round, rounds)?;
+        let (directory, path) = (format!("/cold-{round}"), format!("/cold-{round}/file"));
+        fs.create_dir(directory.as_str()).await?;
+        fs.upload(path.as_str(), &content[..]).await?;
+        set_code(&fs, &directory, code).await?;
+        let took = compare_latencies(&fs, &path, &load, table).await?;
+        coding_rates.push(1e3 * baselines::gigabytes(file_bytes, took));
+        // Chunks that are written below must not be coded again during a measurement.
+        fs.change(directory.as_str(), Changes::new().coding(Coding::new(code).after(6 * CODING_TIMEOUT)))
+            .await?;
+        let name = format!("read a file coded {code}, 1 stream, cached");
+        compare_reads(&cluster, &path, &name, "three replicas; the goal is 0.95", table).await?;
+
+        let lost = cluster.names(Role::Chunkserver).swap_remove(round % usize::from(code.shards()));
+        cluster.kill(&lost)?;
+        compare_reads(&cluster, &path, &format!("{name}, one server lost"), "three replicas", table).await?;
+        cluster.restart(&lost)?;
+        cluster.wait_until_up().await?;
+        wait_until_replicas_are_deleted(&fs, &path).await?;
+
+        let file = cluster.connect().await?.open(path.as_str()).await?;
+        for chunk in (0..file_bytes / chunk_bytes).take(3) {
+            let started = Instant::now();
+            file.write_at(chunk * chunk_bytes, "first").await?;
+            let name = format!("first write to a chunk of {} MiB coded {code}", arguments.chunk_mib);
+            let round = beside(started.elapsed().as_secs_f64() * 1e3, FIRST_WRITE_GOAL_MS);
+            table.add(name, "ms", "the goal, at most", round);
+        }
+    }
+    table.note(format!("Under load the cluster coded {:.0} MB/s.", median(&coding_rates)));
+    Ok(())
+}
+
+/// Reads and overwrites of replicated files, at random offsets.
+async fn small_calls(fs: &Gfs, read_file_bytes: usize) -> Result<[Calls; 2]> {
+    fs.write("/written", Bytes::from(baselines::noise(WRITTEN_FILE_BYTES))).await?;
+    let (read, written) = (fs.open(REPLICATED).await?, fs.open("/written").await?);
+    written.write_at(0, "first").await?;
+    let random_offset =
+        |file_bytes: usize| (rand::random_range(0..file_bytes / PIECE_BYTES) * PIECE_BYTES) as u64;
+    let piece = Bytes::from(baselines::noise(PIECE_BYTES));
+    let reads = Calls::new("read", 1, move |_, _| {
+        let (file, offset) = (read.clone(), random_offset(read_file_bytes));
+        async move { Ok(file.read_at(offset, PIECE_BYTES as u64).await.map(drop)?) }
+    });
+    let writes = Calls::new("write", 1, move |_, _| {
+        let (file, piece, offset) = (written.clone(), piece.clone(), random_offset(WRITTEN_FILE_BYTES));
+        async move { Ok(file.write_at(offset, piece).await.map(drop)?) }
+    });
+    Ok([reads, writes])
+}
+
+/// Runs the load until a file is coded, and then for as long without coding. Returns how long the coding took.
+async fn compare_latencies(fs: &Gfs, path: &str, load: &[Calls; 2], table: &mut Table) -> Result<Duration> {
+    let run_slice = async |times: &mut [Vec<Duration>; 2]| {
+        let slices = load.iter().map(|calls| calls.start_evenly(CALLS_PER_SLICE, SLICE));
+        for (all, slice) in times.iter_mut().zip(futures::future::try_join_all(slices).await?) {
+            all.extend(slice);
+        }
+        anyhow::Ok(())
+    };
+    let (mut coding, mut idle) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    let started = Instant::now();
+    while explain_chunks(fs, path).await?.iter().any(|chunk| chunk.code.is_empty()) {
+        ensure!(started.elapsed() < CODING_TIMEOUT, "{path} is not coded in time");
+        run_slice(&mut coding).await?;
+    }
+    let took = started.elapsed();
+    wait_until_replicas_are_deleted(fs, path).await?;
+    while idle[0].len() < coding[0].len() {
+        run_slice(&mut idle).await?;
+    }
+    for ((verb, coding), idle) in ["read", "write"].into_iter().zip(coding).zip(idle) {
+        let (coding, idle) = (rate(coding, took), rate(idle, took));
+        let round =
+            Round { times_ms: Some((coding.p50_ms, coding.p99_ms)), ..beside(coding.p99_ms, idle.p99_ms) };
+        table.add(
+            format!("p99 while coding: {verb} 4 KiB"),
+            "ms",
+            "no coding; the goal is at most 1.2",
+            round,
+        );
+    }
+    Ok(took)
+}
+
+async fn compare_reads(
+    cluster: &Cluster,
+    coded: &str,
+    name: &str,
+    limit: &'static str,
+    table: &mut Table,
+) -> Result<()> {
+    let fs = cluster.connect().await?;
+    let read = async |path: &&str| {
+        let (started, mut bytes) = (Instant::now(), 0);
+        let mut reader = fs.open(*path).await?.reader(..);
+        while let Some(piece) = reader.next().await? {
+            bytes += piece.len() as u64;
+        }
+        anyhow::Ok(baselines::gigabytes(bytes, started.elapsed()))
+    };
+    // The first turn fills the page cache.
+    in_turns(&[coded, REPLICATED], 0, &read).await?;
+    for turn in 0..READS_PER_ROUND {
+        let speeds = in_turns(&[coded, REPLICATED], turn, &read).await?;
+        table.add(name.to_owned(), "GB/s", limit, beside(speeds[0], speeds[1]));
+    }
+    Ok(())
+}
