@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use gfs_transport::leader::{Master, MasterChannel};
 use gfs_transport::net;
+use gfs_types::coding::Code;
 use gfs_types::id::{EntryId, shorten_server_id};
 use gfs_types::limits::RELAY_TIMEOUT;
 use gfs_types::volume::Volume;
@@ -86,6 +87,18 @@ impl Core {
         let request = pb::ExplainRequest { file: file.raw(), first };
         self.ask_upgraded_leader(|master: Master| async move { master.diagnosis().explain(request).await })
             .await
+    }
+
+    #[gfs_transport::boxed]
+    pub(crate) async fn estimate_coding(&self, entry: EntryId, code: Code) -> Result<pb::CodingEstimate> {
+        let (mut sum, mut after) = (pb::CodingEstimate::default(), Some(pb::SurveyCursor::default()));
+        while after.is_some() {
+            let request = pb::EstimateCodingRequest { entry: entry.raw(), code: code.raw(), after };
+            let ask = move |master: Master| async move { master.servers().estimate_coding(request).await };
+            let page = self.ask_upgraded_leader(ask).await?;
+            (sum, after) = (sum.plus(page.estimate.unwrap_or_default()), page.next);
+        }
+        Ok(sum)
     }
 
     pub(crate) async fn log_filter(&self, process: &ServerProcess) -> Result<pb::ProcessReport> {

@@ -13,7 +13,7 @@ use gfs_types::pb::{
     ProcessReport, ServerStatus, StateComparison, SurveyCursor, SurveyReply,
 };
 
-use super::{File, Invitation, Result, Token, TraceId, Volume, run_change, run_read};
+use super::{Code, CodingEstimate, File, Invitation, Result, Token, TraceId, Volume, run_change, run_read};
 use crate::admin::access::{AccessChange, AccessStatus, User};
 use crate::admin::all_groups::Scope;
 use crate::admin::chunkservers::{ListedServer, StopCheck};
@@ -172,6 +172,9 @@ impl Admin {
         /// Checks a page of the chunks below a directory, and returns those that are not healthy or are in too few racks.
         /// `after` is where the previous page ended.
         survey(directory: EntryId, after: Option<SurveyCursor>) -> SurveyReply, fails "`NotFound`, `Unsupported`.";
+        /// What an erasure code would save on a file, or on the files and old versions below a directory.
+        estimate_coding(entry: EntryId, code: Code) -> CodingEstimate,
+            fails "`NotFound`; `Unavailable` while the leader still counts replicas; `Unsupported`.";
         /// Where a page of a file's chunks is, from index `first` on, and what repair does about each. Everybody who may read
         /// the file may call this.
         explain(file: EntryId, first: u32) -> Explanation, fails "`NotFound`, `Unsupported`.";

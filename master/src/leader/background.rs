@@ -12,6 +12,7 @@ use gfs_proto::{Error, Result, fault};
 use parking_lot::Mutex;
 
 use super::address_probe::probe_server_addresses;
+use super::coding::coder::{CODING_PERIOD, Coder};
 use super::former_masters::{FORMER_MASTERS_PERIOD, stop_former_masters};
 use super::garbage::abandoned_files::{ABANDONED_PERIOD, AbandonedFiles};
 use super::garbage::ended_holders::{ENDED_HOLDERS_PERIOD, EndedHolders};
@@ -97,6 +98,7 @@ pub(crate) struct Duties {
     parts: Arc<LeaderParts>,
     pub(super) sweeper: Sweeper,
     pub(crate) repairer: Arc<Repairer>,
+    pub(crate) coder: Arc<Coder>,
     abandoned: AbandonedFiles,
     ended_holders: EndedHolders,
     old_events: OldEvents,
@@ -131,6 +133,7 @@ impl Duties {
             health: TaskHealth::new(parts.context.clock.clone()),
             sweeper: Sweeper::new(parts.clone()),
             rounds: Rounds::new(parts.context.clock.clone()),
+            coder: Coder::new(parts.context.clone(), parts.grants.clone()),
             repairer: Repairer::new(parts.context.clone(), parts.grants.clone()),
             parts,
             abandoned: AbandonedFiles::default(),
@@ -204,6 +207,7 @@ impl Duties {
             ),
             ticking!("reach", REACH_PERIOD, probe_server_addresses(&parts.context, reign).await),
             ticking!("repair", REPAIR_PERIOD, duties.repairer.start_repairs_as_others_end(reign).await),
+            ticking!("coding", CODING_PERIOD, duties.coder.search_and_start_conversions(reign).await),
             ticking!("sweep", SWEEP_PERIOD, duties.sweeper.sweep_garbage(node, reign).await),
             ticking!("self-check", SELF_CHECK_PERIOD, duties.rounds.compare_if_due(node, reign).await),
             ticking!("build", BUILD_PERIOD, parts.snapshots.continue_large_snapshot(reign).await),
@@ -231,6 +235,7 @@ impl Duties {
     pub(super) fn begin_reign(&self) {
         *self.inbox.lock() = HeartbeatRequests::default();
         self.repairer.repairs.lock().forget_failures();
+        self.coder.begin_reign();
         self.abandoned.forget();
         self.health.begin_reign();
         self.parts.snapshots.begin_reign();

@@ -5,6 +5,7 @@
 
 mod address_probe;
 mod background;
+mod coding;
 mod files;
 mod former_masters;
 mod garbage;

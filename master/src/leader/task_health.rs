@@ -25,6 +25,7 @@ fn purpose_of(task: &str) -> &'static str {
         "compare" => "compares replicas from older copies of disks",
         "reach" => "checks the addresses of chunkservers",
         "repair" => "replaces and moves replicas",
+        "coding" => "erasure codes cold chunks",
         "sweep" => "deletes garbage on chunkservers",
         "self-check" => "compares the states of the masters",
         "build" => "continues large snapshots",

@@ -4,6 +4,8 @@
 //! May use: nothing beside it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub(crate) mod coding;
+pub(crate) mod coding_pace;
 pub(crate) mod copy_limits;
 pub(crate) mod disks;
 pub(crate) mod drain_space;
@@ -12,10 +14,12 @@ pub(crate) mod grant_members;
 pub(crate) mod health;
 pub(crate) mod health_checks;
 pub(crate) mod later_chunks;
+pub(crate) mod margin;
 pub(crate) mod placement;
 pub(crate) mod rebalance;
 pub(crate) mod repair;
 pub(crate) mod repair_pace;
+pub(crate) mod shard_placement;
 
 /// Hashes two numbers, to break ties evenly.
 pub(crate) fn tie_break_hash(salt: u64, value: u64) -> u64 {

@@ -42,7 +42,7 @@ use super::transport::shared_rounds::RequestCoalescer;
 use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, tasks};
 use crate::identity::{DataDir, MemberIdentity};
 use crate::state::lookup::read;
-use crate::state::schema::command::{LEVEL, VOLUMES_LEVEL, check_cluster_version_is_known};
+use crate::state::schema::command::{LEVEL, check_cluster_version_is_known};
 use crate::state::schema::volumes::NewVolume;
 use crate::state::{Command, Proposal, Rejected};
 

@@ -13,6 +13,7 @@ use metrics::gauge;
 
 use super::{CALLS_MAX, Service};
 use crate::overview::Measured;
+use crate::plan::coding::Wait;
 use crate::plan::health_checks::HeardVolume;
 use crate::state::lookup::read;
 use crate::state::lookup::volumes::own_volume;
@@ -153,6 +154,9 @@ fn update_cluster_metrics(measured: &Measured) {
     if let Some(bytes) = overview.trash_bytes {
         gauge!("gfs_trash_bytes").set(gauge_value(bytes));
     }
+    if let Some(coding) = overview.coding.as_ref().filter(|coding| coding.counted) {
+        update_coding_metrics(coding);
+    }
     gauge!("gfs_chunks").set(gauge_value(overview.chunks));
     // Before all chunkservers have reported, these numbers mean nothing.
     if status.counted {
@@ -176,6 +180,17 @@ fn update_cluster_metrics(measured: &Measured) {
     for (server, more) in status.servers.iter().zip(&details.servers) {
         update_server_metrics(server, more);
     }
+}
+
+fn update_coding_metrics(coding: &pb::CodingOverview) {
+    let count = |is_meant: fn(&pb::CodingWait) -> bool| {
+        gauge_value(coding.waiting.iter().filter(|wait| is_meant(wait)).map(|wait| wait.chunks).sum())
+    };
+    gauge!("gfs_coded_chunks").set(gauge_value(coding.chunks));
+    gauge!("gfs_coded_bytes").set(gauge_value(coding.bytes));
+    gauge!("gfs_coding_saved_bytes").set(gauge_value(coding.saved_bytes()));
+    gauge!("gfs_coding_queued_chunks").set(count(|wait| wait.reason == Wait::Queued.name()));
+    gauge!("gfs_coding_blocked_chunks").set(count(|wait| wait.blocked));
 }
 
 /// At the root group's leader.

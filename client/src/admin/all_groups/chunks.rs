@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use gfs_transport::leader::Master;
+use gfs_types::coding::Code;
 use gfs_types::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_types::volume::{Group, Volume};
 use gfs_types::{Result, pb};
@@ -73,6 +74,20 @@ impl Scope {
             page.next = next.map(|file| pb::SurveyCursor { file, index: 0 });
         }
         Ok(page)
+    }
+
+    #[gfs_transport::boxed]
+    pub(crate) async fn estimate_coding(&self, entry: EntryId, code: Code) -> Result<pb::CodingEstimate> {
+        let estimate =
+            |entry: EntryId| move |core: Arc<Core>| async move { core.estimate_coding(entry, code).await };
+        let mut sum = match entry == EntryId::ROOT {
+            true => self.ask_first(estimate(WHOLE_GROUP)).await?,
+            false => self.ask_owner(entry.raw(), estimate(entry)).await?,
+        };
+        for volume in self.volumes_below(entry).await? {
+            sum = sum.plus(self.ask_volume(&volume, estimate(WHOLE_GROUP)).await?);
+        }
+        Ok(sum)
     }
 
     /// The volumes of this scope that lie below a directory, by number.

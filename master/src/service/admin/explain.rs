@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gfs_proto::coding::Layout;
 use gfs_proto::id::{ChunkIndex, EntryId, ServerId};
 use gfs_proto::text::{show_bytes, show_rough_duration};
 use gfs_proto::{Result, pb};
@@ -10,6 +11,7 @@ use gfs_proto::{Result, pb};
 use super::fsck::{read_chunk_page, state_to_message};
 use crate::cluster::Obstacle;
 use crate::leader::repair::explain::{ChunkExplanation, Intake, Problem, RepairStep};
+use crate::plan::coding::Wait;
 use crate::plan::health::Health;
 use crate::raft::ReadView;
 use crate::service::Service;
@@ -46,21 +48,40 @@ impl Service {
             Ok(described)
         };
         let servers = servers.into_iter().map(describe).collect::<Result<_>>()?;
+        let places: Vec<_> = indexes.iter().map(|index| (file, *index)).collect();
+        let waits = self.leader.duties().coder.explain(&places)?;
         let chunks = indexes.into_iter().zip(&chunks).zip(explained);
         let mut reply = pb::Explanation::default();
-        reply.chunks =
-            chunks.map(|((index, chunk), explained)| describe_chunk(index, chunk, explained)).collect();
+        reply.chunks = chunks
+            .map(|((index, chunk), explained)| {
+                describe_chunk(index, chunk, explained, waits.get(&(file, index)))
+            })
+            .collect();
         (reply.chunk_count, reply.servers) = (chunk_count, servers);
         Ok(reply)
     }
 }
 
-fn describe_chunk(index: ChunkIndex, chunk: &Chunk, explained: ChunkExplanation) -> pb::ExplainedChunk {
+fn describe_chunk(
+    index: ChunkIndex,
+    chunk: &Chunk,
+    explained: ChunkExplanation,
+    wait: Option<&Wait>,
+) -> pb::ExplainedChunk {
     let mut described = pb::ExplainedChunk::default();
     (described.index, described.handle, described.goal) = (index.raw(), chunk.handle.raw(), chunk.goal);
+    if let Some(coded) = chunk.coded() {
+        described.code = coded.code.to_string();
+        described.stored_bytes = Layout::new(coded.code, coded.length).stored_bytes();
+        described.replicated_bytes = u64::from(coded.length) * u64::from(chunk.goal);
+    }
+    if let Some(wait) = wait {
+        (described.coding, described.coding_text) = (wait.name().to_owned(), wait.to_string());
+    }
     for known in explained.replicas {
         let mut replica = pb::ExplainedReplica::default();
         (replica.server, replica.state) = (known.server.raw(), state_to_message(known.state).into());
+        replica.shard = known.shard.map(u32::from);
         described.replicas.push(replica);
     }
     if let Some((problem, step)) = explained.trouble {

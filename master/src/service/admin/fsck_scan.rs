@@ -22,7 +22,7 @@ const STEP_CHUNKS: usize = 1024;
 /// A call ends early when it has found this many chunks to report.
 const FOUND_MAX: usize = 1000;
 
-struct SurveyScope {
+pub(super) struct SurveyScope {
     /// The directory whose files are checked; `None` for all files that have a path.
     top: Option<EntryId>,
     /// Directories that were looked up already, and whether their files are checked.
@@ -30,6 +30,15 @@ struct SurveyScope {
 }
 
 impl SurveyScope {
+    /// The files below a directory; 0 means all.
+    pub(super) fn below(top: EntryId) -> Self {
+        Self { top: Some(top).filter(|top| *top > EntryId::ROOT), known: BTreeMap::new() }
+    }
+
+    pub(super) fn contains_file(&mut self, view: &dyn View, file: &Entry) -> Result<bool, Rejected> {
+        Ok(self.top == Some(file.id) || self.name_in_scope(view, file)?.is_some())
+    }
+
     /// Whether a directory is `top` or below it.
     fn contains_directory(&mut self, view: &dyn View, directory: EntryId) -> Result<bool, Rejected> {
         let mut path_to_root = Vec::new();
@@ -178,10 +187,9 @@ impl Service {
         self.leader.require_leadership()?;
         let ((), rev) = self.read_state(None, |_| Ok(())).await?;
         let counted = self.soft.has_all_reports()?;
-        let top = Some(EntryId::from_raw(request.directory)).filter(|top| top.raw() > 0);
         let after = request.after.unwrap_or_default();
         let from = (EntryId::from_raw(after.file), ChunkIndex::from_raw(after.index));
-        let scope = SurveyScope { top: top.filter(|top| *top != EntryId::ROOT), known: BTreeMap::new() };
+        let scope = SurveyScope::below(EntryId::from_raw(request.directory));
         let files =
             scope.top.map(|top| small_trees::files_ever_below(&self.node.view(), top)).transpose()?.flatten();
         let mut survey = Survey {

@@ -4,6 +4,7 @@
 
 pub(crate) mod access;
 pub(crate) mod checks;
+pub(crate) mod coding_estimate;
 pub(crate) mod diagnosis;
 pub(crate) mod disks;
 pub(crate) mod explain;

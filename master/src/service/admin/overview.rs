@@ -161,6 +161,7 @@ impl Service {
         overview.replication = read::settings(&self.node.view())?.replication;
         overview.lock_holders = locks::summary(&self.node.view())?.holders;
         overview.lock_waits = u32::try_from(self.lock_queues.wait_count()).unwrap_or(u32::MAX);
+        overview.coding = self.leader.duties().coder.totals();
         overview.tasks = self.leader.duties().health.list();
         {
             let traffic = self.overview.traffic.lock();

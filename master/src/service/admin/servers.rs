@@ -8,7 +8,7 @@ use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
-use crate::cluster::{Cluster, DrainProgress, SILENCE};
+use crate::cluster::{Cluster, DrainProgress, SILENCE, copies_goal, servers_goal};
 use crate::leader::busy_error;
 use crate::plan::drain_space::FreeSpace;
 use crate::service::{Answer, Service};
@@ -165,6 +165,13 @@ impl pb::servers_server::Servers for Service {
         Ok(Response::new(self.survey_chunks(request.into_inner()).await?))
     }
 
+    async fn estimate_coding(
+        &self,
+        request: Request<pb::EstimateCodingRequest>,
+    ) -> Answer<pb::EstimateCodingReply> {
+        Ok(Response::new(self.estimate_coding_page(request.into_inner()).await?))
+    }
+
     async fn order_disks(&self, request: Request<pb::OrderDisksRequest>) -> Answer<pb::OrderDisksReply> {
         let directories = self.pass_on_disk_order(request.into_inner()).await?;
         Ok(Response::new(pb::OrderDisksReply { directories }))
@@ -210,7 +217,7 @@ impl AffectedChunks {
         let before = cluster.usable_copies(chunk, &BTreeSet::new(), now);
         let after = if !self.one_at_a_time {
             cluster.usable_copies(chunk, stopped, now)
-        } else if before > chunk.goal.min(enough) {
+        } else if before > copies_goal(chunk).min(enough) {
             // One server has at most one copy.
             return;
         } else {
@@ -220,7 +227,7 @@ impl AffectedChunks {
                 .min()
                 .unwrap_or(before)
         };
-        if after == before || after >= chunk.goal.min(enough) {
+        if after == before || after >= copies_goal(chunk).min(enough) {
             return;
         }
         let unreadable = u32::from(after == 0);
@@ -311,19 +318,20 @@ impl Service {
                 .fold(known.replica_bytes(), |left, other| left.saturating_sub(other.free_bytes));
             Ok((others.len(), size, excess, FreeSpace::new(&others, chunk_bytes)))
         })?;
-        let mut wanted = 0;
+        let (mut wanted, mut pieces) = (0, "replicas");
         let mut drained: BTreeSet<_> =
             self.soft.with(|cluster, _, _| cluster.drains().keys().copied().collect());
         drained.insert(server);
         // Chunks that there is no time for count only in the totals. The drain tells if one of them finds no room.
         let rest = self
             .visit_chunks_on(&drained, ChunkHandle::default(), Some(DRAIN_CHECK_TIME), |cluster, chunk, _| {
-                if chunk.members.contains(&server) {
-                    wanted = wanted.max(chunk.goal as usize);
+                if chunk.members.contains(&server) && servers_goal(chunk) as usize > wanted {
+                    wanted = servers_goal(chunk) as usize;
+                    pieces = if chunk.coded().is_some() { "shards" } else { "replicas" };
                 }
                 // Replicas on other servers that are being drained also need room.
                 let leaving = chunk.members.iter().filter(|at| **at == server || cluster.is_draining(**at));
-                let bytes = leaving.clone().next().map_or(0, |_| cluster.chunk_length(chunk));
+                let bytes = leaving.clone().next().map_or(0, |_| cluster.piece_length(chunk));
                 leaving.for_each(|_| free_space.place_replica(&chunk.members, bytes.into()));
             })
             .await?;
@@ -334,7 +342,7 @@ impl Service {
         if wanted > others {
             let missing = missing((wanted - others) as u64);
             return Err(Error::bad_argument(format!(
-                "{server} has chunks that want {wanted} replicas, and only {others} other chunkservers can take them: {missing}"
+                "{server} has chunks that want {wanted} {pieces}, and only {others} other chunkservers can take them: {missing}"
             )));
         }
         let unplaced = free_space.unplaced_bytes().max(if rest.is_some() { excess } else { 0 });

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use gfs_proto::id::{ClientId, EntryId};
+use gfs_proto::id::{ChunkIndex, ClientId, EntryId};
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::Versioning;
@@ -347,6 +347,13 @@ impl Entry {
             self.place = Place::In { parent, name: name.to_owned() };
         }
         self
+    }
+
+    /// How many bytes of a file lie in one chunk, including holes. All of the chunk if the file's length is unknown.
+    pub(crate) fn length_of_chunk(&self, index: ChunkIndex, chunk_bytes: u32) -> u32 {
+        let rest =
+            self.length().unwrap_or(u64::MAX).saturating_sub(u64::from(index.raw()) * u64::from(chunk_bytes));
+        u32::try_from(rest).map_or(chunk_bytes, |rest| rest.min(chunk_bytes))
     }
 
     /// Length in bytes of a file, or of the target of a link. `None` if the masters don't know the length of

@@ -3,6 +3,7 @@
 //!
 //! May use: `id`, `units`.
 
+mod coding;
 mod from_details;
 mod health_checks;
 

@@ -31,6 +31,10 @@ pub(in crate::plan::health_checks) fn add_contents(overview: &mut ClusterOvervie
             overview.lock_waits = overview.lock_waits.saturating_add(current.lock_waits);
         }
         let Some(last) = &heard.overview else { continue };
+        if let Some(theirs) = &last.coding {
+            overview.coding =
+                Some(overview.coding.take().map_or_else(|| theirs.clone(), |sum| sum.plus(theirs)));
+        }
         for (sum, more) in [
             (&mut overview.files, last.files),
             (&mut overview.directories, directories_below_top(heard, last)),

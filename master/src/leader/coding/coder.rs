@@ -1,0 +1,216 @@
+//! The background task of erasure coding. Passes over all files fill a queue, and conversions start from it as servers
+//! have time. A pass never waits for conversions, so its totals stay fresh while a large directory is coded.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::Result;
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::pb::CodingOverview;
+use parking_lot::Mutex;
+
+use super::judge::Judge;
+use super::pass::{Pass, STEP_ROWS};
+use super::wanted::{Mismatch, Wanted, chunks_at, find_mismatches};
+use crate::cluster::Reign;
+use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::start::Grants;
+use crate::leader::shared::context::Context;
+use crate::plan::coding::{Step, Wait};
+use crate::plan::coding_pace::CodingPace;
+use crate::state::admin::checks::are_deletions_stopped;
+use crate::state::lookup::coding_rules::is_coding_used;
+use crate::state::lookup::read::{self, FileChunk};
+use crate::state::{View, incarnation};
+
+pub(crate) const CODING_PERIOD: Duration = Duration::from_millis(100);
+const STEPS_PER_TICK: usize = 4;
+/// After a pass the leader rests this many times as long as the pass took, within the next two limits.
+const REST_FACTOR: u32 = 4;
+const REST_MIN: Duration = Duration::from_millis(250);
+const REST_MAX: Duration = Duration::from_secs(600);
+/// Maximum number of queued chunks: 6 TB at the usual size. The next pass finds the others again.
+const QUEUED_MAX: usize = 100_000;
+/// How many queued chunks one tick tries to start.
+const TRIED_MAX: usize = 32;
+
+/// Chunks that are turned back come first, because they may be less safe than their files ask for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Queued {
+    gets_shards: bool,
+    place: FileChunk,
+}
+
+impl Queued {
+    fn of(mismatch: &Mismatch, step: Step) -> Self {
+        Self { gets_shards: step != Step::TurnBack, place: mismatch.place }
+    }
+}
+
+#[derive(Default)]
+struct Search {
+    pass: Option<Pass>,
+    last_totals: CodingOverview,
+    queue: BTreeSet<Queued>,
+}
+
+/// Locks are taken in this order: `search`, `pace`, the soft state.
+pub(crate) struct Coder {
+    context: Arc<Context>,
+    grants: Arc<Grants>,
+    search: Mutex<Search>,
+    pace: Mutex<CodingPace>,
+}
+
+impl Coder {
+    pub(crate) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Arc<Self> {
+        Arc::new(Self { context, grants, search: Mutex::default(), pace: Mutex::default() })
+    }
+
+    pub(crate) fn begin_reign(&self) {
+        *self.search.lock() = Search::default();
+    }
+
+    /// The totals of the last pass; `None` if no directory has ever had a code.
+    pub(crate) fn totals(&self) -> Option<CodingOverview> {
+        self.is_used().then(|| self.search.lock().last_totals.clone())
+    }
+
+    /// Why the chunks at these places are not stored as their directories say. Those that are have no entry.
+    pub(crate) fn explain(&self, places: &[FileChunk]) -> Result<BTreeMap<FileChunk, Wait>> {
+        let mut waits = BTreeMap::new();
+        if !self.is_used() {
+            return Ok(waits);
+        }
+        for places in places.chunks(STEP_ROWS) {
+            self.judge_each(&self.mismatches_at(places)?, &mut |judge, pace, mismatch| {
+                waits.insert(mismatch.place, judge.next_step(mismatch, pace).err().unwrap_or(Wait::Queued));
+            })?;
+        }
+        Ok(waits)
+    }
+
+    pub(crate) async fn search_and_start_conversions(self: &Arc<Self>, reign: &Reign) -> Result<()> {
+        if !self.is_used() {
+            return Ok(());
+        }
+        for _ in 0..STEPS_PER_TICK {
+            self.continue_pass()?;
+            tokio::task::yield_now().await;
+        }
+        self.start_queued(reign)
+    }
+
+    fn is_used(&self) -> bool {
+        is_coding_used(&*self.context.log.view())
+    }
+
+    fn continue_pass(&self) -> Result<()> {
+        let now = self.context.clock.moment();
+        let mut search = self.search.lock();
+        let Search { pass, last_totals, queue } = &mut *search;
+        let pass = pass.get_or_insert_with(|| Pass::beginning_at(now));
+        if now < pass.begins_at {
+            return Ok(());
+        }
+        let mismatches = {
+            let view = self.context.log.view();
+            pass.count_next_chunks(&*view)?;
+            self.mismatches_among(&*view, &pass.next_rows(&*view)?)?
+        };
+        self.judge_each(&mismatches, &mut |judge, pace, mismatch| {
+            let step = judge.next_step(mismatch, pace);
+            queue.extend(step.as_ref().ok().map(|step| Queued::of(mismatch, *step)));
+            if queue.len() > QUEUED_MAX {
+                queue.pop_last();
+            }
+            pass.count_wait(&step.err().unwrap_or(Wait::Queued));
+        })?;
+        if let Some(totals) = pass.totals_if_finished() {
+            let rest = now.since(pass.begins_at).saturating_mul(REST_FACTOR).clamp(REST_MIN, REST_MAX);
+            (*last_totals, *pass) = (totals, Pass::beginning_at(now.plus(rest)));
+        }
+        Ok(())
+    }
+
+    /// Judges the first chunks of the queue again, because they may have waited for hours.
+    fn start_queued(self: &Arc<Self>, reign: &Reign) -> Result<()> {
+        let mut search = self.search.lock();
+        let first = std::iter::from_fn(|| search.queue.pop_first()).take(TRIED_MAX);
+        let places: Vec<FileChunk> = first.map(|queued| queued.place).collect();
+        if places.is_empty() {
+            return Ok(());
+        }
+        let (rate, now) = (read::repair_rate(&*self.context.log.view())?, self.context.clock.moment());
+        let mut started = Vec::new();
+        self.judge_each(&self.mismatches_at(&places)?, &mut |judge, pace, mismatch| {
+            let Ok(step) = judge.next_step(mismatch, pace) else { return };
+            if let Some(load) = judge.choose_servers(mismatch, step, pace) {
+                pace.start(mismatch.chunk.handle, &load, rate, now);
+                started.push((mismatch.chunk.handle, step, load.targets));
+            } else {
+                search.queue.insert(Queued::of(mismatch, step));
+            }
+        })?;
+        for (handle, step, targets) in started {
+            self.context.tasks.spawn(self.clone().convert(reign.clone(), handle, step, targets));
+        }
+        Ok(())
+    }
+
+    async fn convert(self: Arc<Self>, reign: Reign, handle: ChunkHandle, step: Step, targets: Vec<ServerId>) {
+        let is_recoding = matches!(step, Step::Code(_)) && self.grants.turned_back_ago(handle).is_some();
+        let outcome = match step {
+            Step::Revoke => {
+                self.grants.run_or_await_grant(&reign, handle, GrantOptions::read_only()).await.map(drop)
+            }
+            Step::Code(code) => self.grants.code_chunk(&reign, handle, code, &targets).await,
+            Step::TurnBack => self.grants.turn_back(&reign, handle).await,
+        };
+        let mut pace = self.pace.lock();
+        match &outcome {
+            Ok(()) if is_recoding => pace.count_recoding(handle),
+            Ok(()) => {}
+            Err(error) => tracing::debug!(%handle, ?step, %error, "chunk conversion failed"),
+        }
+        pace.finish(handle, outcome.map_err(|error| error.to_string()), self.context.clock.moment());
+    }
+
+    fn mismatches_at(&self, places: &[FileChunk]) -> Result<Vec<Mismatch>> {
+        let view = self.context.log.view();
+        self.mismatches_among(&*view, &chunks_at(&*view, places)?)
+    }
+
+    fn mismatches_among(&self, view: &dyn View, rows: &[(FileChunk, ChunkHandle)]) -> Result<Vec<Mismatch>> {
+        let mut mismatches = find_mismatches(view, rows, self.context.clock.wall())?;
+        for Mismatch { chunk, wanted, .. } in &mut mismatches {
+            if let Wanted::Shards { known, .. } = wanted {
+                known.turned_back_ago = self.grants.turned_back_ago(chunk.handle);
+            }
+        }
+        Ok(mismatches)
+    }
+
+    fn judge_each(
+        &self,
+        mismatches: &[Mismatch],
+        each: &mut dyn FnMut(&mut Judge<'_>, &mut CodingPace, &Mismatch),
+    ) -> Result<()> {
+        if mismatches.is_empty() {
+            return Ok(());
+        }
+        let mut pace = self.pace.lock();
+        self.context.soft.with(|cluster, view, now| {
+            // A conversion adds space until the old form is deleted.
+            let pause = if are_deletions_stopped(view) {
+                Some(Wait::DeletionsStopped)
+            } else {
+                (!cluster.is_counted() || incarnation::is_restoring(view)?).then_some(Wait::Counting)
+            };
+            let mut judge = Judge::new(cluster, now, read::settings(view)?.chunk_bytes.raw(), pause);
+            mismatches.iter().for_each(|mismatch| each(&mut judge, &mut pace, mismatch));
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,71 @@
+//! One pass of the leader over the chunks of all files, and its totals.
+
+use gfs_proto::coding::Layout;
+use gfs_proto::id::{ChunkHandle, ChunkIndex};
+use gfs_proto::pb::{CodingOverview, CodingWait};
+use gfs_proto::time::Moment;
+
+use crate::plan::coding::Wait;
+use crate::state::lookup::read::{self, FileChunk};
+use crate::state::{Rejected, View};
+
+/// Rows of each table in one step. Heartbeats wait while these chunks are judged.
+pub(super) const STEP_ROWS: usize = 250;
+
+pub(super) struct Pass {
+    pub(super) begins_at: Moment,
+    /// Rules belong to files, and a chunk does not know its files.
+    next_place: Option<FileChunk>,
+    /// The totals come from the table of chunks, so that a shared chunk counts once.
+    next_chunk: Option<ChunkHandle>,
+    totals: CodingOverview,
+}
+
+impl Pass {
+    pub(super) fn beginning_at(begins_at: Moment) -> Self {
+        let (next_place, next_chunk) = (Some(FileChunk::default()), Some(ChunkHandle::default()));
+        Self { begins_at, next_place, next_chunk, totals: CodingOverview::default() }
+    }
+
+    pub(super) fn next_rows(&mut self, view: &dyn View) -> Result<Vec<(FileChunk, ChunkHandle)>, Rejected> {
+        let Some(from) = self.next_place else { return Ok(Vec::new()) };
+        let rows = read::chunks_of_files(view, from, STEP_ROWS)?;
+        let last = rows.get(STEP_ROWS - 1);
+        self.next_place = last.map(|((file, index), _)| (*file, ChunkIndex::from_raw(index.raw() + 1)));
+        Ok(rows)
+    }
+
+    pub(super) fn count_next_chunks(&mut self, view: &dyn View) -> Result<(), Rejected> {
+        let Some(from) = self.next_chunk else { return Ok(()) };
+        let page = read::chunks(view, from, STEP_ROWS)?;
+        self.next_chunk =
+            page.items.last().filter(|_| page.more).map(|last| ChunkHandle::from_raw(last.handle.raw() + 1));
+        for chunk in &page.items {
+            let Some(coded) = chunk.coded() else { continue };
+            self.totals.chunks += 1;
+            self.totals.bytes += u64::from(coded.length);
+            self.totals.stored_bytes += Layout::new(coded.code, coded.length).stored_bytes();
+            self.totals.replicated_bytes += u64::from(coded.length) * u64::from(chunk.goal);
+        }
+        Ok(())
+    }
+
+    pub(super) fn count_wait(&mut self, wait: &Wait) {
+        if let Some(known) = self.totals.waiting.iter_mut().find(|known| known.reason == wait.name()) {
+            known.chunks += 1;
+            return;
+        }
+        let mut first = CodingWait::default();
+        (first.reason, first.text) = (wait.name().to_owned(), wait.to_string());
+        (first.chunks, first.blocked) = (1, wait.is_blocked());
+        self.totals.waiting.push(first);
+    }
+
+    pub(super) fn totals_if_finished(&self) -> Option<CodingOverview> {
+        (self.next_place.is_none() && self.next_chunk.is_none()).then(|| {
+            let mut totals = self.totals.clone();
+            totals.counted = true;
+            totals
+        })
+    }
+}

@@ -1,0 +1,148 @@
+//! Reads from the replicated state which chunks should have another form.
+
+use std::time::Duration;
+
+use gfs_proto::coding::Code;
+use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId};
+use gfs_proto::time::UnixMs;
+
+use crate::leader::grants::driver::LEASE;
+use crate::plan::coding::{ReplicatedChunk, Wait, are_replicas_safer};
+use crate::state::lookup::coding_rules::CodingRules;
+use crate::state::lookup::read::{self, FileChunk};
+use crate::state::schema::coding_rule::CodingRule;
+use crate::state::schema::format::{self, system};
+use crate::state::{Chunk, Entry, Rejected, Table, View};
+
+/// How many of the following chunks are read to date a chunk that has lost its lease.
+const LATER_CHUNKS_MAX: usize = 16;
+
+/// A chunk that is not stored as one of its files asks.
+pub(super) struct Mismatch {
+    pub(super) place: FileChunk,
+    pub(super) chunk: Chunk,
+    pub(super) wanted: Wanted,
+}
+
+pub(super) enum Wanted {
+    /// `known` lacks what only the soft state knows.
+    Shards {
+        code: Code,
+        rule: CodingRule,
+        known: ReplicatedChunk,
+    },
+    Replicas,
+    /// The chunk keeps its shards for this reason.
+    Unchanged(Wait),
+}
+
+/// The present chunks at these places. Places that are gone are left out.
+pub(super) fn chunks_at(
+    view: &dyn View,
+    places: &[FileChunk],
+) -> Result<Vec<(FileChunk, ChunkHandle)>, Rejected> {
+    let mut rows = Vec::with_capacity(places.len());
+    for &(file, index) in places {
+        let handle: Option<ChunkHandle> =
+            read::row(view, Table::FileChunk, &format::file_chunk_key(file, index))?;
+        rows.extend(handle.map(|handle| ((file, index), handle)));
+    }
+    Ok(rows)
+}
+
+/// `rows` must come from `view`.
+pub(super) fn find_mismatches(
+    view: &dyn View,
+    rows: &[(FileChunk, ChunkHandle)],
+    wall: UnixMs,
+) -> Result<Vec<Mismatch>, Rejected> {
+    let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
+    let by_file = || rows.chunk_by(|((one, _), _), ((other, _), _)| one == other);
+    let files = read::referenced_entries(view, by_file().map(|rows| rows[0].0.0))?;
+    let keys: Vec<_> = rows.iter().map(|(_, handle)| format::chunk_key(*handle)).collect();
+    let mut chunks = read::referenced_rows::<Chunk>(view, Table::Chunk, &keys)?.into_iter();
+    let (mut rules, mut found) = (CodingRules::default(), Vec::new());
+    for (file, rows) in files.iter().zip(by_file()) {
+        let rule = rules.of_file(view, file)?;
+        let reader = FileReader { view, file, chunk_bytes, wall };
+        for (&(place, _), chunk) in rows.iter().zip(chunks.by_ref()) {
+            let wanted = match (chunk.coded(), rule) {
+                (Some(coded), _) => wanted_of_coded(&chunk, coded.code, rule),
+                (None, Some(rule @ CodingRule { code: Some(code), .. })) => {
+                    Some(Wanted::Shards { code, rule, known: reader.describe(place.1, &chunk, rule)? })
+                }
+                (None, _) => None,
+            };
+            found.extend(wanted.map(|wanted| Mismatch { place, chunk, wanted }));
+        }
+    }
+    Ok(found)
+}
+
+/// Without a rule the shards stay: a move or a deletion must not double the space of a file.
+fn wanted_of_coded(chunk: &Chunk, has: Code, rule: Option<CodingRule>) -> Option<Wanted> {
+    if are_replicas_safer(has, chunk.goal) {
+        return Some(Wanted::Replicas);
+    }
+    match rule?.code {
+        Some(code) => (code != has).then_some(Wanted::Unchanged(Wait::OtherCode { has })),
+        // Another file may want the shards, and the chunk would go back and forth.
+        None if chunk.references > 1 => Some(Wanted::Unchanged(Wait::Shared)),
+        None => Some(Wanted::Replicas),
+    }
+}
+
+struct FileReader<'a> {
+    view: &'a dyn View,
+    file: &'a Entry,
+    chunk_bytes: u32,
+    wall: UnixMs,
+}
+
+impl FileReader<'_> {
+    fn describe(
+        &self,
+        index: ChunkIndex,
+        chunk: &Chunk,
+        rule: CodingRule,
+    ) -> Result<ReplicatedChunk, Rejected> {
+        let Self { view, file, chunk_bytes, wall } = *self;
+        let unmodified = wall.since(file.modified_at);
+        let lease_end = chunk.lease.as_ref().map(|lease| lease.expires_at);
+        let idle = match lease_end {
+            // The first write under a new lease has not changed the file's time yet.
+            Some(end) if end > wall => unmodified.min(wall.plus(LEASE).since(end)),
+            Some(end) => unmodified.max(wall.since(end)),
+            None if unmodified >= Duration::from_millis(rule.after_ms) => unmodified,
+            None => unmodified.max(self.idle_time_after(index)?),
+        };
+        Ok(ReplicatedChunk {
+            length: file.length_of_chunk(index, chunk_bytes),
+            goal: chunk.goal,
+            idle,
+            is_leased: lease_end.is_some_and(|end| end > wall),
+            is_changing: is_watched(view, chunk.handle, file.id)
+                || read::copy_origin(view, chunk.handle)?.is_some(),
+            ..ReplicatedChunk::default()
+        })
+    }
+
+    /// A repair or a snapshot erases a lease. In a file that keeps growing, the next chunk with a date stands in for it.
+    fn idle_time_after(&self, index: ChunkIndex) -> Result<Duration, Rejected> {
+        for later in (index.raw()..self.file.chunk_count).skip(1).take(LATER_CHUNKS_MAX) {
+            let handle = read::file_chunk(self.view, self.file.id, ChunkIndex::from_raw(later))?;
+            let chunk = read::chunk(self.view, handle)?;
+            if chunk.coded().is_some() {
+                return Ok(Duration::MAX);
+            }
+            if let Some(lease) = chunk.lease {
+                return Ok(self.wall.since(lease.expires_at));
+            }
+        }
+        Ok(Duration::ZERO)
+    }
+}
+
+fn is_watched(view: &dyn View, handle: ChunkHandle, file: EntryId) -> bool {
+    view.get(Table::System, &system::watched_chunk_key(handle, file)).is_some()
+}

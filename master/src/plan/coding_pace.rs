@@ -1,0 +1,154 @@
+//! Limits how fast chunks are coded and turned back, so that clients and repairs keep most of each server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::time::Moment;
+
+/// Conversions get this part of the repair rate.
+const RATE_DIVISOR: u64 = 10;
+/// Conversions at one time for each server. The second one uses the time in which the first waits for commits.
+const PER_SERVER_MAX: usize = 2;
+/// Conversions at one time in the whole cluster. Each needs two grants, and clients must get grants, too.
+const RUNNING_MAX: usize = 256;
+/// A conversion may begin this early, because the next chance comes only with the next tick.
+const AHEAD: Duration = Duration::from_millis(100);
+/// The pause after a failure begins at a second, and doubles up to this. A chunk is safe while it waits.
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// Maximum number of chunks whose past is remembered. A forgotten one is only tried sooner.
+const REMEMBERED_MAX: usize = 16_384;
+
+/// The work that one conversion makes.
+#[derive(Debug, Default)]
+pub(crate) struct Load {
+    pub(crate) sources: Vec<ServerId>,
+    pub(crate) targets: Vec<ServerId>,
+    pub(crate) bytes_per_target: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CodingPace {
+    running: BTreeMap<ChunkHandle, BTreeSet<ServerId>>,
+    servers: BTreeMap<ServerId, ServerLoad>,
+    pasts: BTreeMap<ChunkHandle, Past>,
+}
+
+#[derive(Debug, Default)]
+struct ServerLoad {
+    conversions: usize,
+    /// When the server will have written what it was given, at the allowed rate.
+    busy_until: Moment,
+}
+
+#[derive(Debug, Default)]
+struct Past {
+    recodings: u32,
+    failures: u32,
+    paused_until: Moment,
+    error: String,
+}
+
+impl CodingPace {
+    pub(crate) fn is_running(&self, handle: ChunkHandle) -> bool {
+        self.running.contains_key(&handle)
+    }
+
+    pub(crate) fn is_busy(&self, server: ServerId, now: Moment) -> bool {
+        let is_full =
+            |load: &ServerLoad| load.conversions >= PER_SERVER_MAX || load.busy_until.since(now) > AHEAD;
+        self.running.len() >= RUNNING_MAX || self.servers.get(&server).is_some_and(is_full)
+    }
+
+    pub(crate) fn start(&mut self, handle: ChunkHandle, load: &Load, repair_rate: u64, now: Moment) {
+        let micros = load.bytes_per_target.saturating_mul(RATE_DIVISOR * 1_000_000) / repair_rate.max(1);
+        let servers: BTreeSet<ServerId> = load.sources.iter().chain(&load.targets).copied().collect();
+        for id in &servers {
+            let server = self.servers.entry(*id).or_default();
+            server.conversions += 1;
+            if load.targets.contains(id) {
+                server.busy_until = server.busy_until.max(now).plus(Duration::from_micros(micros));
+            }
+        }
+        self.running.insert(handle, servers);
+    }
+
+    pub(crate) fn finish(&mut self, handle: ChunkHandle, outcome: Result<(), String>, now: Moment) {
+        for id in self.running.remove(&handle).unwrap_or_default() {
+            self.servers.entry(id).and_modify(|server| server.conversions -= 1);
+        }
+        if let Err(error) = outcome {
+            let past = self.past_of(handle);
+            let pause = Duration::from_secs(2_u64.saturating_pow(past.failures)).min(PAUSE_MAX);
+            (past.failures, past.paused_until, past.error) =
+                (past.failures.saturating_add(1), now.plus(pause), error);
+        } else if let Some(past) = self.pasts.get_mut(&handle) {
+            *past = Past { recodings: past.recodings, ..Past::default() };
+        }
+    }
+
+    /// The error of the last conversion, during the pause after it.
+    pub(crate) fn recent_failure(&self, handle: ChunkHandle, now: Moment) -> Option<&str> {
+        self.pasts.get(&handle).filter(|past| now < past.paused_until).map(|past| past.error.as_str())
+    }
+
+    pub(crate) fn count_recoding(&mut self, handle: ChunkHandle) {
+        let past = self.past_of(handle);
+        past.recodings = past.recodings.saturating_add(1);
+    }
+
+    pub(crate) fn recodings(&self, handle: ChunkHandle) -> u32 {
+        self.pasts.get(&handle).map_or(0, |past| past.recodings)
+    }
+
+    fn past_of(&mut self, handle: ChunkHandle) -> &mut Past {
+        if self.pasts.len() >= REMEMBERED_MAX {
+            self.pasts.clear();
+        }
+        self.pasts.entry(handle).or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at_ms(ms: u64) -> Moment {
+        Moment::from_start(Duration::from_millis(ms))
+    }
+
+    #[test]
+    fn server_writes_shards_at_a_tenth_of_the_repair_rate() {
+        let (mut pace, server, handle) =
+            (CodingPace::default(), ServerId::from_raw(1), ChunkHandle::from_raw(1));
+        let load = Load { targets: vec![server], bytes_per_target: 16_000_000, ..Load::default() };
+        let mut written = 0;
+        for now in (0..160_000).step_by(100).map(at_ms) {
+            if !pace.is_busy(server, now) {
+                pace.start(handle, &load, 100_000_000, now);
+                pace.finish(handle, Ok(()), now);
+                written += 1;
+            }
+        }
+        assert_eq!(written, 101);
+    }
+
+    #[test]
+    fn slow_source_gets_two_conversions_at_a_time() {
+        let (mut pace, server) = (CodingPace::default(), ServerId::from_raw(1));
+        for handle in [1, 2].map(ChunkHandle::from_raw) {
+            assert!(!pace.is_busy(server, at_ms(0)));
+            pace.start(handle, &Load { sources: vec![server], ..Load::default() }, 1, at_ms(0));
+        }
+        assert!(pace.is_busy(server, at_ms(60_000)));
+        pace.finish(ChunkHandle::from_raw(1), Ok(()), at_ms(60_000));
+        assert!(!pace.is_busy(server, at_ms(60_000)));
+    }
+
+    #[test]
+    fn pause_doubles_with_each_failure() {
+        let (mut pace, handle) = (CodingPace::default(), ChunkHandle::from_raw(1));
+        (0..3).for_each(|_| pace.finish(handle, Err("full".to_owned()), at_ms(0)));
+        assert_eq!([3999, 4000].map(|ms| pace.recent_failure(handle, at_ms(ms))), [Some("full"), None]);
+    }
+}
