@@ -15,6 +15,7 @@
 //! reports                  reports that outlast an epoch, and are examined later, likewise
 //! lookups                  lookups that rely on a recent confirmation of the leader, likewise
 //! blocks                   damaged and unreadable blocks, and their repair, likewise
+//! code [GRANTS]            erasure coding, with late orders, lost disks and restored masters, likewise
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
 //! ```
 //!
@@ -46,6 +47,7 @@
 
 mod blocks;
 mod chunk_content;
+mod coding;
 mod config;
 mod delegations;
 mod effect;
@@ -179,6 +181,12 @@ fn damaged_blocks() -> bool {
     judge(&[&[RIGHT], blocks::BUGS].concat(), &["right"], blocks::explore)
 }
 
+/// Three grants show each seeded bug. With four, a chunk is coded, written and coded again.
+fn erasure_coding(grants: u8) -> bool {
+    let explore = |bug: &str| coding::explore(bug, if bug == RIGHT.0 { grants } else { 3 });
+    judge(&[&[RIGHT], coding::BUGS].concat(), &["right"], explore)
+}
+
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let word = |i: usize| arguments.get(i).map(String::as_str);
@@ -212,6 +220,7 @@ fn main() {
         Some("reports") => continued_reports(),
         Some("lookups") => lookups_without_a_round(),
         Some("blocks") => damaged_blocks(),
+        Some("code") => erasure_coding(word(1).and_then(|grants| grants.parse().ok()).unwrap_or(4)),
         Some("walk") => {
             let number = |i: usize| word(i).and_then(|w| w.parse().ok());
             walk(
@@ -222,7 +231,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | blocks | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | blocks | code [GRANTS] | walk SECONDS [SEED]"
             );
             false
         }
@@ -291,6 +300,12 @@ mod tests {
         for (name, text) in blocks::BUGS {
             assert!(blocks::explore(name).1.is_some(), "{text}");
         }
+    }
+
+    /// `make model` checks the correct rules with more grants.
+    #[test]
+    fn every_seeded_bug_of_coding_is_caught() {
+        assert!(erasure_coding(2));
     }
 
     #[test]

@@ -5,9 +5,9 @@ use std::hash::Hash;
 
 /// Visits every state, breadth first. Returns their number, and the steps to the first bad state.
 /// `successors` returns each possible step with its description.
-pub(crate) fn explore<S: Copy + Eq + Hash>(
+pub(crate) fn explore<S: Copy + Eq + Hash, Name: ToString>(
     first: S,
-    successors: impl Fn(&S) -> Vec<(String, S)>,
+    successors: impl Fn(&S) -> Vec<(Name, S)>,
     is_bad: impl Fn(&S) -> bool,
 ) -> (usize, Option<Vec<String>>) {
     let mut reached: HashMap<S, Option<S>> = HashMap::from([(first, None)]);
@@ -24,8 +24,10 @@ pub(crate) fn explore<S: Copy + Eq + Hash>(
                     let mut counterexample = Vec::new();
                     let mut at = state;
                     while let Some(before) = reached[&at] {
-                        let how =
-                            successors(&before).into_iter().find(|(_, s)| *s == at).map(|(name, _)| name);
+                        let how = successors(&before)
+                            .into_iter()
+                            .find(|(_, s)| *s == at)
+                            .map(|(name, _)| name.to_string());
                         counterexample.push(how.unwrap_or_default());
                         at = before;
                     }
