@@ -152,6 +152,9 @@ const SET_HELP: &str = "\
 Settings:
   replication=N      replicas of a file; of a directory: of files that are stored in it
   trash=TIME         how long deleted files stay in the trash, such as 7d; 0s: not at all
+  code=K+M           store the cold chunks below a directory as K data and M parity shards; none turns them back
+  after=TIME         with a code: a chunk is cold if it has not been written for this long; at first 1d
+  racks=N            with a code: the shards must survive N lost racks; by default as many as the replicas
   max-bytes=SIZE     most bytes in the files of a directory, such as 10TiB; none for no limit
   max-entries=N      most files and directories below a directory; none for no limit
   versions=on        a directory keeps replaced and removed files as old versions; suspended or off ends that
@@ -161,13 +164,14 @@ Settings:
   expire=DAYS        the objects of a bucket expire so long after their last change, such as 30d; off for never
   public=read        everybody may read the objects of a bucket through S3, without a key; off for nobody
 
-A directory passes replication and trash on to everything below it that has no value of its own; `default` takes the own \
+A directory passes replication, trash and code on to everything below it that has no value of its own; `default` takes the own \
 value away. Lengths count for max-bytes, not replicas. For the users of a secured cluster, the trash counts for both limits.
 
 Examples:
   gfs set /logs                              show the settings, and what counts for the limits
   gfs set /logs replication=2 trash=1d       for files that are stored from now on
   gfs set -R /logs replication=2             also for those that are there
+  gfs set /archive code=4+2 after=30d        half the space of three replicas
   gfs set /home/alice max-bytes=100GiB
   gfs set /vault lock=on retention=compliance:30d";
 

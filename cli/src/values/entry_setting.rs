@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_client::fs::{DefaultRetention, Versioning};
+use gfs_client::fs::{Code, DefaultRetention, Versioning};
 
 use crate::values::retention::{parse_default_retention, parse_period};
 use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
@@ -24,11 +24,21 @@ pub(crate) enum Setting {
     /// What new files in a locked directory get.
     Retention(Option<DefaultRetention>),
     LongestRetention(Duration),
+    /// An erasure code; `None` turns coded chunks back into replicas.
+    Code(Option<Code>),
+    /// Takes away a directory's own code, with its `after` and `racks`.
+    InheritedCode,
+    After(Duration),
+    Racks(Option<u32>),
 }
 
 impl Setting {
     pub(crate) fn is_limit(self) -> bool {
         matches!(self, Self::MaxBytes(_) | Self::MaxEntries(_))
+    }
+
+    pub(crate) fn is_of_coding(self) -> bool {
+        matches!(self, Self::Code(_) | Self::InheritedCode | Self::After(_) | Self::Racks(_))
     }
 
     pub(crate) fn is_of_bucket(self) -> bool {
@@ -49,6 +59,10 @@ impl Setting {
             "replication" => parse_value(value, "default", |value| parse_positive_number(value, "replicas"))
                 .map(Self::Replication),
             "trash" => parse_value(value, "default", parse_unambiguous_duration).map(Self::Trash),
+            "code" if value.trim().eq_ignore_ascii_case("default") => Ok(Self::InheritedCode),
+            "code" => parse_value(value, "none", parse_code).map(Self::Code),
+            "after" => parse_unambiguous_duration(value).map(Self::After),
+            "racks" => parse_value(value, "default", parse_racks).map(Self::Racks),
             "max-bytes" => parse_value(value, "none", |value| require_above_zero(parse_bytes(value)?))
                 .map(Self::MaxBytes),
             "max-entries" => parse_value(value, "none", |value| parse_positive_number(value, "entries"))
@@ -65,7 +79,8 @@ impl Setting {
             "longest-retention" => parse_period(value).map(Self::LongestRetention),
             _ => Err(format!(
                 "there is no setting {name:?}: write replication=N, trash=TIME, max-bytes=SIZE, max-entries=N, \
-                 versions=on, lock=on, retention=MODE:TIME, longest-retention=TIME, expire=DAYS or public=read"
+                 code=K+M, after=TIME, racks=N, versions=on, lock=on, retention=MODE:TIME, longest-retention=TIME, \
+                 expire=DAYS or public=read"
             )),
         }
     }
@@ -92,6 +107,16 @@ fn parse_positive_number<T: TryFrom<u64> + Default + PartialEq>(
         .ok()
         .filter(|number| *number != T::default())
         .ok_or_else(|| format!("{value:?} is not valid: write a number of {what} above 0"))
+}
+
+pub(crate) fn parse_code(value: &str) -> Result<Code, String> {
+    value.trim().parse().map_err(|_| {
+        format!("{value:?} is not valid: write 2 or more data shards plus 1 or more parity shards, at most 15 in all, such as 4+2")
+    })
+}
+
+fn parse_racks(value: &str) -> Result<u32, String> {
+    value.trim().parse().map_err(|_| format!("{value:?} is not valid: write how many racks may be lost"))
 }
 
 /// S3 counts whole days, in a signed number of 32 bits.
@@ -161,6 +186,9 @@ mod tests {
             "public=write",
             "versions=yes",
             "lock=off",
+            "code=1+2",
+            "after=30",
+            "racks=-1",
             "color=red",
         ] {
             assert!(Setting::parse(bad).is_err(), "{bad}");

@@ -4,6 +4,7 @@
 //! May use: `exit`.
 
 pub(crate) mod address;
+pub(crate) mod code_fit;
 pub(crate) mod data_directories;
 pub(crate) mod date;
 pub(crate) mod entry_setting;

@@ -1,8 +1,10 @@
 //! The arguments of `gfs chunks` and `gfs fsck`.
 
 use clap::Args;
+use gfs_client::fs::Code;
 
 use crate::args::ClientSettings;
+use crate::values::entry_setting::parse_code;
 
 #[derive(Args, Debug)]
 pub(crate) struct Chunks {
@@ -32,6 +34,7 @@ If the masters' directories were put back from an older copy, chunks stored sinc
 
 Examples:
   gfs fsck /docs
+  gfs fsck --code 4+2 /archive
   gfs fsck --accept c5@v8 --from s2";
 
 #[derive(Args, Debug)]
@@ -58,6 +61,9 @@ pub(crate) struct Fsck {
     /// Delete them although a directory has an object lock: they may be all that is left of locked files
     #[arg(long, requires = "release_orphans")]
     pub(crate) even_locked: bool,
+    /// Instead of checking, show what this erasure code would save. Changes nothing
+    #[arg(long, value_name = "K+M", value_parser = parse_code, conflicts_with_all = ["accept", "orphans", "release_orphans"])]
+    pub(crate) code: Option<Code>,
     /// No progress line
     #[arg(short, long)]
     pub(crate) quiet: bool,

@@ -5,6 +5,7 @@
 pub(crate) mod bucket;
 pub(crate) mod chmod;
 pub(crate) mod chown;
+mod coding;
 mod kept_data;
 pub(crate) mod recursive_change;
 pub(crate) mod set;

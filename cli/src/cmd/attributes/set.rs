@@ -1,4 +1,4 @@
-//! `gfs set`: replication, time in the trash, versions, and the limits of a directory.
+//! `gfs set`: replication, erasure code, time in the trash, versions, and the limits of a directory.
 
 use anyhow::{Result, bail};
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs, Usage};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::args::Set;
 use crate::cmd::attributes::recursive_change::change;
-use crate::cmd::attributes::{bucket, kept_data};
+use crate::cmd::attributes::{bucket, coding, kept_data};
 use crate::cmd::versions::settings as versions;
 use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
@@ -33,6 +33,9 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
             "versions and a lock already cover everything below the directory: leave out -R",
         ));
     }
+    if args.recursive && args.changes.iter().any(|setting| setting.is_of_coding()) {
+        return Err(usage_error("a code already covers the files below the directory: leave out -R"));
+    }
     let purpose = if args.changes.is_empty() { PathUse::Look } else { PathUse::Change };
     let paths = expand_patterns(fs, std::slice::from_ref(&args.path), purpose).await?;
     for_each_path(paths, leader_probe(fs), async |path| {
@@ -47,6 +50,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
         if !top.is_directory() && args.changes.iter().any(|setting| setting.is_limit()) {
             return Err(usage_error(format!("{path} is not a directory: only directories have limits")));
         }
+        coding::change(fs, path, &top, &args.changes).await?;
         versions::change(fs, path, &top, &args.changes).await?;
         bucket::change(fs, path, &top, &args.changes).await?;
         if let Some(note) = bucket::note_after(fs, path, &top, &args.changes).await {
@@ -57,6 +61,9 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
             changes_of(args, entry, entry.id == top.id || entry.is_volume_top()).map(Into::into)
         })
         .await?;
+        for note in coding::notes_after(fs, &top, &args.changes).await.unwrap_or_default() {
+            print_to_stderr(&format!("gfs: {note}"));
+        }
         if !args.recursive {
             note_volumes_below(fs, &top).await;
         } else if top.is_directory()
@@ -89,6 +96,7 @@ pub(crate) async fn change_one(fs: &Gfs, args: &Set, id: EntryId) -> Result<()> 
     if entry.id != id {
         bail!("{} was replaced meanwhile", args.path);
     }
+    coding::change(fs, &args.path, &entry, &args.changes).await?;
     versions::change(fs, &args.path, &entry, &args.changes).await?;
     bucket::change(fs, &args.path, &entry, &args.changes).await?;
     if let Some(changes) = changes_of(args, &entry, true) {
@@ -119,6 +127,10 @@ fn add_setting(changes: Changes, setting: Setting, entry: &Attributes, is_top: b
         Setting::MaxBytes(bytes) => changes.bytes_max(bytes),
         Setting::MaxEntries(entries) => changes.entries_max(entries),
         Setting::Expire(_)
+        | Setting::Code(_)
+        | Setting::InheritedCode
+        | Setting::After(_)
+        | Setting::Racks(_)
         | Setting::Public(_)
         | Setting::Versions(_)
         | Setting::Lock
@@ -132,6 +144,7 @@ fn as_json(path: &str, entry: &Attributes, usage: &Usage) -> Value {
         "path": path,
         "replication": entry.replication,
         "trash_ms": entry.trash.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        "coding": coding::as_json(entry, usage),
         "max_bytes": usage.bytes_max,
         "max_entries": usage.entries_max,
         "bytes": usage.bytes,
@@ -149,6 +162,7 @@ fn as_text(path: &str, entry: &Attributes, usage: &Usage) -> String {
         format!("  replication  {}", or(entry.replication.map(|count| count.to_string()), "default")),
         format!("  trash        {}", or(entry.trash.map(show_duration), "default")),
     ];
+    lines.extend(coding::line_of(entry, usage));
     if entry.is_directory() {
         let bytes = or(usage.bytes_max.map(show_bytes), "none");
         let entries = or(usage.entries_max.map(|entries| entries.to_string()), "none");

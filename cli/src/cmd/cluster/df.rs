@@ -6,6 +6,7 @@ use gfs_proto::text::{escape_controls, show_bytes};
 use serde_json::{Value, json};
 
 use crate::args::Df;
+use crate::cmd::cluster::coding_totals;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::disks::show;
 use crate::connection::session::Session;
@@ -32,6 +33,9 @@ pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
     }
     if !session.json {
         print_line(&describe_totals(servers))?;
+        if let Some(coding) = session.fs.admin().overview().await?.coding {
+            print_line(&coding_totals::as_text(&coding))?;
+        }
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod chunks;
 pub(crate) mod chunkservers;
+mod coding_totals;
 pub(crate) mod column_widths;
 pub(crate) mod compare;
 pub(crate) mod df;

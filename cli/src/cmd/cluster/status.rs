@@ -12,7 +12,7 @@ use crate::args::{ClusterStatus, TopSettings};
 use crate::cmd::access::securing;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::masters::{describe_lag, describe_shared_names, role_name};
-use crate::cmd::cluster::{chunkservers, df, health_checks, volumes};
+use crate::cmd::cluster::{chunkservers, coding_totals, df, health_checks, volumes};
 use crate::cmd::locks::list_and_end;
 use crate::config::CommandSettings;
 use crate::connection::lost_quorum::LostQuorum;
@@ -52,6 +52,7 @@ async fn print_status(session: &Session, args: &ClusterStatus) -> Result<()> {
     volumes::add_unreached_volumes(&mut overview, &details);
     let mode = session.fs.identity().await?.mode;
     let mut value = as_json(&details);
+    value["coding"] = json!(overview.coding.as_ref().map(coding_totals::as_json));
     value["access"] = json!(mode.name());
     if let (Value::Object(fields), Value::Object(more)) =
         (&mut value, health_checks::overview_as_json(&overview))
@@ -60,6 +61,7 @@ async fn print_status(session: &Session, args: &ClusterStatus) -> Result<()> {
     }
     session.print(&value, || {
         let mut lines = vec![as_text(&details)];
+        lines.extend(overview.coding.as_ref().map(coding_totals::as_text));
         lines.extend(list_and_end::describe_counts(&overview));
         lines.extend(health_checks::describe_tasks(&overview, args.tasks));
         lines.push(format!("the cluster is {}\n", securing::describe_mode(mode)));

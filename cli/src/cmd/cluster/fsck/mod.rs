@@ -4,6 +4,7 @@
 //! May use: nothing beside it.
 
 mod chunk_report;
+mod code_estimate;
 #[cfg(test)]
 pub(crate) mod fuzz;
 mod orphans;
@@ -49,6 +50,9 @@ pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
         let handle = ChunkHandle::from_raw(handle);
         let version = ChunkVersion::from_raw(version);
         return accept_replica(session, args, handle, version, ServerId::from_raw(server)).await;
+    }
+    if let Some(code) = args.code {
+        return code_estimate::run(session, args, code).await;
     }
     if args.release_orphans {
         return orphans::release(session, args).await;

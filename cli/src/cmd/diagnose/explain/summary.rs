@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use gfs_client::ReplicaState;
-use gfs_client::fs::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation};
-use gfs_proto::text::{count_of, escape_controls, show_count};
+use gfs_client::fs::{Code, ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation};
+use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
 use serde_json::{Value, json};
 
 /// How many chunks of a kind are named, and how many servers are listed without `--all`.
@@ -31,6 +31,10 @@ pub(super) struct Summary {
     pub(super) is_cut_short: bool,
     troubles: BTreeMap<TroubleKind, Trouble>,
     servers: BTreeMap<u64, Holder>,
+    coded: u64,
+    saved_bytes: u64,
+    /// The chunks that are not stored as their directories say, by reason.
+    coding_waits: BTreeMap<String, Trouble>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -38,6 +42,7 @@ struct TroubleKind {
     /// Position in [`PROBLEMS`]; its length for a problem of a later release.
     rank: usize,
     whole_replicas: usize,
+    code: Option<Code>,
     repair: String,
 }
 
@@ -46,6 +51,25 @@ struct Trouble {
     chunks: u64,
     examples: Vec<String>,
     first: ExplainedChunk,
+}
+
+impl Trouble {
+    fn beginning_with(first: &ExplainedChunk) -> Self {
+        Self { chunks: 0, examples: Vec::new(), first: first.clone() }
+    }
+
+    fn add(&mut self, chunk: &ExplainedChunk, prefix: &str) {
+        self.chunks += 1;
+        if self.examples.len() < EXAMPLES_MAX {
+            self.examples.push(format!("{prefix}#{}", chunk.index));
+        }
+    }
+
+    /// As in `5 chunks (#0, #1, #2, ..)`.
+    fn describe_chunks(&self) -> String {
+        let more = if self.chunks > self.examples.len() as u64 { ", .." } else { "" };
+        format!("{} ({}{more})", count_of(self.chunks, "chunk"), self.examples.join(", "))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -72,20 +96,25 @@ impl Summary {
                     .entry(state_name(replica))
                     .or_default() += 1;
             }
+            self.coded += u64::from(!chunk.code.is_empty());
+            self.saved_bytes += chunk.replicated_bytes.saturating_sub(chunk.stored_bytes);
+            if !chunk.coding.is_empty() {
+                let wait = self.coding_waits.entry(chunk.coding.clone());
+                wait.or_insert_with(|| Trouble::beginning_with(chunk)).add(chunk, prefix);
+            }
             if chunk.problem.is_empty() {
                 continue;
             }
             let rank = PROBLEMS.iter().position(|(name, _)| *name == chunk.problem).unwrap_or(PROBLEMS.len());
             let whole_replicas =
                 chunk.replicas.iter().filter(|replica| replica.state() == ReplicaState::Whole).count();
-            let trouble =
-                self.troubles.entry(TroubleKind { rank, whole_replicas, repair: chunk.repair.clone() });
-            let trouble =
-                trouble.or_insert_with(|| Trouble { chunks: 0, examples: Vec::new(), first: chunk.clone() });
-            trouble.chunks += 1;
-            if trouble.examples.len() < EXAMPLES_MAX {
-                trouble.examples.push(format!("{prefix}#{}", chunk.index));
-            }
+            let kind = TroubleKind {
+                rank,
+                whole_replicas,
+                code: chunk.code.parse().ok(),
+                repair: chunk.repair.clone(),
+            };
+            self.troubles.entry(kind).or_insert_with(|| Trouble::beginning_with(chunk)).add(chunk, prefix);
         }
     }
 
@@ -102,6 +131,9 @@ impl Summary {
         json!({
             "files": self.files,
             "chunks": self.chunks,
+            "coded": self.coded,
+            "saved_bytes": self.saved_bytes,
+            "coding": self.coding_waits.iter().map(|(reason, wait)| (reason, wait.chunks)).collect::<BTreeMap<_, _>>(),
             "troubled": self.count_worst(usize::MAX),
             "unreadable": self.count_worst(UNREADABLE_PROBLEMS),
             "refused": self.refused,
@@ -112,12 +144,14 @@ impl Summary {
 
     pub(super) fn to_text(&self, lists_all: bool) -> String {
         let mut lines = self.describe_servers(if lists_all { usize::MAX } else { SERVERS_LISTED });
+        lines.extend(self.describe_coding());
         for (kind, trouble) in &self.troubles {
             lines.extend(self.describe_trouble(kind, trouble));
         }
         lines.push(String::new());
         lines.push(match (self.count_worst(UNREADABLE_PROBLEMS), self.count_worst(usize::MAX)) {
             _ if self.chunks == 0 => "There is no data on chunkservers.".to_owned(),
+            (0, 0) if self.coded > 0 => "All is well: every chunk has all its replicas or shards.".to_owned(),
             (0, 0) => "All is well: every chunk has all its replicas.".to_owned(),
             (0, troubled) => {
                 format!("All data can be read. Repair has {} to do.", count_of(troubled, "chunk"))
@@ -139,6 +173,21 @@ impl Summary {
             );
         }
         lines.iter().map(|line| escape_controls(line)).collect::<Vec<_>>().join("\n")
+    }
+
+    fn describe_coding(&self) -> Vec<String> {
+        if self.coded == 0 && self.coding_waits.is_empty() {
+            return Vec::new();
+        }
+        let (coded, all, saved) =
+            (show_count(self.coded), count_of(self.chunks, "chunk"), show_bytes(self.saved_bytes));
+        let mut lines = vec![String::new(), format!("Erasure coding: {coded} of {all} coded, {saved} saved")];
+        lines.extend(
+            self.coding_waits
+                .values()
+                .map(|wait| format!("  {}: {}", wait.describe_chunks(), wait.first.coding_text)),
+        );
+        lines
     }
 
     /// The servers with replicas; those with an obstacle come first.
@@ -171,21 +220,25 @@ impl Summary {
         lines
     }
 
-    fn describe_trouble(
-        &self,
-        kind: &TroubleKind,
-        Trouble { chunks, examples, first }: &Trouble,
-    ) -> Vec<String> {
-        let problem = PROBLEMS.get(kind.rank).map_or(first.problem.as_str(), |(_, words)| words);
-        let more = if *chunks > examples.len() as u64 { ", .." } else { "" };
+    fn describe_trouble(&self, kind: &TroubleKind, trouble: &Trouble) -> Vec<String> {
+        let Trouble { examples, first, .. } = trouble;
+        let problem = match (kind.code, first.problem.as_str()) {
+            (Some(_), "lost" | "waiting") => "can't be read: too few shards are left",
+            (Some(_), "away") => "can't be read: too many chunkservers with its shards are silent",
+            (Some(_), "below_goal") => "shards are missing",
+            (_, name) => PROBLEMS.get(kind.rank).map_or(name, |(_, words)| words),
+        };
+        let wanted = match kind.code {
+            Some(code) => format!("{} shards, and needs {}", code.shards(), code.data()),
+            None => format!("{} replicas", first.goal),
+        };
         let mut lines = vec![
             String::new(),
-            format!("{} ({}{more}): {problem}", count_of(*chunks, "chunk"), examples.join(", ")),
+            format!("{}: {problem}", trouble.describe_chunks()),
             format!(
-                "  {} has {} of {} replicas: {}",
+                "  {} has {} of {wanted}: {}",
                 examples[0],
                 kind.whole_replicas,
-                first.goal,
                 describe_replicas(first)
             ),
             format!("  {}", first.repair_text),
@@ -232,19 +285,29 @@ fn state_name(replica: &ExplainedReplica) -> &'static str {
     }
 }
 
-/// As in `s1, s2, s3 (away)`.
+/// As in `s1, s2, s3 (away)`, or with the indexes of shards `2+1 shards 0:s1, 1:s3, 2:s2 (away)`.
 pub(super) fn describe_replicas(chunk: &ExplainedChunk) -> String {
-    let describe = |replica: &ExplainedReplica| match state_name(replica) {
-        "whole" => format!("s{}", replica.server),
-        state => format!("s{} ({state})", replica.server),
+    let describe = |replica: &ExplainedReplica| {
+        let shard = replica.shard.map(|index| format!("{index}:")).unwrap_or_default();
+        match state_name(replica) {
+            "whole" => format!("{shard}s{}", replica.server),
+            state => format!("{shard}s{} ({state})", replica.server),
+        }
     };
-    let replicas: Vec<String> = chunk.replicas.iter().map(describe).collect();
-    if replicas.is_empty() { "not written yet".to_owned() } else { replicas.join(", ") }
+    let mut replicas: Vec<&ExplainedReplica> = chunk.replicas.iter().collect();
+    replicas.sort_by_key(|replica| replica.shard.unwrap_or(u32::MAX));
+    let list = replicas.into_iter().map(describe).collect::<Vec<_>>().join(", ");
+    match chunk.code.as_str() {
+        _ if list.is_empty() => "not written yet".to_owned(),
+        "" => list,
+        code => format!("{code} shards {list}"),
+    }
 }
 
 pub(super) fn chunk_to_json(path: &str, chunk: &ExplainedChunk) -> Value {
-    let replicas =
-        chunk.replicas.iter().map(|replica| json!({"server": replica.server, "state": state_name(replica)}));
+    let replicas = chunk.replicas.iter().map(
+        |replica| json!({"server": replica.server, "state": state_name(replica), "shard": replica.shard}),
+    );
     let unless_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     json!({
         "path": path,
@@ -252,6 +315,9 @@ pub(super) fn chunk_to_json(path: &str, chunk: &ExplainedChunk) -> Value {
         "handle": chunk.handle,
         "goal": chunk.goal,
         "replicas": replicas.collect::<Vec<_>>(),
+        "code": unless_empty(&chunk.code),
+        "coding": unless_empty(&chunk.coding),
+        "coding_text": unless_empty(&chunk.coding_text),
         "problem": unless_empty(&chunk.problem),
         "repair": unless_empty(&chunk.repair),
         "repair_text": unless_empty(&chunk.repair_text),
