@@ -1,4 +1,4 @@
-//! Changes the settings of `gfs set`: quotas, replication, time in the trash, versions, and those of a bucket.
+//! Changes the settings of `gfs set`: quotas, replication, erasure code, time in the trash, versions, and those of a bucket.
 
 use gfs_client::fs::EntryId;
 use maud::html;
@@ -23,11 +23,14 @@ struct Setting {
 }
 
 #[rustfmt::skip]
-const SETTINGS: [Setting; 7] = [
+const SETTINGS: [Setting; 10] = [
     Setting { name: "replication", shown: "old-replication", label: "Replicas", hint: "Of new files, too. Empty inherits.", nothing: "default", options: &[] },
     Setting { name: "trash", shown: "old-trash", label: "Time in the trash", hint: "Such as 7d or 0s. Empty inherits.", nothing: "default", options: &[] },
     Setting { name: "max-bytes", shown: "old-max-bytes", label: "Quota of bytes", hint: "Such as 500GiB. Empty for no limit.", nothing: "none", options: &[] },
     Setting { name: "max-entries", shown: "old-max-entries", label: "Quota of entries", hint: "Files and directories. Empty for no limit.", nothing: "none", options: &[] },
+    Setting { name: "code", shown: "old-code", label: "Erasure code", hint: "Such as 4+2, or none. Empty inherits.", nothing: "default", options: &[] },
+    Setting { name: "after", shown: "old-after", label: "Code chunks after", hint: "Time without a write, such as 30d.", nothing: "1d", options: &[] },
+    Setting { name: "racks", shown: "old-racks", label: "Lost racks that shards survive", hint: "Empty for as many as replicas.", nothing: "default", options: &[] },
     Setting { name: "versions", shown: "old-versions", label: "Versions", hint: "", nothing: "off", options: &[("off", "Off"), ("on", "On"), ("suspended", "Suspended")] },
     Setting { name: "public", shown: "old-public", label: "Public access", hint: "", nothing: "off", options: &[("off", "Off"), ("read", "Anybody can read"), ("custom", "By its policy")] },
     Setting { name: "expire", shown: "old-expire", label: "Objects expire after", hint: "Such as 30d. Other lifecycle rules stay.", nothing: "off", options: &[] },
@@ -37,6 +40,7 @@ const SETTINGS: [Setting; 7] = [
 fn warning(name: &str, value: &str) -> Option<&'static str> {
     match (name, value) {
         ("public", "read") => Some("Anybody who reaches a gateway can then read the objects, without a key."),
+        ("code", "none") => Some("Coded chunks turn back into replicas, which take more space."),
         ("expire", "" | "off") => None,
         ("expire", _) => Some("Objects that are older already are deleted within a minute."),
         _ => None,
@@ -51,6 +55,12 @@ pub(super) async fn change(context: &Context<'_>, fields: &Fields) -> Result<Pla
     if entry.is_directory() {
         let usage = context.fs.own_usage(path).await?;
         present.extend([usage.bytes_max.map(exact_bytes), usage.entries_max.map(|count| count.to_string())]);
+        let coded = entry.coding.filter(|coding| coding.code.is_some());
+        present.extend([
+            entry.coding.map(|coding| coding.code.map_or_else(|| "none".to_owned(), |code| code.to_string())),
+            coded.map(|coding| exact_time(coding.after)),
+            coded.and_then(|coding| coding.racks).map(|racks| racks.to_string()),
+        ]);
         present.push(Some(entry.versioning.to_string()));
     }
     if let Some(Ok(bucket)) = context.bucket_settings(path, &entry).await {
@@ -66,7 +76,10 @@ pub(super) async fn change(context: &Context<'_>, fields: &Fields) -> Result<Pla
         // Only what the user has changed is set, so that the changes of others stay.
         let shown = fields.find(setting.shown).or(present.as_deref()).unwrap_or_default();
         let typed = fields.find(setting.name).unwrap_or(shown).trim();
-        if typed != shown {
+        let goes_with_code = ["after", "racks"].contains(&setting.name)
+            && typed.is_empty()
+            && matches!(fields.find("code"), Some("" | "none"));
+        if typed != shown && !goes_with_code {
             command = command.operand(format!(
                 "{}={}",
                 setting.name,

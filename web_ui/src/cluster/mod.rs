@@ -4,6 +4,7 @@
 //! May use: `address`, `look`, `viewer`.
 
 mod background;
+mod coding;
 mod disks;
 mod health_checks;
 mod overview;

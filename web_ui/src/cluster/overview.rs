@@ -4,7 +4,7 @@ use gfs_proto::overview::{ClusterOverview, Color, FindingChange, TrafficCurve};
 use gfs_proto::text::count_of;
 use maud::{Markup, html};
 
-use super::{background, health_checks, racks, tiles, volumes};
+use super::{background, coding, health_checks, racks, tiles, volumes};
 use crate::look::chart::{Chart, Line};
 use crate::look::icons::Icon;
 use crate::look::values::{bytes_a_second, count_a_second};
@@ -66,6 +66,7 @@ pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, history: &Histor
                     div.pair { @for chart in &CHARTS { (chart.draw(curve)) } }
                 }
             }
+            @if let Some(totals) = &overview.coding { (coding::show(totals)) }
             (volumes::show(overview))
             (racks::show(overview))
             (background::show(overview, history.changes.as_deref()))

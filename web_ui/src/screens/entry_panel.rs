@@ -86,6 +86,7 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
                     @if !metadata.tags.is_empty() { (fact("Tags", html! { @for (key, value) in &metadata.tags { " " span.tag { (name(key)) "=" (name(value)) } } })) }
                 }
                 @if let Some(replicas) = entry.replication { (fact("Replicas", replicas)) }
+                @if entry.chunk_count > 0 { (coding_facts(context, &entry).await) }
                 (fact("Modified", moment(ms_of(entry.modified), context.now_ms)))
                 (fact("Created", moment(ms_of(entry.created), context.now_ms)))
                 (fact("Owner, group", format!("{}, {}", id(entry.owner), id(entry.group))))
@@ -103,6 +104,23 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
             }
             (versions::list(context, &path, &older))
         }
+    }
+}
+
+/// How many chunks of a file are coded, and why the first of the others waits. Of a long file, only the first page counts.
+async fn coding_facts(context: &Context<'_>, file: &Attributes) -> Markup {
+    let Ok(page) = context.fs.admin().explain(file.id, 0).await else { return html! {} };
+    let coded: Vec<_> = page.chunks.iter().filter(|chunk| !chunk.code.is_empty()).collect();
+    let saved: u64 =
+        coded.iter().map(|chunk| chunk.replicated_bytes.saturating_sub(chunk.stored_bytes)).sum();
+    let of = if page.chunks.len() < page.chunk_count as usize { "of the first" } else { "of" };
+    let waiting = page.chunks.iter().find(|chunk| !chunk.coding.is_empty());
+    html! {
+        @if let Some(first) = coded.first() {
+            (fact("Coded chunks", format!("{} {of} {}, as {}", coded.len(), page.chunks.len(), first.code)))
+            (fact("Saved", show_bytes(saved)))
+        }
+        @if let Some(chunk) = waiting { (fact("Not converted", format!("Chunk {}: {}", chunk.index, chunk.coding_text))) }
     }
 }
 
