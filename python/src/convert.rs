@@ -171,6 +171,29 @@ pub(crate) fn copy_to_view(bytes: &[u8], view: &Bound<'_, PyAny>) -> PyResult<()
     PyBuffer::<u8>::get(&start)?.copy_from_slice(view.py(), bytes)
 }
 
+/// Read from a `gfs.Coding`, and returned as a `dict` of its fields.
+#[derive(FromPyObject, IntoPyObject)]
+struct Coding {
+    code: Option<String>,
+    after_seconds: f64,
+    racks: Option<u32>,
+}
+
+impl Coding {
+    fn parse(self) -> PyResult<fs::Coding> {
+        let Some(code) = self.code else { return Ok(fs::Coding::none()) };
+        let code = code.parse::<fs::Code>().map_err(|error| raise(error.into()))?;
+        Ok(fs::Coding::new(code).after(parse_seconds(self.after_seconds)?).racks(self.racks))
+    }
+}
+
+impl From<fs::Coding> for Coding {
+    fn from(coding: fs::Coding) -> Self {
+        let code = coding.code.map(|code| code.to_string());
+        Self { code, after_seconds: coding.after.as_secs_f64(), racks: coding.racks }
+    }
+}
+
 /// The keywords of `gfs.Changes`, with times in nanoseconds.
 pub(crate) struct Changes(pub(crate) fs::Changes);
 
@@ -189,6 +212,9 @@ impl FromPyObject<'_, '_> for Changes {
                 "replication" => changes.replication(value.extract::<Option<u32>>()?),
                 "trash_seconds" => {
                     changes.trash(value.extract::<Option<f64>>()?.map(parse_seconds).transpose()?)
+                }
+                "coding" => {
+                    changes.coding(value.extract::<Option<Coding>>()?.map(Coding::parse).transpose()?)
                 }
                 "entries_max" => changes.entries_max(value.extract::<Option<u64>>()?),
                 "bytes_max" => changes.bytes_max(value.extract::<Option<u64>>()?),
@@ -233,6 +259,7 @@ pub(crate) struct Attributes {
     links: u32,
     replication: Option<u32>,
     trash_seconds: Option<f64>,
+    coding: Option<Coding>,
     target: Option<String>,
     device: Option<(u32, u32)>,
     xattrs: BTreeMap<String, Content>,
@@ -275,6 +302,7 @@ impl From<fs::Attributes> for Attributes {
             links: entry.links,
             replication: entry.replication,
             trash_seconds: entry.trash.map(|time| time.as_secs_f64()),
+            coding: entry.coding.map(Into::into),
             device: entry.device,
             xattrs: xattrs_of(entry.extended),
         }

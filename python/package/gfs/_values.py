@@ -76,6 +76,18 @@ class ObjectLock:
     """The longest compliance retention. `None` keeps the present limit, which is ten years at first."""
 
 
+@dataclass(frozen=True, slots=True)
+class Coding:
+    """How the cold chunks below a directory are stored. The masters convert them in the background."""
+
+    code: str | None
+    """The numbers of data and parity shards, such as `"4+2"`. `None` turns shards back into replicas."""
+    after_seconds: float = 86_400
+    """A chunk is cold if it has not been written for this long."""
+    racks: int | None = None
+    """How many lost racks the shards must survive. `None` means as many as the replicas do."""
+
+
 class Changes(TypedDict, total=False):
     """The keywords that set attributes. `Gfs.change` takes them, and so do the calls that make an entry."""
 
@@ -92,6 +104,8 @@ class Changes(TypedDict, total=False):
     """The wanted number of replicas. With `None`, a directory above decides."""
     trash_seconds: float | None
     """How long the entry stays in the trash once it is deleted. With `None`, a directory above decides."""
+    coding: Coding | None
+    """The erasure code of a directory. With `None`, a directory above decides."""
     entries_max: int | None
     """The most files and directories that may be below a directory. `None` means no limit."""
     bytes_max: int | None
@@ -145,6 +159,8 @@ class Attributes:
     versioning: Versioning = field(default=Versioning.OFF, repr=False)
     """Of the directory that has the setting."""
     object_lock: ObjectLock | None = field(default=None, repr=False)
+    """Of the directory that has the setting."""
+    coding: Coding | None = field(default=None, repr=False)
     """Of the directory that has the setting."""
     version_id: str = field(default="null", repr=False)
     """Names a file among the versions of its path; `null` unless it got its name while they were on."""
@@ -284,6 +300,8 @@ def parse_attributes(fields: dict[str, Any]) -> Attributes:
             default=default and (_mode_of(default[0]), timedelta(seconds=default[1])),
             longest=longest and timedelta(seconds=longest),
         )
+    if coding := fields["coding"]:
+        fields["coding"] = Coding(**coding) if coding["code"] else Coding(None)
     return Attributes(**fields)
 
 
