@@ -14,7 +14,7 @@ export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 .PHONY: test test-all test-secured test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
 .PHONY: hadoop test-hadoop bench-hadoop bench-page bench-render
-.PHONY: across-features model fuzz fuzz-corpus sim sim-faults doors page proof
+.PHONY: across-features erasure-coding model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
 Build and try
@@ -54,6 +54,7 @@ Check a release
   make acceptance       16 clients append 10,000 records each under faults; measures failover times (half an hour)
   make across-features  random steps in many features at once, with restores, against a model (ten seeds from SEED on)
   make disk-errors      every file operation of real servers fails or hangs for a while, with 1 and 3 replicas; needs cc
+  make erasure-coding   the simulation, faults, disk errors, damage, restores and random steps, on files with the code 2+2
   make faults           triggers every fail point under load; wrong clocks and slow disks (40 minutes)
   make bugs             shows that the workloads find five deliberate bugs; needs root and /dev/fuse
   make fuzz             the decoders under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)
@@ -271,12 +272,26 @@ acceptance: setup-tests build
 	@tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
 
 across-features: setup-tests
-	@SEED=$(SEED) tests/run ignored long_run_across_features
+	@SEED=$(SEED) CODE=$(CODE) tests/run ignored long_run_across_features
 
 # Each kind of file operation with each error, on all servers at once, while they run and while they start.
 disk-errors: setup-tests build
 	$(JEPSEN) disk-errors --replicas 1
 	$(JEPSEN) disk-errors --replicas 3
+
+# The fault `last-lost` has too few chunkservers for a code.
+CODED = --code 2+2
+CODED_MATRIX = $(JEPSEN) matrix $(CODED) --time 16s --workload mixed,cells,retry
+erasure-coding: setup-tests build
+	$(MAKE) sim OPTIONS="$(CODED)"
+	for secured in 0 1; do export GFS_SECURED=$$secured; \
+		$(CODED_MATRIX) --nemesis $(subst +last-lost,,$(MIXES)) && \
+		$(CODED_MATRIX) --nemesis $(VOLUME_MIXES) --volumes 2 && \
+		$(JEPSEN) disk-errors $(CODED) && \
+		$(JEPSEN) rot $(CODED) && \
+		$(JEPSEN) rot $(CODED) --all-replicas && \
+		$(JEPSEN) restore $(CODED) || exit; done
+	$(MAKE) across-features CODE=2+2
 
 # Builds programs with fail points (docs/develop/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen
@@ -345,6 +360,7 @@ model:
 	$(RUN) gfs-model -- lookups
 	$(RUN) gfs-model -- reports
 	$(RUN) gfs-model -- blocks
+	$(RUN) gfs-model -- code
 
 # Runs the targets under libFuzzer, then those of the commands, the gateway and the mount, without coverage. `make test` runs
 # each of them on a few inputs.
@@ -361,12 +377,13 @@ fuzz-corpus: build
 SEEDS ?= 0..40
 TIME ?= 20s
 sim: setup
-	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME)
-	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME) --volumes
-	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME) --disk-errors
+	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME) $(OPTIONS)
+	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME) $(OPTIONS) --volumes
+	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME) $(OPTIONS) --disk-errors
 
 # The same with fail points, armed as the seed decides.
 sim-faults: setup
 	$(CARGO) test --locked --release --quiet --package gfs-sim --features faults
 	$(RUN) gfs-sim --features gfs-sim/faults -- sweep --seeds $(SEEDS) --time $(TIME)
 	$(RUN) gfs-sim --features gfs-sim/faults -- sweep --seeds $(SEEDS) --time $(TIME) --volumes
+	$(RUN) gfs-sim --features gfs-sim/faults -- sweep --seeds $(SEEDS) --time $(TIME) $(CODED)

@@ -6,6 +6,7 @@
 
 mod all_files;
 mod check;
+mod cold_files;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod history;
@@ -22,6 +23,7 @@ mod workload;
 pub use gfs_tests::{name_of_this_process, remove_leftovers};
 
 pub use check::lease::check as check_leases;
+pub use cold_files::ColdFiles;
 pub use history::outcome::{Outcome, Refusal};
 pub use history::verdict::{Validity, Verdict};
 pub use history::{Event, Operation, pair_up};
@@ -36,11 +38,12 @@ pub use report::export::{Format, export};
 pub use report::report;
 pub use runs::ledger::{Ledger, Sum, tally};
 pub use runs::matrix::{Mixes, Strikes, cells, missing_prerequisites, mixes};
-pub use runs::runner::{Plan, check_file, run, run_at_least};
+pub use runs::runner::{CONVERSIONS, Plan, check_file, run, run_at_least};
 pub use scenarios::bit_rot::{RotReport, RotSpread, rot, rot_with};
 pub use scenarios::disk_errors::{DiskErrorCase, DiskErrorPlan, DiskErrorReport, disk_errors};
 pub use scenarios::fail_point_sweep::{ACTIONS, Cell, Sweep, sweep};
 pub use scenarios::lost_masters::{LostMastersReport, lost_masters};
 pub use scenarios::power_cuts::{PowerReport, Promise, power};
 pub use scenarios::restore::{RestoreReport, restore};
+pub use scenarios::shard_rot::rot_shards;
 pub use workload::{Load, STANDING_VOLUMES_MAX, Scene, WORKLOADS, Workload, all_workloads};

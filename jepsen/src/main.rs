@@ -9,12 +9,13 @@ use anyhow::{Context, Result, ensure};
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
 use clap::{Parser, Subcommand, ValueEnum};
 use gfs_jepsen::{
-    ACTIONS, DiskErrorPlan, Format, Ledger, Loss, Measured, Mixes, Needs, Placement, Plan, Promise,
-    RepairPlan, RotSpread, STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict,
+    ACTIONS, CONVERSIONS, DiskErrorPlan, Format, Ledger, Loss, Measured, Mixes, Needs, Placement, Plan,
+    Promise, RepairPlan, RotSpread, STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict,
     WaitLimits, all_workloads, cells, check_file, disk_errors, export, grow, lost_masters, measure,
-    missing_prerequisites, mixes, parse_time, power, repair, report, restore, rot_with, run, stop, sweep,
-    tally,
+    missing_prerequisites, mixes, parse_time, power, repair, report, restore, rot_shards, rot_with, run,
+    stop, sweep, tally,
 };
+use gfs_proto::coding::Code;
 use tokio::runtime::Runtime;
 
 /// How long clients work by default, and the time limit if `--operations` is given.
@@ -61,6 +62,9 @@ enum Command {
         /// Number of metadata volumes beside the root group. The workload runs in each group.
         #[arg(long, default_value_t = 0, value_parser = volume_counts())]
         volumes: usize,
+        /// Give all files this erasure code, such as 2+2, with after=0s.
+        #[arg(long)]
+        code: Option<Code>,
         /// Keep the directory even if the run is good.
         #[arg(long)]
         keep: bool,
@@ -79,6 +83,9 @@ enum Command {
         /// Number of metadata volumes beside the root group. The workload runs in each group.
         #[arg(long, default_value_t = 0, value_parser = volume_counts())]
         volumes: usize,
+        /// Give all files this erasure code, such as 2+2, with after=0s.
+        #[arg(long)]
+        code: Option<Code>,
         /// Seed of the first run; each later run adds one [default: random].
         #[arg(long)]
         seed: Option<u64>,
@@ -138,6 +145,9 @@ enum Command {
         /// Damage all replicas of each chunk, in different blocks.
         #[arg(long)]
         all_replicas: bool,
+        /// Give all files this erasure code, such as 2+2, with after=0s.
+        #[arg(long)]
+        code: Option<Code>,
         /// Seed of all random choices [default: random].
         #[arg(long)]
         seed: Option<u64>,
@@ -151,6 +161,9 @@ enum Command {
     /// Restore masters from an older copy. Check that files keep their content, and that new files are stored
     /// correctly or refused.
     Restore {
+        /// Give all files this erasure code, such as 2+2, with after=0s.
+        #[arg(long)]
+        code: Option<Code>,
         /// Number of rounds.
         #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
         rounds: u32,
@@ -332,16 +345,16 @@ fn record_skips(command: &Command, site: &Site, placement: Placement) -> Result<
 
 async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<bool> {
     match command {
-        Command::Run { workload, nemesis, time, operations, seed, clients, volumes, keep } => {
+        Command::Run { workload, nemesis, time, operations, seed, clients, volumes, code, keep } => {
             let nemesis = nemesis.into_iter().filter(|name| name != "none").collect();
             let seed = seed.unwrap_or_else(draw);
             let time = time.unwrap_or(if operations.is_some() { COUNTED_TIME } else { TIME });
             let time_ms = u64::try_from(time.as_millis())?;
-            let plan = Plan { workload, nemesis, time_ms, seed, clients, operations, volumes };
+            let plan = Plan { workload, nemesis, time_ms, seed, clients, operations, volumes, code };
             Ok(run_one(&plan, site, keep, ledger).await?.is_good())
         }
-        Command::Matrix { time, workload, nemesis, volumes, seed } => {
-            let runs = Runs { time, seed: seed.unwrap_or_else(draw), volumes, site, ledger };
+        Command::Matrix { time, workload, nemesis, volumes, code, seed } => {
+            let runs = Runs { time, seed: seed.unwrap_or_else(draw), volumes, code, site, ledger };
             run_matrix(&workload, &nemesis, &runs).await
         }
         Command::Check { file, workload } => {
@@ -374,10 +387,10 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             let report = lost_masters(print_line).await?;
             print_violations(&report.findings, report.kept.as_deref(), "lost masters")
         }
-        Command::Restore { rounds, seed } => run_restore(rounds, seed.unwrap_or_else(draw)).await,
-        Command::Rot { corruptions, all_replicas, seed } => {
+        Command::Restore { code, rounds, seed } => run_restore(rounds, code, seed.unwrap_or_else(draw)).await,
+        Command::Rot { corruptions, all_replicas, code, seed } => {
             let spread = if all_replicas { RotSpread::AllReplicas } else { RotSpread::SomeReplicas };
-            run_rot(corruptions, spread, seed.unwrap_or_else(draw)).await
+            run_rot(corruptions, spread, code, seed.unwrap_or_else(draw)).await
         }
         Command::DiskErrors(plan) => run_disk_errors(&plan).await,
         Command::Repair(plan) => {
@@ -443,18 +456,21 @@ async fn run_power(rounds: u32, promise: Promise, seed: u64) -> Result<bool> {
 
 async fn run_disk_errors(plan: &DiskErrorPlan) -> Result<bool> {
     let seed = plan.seed.unwrap_or_else(draw);
-    let report = disk_errors(&plan.draw_cases(seed), plan.replicas, seed, print_line).await?;
+    let report = disk_errors(&plan.draw_cases(seed), plan.replicas, plan.code, seed, print_line).await?;
     print_line(&report.to_string())?;
     print_violations(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
 }
 
-async fn run_rot(corruptions: u64, spread: RotSpread, seed: u64) -> Result<bool> {
-    let report = rot_with(corruptions, spread, seed, print_line).await?;
+async fn run_rot(corruptions: u64, spread: RotSpread, code: Option<Code>, seed: u64) -> Result<bool> {
+    let report = match code {
+        None => rot_with(corruptions, spread, seed, print_line).await?,
+        Some(code) => rot_shards(corruptions, spread, code, seed, print_line).await?,
+    };
     print_violations(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
 }
 
-async fn run_restore(rounds: u32, seed: u64) -> Result<bool> {
-    let report = restore(rounds, seed, print_line).await?;
+async fn run_restore(rounds: u32, code: Option<Code>, seed: u64) -> Result<bool> {
+    let report = restore(rounds, code, seed, print_line).await?;
     print_violations(&report.findings, report.kept.as_deref(), &format!("seed {seed}"))
 }
 
@@ -507,12 +523,13 @@ struct Runs<'a> {
     time: Duration,
     seed: u64,
     volumes: usize,
+    code: Option<Code>,
     site: &'a Site,
     ledger: Option<&'a Ledger>,
 }
 
 async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -> Result<bool> {
-    let Runs { time, seed, volumes, site, ledger } = *runs;
+    let Runs { time, seed, volumes, code, site, ledger } = *runs;
     let Mixes { runs: mixes, left_out } = mixes(nemesis, |needs| site.has(needs))?;
     for mix in &left_out {
         print_line(&format!("left out, impossible on this machine: {}", mix.join("+")))?;
@@ -520,7 +537,9 @@ async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -
     let mut strikes = Strikes::of(&left_out);
     let mut passed = 0;
     let mut failed = 0;
+    let mut conversions = CONVERSIONS.map(|name| (name, 0));
     for plan in cells(workloads, &mixes, u64::try_from(time.as_millis())?, seed, volumes) {
+        let plan = Plan { code, ..plan };
         strikes.expect(&plan.nemesis);
         // Some workloads need root, or have nothing that these faults could affect.
         if let Err(why) = plan.fault_names(site) {
@@ -531,6 +550,9 @@ async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -
         match run_one(&plan, site, false, ledger).await {
             Ok(verdict) => {
                 strikes.add(&verdict);
+                conversions
+                    .iter_mut()
+                    .for_each(|(name, sum)| *sum += verdict.counts.get(*name).copied().unwrap_or(0));
                 *if verdict.is_good() { &mut passed } else { &mut failed } += 1;
             }
             Err(error) => {
@@ -540,6 +562,10 @@ async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -
         }
     }
     strikes.lines().iter().try_for_each(|line| print_line(line))?;
+    for (name, sum) in conversions.into_iter().filter(|_| code.is_some()) {
+        print_line(&format!("{name}: {sum} times during the workloads"))?;
+        failed += i32::from(sum == 0);
+    }
     print_line(&format!("{passed} passed, {failed} failed"))?;
     // A matrix without runs proves nothing.
     Ok(failed == 0 && passed > 0)

@@ -1,7 +1,9 @@
 //! A short version of `make jepsen`: shows that clients, faults, network and checkers work together.
 #![allow(clippy::unwrap_used, reason = "a run that can't start fails the test")]
 
-use gfs_jepsen::{Needs, Placement, Plan, RotSpread, Site, disk_errors, rot, rot_with, run_at_least};
+use gfs_jepsen::{
+    Needs, Placement, Plan, RotSpread, Site, disk_errors, rot, rot_shards, rot_with, run_at_least,
+};
 use gfs_tests::{Need, Prerequisite, require, skip};
 use tokio::runtime::Runtime;
 
@@ -50,6 +52,7 @@ fn expect_good(site: &Site, workload: &str, faults: &[&str], seed: u64) {
         clients: 4,
         operations: None,
         volumes: 0,
+        code: None,
     };
     let (directory, verdict) =
         Runtime::new().unwrap().block_on(run_at_least(&plan, site, EVENTS_MIN)).unwrap();
@@ -80,9 +83,17 @@ fn damaged_replicas_are_repaired_and_never_served_if_all_are_hit() {
     assert!(report.findings.is_empty(), "{report}: {:?}, kept in {:?}", report.findings, report.kept);
 }
 
+#[test]
+fn damaged_shards_are_repaired_and_never_served() {
+    let rotting = rot_shards(12, RotSpread::AllReplicas, "2+2".parse().unwrap(), 1, |_| Ok(()));
+    let report = Runtime::new().unwrap().block_on(rotting).unwrap();
+    assert!(report.findings.is_empty(), "{report}: {:?}, kept in {:?}", report.findings, report.kept);
+}
+
 fn expect_no_loss(replicas: u32, cases: &[&str]) {
     let cases: Vec<_> = cases.iter().map(|case| case.parse().unwrap()).collect();
-    let report = Runtime::new().unwrap().block_on(disk_errors(&cases, replicas, 1, |_| Ok(()))).unwrap();
+    let report =
+        Runtime::new().unwrap().block_on(disk_errors(&cases, replicas, None, 1, |_| Ok(()))).unwrap();
     assert!(report.findings.is_empty(), "{report}: {:?}, kept in {:?}", report.findings, report.kept);
     assert!(report.hits.values().any(|hits| *hits > 0), "{report}");
 }

@@ -98,14 +98,18 @@ impl Recorder {
         Ok(lines.file.get_ref().sync_all()?)
     }
 
+    /// The time since the history began.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.shared.clock.moment().since(self.shared.started)
+    }
+
     fn next_number(&self) -> u64 {
         self.shared.next_process.fetch_add(1, Ordering::Relaxed)
     }
 
     fn write<C: Serialize, R: Serialize>(&self, event: impl FnOnce(u64) -> Event<C, R>) -> Result<()> {
         let mut lines = self.shared.file.lock();
-        let elapsed = self.shared.clock.moment().since(self.shared.started);
-        let at_ns = u64::try_from(elapsed.as_nanos())?.max(lines.last_ns);
+        let at_ns = u64::try_from(self.elapsed().as_nanos())?.max(lines.last_ns);
         lines.last_ns = at_ns;
         lines.count += 1;
         serde_json::to_writer(&mut lines.file, &Tagged { part: self.part, event: event(at_ns) })?;

@@ -121,7 +121,7 @@ impl Corruption {
         let mut log = File::open(&self.log).with_context(|| self.log.display().to_string())?;
         log.seek(SeekFrom::Start(self.log_bytes))?;
         log.read_to_end(&mut since)?;
-        let name = format!("handle=c{}", self.handle);
+        let name = format!("handle={}", ChunkHandle::from_raw(self.handle));
         let text = String::from_utf8_lossy(&since);
         let mut mismatches = text.lines().filter(|line| line.contains(MISMATCH));
         Ok(mismatches.any(|line| line.split_whitespace().any(|word| word == name)))

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::Comparison;
+use gfs_proto::coding::Code;
 use gfs_proto::id::{ChunkHandle, ChunkIndex};
 use gfs_proto::volume::Group;
 use gfs_tests::{Cluster, ROOT_GROUP, check_no_alarm, compare_states, eventually};
@@ -33,6 +34,7 @@ pub(crate) async fn check(
     cluster: &Cluster,
     corruptions: &[Corruption],
     trash: Duration,
+    code: Option<Code>,
     verdict: &mut Verdict,
 ) -> Result<()> {
     let started = Instant::now();
@@ -40,7 +42,7 @@ pub(crate) async fn check(
         let emptied = eventually("the trash is empty", GARBAGE_TIMEOUT, async || {
             for group in cluster.groups() {
                 let chunks = cluster.status_of(&group).await?.chunks;
-                let wanted = goals(cluster, &group).await?;
+                let wanted = goals(cluster, &group, code).await?;
                 let deleted = deleted(chunks, wanted.chunks)?;
                 ensure!(deleted == 0, "{group}: {deleted} of {chunks} chunks belong to no file");
             }
@@ -50,15 +52,12 @@ pub(crate) async fn check(
             verdict.violation(format!("trash not emptied: {error:#}"));
         }
     }
-    match compare_chunks(cluster, verdict).await {
-        Ok(sound) => count_corruptions(cluster, corruptions, &sound, verdict)?,
-        Err(error) => verdict.violation(format!("replicas not restored: {error:#}")),
-    }
+    let compared = compare_chunks(cluster, verdict).await;
     release_orphans(cluster, verdict).await?;
     let holding = eventually("the servers hold exactly the wanted replicas", GARBAGE_TIMEOUT, async || {
         for group in cluster.groups() {
             let status = cluster.status_of(&group).await?;
-            let wanted = goals(cluster, &group).await?;
+            let wanted = goals(cluster, &group, code).await?;
             // Replicas on a server that has left the cluster for good don't count.
             let here = status.servers.iter().filter(|server| server.alive);
             let held: u64 = here.map(|server| server.chunks).sum();
@@ -70,7 +69,12 @@ pub(crate) async fn check(
     if let Err(error) = holding.await {
         verdict.violation(format!("chunks leaked or lost: {error:#}"));
     }
-    if !cluster.volumes().is_empty()
+    // By now the pieces of former forms are deleted, with any damage that they had.
+    match compared {
+        Ok(sound) => count_corruptions(cluster, corruptions, &sound, verdict)?,
+        Err(error) => verdict.violation(format!("replicas not restored: {error:#}")),
+    }
+    if (code.is_some() || !cluster.volumes().is_empty())
         && let Err(error) = check_fsck(cluster).await
     {
         verdict.violation(format!("fsck fails: {error:#}"));
@@ -136,17 +140,22 @@ impl Goals {
 }
 
 /// What the files of the group with this path need.
-async fn goals(cluster: &Cluster, group: &str) -> Result<Goals> {
+async fn goals(cluster: &Cluster, group: &str, code: Option<Code>) -> Result<Goals> {
     let client = client(cluster).await?;
     let owner = if group == ROOT_GROUP { Group::ROOT } else { cluster.listed_volume(group).await?.group };
-    let mut goals = Goals { complete: true, goal_max: 1, ..Goals::default() };
+    let shards = code.map_or(1, |code| u64::from(code.shards()));
+    let mut goals = Goals { complete: true, goal_max: shards, ..Goals::default() };
     // A chunk shared by snapshots counts once.
     let mut seen = BTreeSet::new();
     for file in files(&client).await?.into_iter().filter(|file| owner.owns(file.id().raw())) {
         for chunk in client.admin().chunks(&file).await? {
             if seen.insert(chunk.handle) {
                 goals.chunks += 1;
-                goals.replicas += u64::from(chunk.goal);
+                let is_coded = code.is_some() && {
+                    let explained = client.admin().explain(file.id(), chunk.index.raw()).await?;
+                    explained.chunks.first().is_some_and(|chunk| !chunk.code.is_empty())
+                };
+                goals.replicas += if is_coded { shards } else { chunk.goal.into() };
                 goals.goal_max = goals.goal_max.max(chunk.goal.into());
             }
         }
@@ -200,8 +209,9 @@ fn count_corruptions(
     verdict: &mut Verdict,
 ) -> Result<()> {
     for corruption in corruptions {
-        let length = sound.get(&corruption.handle());
-        let is_in_chunk = length.is_some_and(|length| corruption.offset() < *length);
+        let piece = ChunkHandle::from_raw(corruption.handle());
+        let length = sound.get(&piece.chunk().raw());
+        let is_in_chunk = length.is_some_and(|length| piece.is_shard() || corruption.offset() < *length);
         verdict.count("corruptions.put", 1);
         match corruption.fate()? {
             Fate::Found => {

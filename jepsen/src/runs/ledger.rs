@@ -160,6 +160,7 @@ mod tests {
             clients: 8,
             operations: None,
             volumes: 0,
+            code: None,
         };
         for (file, found) in files.iter().zip([false, true]) {
             let ledger = Ledger::new(file.clone());

@@ -46,6 +46,7 @@ pub fn cells(
         clients: CLIENTS,
         operations: None,
         volumes,
+        code: None,
     })
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use futures::FutureExt;
+use gfs_proto::coding::Code;
 use gfs_proto::volume::Volume;
 use gfs_tests::{Cluster, End, Role, Shape};
 use rand::SeedableRng;
@@ -15,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::all_files::wait_for_each_group;
+use crate::all_files::{client, wait_for_each_group};
 use crate::check::lease;
+use crate::cold_files::ColdFiles;
 use crate::history::recorder::Recorder;
 use crate::history::timeline::{self, Timeline};
 use crate::history::verdict::Verdict;
@@ -44,8 +46,10 @@ const OVERTIME_STEP: Duration = Duration::from_millis(100);
 
 /// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.
 pub(crate) const DISK_BYTES: u64 = 3 << 30;
-/// Log filter of the servers: the usual filter, and the trace of leases.
-const LOG: &str = "info,openraft=error,gfs::lease=trace";
+/// Log filter of the servers: the usual filter, the trace of leases, and the changes of form.
+const LOG: &str = "info,openraft=error,gfs::lease=trace,gfs::coding=debug";
+/// What a leader logs when a chunk changes its form. Under these names, a verdict counts the changes during the workload.
+pub const CONVERSIONS: [&str; 2] = ["chunk coded", "chunk turned back"];
 
 /// Note on what the command `check` can't judge, because a history doesn't contain it.
 const NOT_IN_A_HISTORY: &str = "not judged: leases, convergence, servers that ended, unnoticed damage and \
@@ -70,11 +74,32 @@ pub struct Plan {
     /// Number of volumes that last for the whole run.
     #[serde(default)]
     pub volumes: usize,
+    /// The erasure code of all files, such as `2+2`.
+    #[serde(default)]
+    pub code: Option<Code>,
 }
 
 impl Plan {
     fn workload(&self) -> Result<&'static Workload> {
         find_workload(&self.workload)
+    }
+
+    /// The cluster for these faults.
+    fn shape(&self, faults: &[&Fault]) -> Result<Shape> {
+        let disk_bytes = faults.iter().any(|fault| fault.needs == Needs::Disks).then_some(DISK_BYTES);
+        let mut chunkservers = faults.iter().map(|fault| fault.chunkservers).min().unwrap_or(CHUNKSERVERS);
+        if let Some(code) = self.code {
+            ensure!(
+                chunkservers == CHUNKSERVERS,
+                "a fault needs {chunkservers} chunkservers: leave it out, or --code"
+            );
+            // With a spare server, coding and repair go on during a fault.
+            chunkservers = usize::from(code.shards()) + 1;
+        }
+        let mut shape = Shape { masters: 3, chunkservers, log: Some(LOG), disk_bytes, ..Shape::default() };
+        (self.workload()?.tune)(&mut shape);
+        shape.closed |= faults.iter().any(|fault| fault.name == "access");
+        Ok(shape)
     }
 
     /// The workload in the groups of the cluster.
@@ -133,7 +158,8 @@ impl Plan {
             verdict
                 .doubt(format!("too little load: {} operations acknowledged, {needed} needed", verdict.ok));
         }
-        if self.operations.is_none() {
+        // With a code, writers rest in most seconds.
+        if self.operations.is_none() && self.code.is_none() {
             timeline::check_load(history, workload.minimum, verdict)?;
         }
         Ok(())
@@ -145,8 +171,9 @@ impl Plan {
         let operations =
             self.operations.map(|operations| format!(" --operations {operations}")).unwrap_or_default();
         let volumes = if self.volumes > 0 { format!(" --volumes {}", self.volumes) } else { String::new() };
+        let code = self.code.map(|code| format!(" --code {code}")).unwrap_or_default();
         format!(
-            "cargo run --release --bin gfs-jepsen -- run --workload {} --nemesis {nemesis} --time {}ms --clients {}{operations}{volumes} --seed {}",
+            "cargo run --release --bin gfs-jepsen -- run --workload {} --nemesis {nemesis} --time {}ms --clients {}{operations}{volumes}{code} --seed {}",
             self.workload, self.time_ms, self.clients, self.seed
         )
     }
@@ -225,12 +252,7 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
 /// As [`run`].
 pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(PathBuf, Verdict)> {
     let (workload, (faults, impossible)) = (plan.workload()?, plan.faults(site)?);
-    let disks = faults.iter().any(|fault| fault.needs == Needs::Disks);
-    let disk_bytes = disks.then_some(DISK_BYTES);
-    let chunkservers = faults.iter().map(|fault| fault.chunkservers).min().unwrap_or(CHUNKSERVERS);
-    let mut shape = Shape { masters: 3, chunkservers, log: Some(LOG), disk_bytes, ..Shape::default() };
-    (workload.tune)(&mut shape);
-    shape.closed |= faults.iter().any(|fault| fault.name == "access");
+    let shape = plan.shape(&faults)?;
     let inside = site.has(Needs::Inside).then(Inside::new).transpose()?;
     let hosts = inside.as_ref().map_or_else(|| site.hosts(), |inside| inside.hosts(site.hosts(), ""));
     let mut cluster = Cluster::start_on(shape, hosts).await?;
@@ -261,6 +283,7 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
         holders: holders.clone(),
         environment: cluster.environment()?,
         operations: plan.operations,
+        has_rests: plan.code.is_some(),
         trash_expires,
         ..scene
     });
@@ -280,7 +303,10 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
         corruptions: Vec::new(),
         unusable: None,
     };
-    let mut outcome = drive(plan, events_min, &faults, site, &scene, &mut nemesis).await;
+    let mut outcome = match plan.code {
+        None => drive(plan, events_min, &faults, site, &scene, &mut nemesis).await,
+        Some(code) => drive_with_code(plan, code, events_min, &faults, site, &scene, &mut nemesis).await,
+    };
     let mut end = Verdict::new();
     let Nemesis { fault_counts, findings, corruptions, inside: _inside, .. } = nemesis;
     if !fault_counts.idle().is_empty() {
@@ -290,7 +316,7 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
     findings.into_iter().for_each(|violation| end.violation(violation));
     interface_processes.stop_and_judge(&mut end).await?;
     if outcome.is_ok() {
-        outcome = converge::check(&cluster, &corruptions, shape.trash, &mut end).await;
+        outcome = converge::check(&cluster, &corruptions, shape.trash, plan.code, &mut end).await;
     }
     scene.recorder.finish()?;
     let text = std::fs::read_to_string(&history)?;
@@ -377,6 +403,39 @@ fn check_leases(cluster: &Cluster, wrote: bool, verdict: &mut Verdict) -> Result
     Ok(())
 }
 
+/// Like [`drive`], with an erasure code and [`ColdFiles`].
+async fn drive_with_code(
+    plan: &Plan,
+    code: Code,
+    events_min: u64,
+    faults: &[&Fault],
+    site: &Site,
+    scene: &Arc<Scene>,
+    nemesis: &mut Nemesis<'_>,
+) -> Result<()> {
+    let mut groups = nemesis.cluster.groups();
+    // The checkers of a mounted directory know all its names.
+    let mounted = plan.workload()?.mounted_directory();
+    groups.retain(|group| Some(group.as_str()) != mounted);
+    let clients = [client(nemesis.cluster).await?, client(nemesis.cluster).await?];
+    let mut cold = ColdFiles::store(clients, &groups, code, plan.seed).await?;
+    let before = CONVERSIONS.map(|line| nemesis.cluster.logged(line).len());
+    let worked = cold.work_during(Box::pin(drive(plan, events_min, faults, site, scene, nemesis))).await;
+    for (line, before) in CONVERSIONS.into_iter().zip(before) {
+        let count = nemesis.cluster.logged(line).len().saturating_sub(before);
+        nemesis.fault_counts.counts.insert(line.to_owned(), count as u64);
+    }
+    let checked = match worked {
+        Ok(driven) => {
+            driven?;
+            cold.check().await
+        }
+        Err(violation) => Err(violation),
+    };
+    nemesis.findings.extend(checked.err().map(|violation| format!("cold files: {violation:#}")));
+    Ok(())
+}
+
 async fn drive(
     plan: &Plan,
     events_min: u64,
@@ -442,8 +501,8 @@ fn doubt_without_strike(faults: &[&Fault], verdict: &mut Verdict) {
 
 /// Waits for all clients, or for the first error.
 async fn all_end(clients: &mut JoinSet<Result<()>>) -> Result<()> {
-    while let Some(client) = clients.join_next().await {
-        client??;
+    while let Some(ended) = clients.join_next().await {
+        ended??;
     }
     Ok(())
 }
@@ -546,6 +605,7 @@ mod tests {
             clients: 8,
             operations: None,
             volumes: 0,
+            code: None,
         };
         for (time_ms, validity) in [(50, Validity::Good), (7000, Validity::Unknown)] {
             let text = serde_json::to_string(&plan(time_ms)).unwrap();
@@ -567,6 +627,7 @@ mod tests {
             clients: 1,
             operations: None,
             volumes: 0,
+            code: None,
         };
         let mixed = plan("namespace", &["kill", "bit-rot"]).fault_names(&site).unwrap();
         assert_eq!(mixed, (vec!["kill"], vec!["bit-rot"]));

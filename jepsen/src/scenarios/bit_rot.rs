@@ -34,7 +34,7 @@ const FILE_BYTES_MAX: usize = 3 << 20;
 /// Number of files read or written concurrently.
 const AT_ONCE: usize = 4;
 /// How long the repair of all replicas may take.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a server may take to log damage, or to delete the file of a replica that was excluded.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest percentage of damaged replicas whose damage may vanish before a server notices it. This is rare

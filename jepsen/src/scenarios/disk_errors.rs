@@ -12,10 +12,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use gfs_proto::coding::Code;
 use gfs_tests::{Cluster, DiskOperation, FailingDisks, Role, Shape, eventually};
 
 pub use self::cases::{DiskErrorCase, DiskErrorPlan};
 use self::load::Files;
+use crate::all_files::client;
+use crate::cold_files::ColdFiles;
 use crate::runs::runner::wait_until_whole;
 
 /// How long the cluster may take to recover from a fault.
@@ -61,6 +64,7 @@ struct Scene {
     cluster: Cluster,
     disks: FailingDisks,
     files: Files,
+    cold: Option<ColdFiles>,
     report: DiskErrorReport,
 }
 
@@ -71,11 +75,13 @@ struct Scene {
 pub async fn disk_errors(
     cases: &[DiskErrorCase],
     replicas: u32,
+    code: Option<Code>,
     seed: u64,
     mut progress: impl FnMut(&str) -> Result<()>,
 ) -> Result<DiskErrorReport> {
     let servers = replicas as usize;
-    let shape = Shape { masters: servers, chunkservers: servers, log: Some("info"), ..Shape::default() };
+    let chunkservers = code.map_or(servers, |code| servers.max(code.shards().into()));
+    let shape = Shape { masters: servers, chunkservers, log: Some("info"), ..Shape::default() };
     let mut cluster = Cluster::prepare(shape)?;
     // Servers rightly log errors here.
     cluster.judge_elsewhere();
@@ -84,7 +90,12 @@ pub async fn disk_errors(
     cluster.restart_all()?;
     cluster.wait_until_up().await?;
     let files = Files::store(&cluster, seed).await?;
-    let mut scene = Scene { cluster, disks, files, report: DiskErrorReport::default() };
+    let mut cold = None;
+    if let Some(code) = code {
+        let clients = [client(&cluster).await?, client(&cluster).await?];
+        cold = Some(ColdFiles::store(clients, &cluster.groups(), code, seed).await?);
+    }
+    let mut scene = Scene { cluster, disks, files, cold, report: DiskErrorReport::default() };
     for case in cases {
         scene.report.rounds += 1;
         progress(&format!("round {}: {case}", scene.report.rounds))?;
@@ -124,7 +135,11 @@ impl Scene {
             self.disks.begin(name, &case.fault)?;
         }
         self.cluster.restart_all()?;
-        let worked = self.files.work_for(&self.cluster, case.length()).await;
+        let working = self.files.work_for(&self.cluster, case.length());
+        let worked = match &mut self.cold {
+            Some(cold) => cold.work_during(working).await.flatten(),
+            None => working.await,
+        };
         servers.iter().try_for_each(|name| self.disks.end(name))?;
         worked?;
         tokio::time::sleep(SETTLE_TIME).await;
@@ -194,6 +209,10 @@ impl Scene {
             Ok(())
         })
         .await?;
+        // Its writes leave chunks that are coded during the next fault.
+        if let Some(cold) = &mut self.cold {
+            cold.check().await?;
+        }
         gfs_tests::check_no_alarm(&self.cluster).await?;
         let ends = self.cluster.take_ends()?;
         ensure!(ends.is_empty(), "{ends:?}");

@@ -17,6 +17,8 @@ use gfs_proto::Environment;
 use gfs_proto::fault::{self, BUILT, Count, POINTS, Point};
 use tokio::task::JoinSet;
 
+use crate::all_files::client;
+use crate::cold_files::ColdFiles;
 use crate::history::verdict::Verdict;
 use crate::runs::runner::wait_until_whole;
 use crate::workload::{Load, Scene, WORKLOADS, Workload};
@@ -26,6 +28,8 @@ use stage::Stage;
 pub const ACTIONS: [&str; 3] = ["crash", "error", "sleep"];
 /// Workloads that run during a test.
 const LOADS: [&str; 4] = ["append", "cells", "namespace", "files"];
+/// The directory with an erasure code.
+const COLD: &str = "/cold";
 const CLIENTS_EACH: u64 = 3;
 /// How long a fail point is armed on one server only. Afterwards it is armed on all servers of the same role.
 const ALONE: Duration = Duration::from_millis(1200);
@@ -143,11 +147,14 @@ async fn run_batch(cells: &mut [Cell], plan: &Sweep, seed: u64) -> Result<(PathB
         let workload = workload.with_context(|| format!("unknown workload {name:?}"))?;
         let history = directory.join(format!("{name}.jsonl"));
         // Deleted files expire soon, so that the code that empties the trash runs too.
-        let load = Load { seed, think: THINK, trash_expires: true };
+        let load = Load { seed, think: THINK, trash_expires: true, has_rests: false };
         let scene = Scene::over(Environment::real(), stage.cluster.masters(), &history, load)?;
         (workload.prepare)(scene.clone()).await?;
         scenes.push((workload, scene));
     }
+    let owners = [client(&stage.cluster).await?, client(&stage.cluster).await?];
+    owners[0].create_dir(COLD).await?;
+    let mut cold = ColdFiles::store(owners, &[COLD.to_owned()], "2+2".parse()?, seed).await?;
     let mut clients = JoinSet::new();
     for (workload, scene) in &scenes {
         for number in 0..CLIENTS_EACH {
@@ -157,8 +164,10 @@ async fn run_batch(cells: &mut [Cell], plan: &Sweep, seed: u64) -> Result<(PathB
     let churn = tokio::spawn(churn::churn(stage.cluster.masters()));
     let mut outcome = Ok(());
     for cell in &mut *cells {
-        outcome = run_cell(cell, plan.strikes, &mut stage, &scenes)
+        outcome = cold
+            .work_during(run_cell(cell, plan.strikes, &mut stage, &scenes))
             .await
+            .flatten()
             .with_context(|| format!("{} {}", cell.point, cell.action));
         if outcome.is_err() {
             break;
@@ -168,7 +177,9 @@ async fn run_batch(cells: &mut [Cell], plan: &Sweep, seed: u64) -> Result<(PathB
     let ended = end(&mut stage, &scenes, clients).await;
     let mut findings = judge(&directory, &scenes)?;
     findings.extend(
-        [outcome, ended].into_iter().filter_map(|result| Some(format!("aborted: {:#}", result.err()?))),
+        [outcome, ended, cold.check().await]
+            .into_iter()
+            .filter_map(|result| Some(format!("aborted: {:#}", result.err()?))),
     );
     let is_grave = |line: &String| line.contains("panicked at") || line.contains(gfs_tests::ALARM_LINE);
     findings.extend(stage.cluster.unexpected_errors().into_iter().filter(is_grave));

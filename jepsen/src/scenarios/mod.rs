@@ -8,3 +8,4 @@ pub(crate) mod fail_point_sweep;
 pub(crate) mod lost_masters;
 pub(crate) mod power_cuts;
 pub(crate) mod restore;
+pub(crate) mod shard_rot;

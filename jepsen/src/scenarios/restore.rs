@@ -6,6 +6,9 @@
 //! The masters don't know the files that were stored after the copy, but the chunks of these files must stay
 //! on the chunkservers. Older files must keep their content. Each new file must be refused or stored
 //! correctly: if the masters assigned the id of a chunk a second time, files would be mixed up.
+//!
+//! With an erasure code, the copy has chunks from before, during and after their coding. Afterwards some are written, and some
+//! of these are coded again. The restored masters must find the newest content of each.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,10 +18,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use gfs_client::fs::Gfs;
+use gfs_proto::coding::Code;
 use gfs_proto::id::ChunkHandle;
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_tests::{Cluster, Role, Shape, eventually, set_code, wait_until_coded};
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, RngCore, SeedableRng};
 
 use crate::nemesis::chunk_file;
@@ -33,6 +37,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait before checking that the restored masters deleted no chunks that they don't know. By then
 /// they have searched for such chunks.
 const SWEEP: Duration = Duration::from_secs(15);
+/// The beginning of the paths of files that change their form, and the time between two of them.
+const CODED: &str = "/coded";
+const STAGGER: Duration = Duration::from_millis(200);
 
 /// Results of all rounds.
 #[derive(Debug, Default)]
@@ -70,17 +77,22 @@ type Files = BTreeMap<String, Bytes>;
 /// The test itself fails, which says nothing about the product.
 pub async fn restore(
     rounds: u32,
+    code: Option<Code>,
     seed: u64,
     mut progress: impl FnMut(&str) -> Result<()>,
 ) -> Result<RestoreReport> {
-    let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await?;
+    let chunkservers = code.map_or(3, |code| code.shards().into());
+    let mut cluster = Cluster::start(Shape { masters: 3, chunkservers, ..Shape::default() }).await?;
     // The report lists the errors of servers, so the cluster doesn't check for them when it is dropped.
     cluster.judge_elsewhere();
+    if let Some(code) = code {
+        set_code(&connect(&cluster).await?, "/", code).await?;
+    }
     let mut dice = StdRng::seed_from_u64(seed);
     let mut report = RestoreReport::default();
     let mut files = Files::new();
     while report.rounds < rounds && report.findings.is_empty() {
-        if let Err(error) = round(&mut cluster, &mut files, &mut dice, &mut report).await {
+        if let Err(error) = round(&mut cluster, code, &mut files, &mut dice, &mut report).await {
             report.findings.push(format!("round {} was aborted: {error:#}", report.rounds));
         }
         let panics = cluster.logged("panicked at").into_iter().map(|line| format!("panic: {line}"));
@@ -97,12 +109,16 @@ pub async fn restore(
 
 async fn round(
     cluster: &mut Cluster,
+    code: Option<Code>,
     files: &mut Files,
     dice: &mut StdRng,
     report: &mut RestoreReport,
 ) -> Result<()> {
     let round = report.rounds;
     store(cluster, &format!("/before-{round}"), dice, files).await?;
+    if code.is_some() {
+        store_for_coding(cluster, round, dice, files).await?;
+    }
     let masters = cluster.names(Role::Master);
     masters.iter().try_for_each(|name| cluster.kill(name))?;
     let copies: Vec<PathBuf> =
@@ -112,6 +128,9 @@ async fn round(
     let mut lost = Files::new();
     store(cluster, &format!("/lost-{round}"), dice, &mut lost).await?;
     let chunks = chunks_of(cluster, &lost).await?;
+    if code.is_some() {
+        change_forms(cluster, dice, files).await?;
+    }
     masters.iter().try_for_each(|name| cluster.kill(name))?;
     for (name, copy) in masters.iter().zip(&copies) {
         cluster.restore_data(name, copy)?;
@@ -129,12 +148,49 @@ async fn round(
     store_again(cluster, &format!("/after-{round}"), dice, files, report).await?;
     check_contents(cluster, files, report).await?;
     tokio::time::sleep(SWEEP).await;
+    if code.is_some() {
+        // The sweep has had its time, and the chunks must still be able to change their form.
+        change_forms(cluster, dice, files).await?;
+        check_contents(cluster, files, report).await?;
+    }
     check_kept(cluster, &chunks, report)
+}
+
+/// Stores files one by one, so that the first are coded when the last is written.
+async fn store_for_coding(cluster: &Cluster, round: u32, dice: &mut StdRng, files: &mut Files) -> Result<()> {
+    let client = connect(cluster).await?;
+    for number in 0..2 * FILES {
+        let path = format!("{CODED}-{round}-{number}");
+        let mut content = vec![0; client.chunk_bytes().raw() as usize];
+        dice.fill_bytes(&mut content);
+        client.write(&path, &content).await?;
+        if number == FILES / 2 {
+            wait_until_coded(&client, &path).await?;
+        }
+        files.insert(path, content.into());
+        tokio::time::sleep(STAGGER).await;
+    }
+    Ok(())
+}
+
+/// Writes to most of the coded files, one by one, so that the first are coded again when the last is written.
+async fn change_forms(cluster: &Cluster, dice: &mut StdRng, files: &mut Files) -> Result<()> {
+    let client = connect(cluster).await?;
+    let mut coded: Vec<_> = files.iter_mut().filter(|(path, _)| path.starts_with(CODED)).collect();
+    coded.shuffle(dice);
+    for (path, content) in coded.into_iter().skip(FILES / 2) {
+        tokio::time::sleep(2 * STAGGER).await;
+        wait_until_coded(&client, path).await?;
+        let start = dice.next_u64().to_le_bytes();
+        client.open(path).await?.write_at(0, start.to_vec()).await?;
+        *content = [&start[..], &content[start.len()..]].concat().into();
+    }
+    Ok(())
 }
 
 /// Connects a new client, with a new session.
 async fn connect(cluster: &Cluster) -> Result<Gfs> {
-    Ok(Gfs::connect(cluster.masters()).patience(TIMEOUT).await?)
+    Ok(cluster.connect().patience(TIMEOUT).await?)
 }
 
 fn content(dice: &mut StdRng) -> Bytes {
@@ -219,9 +275,11 @@ fn check_kept(cluster: &Cluster, chunks: &[ChunkHandle], report: &mut RestoreRep
     for handle in chunks {
         let mut found = false;
         for server in cluster.names(Role::Chunkserver) {
-            found |= chunk_file(cluster, &server, *handle)
-                .context("can't read a chunkserver's directory")?
-                .is_some();
+            for piece in handle.pieces() {
+                found |= chunk_file(cluster, &server, piece)
+                    .context("can't read a chunkserver's directory")?
+                    .is_some();
+            }
         }
         if !found {
             report

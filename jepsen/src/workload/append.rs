@@ -60,6 +60,7 @@ pub(super) async fn client(
     let mut process = scene.recorder.process();
     let mut sequence = 0;
     while scene.goes_on_after(process.performed()) {
+        scene.rest().await;
         sequence += 1;
         let (record, bytes) = record(number, sequence, &payload(&mut dice))?;
         let append = async { Outcome::of_mutation(file.append_padded(bytes).await.map(Reply::At)) };

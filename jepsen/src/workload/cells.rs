@@ -76,6 +76,7 @@ pub(super) async fn client(
         let (first, count) = range(&mut dice, per_chunk);
         let offset = first * CELL_BYTES as u64;
         if !only_reads && dice.random_range(0..100) < WRITE_PERCENT {
+            scene.rest().await;
             tag += 1;
             let data = encode(tag, first, count);
             let write =

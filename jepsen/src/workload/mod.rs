@@ -69,6 +69,10 @@ pub const STANDING_VOLUMES_MAX: usize = 4;
 /// Pause between two attempts after the faults.
 const AGAIN: Duration = Duration::from_millis(100);
 
+/// With an erasure code, writers rest in these parts of each cycle. The short rest ends while chunks are being coded.
+const RESTS_MS: [std::ops::Range<u128>; 2] = [1500..5000, 6000..8000];
+const CYCLE_MS: u128 = 8000;
+
 /// A workload and its checker.
 pub struct Workload {
     /// Name of the workload on the command line.
@@ -106,7 +110,7 @@ impl Workload {
     }
 
     /// The directory that the workload mounts.
-    fn mounted_directory(&self) -> Option<&'static str> {
+    pub(crate) fn mounted_directory(&self) -> Option<&'static str> {
         self.uses_interfaces.then_some(mounts::ROOT).or(self.takes_locks.then_some(holders::ROOT))
     }
 
@@ -161,6 +165,8 @@ pub struct Load {
     pub think: Duration,
     /// Whether deleted files may expire during the run.
     pub trash_expires: bool,
+    /// Whether writers rest now and then, so that their chunks are coded.
+    pub has_rests: bool,
 }
 
 /// State shared by the clients of a run.
@@ -189,6 +195,7 @@ pub struct Scene {
     pub(crate) begun: AtomicU64,
     /// Whether deleted files may expire during the run.
     pub(crate) trash_expires: bool,
+    pub(crate) has_rests: bool,
     /// Limit of operations per client, if any.
     pub(crate) operations: Option<u64>,
     /// A scene for each part of the workload `mixed`. Locked because they are created on first use.
@@ -219,6 +226,7 @@ impl Scene {
                 stop: self.stop.clone(),
                 begun: AtomicU64::new(0),
                 trash_expires: self.trash_expires,
+                has_rests: self.has_rests,
                 operations: self.operations,
                 parts: Mutex::default(),
             })
@@ -247,6 +255,7 @@ impl Scene {
             stop,
             begun,
             trash_expires: false,
+            has_rests: false,
             operations: None,
             parts,
         }
@@ -263,8 +272,13 @@ impl Scene {
         load: Load,
     ) -> Result<Arc<Self>> {
         let recorder = Recorder::create_with(history, environment.clock.clone(), load.think)?;
-        let trash_expires = load.trash_expires;
-        Ok(Arc::new(Self { environment, trash_expires, ..Self::new(masters, recorder, load.seed) }))
+        let Load { trash_expires, has_rests, .. } = load;
+        Ok(Arc::new(Self {
+            environment,
+            trash_expires,
+            has_rests,
+            ..Self::new(masters, recorder, load.seed)
+        }))
     }
 
     /// Like [`Self::over`], with the workload's files in this volume.
@@ -279,8 +293,14 @@ impl Scene {
         volume: Volume,
     ) -> Result<Arc<Self>> {
         let recorder = Recorder::create_with(history, environment.clock.clone(), load.think)?;
-        let (trash_expires, volume) = (load.trash_expires, Some(volume));
-        Ok(Arc::new(Self { environment, trash_expires, volume, ..Self::new(masters, recorder, load.seed) }))
+        let (Load { trash_expires, has_rests, .. }, volume) = (load, Some(volume));
+        Ok(Arc::new(Self {
+            environment,
+            trash_expires,
+            has_rests,
+            volume,
+            ..Self::new(masters, recorder, load.seed)
+        }))
     }
 
     /// Stops the clients. Operations called from now on don't count as load.
@@ -313,6 +333,15 @@ impl Scene {
 
     pub(crate) fn goes_on(&self) -> bool {
         !self.stop.load(Ordering::Relaxed)
+    }
+
+    /// Waits while writers rest.
+    async fn rest(&self) {
+        let is_rest =
+            || RESTS_MS.iter().any(|rest| rest.contains(&(self.recorder.elapsed().as_millis() % CYCLE_MS)));
+        while self.has_rests && self.goes_on() && is_rest() {
+            tokio::time::sleep(AGAIN).await;
+        }
     }
 
     /// Counts an operation; returns how many were begun before it.

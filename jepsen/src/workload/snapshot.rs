@@ -69,6 +69,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
             due = Instant::now() + pause;
             continue;
         }
+        scene.rest().await;
         sequence += 1;
         let mut payload = vec![0; dice.random_range(PAYLOAD_BYTES)];
         dice.fill(&mut payload[..]);

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use gfs_client::fs::{ErrorKind, Gfs};
-use gfs_jepsen::{Load, Scene, Verdict, WORKLOADS, Workload};
+use gfs_jepsen::{ColdFiles, Load, Scene, Verdict, WORKLOADS, Workload};
+use gfs_proto::coding::Code;
 use gfs_proto::path::FilePath;
 use gfs_proto::volume::{Group, Volume};
 use tokio::task::JoinSet;
@@ -26,6 +27,8 @@ use crate::startup::{ClientNet, LOOK, TIMEOUT, bring_up, wait_until_whole};
 const NAMES: [&str; 5] = ["append", "cells", "namespace", "files", "bank"];
 /// Time limit for the clients to end after the last fault, and then for the cluster to recover.
 const WHOLE_TIMEOUT: Duration = Duration::from_secs(180);
+/// Timeout of a call for the cold files. Fail points can crash servers while these are stored.
+const COLD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of snapshots kept at a time.
 const SNAPSHOTS: u64 = 3;
 
@@ -68,6 +71,8 @@ pub(crate) struct Stage {
     /// Empty until the cluster is up.
     plays: RefCell<Vec<Play>>,
     clients_at_work: Cell<usize>,
+    /// Whether the judge waits for the client of the cold files: before the faults, and at the end.
+    awaits_cold_files: Cell<bool>,
     snapshots: RefCell<Vec<Snapshot>>,
     pub(crate) snapshots_made: Cell<u64>,
     pub(crate) volumes_removed: Cell<u64>,
@@ -86,6 +91,7 @@ impl Stage {
             servers: servers.clone(),
             plays: RefCell::default(),
             clients_at_work: Cell::new(0),
+            awaits_cold_files: Cell::new(false),
             snapshots: RefCell::default(),
             snapshots_made: Cell::new(0),
             volumes_removed: Cell::new(0),
@@ -129,7 +135,7 @@ impl Stage {
         for (number, (workload, group)) in (0_u64..).zip(placed) {
             // Each workload needs its own seed: clients with equal nonces would share a session.
             let seed = plan.seed.wrapping_mul(WORKLOADS.len() as u64).wrapping_add(number);
-            let load = Load { seed, think: plan.think, trash_expires: true };
+            let load = Load { seed, think: plan.think, trash_expires: true, has_rests: plan.code.is_some() };
             let name = format!("{}{}", workload.name, plan.prefix_of(group).replace('/', "-"));
             let history = self.directory.join(format!("{name}.jsonl"));
             let (environment, masters) = (self.net.environment(), self.servers.masters());
@@ -219,6 +225,42 @@ impl Stage {
         Ok(())
     }
 
+    /// Stores cold files before the faults, works on them meanwhile, and checks them afterwards.
+    pub(crate) async fn cold_client(self: Rc<Self>, code: Code) {
+        if let Err(error) = self.use_cold_files(code).await {
+            self.findings.borrow_mut().push(format!("cold files: {error:#}"));
+        }
+        self.awaits_cold_files.set(false);
+    }
+
+    async fn use_cold_files(&self, code: Code) -> Result<()> {
+        let plan = &self.servers.plan;
+        let wait_for_turn = async || {
+            while !self.awaits_cold_files.get() {
+                sleep(LOOK).await;
+            }
+        };
+        wait_for_turn().await;
+        let environment = self.net.environment();
+        let connect =
+            || Gfs::connect(self.servers.masters()).environment(&environment).patience(COLD_TIMEOUT);
+        let groups: Vec<String> = plan.lasting_groups().map(|group| plan.path_of(group)).collect();
+        let mut files =
+            ColdFiles::store([connect().await?, connect().await?], &groups, code, plan.seed).await?;
+        self.awaits_cold_files.set(false);
+        files.work_during(self.wait_for(Phase::Heal)).await?;
+        wait_for_turn().await;
+        files.check().await
+    }
+
+    /// Lets the client of the cold files take its next step, if the run has one.
+    async fn wait_for_cold_files(&self) {
+        self.awaits_cold_files.set(self.servers.plan.code.is_some());
+        while self.awaits_cold_files.get() && self.findings.borrow().is_empty() {
+            sleep(LOOK).await;
+        }
+    }
+
     /// Makes and removes volumes, one after the other.
     pub(crate) async fn volume_operator(self: Rc<Self>) {
         self.clients_at_work.set(self.clients_at_work.get() + 1);
@@ -250,6 +292,7 @@ impl Stage {
         for Play { name, workload, scene, .. } in self.plays() {
             (workload.prepare)(scene).await.with_context(|| format!("the workload {name} can't start"))?;
         }
+        self.wait_for_cold_files().await;
         self.phase.set(Phase::Rage);
         self.wait_for(Phase::Heal).await;
         let healed = Instant::now();
@@ -267,6 +310,7 @@ impl Stage {
         self.notes
             .borrow_mut()
             .push(format!("the cluster recovered {} ms after the last fault", healed.elapsed().as_millis()));
+        self.wait_for_cold_files().await;
         for Play { name, workload, scene, .. } in self.plays() {
             (workload.finish)(scene).await.context(name)?;
         }

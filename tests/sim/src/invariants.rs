@@ -12,6 +12,7 @@ use gfs_proto::id::ChunkVersion;
 use gfs_proto::time::UnixMs;
 use gfs_proto::volume::Group;
 
+use crate::forms::Forms;
 use crate::hosts::{ROOT_GROUP, Role, Servers};
 use crate::kept_replicas::KeptReplicas;
 
@@ -37,6 +38,7 @@ struct GroupHistory {
 pub(crate) struct Probe {
     groups: BTreeMap<usize, GroupHistory>,
     pub(crate) kept_replicas: KeptReplicas,
+    pub(crate) forms: Forms,
     /// When the root group's masters last ended a round of comparisons of their own.
     pub(crate) last_round: Option<UnixMs>,
     pub(crate) findings: Vec<String>,
@@ -57,7 +59,7 @@ impl Probe {
             self.check_leaders(servers, group);
             self.check_newest(servers, group);
         }
-        if servers.plan.volumes.is_some() {
+        if servers.plan.volumes.is_some() || servers.plan.code.is_some() {
             self.kept_replicas.note_starts(servers);
         }
     }
@@ -75,6 +77,9 @@ impl Probe {
         self.checks += 1;
         if let Err(broken) = invariant::check(&view) {
             self.find(format!("the state of {} at index {applied}: {broken}", servers.plan.path_of(group)));
+        }
+        if servers.plan.code.is_some() {
+            self.forms.observe(&view);
         }
         if let Ok(Some(alarm)) = alarm(&view) {
             self.find(format!("the masters have raised the alarm: {:?}", alarm.faults));
@@ -111,7 +116,7 @@ impl Probe {
             self.check_masters(servers, group, elapsed);
         }
         self.check_replicas(servers);
-        if servers.plan.volumes.is_some() {
+        if servers.plan.volumes.is_some() || servers.plan.code.is_some() {
             self.check_kept_replicas(servers);
         }
     }

@@ -1,4 +1,4 @@
-//! Checks that no replica disappears while its own group counts on it, as it would after an order of another group.
+//! Checks that no replica or shard disappears while its own group counts on it, as it would after an order of another group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +62,14 @@ impl KeptReplicas {
             let Some(view) = views.get(&group) else { return true };
             // The server may have got the chunk again since.
             let is_back = self.seen.get(name).is_some_and(|seen| seen.handles.contains(handle));
-            if !is_back && read::chunk(view, *handle).is_ok_and(|chunk| chunk.members.contains(id)) {
+            let is_named = read::chunk(view, handle.chunk()).is_ok_and(|chunk| {
+                match (chunk.coded(), handle.shard_index()) {
+                    (Some(coded), Some(index)) => coded.names(index, *id),
+                    (None, None) => chunk.members.contains(id),
+                    (Some(_), None) | (None, Some(_)) => false,
+                }
+            });
+            if !is_back && is_named {
                 violations
                     .push(format!("{name} has deleted its replica of {handle}, which {group} counts on"));
             } else {

@@ -6,6 +6,7 @@ mod counts;
 mod disk_errors;
 mod environment;
 mod fail_points;
+mod forms;
 mod hosts;
 mod invariants;
 mod kept_replicas;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use gfs_proto::fault::{POINTS, Point};
 
+use crate::forms::Conversions;
 use crate::plan;
 use crate::print_line;
 use crate::run::{Report, uptime_ms};
@@ -53,6 +54,7 @@ struct Sum {
     unknown: u64,
     snapshots: u64,
     volumes_removed: u64,
+    conversions: Conversions,
     probes: u64,
     faults: BTreeMap<String, u64>,
     /// How often each fail point was passed, and how often it triggered.
@@ -71,6 +73,8 @@ impl Sum {
         self.unknown += report.unknown;
         self.snapshots += report.snapshots;
         self.volumes_removed += report.volumes_removed;
+        self.conversions.coded += report.conversions.coded;
+        self.conversions.turned_back += report.conversions.turned_back;
         self.probes += report.probes;
         for (fault, count) in &report.faults {
             *self.faults.entry(fault.clone()).or_default() += count;
@@ -104,6 +108,10 @@ impl Sum {
     fn print(&self) -> Result<()> {
         for (commit, (first, last, count)) in &self.commits {
             print_line(&format!("  commit {commit}: {count} seeds of {first} to {last}"))?;
+        }
+        let Conversions { coded, turned_back } = self.conversions;
+        if coded + turned_back > 0 {
+            print_line(&format!("  under faults, {coded} chunks were coded and {turned_back} turned back"))?;
         }
         if self.volumes_removed > 0 {
             print_line(&format!("  {} volumes were made and removed", self.volumes_removed))?;
@@ -223,6 +231,12 @@ pub(crate) fn sweep(seeds: Range<u64>, how: &Sweep) -> Result<bool> {
     }
     print_line(&format!("all: {}; {} s", sum.line(), (uptime_ms() - started) / 1000))?;
     sum.print()?;
+    if how.variant.code.is_some() && sum.conversions.coded.min(sum.conversions.turned_back) == 0 {
+        print_line(
+            "FAILED: no chunk was coded and turned back under faults: use more seeds, or a longer --time",
+        )?;
+        return Ok(false);
+    }
     // A sweep without seeds proves nothing.
     Ok(sum.failed.is_empty() && sum.seeds > 0)
 }
@@ -249,7 +263,7 @@ impl Running {
         let time = format!("{}ms", time.as_millis());
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["run", "--json", "--seed", &seed.to_string(), "--time", &time]);
-        command.args(how.variant.flag());
+        command.args(how.variant.flags());
         if how.twice {
             command.args(["--trace", COMPARED]);
         }

@@ -123,6 +123,11 @@ pub(crate) struct Nemesis {
     raging_since: Option<Duration>,
 }
 
+/// How many members it takes to read a chunk.
+fn pieces_needed(chunk: &Chunk) -> usize {
+    chunk.coded().map_or(1, |coded| coded.code.data().into())
+}
+
 impl Nemesis {
     pub(crate) fn new(plan: &Rc<Plan>, servers: &Servers, clients: &[String], trace: &Trace) -> Self {
         let hosts = servers.all.keys().chain(clients).cloned().collect();
@@ -528,8 +533,9 @@ impl Nemesis {
         servers.shuffle(&mut self.dice);
         // After an unconfirmed grant, its only member may be the only one that is known to have everything.
         let has_others = |chunk: &Chunk| {
-            let mut members = chunk.members.iter().filter_map(|id| at(*id));
-            chunk.version == chunk.confirmed && members.any(|server| !Rc::ptr_eq(&server, &servers[0]))
+            let members = chunk.members.iter().filter_map(|id| at(*id));
+            chunk.version == chunk.confirmed
+                && members.filter(|server| !Rc::ptr_eq(server, &servers[0])).count() >= pieces_needed(chunk)
         };
         if !chunks.iter().all(has_others) {
             self.last_lost = self.last_lost.map(|after| after + LOSS_PAUSE);
@@ -647,8 +653,9 @@ impl Nemesis {
         let Some(handle) = handle.map(ChunkHandle::from_raw) else { return false };
         let mut views =
             self.servers.wanted_groups().into_iter().filter_map(|group| self.servers.newest_view(group));
-        views.find_map(|view| read::chunk(&view, handle).ok()).is_some_and(|chunk| {
-            chunk.members.len() > 1 && chunk.pending.is_none_or(|pending| pending.base.len() > 1)
+        views.find_map(|view| read::chunk(&view, handle.chunk()).ok()).is_some_and(|chunk| {
+            chunk.members.len() > pieces_needed(&chunk)
+                && chunk.pending.is_none_or(|pending| pending.base.len() > 1)
         })
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use gfs_proto::coding::Code;
 use gfs_proto::fault;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -52,14 +53,20 @@ pub(crate) struct Variant {
     /// Have only transient faults of disks, on all servers at once. Odd seeds have one replica.
     #[arg(long, conflicts_with = "volumes")]
     disk_errors: bool,
+    /// Give all files this erasure code, such as 2+2, with after=0s. They have three replicas until then.
+    #[arg(long)]
+    pub(crate) code: Option<Code>,
 }
 
 impl Variant {
-    pub(crate) fn flag(self) -> Option<&'static str> {
-        self.volumes.then_some("--volumes").or(self.disk_errors.then_some("--disk-errors"))
+    pub(crate) fn flags(self) -> impl Iterator<Item = String> {
+        let kind = self.volumes.then_some("--volumes").or(self.disk_errors.then_some("--disk-errors"));
+        kind.map(str::to_owned).into_iter().chain(self.code.map(|code| format!("--code={code}")))
     }
 
     pub(crate) fn apply(self, plan: Plan) -> Plan {
+        let chunkservers = plan.chunkservers.max(self.code.map_or(0, |code| code.shards().into()));
+        let plan = Plan { code: self.code, chunkservers, ..plan };
         match self {
             Self { volumes: true, .. } => plan.with_volumes(),
             Self { disk_errors: true, .. } => plan.with_disk_errors(),
@@ -124,6 +131,7 @@ pub(crate) struct Plan {
     /// fail points.
     pub(crate) points: Option<Duration>,
     pub(crate) volumes: Option<Volumes>,
+    pub(crate) code: Option<Code>,
 }
 
 fn millis(dice: &mut StdRng, range: std::ops::RangeInclusive<u64>) -> Duration {
@@ -214,10 +222,10 @@ pub(crate) fn has_secured_cluster(seed: u64) -> bool {
 
 /// The command that runs a seed.
 pub(crate) fn command(seed: u64, time: Duration, variant: Variant) -> String {
-    let flag = variant.flag().map(|flag| format!(" {flag}")).unwrap_or_default();
+    let flags: String = variant.flags().flat_map(|flag| [" ".to_owned(), flag]).collect();
     let features = if fault::BUILT { " --features gfs-sim/faults" } else { "" };
     format!(
-        "cargo run --release --bin gfs-sim{features} -- run --seed {seed} --time {}ms{flag} --keep",
+        "cargo run --release --bin gfs-sim{features} -- run --seed {seed} --time {}ms{flags} --keep",
         time.as_millis()
     )
 }
@@ -266,6 +274,7 @@ impl Plan {
             // Drawn last, so that the rest of the plan is the same in builds without fail points.
             points: (fault::BUILT && dice.random_bool(0.75)).then(|| millis(dice, 200..=2_000)),
             volumes: None,
+            code: None,
         };
         plan.last_lost = last_lost(seed, time, &plan.faults);
         plan
@@ -283,7 +292,7 @@ impl Plan {
 
     /// The same cluster with only transient faults of disks. Other faults restart servers, which would hide the need for it.
     fn with_disk_errors(self) -> Self {
-        let replication = if self.seed % 2 == 1 { 1 } else { 3 };
+        let replication = if self.seed % 2 == 1 && self.code.is_none() { 1 } else { 3 };
         let faults = BTreeSet::from([Fault::Transient]);
         Self { replication, faults, last_lost: None, points: None, moves: false, ..self }
     }
@@ -317,7 +326,7 @@ impl Plan {
         command(
             self.seed,
             self.time,
-            Variant { volumes: self.volumes.is_some(), disk_errors: self.has_disk_errors() },
+            Variant { volumes: self.volumes.is_some(), disk_errors: self.has_disk_errors(), code: self.code },
         )
     }
 

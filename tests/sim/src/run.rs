@@ -19,6 +19,7 @@ use crate::counts::{self, Counts};
 use crate::disk_errors;
 use crate::environment;
 use crate::fail_points;
+use crate::forms::Conversions;
 use crate::hosts::Servers;
 use crate::invariants::Probe;
 use crate::leases::Leases;
@@ -61,6 +62,7 @@ pub(crate) struct Report {
     pub(crate) snapshots: u64,
     /// Volumes that were made and removed while faults happened.
     pub(crate) volumes_removed: u64,
+    pub(crate) conversions: Conversions,
     pub(crate) probes: u64,
     pub(crate) faults: BTreeMap<String, u64>,
     /// How often each fail point was passed, and how often it triggered.
@@ -224,6 +226,14 @@ fn prepare<'a>(plan: &Rc<Plan>, data: &Path, directory: &Path, trace: &Trace) ->
             Ok(())
         });
     }
+    if let Some(code) = plan.code {
+        let owner = stage.clone();
+        names.push("client-cold".to_owned());
+        sim.client("client-cold", async move {
+            owner.cold_client(code).await;
+            Ok(())
+        });
+    }
     let judge = stage.clone();
     sim.client("judge", async move {
         judge.judge().await;
@@ -251,6 +261,7 @@ impl Run<'_> {
                 }
             }
             self.nemesis.act(&mut self.sim, phase)?;
+            self.probe.forms.is_counting = phase == Phase::Rage;
             self.probe.check_step(&self.servers);
             if now >= next_probe {
                 next_probe = now + PROBE_PERIOD;
@@ -274,6 +285,7 @@ impl Run<'_> {
             simulated_ms: u64::try_from(self.sim.elapsed().as_millis())?,
             snapshots: self.stage.snapshots_made.get(),
             volumes_removed: self.stage.volumes_removed.get(),
+            conversions: self.probe.forms.conversions,
             probes: self.probe.checks,
             faults: self.nemesis.counts.clone(),
             points: fault::counts()

@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use gfs_proto::coding::Code;
 use gfs_tests::{DiskFault, DiskOperation};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -93,6 +94,9 @@ pub struct DiskErrorPlan {
     /// Number of replicas, and of masters and chunkservers.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5))]
     pub replicas: u32,
+    /// Give all files this erasure code, such as 2+2, with after=0s. The cluster gets a chunkserver for each shard.
+    #[arg(long)]
+    pub code: Option<Code>,
     /// Run only these cases, separated by commas, as the rounds print them [default: all, in random order].
     #[arg(long, value_delimiter = ',')]
     pub cases: Vec<DiskErrorCase>,
@@ -131,7 +135,7 @@ mod tests {
 
     #[test]
     fn full_run_has_each_operation_with_each_error() {
-        let plan = DiskErrorPlan { replicas: 3, cases: Vec::new(), rounds: None, seed: None };
+        let plan = DiskErrorPlan { replicas: 3, code: None, cases: Vec::new(), rounds: None, seed: None };
         assert_eq!(plan.draw_cases(1).len(), (DiskOperation::ALL.len() + 2) * ERRORS.len() * 2);
         for wrong in ["read:EIO:0:running", "read:EIO:1", "red:EIO:1:running", "read:EIO:1:soon"] {
             assert!(wrong.parse::<DiskErrorCase>().is_err(), "{wrong}");

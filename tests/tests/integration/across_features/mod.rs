@@ -2,6 +2,7 @@
 //!
 //! A feature joins with a model that has a `step`, and an arm in [`Model::step`].
 
+mod archives;
 mod buckets;
 mod events;
 mod logs;
@@ -10,9 +11,11 @@ mod restores;
 mod trees;
 mod world;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use gfs_proto::coding::Code;
 use rand::Rng;
 
+use self::archives::Archive;
 use self::events::Inbox;
 use self::logs::SharedLog;
 use self::quotas::Quota;
@@ -24,6 +27,7 @@ struct Model {
     log: SharedLog,
     inbox: Inbox,
     quota: Quota,
+    archives: Vec<Archive>,
 }
 
 impl Model {
@@ -33,6 +37,7 @@ impl Model {
             log: SharedLog::create(world).await?,
             inbox: Inbox::create(world).await?,
             quota: Quota::create(world).await?,
+            archives: archives::create_all(world).await?,
         })
     }
 
@@ -41,6 +46,10 @@ impl Model {
             0..4 => self.log.step(world).await,
             4 => self.inbox.step(world).await,
             5 => self.quota.step(world).await,
+            6 | 7 if world.has_code => {
+                let archive = world.dice.random_range(0..self.archives.len());
+                self.archives[archive].step(world).await
+            }
             _ => {
                 let tree = world.dice.random_range(0..self.trees.len());
                 self.trees[tree].step(world).await
@@ -50,8 +59,8 @@ impl Model {
 }
 
 /// Runs rounds of steps. Each ends with the loss of a group of masters.
-async fn run(seed: u64, rounds: u32, steps: u32) {
-    let mut world = World::start(seed).await;
+async fn run(seed: u64, rounds: u32, steps: u32, code: Option<Code>) {
+    let mut world = World::start(seed, code).await;
     let outcome: Result<()> = async {
         let mut model = Model::create(&mut world).await.context("at the start")?;
         for round in 0..rounds {
@@ -62,7 +71,14 @@ async fn run(seed: u64, rounds: u32, steps: u32) {
             for tree in &model.trees {
                 tree.check(&world).await?;
             }
+            for archive in &model.archives {
+                archive.check(&world).await?;
+            }
         }
+        ensure!(
+            model.archives.iter().all(|archive| archive.turned_back > 0),
+            "a group has turned no chunk back"
+        );
         Ok(())
     }
     .await;
@@ -78,16 +94,22 @@ async fn run(seed: u64, rounds: u32, steps: u32) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_of_undo_and_restore_hold() {
-    Box::pin(run(1, 2, 200)).await;
+    Box::pin(run(1, 2, 200, None)).await;
 }
 
-/// `SEED` names the first of ten seeds.
+#[tokio::test(flavor = "multi_thread")]
+async fn coded_files_keep_the_rules_of_undo_and_restore() {
+    Box::pin(run(1, 2, 60, Some("2+2".parse().unwrap()))).await;
+}
+
+/// `SEED` names the first of ten seeds, and `CODE` an erasure code for all files.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes for each seed; make across-features runs it"]
 async fn long_run_across_features() {
     let first = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(2);
+    let code = std::env::var("CODE").ok().filter(|text| !text.is_empty()).map(|text| text.parse().unwrap());
     for seed in first..first + 10 {
-        Box::pin(run(seed, 4, 400)).await;
+        Box::pin(run(seed, 4, 400, code)).await;
         eprintln!("seed {seed} passed");
     }
 }

@@ -7,7 +7,7 @@ use rand::Rng;
 
 use super::Model;
 use super::events::Inbox;
-use super::world::{CHUNK_BYTES, VOLUME, World};
+use super::world::{VOLUME, World};
 
 const LOST_STEPS: u32 = 10;
 
@@ -24,10 +24,13 @@ pub(super) async fn lose_and_restore(world: &mut World, model: &mut Model, round
     let home = format!("{}/{}", group.trim_end_matches('/'), world.unique("round"));
     world.create_home(&home, 0o777).await?;
     let [large, growing, locked] = ["large", "growing", "locked"].map(|name| format!("{home}/{name}"));
-    let [old, new] = [0, 1].map(|_| (0..3 * CHUNK_BYTES).map(|_| world.dice.random()).collect::<Vec<u8>>());
+    let [old, new] =
+        [0, 1].map(|_| (0..3 * world.chunk_bytes).map(|_| world.dice.random()).collect::<Vec<u8>>());
     world.ann.write(&large, &old).await?;
-    world.ann.write(&growing, vec![1; CHUNK_BYTES - 100]).await?;
+    world.ann.write(&growing, vec![1; world.chunk_bytes - 100]).await?;
     world.ann.write(&locked, "").mode(0o666).await?;
+    world.wait_until_coded(&large).await?;
+    world.wait_until_coded(&growing).await?;
     // The session of a lock's holder is in the backup.
     world.ann.lock(&locked).await?.release().await?;
 
@@ -45,12 +48,13 @@ pub(super) async fn lose_and_restore(world: &mut World, model: &mut Model, round
     file.write_at(0, &new).await?;
     file.flush().await?;
     world.ann.remove(format!("{large}.snapshot")).forever().await?;
+    world.wait_until_coded(&large).await?;
     let leftovers = Leftovers {
         lock: world.ann.lock(&locked).await?,
         id: world.ann.create_dir(format!("{home}/lost")).await?.id,
         growing: world.ann.open(&growing).await?,
     };
-    leftovers.growing.write_at(CHUNK_BYTES as u64 - 100, vec![2; 200]).await?;
+    leftovers.growing.write_at(world.chunk_bytes as u64 - 100, vec![2; 200]).await?;
     leftovers.growing.flush().await?;
     if group == "/" {
         model.inbox.step_in_place(world).await?;
@@ -106,7 +110,7 @@ async fn check_leftovers(
     tokio::time::timeout(TIMEOUT, lock.lost()).await.context("the first holder is not told")?;
     second.release().await?;
 
-    let offset = CHUNK_BYTES as u64 + 100;
+    let offset = world.chunk_bytes as u64 + 100;
     if growing.write_at(offset, "synced").await.is_ok() && growing.flush().await.is_ok() {
         let found = world.ben.open(format!("{home}/growing")).await?.read_at(offset, 6).await?;
         ensure!(found == "synced", "a write that was synced after the restore reads as {found:?}");

@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use gfs_client::fs::{Changes, ErrorKind, Gfs};
-use gfs_tests::{Cluster, Shape};
+use gfs_proto::coding::Code;
+use gfs_tests::{Cluster, Shape, set_code, wait_until_coded};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -10,7 +11,9 @@ use crate::s3::keys::{Gateway, Key};
 use crate::security::authentication::{Person, closed, operate};
 
 pub(super) const VOLUME: &str = "/volume";
-pub(super) const CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
+/// The shards of smaller chunks would save no space.
+const CODED_CHUNK_BYTES: usize = 512 << 10;
 const ANN: u32 = 1001;
 /// The group of Ann and Ben.
 pub(super) const TEAM: u32 = 500;
@@ -27,15 +30,26 @@ pub(super) struct World {
     pub(super) stranger: Gfs,
     pub(super) cluster: Cluster,
     pub(super) dice: SmallRng,
+    pub(super) chunk_bytes: usize,
+    pub(super) has_code: bool,
     steps: Vec<String>,
     last_number: u32,
 }
 
 impl World {
-    pub(super) async fn start(seed: u64) -> Self {
-        let mut cluster =
-            Cluster::start(Shape { chunk_bytes: CHUNK_BYTES as u64, ..closed() }).await.unwrap();
+    pub(super) async fn start(seed: u64, code: Option<Code>) -> Self {
+        let chunk_bytes = if code.is_some() { CODED_CHUNK_BYTES } else { CHUNK_BYTES };
+        let chunkservers = code.map_or(closed().chunkservers, |code| code.shards().into());
+        let mut cluster = Cluster::start(Shape { chunk_bytes: chunk_bytes as u64, chunkservers, ..closed() })
+            .await
+            .unwrap();
         cluster.add_volume(VOLUME, 1).await.unwrap();
+        let admin = cluster.connect().await.unwrap();
+        if let Some(code) = code {
+            for group in cluster.groups() {
+                set_code(&admin, &group, code).await.unwrap();
+            }
+        }
         let connect = async |name, uid: u32, gid: u32| {
             let person =
                 Person::with_token(&cluster, name, &["--uid", &uid.to_string(), "--gid", &gid.to_string()]);
@@ -45,7 +59,9 @@ impl World {
             ann: connect("ann", ANN, TEAM).await,
             ben: connect("ben", 1002, TEAM).await,
             stranger: connect("stranger", 1003, 1003).await,
-            admin: cluster.connect().await.unwrap(),
+            admin,
+            chunk_bytes,
+            has_code: code.is_some(),
             gateway: Gateway::start(&cluster).await,
             key: Key::new(&cluster, &["--user", "ann"]),
             cluster,
@@ -53,6 +69,14 @@ impl World {
             steps: Vec::new(),
             last_number: 0,
         }
+    }
+
+    /// Does nothing in a cluster without a code.
+    pub(super) async fn wait_until_coded(&self, path: &str) -> Result<()> {
+        if self.has_code {
+            wait_until_coded(&self.admin, path).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn note(&mut self, step: String) {
