@@ -54,6 +54,7 @@ use crate::masters::heartbeat::ServerInfo;
 use crate::masters::registration::RegistrationStatus;
 use crate::requests::data_handler::ReplicaHandler;
 use crate::requests::grpc_service::ControlService;
+use crate::requests::shards::ShardService;
 use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
 use crate::store::Store;
@@ -172,7 +173,9 @@ async fn serve(
     disk_tasks::spawn_all(&mut tasks, &groups, &stop);
     tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
     tasks.spawn(masters::stamp_renewal::run_stamp_renewal(server.clone(), stop.clone()));
-    accept_connections(listener, with_batches(ControlService(groups.clone())), &groups, &data, &stop).await;
+    let shards = ShardService::for_server(groups.clone(), data.buffer().clone());
+    let orders = with_batches(ControlService(groups.clone())).add_service(shards);
+    accept_connections(listener, orders, &groups, &data, &stop).await;
     let ended = async { while tasks.join_next().await.is_some() {} };
     if tokio::time::timeout(END_TIMEOUT, ended).await.is_err() {
         tracing::warn!("a disk does not answer: stopping without waiting for it");

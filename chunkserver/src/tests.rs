@@ -9,6 +9,7 @@ mod refusals;
 mod replication;
 mod restored_directories;
 mod secured_cluster;
+mod shard_orders;
 pub(crate) mod upkeep;
 mod volumes;
 mod waiting_reads;

@@ -124,6 +124,10 @@ impl PushBuffer {
         self.inner.lock().drop_older_than(self.clock.moment(), AGE_MAX, |_| true);
     }
 
+    pub(crate) fn capacity_bytes(&self) -> usize {
+        self.bytes_max
+    }
+
     /// Bytes held and reserved.
     pub(crate) fn used_bytes(&self) -> usize {
         self.inner.lock().bytes

@@ -352,6 +352,32 @@ impl Replica {
         }
     }
 
+    /// Records that this piece was made anew outside any grant, from content that is committed.
+    pub(crate) fn on_remade(&mut self, held: ReplicaSummary, now: Moment) {
+        if held.version > self.summary.version {
+            self.readable_from = held.version;
+            self.validation.void_until = Some(now);
+        }
+        self.hold_without_role(held);
+    }
+
+    /// Records that a grant has named this shard. That is all of a grant for a shard, which has no primary.
+    pub(crate) fn on_named(&mut self, held: ReplicaSummary, keeps_readers: bool) {
+        if !keeps_readers {
+            self.readable_from = held.version;
+        }
+        self.hold_without_role(held);
+    }
+
+    fn hold_without_role(&mut self, held: ReplicaSummary) {
+        self.summary = held;
+        self.role = Role::None;
+        self.grant = None;
+        self.source = None;
+        self.validation.is_draft = false;
+        self.progress = CommitProgress::starting_at(held.end, CommitState::Committed);
+    }
+
     /// Orders no more mutations until the next grant.
     pub(crate) fn end_lease(&mut self) {
         if self.primary().is_some() {

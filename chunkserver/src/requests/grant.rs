@@ -1,7 +1,6 @@
 //! The leader's orders about one chunk: storing a version, activation, exclusion, local copy (docs/develop/protocol.md).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId, Uuid};
 use gfs_proto::size::ChunkBytes;
@@ -13,16 +12,13 @@ use crate::requests::trace;
 use crate::state::change_journal::Change;
 use crate::state::chunk::{State, summary_of};
 use crate::state::server::Chunkserver;
-use crate::store::{CopyOptions, Lineage, Membership, VersionedChunk};
-
-/// How long the leader's order to stop serving a chunk (`exclude`) waits for the chunk's lock.
-const EXCLUDE_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::store::{CopyOptions, Lineage, Membership, Requests, VersionedChunk};
 
 impl Chunkserver {
     /// Grant step 2: stores the version durably. The server loses any role that it had at an older version.
     pub(crate) fn store_version(&self, request: pb::StoreVersionRequest) -> Result<pb::StoreVersionReply> {
         let us = self.check_order_and_note_term(request.head.clone())?;
-        let handle = ChunkHandle::from_raw(request.handle);
+        let handle = parse_chunk_handle(request.handle)?;
         let grant = parse_grant(&request)?;
         let uuids: Option<Vec<Uuid>> =
             request.member_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
@@ -31,7 +27,12 @@ impl Chunkserver {
         let (file, index) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
         let lineage = (request.file != 0).then_some(Lineage { file, index, supersedes_below: handle });
         let held = self.with_chunk_or_create(handle, |state| {
-            let here = state.replica.as_ref().map(|replica| replica.summary().version);
+            let held = state.replica.as_ref().map(Replica::summary);
+            // Guard named_unchecked: the decoded replica may be gone, and an older one may have come back with its disk.
+            if grant.base.contains(&us) && held.is_some_and(|held| held.adopted.raw() < request.adopted_min) {
+                return Err(Error::NoSuchChunk { handle });
+            }
+            let here = held.map(|held| held.version);
             let participation = Replica::decide_participation(us, handle, here, &grant)?;
             let stored = match participation {
                 Participation::AlreadyStored => {
@@ -57,6 +58,7 @@ impl Chunkserver {
         if let Some(chunk) = self.find_chunk(handle) {
             chunk.record_members(version, uuids);
         }
+        self.exclude_older_pieces(handle, version);
         self.failures.lock().retain(|chunk, failure| *chunk != handle || failure.version >= version);
         fault::at("replica::version_stored");
         tracing::debug!(%handle, %version, partial, "version stored");
@@ -103,20 +105,7 @@ impl Chunkserver {
         self.check_order_and_note_term(request.head.clone())?;
         let handle = ChunkHandle::from_raw(request.handle);
         let version = ChunkVersion::from_raw(request.version);
-        if let Some(chunk) = self.find_chunk(handle) {
-            let excluded = chunk.try_with_state(EXCLUDE_TIMEOUT, |state| {
-                if let Some(replica) = &mut state.replica {
-                    replica.exclude(version, self.now())?;
-                    state.wake_waiters_and_drop_tickets();
-                    // Stop reporting a member's failure at the old version: the leader is already making a new grant.
-                    self.failures.lock().remove(&handle);
-                }
-                Ok::<_, Error>(())
-            });
-            // The lock was not free in time, so the disk may hang. After this error, the leader waits until this
-            // server's permission to serve reads has expired.
-            excluded.ok_or_else(|| Error::Busy { what: handle.to_string() })??;
-        }
+        self.exclude_pieces(handle, version)?;
         fault::at("replica::excluded");
         let epoch = self.fence.lock().epoch().raw();
         Ok(pb::ExcludeReply { epoch })
@@ -128,27 +117,16 @@ impl Chunkserver {
     pub(crate) fn copy_replica(&self, request: &pb::CopyReplicaRequest) -> Result<u32> {
         self.check_order_and_note_term(request.head.clone())?;
         let source = VersionedChunk {
-            handle: ChunkHandle::from_raw(request.handle),
+            handle: parse_chunk_handle(request.handle)?,
             version: ChunkVersion::from_raw(request.version),
         };
-        let copy = ChunkHandle::from_raw(request.copy);
-        let version = ChunkVersion::from_raw(request.copy_version);
-        check_version(version)?;
-        // Refuse a copy onto itself: the store first deletes any replica with the copy's handle, here the source.
-        if copy == source.handle {
-            return Err(Error::bad_argument(format!("{copy} can't be copied to itself")));
-        }
-        // Guard order_of_other_group: for the same reason, the copy must not have another group's handle.
-        self.check_owns(copy)?;
+        let (VersionedChunk { handle: copy, version }, options) = self.parse_copy(source.handle, request)?;
         // An earlier copy is loaded first, and stays loaded meanwhile.
         let earlier = self.find_chunk(copy);
         let _only_one = CopyInProgress::begin(&self.copying, copy)?;
         if let Some(chunk) = &earlier {
             chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
         }
-        let place = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
-        let options =
-            CopyOptions { length: request.length, place: Some(place).filter(|_| request.file != 0) };
         let made = self.store.copy(source, VersionedChunk { handle: copy, version }, options);
         let made = made.inspect_err(|_| self.delete_failed_copy(copy, version));
         let made = summary_of(&made.map_err(|error| self.to_wire_error(&error))?);
@@ -164,6 +142,26 @@ impl Chunkserver {
         })?;
         tracing::debug!(handle = %source.handle, %copy, length = made.end.length, "replica copied");
         Ok(made.end.length)
+    }
+
+    /// The copy that an order asks for.
+    pub(super) fn parse_copy(
+        &self,
+        original: ChunkHandle,
+        request: &pb::CopyReplicaRequest,
+    ) -> Result<(VersionedChunk, CopyOptions)> {
+        let handle = parse_chunk_handle(request.copy)?;
+        let version = parse_version(request.copy_version)?;
+        // Refuse a copy onto itself: the store first deletes any replica with the copy's handle, here the source.
+        if handle == original {
+            return Err(Error::bad_argument(format!("{handle} can't be copied to itself")));
+        }
+        // Guard order_of_other_group: for the same reason, the copy must not have another group's handle.
+        self.check_owns(handle)?;
+        let place = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
+        let options =
+            CopyOptions { length: request.length, place: Some(place).filter(|_| request.file != 0) };
+        Ok((VersionedChunk { handle, version }, options))
     }
 
     /// Deletes the partial replica that a failed copy has left. Nothing else needs it, because the copy's handle
@@ -195,12 +193,6 @@ impl Chunkserver {
             chunk => chunk?,
         };
         let content = request.place.then(|| self.store.content(handle).ok()).flatten();
-        let copied_for = content.as_ref().and_then(|content| content.requests.file_position());
-        // An older release copies the lineage of the original along with its requests.
-        let lineage = content
-            .and_then(|content| content.requests.lineage())
-            .filter(|it| copied_for.is_none_or(|place| place == (it.file, it.index)));
-        let (file, index) = copied_for.or(lineage.map(|it| (it.file, it.index))).unwrap_or_default();
         let bad = self.store.condition(handle).bad;
         let inspected = chunk.with_state(|state| {
             let replica = state.replica.as_ref()?;
@@ -219,13 +211,22 @@ impl Chunkserver {
                 unreadable_blocks: bad.unreadable.count(),
                 committed_length: committed.map(|committed| committed.length),
                 committed_serial: replica.primary().and(committed).map(|committed| committed.serial.raw()),
-                file: file.raw(),
-                index: index.raw(),
-                supersedes_below: lineage.map_or(0, |it| it.supersedes_below.raw()),
+                ..Default::default()
             })
         });
-        Ok(inspected.unwrap_or_default())
+        let requests = content.map(|content| content.requests).unwrap_or_default();
+        Ok(inspected.map(|reply| with_place(reply, &requests)).unwrap_or_default())
     }
+}
+
+/// Adds the place for which a chunk was made or copied, which is kept among its requests.
+pub(super) fn with_place(reply: pb::InspectReplicaReply, requests: &Requests) -> pb::InspectReplicaReply {
+    let copied_for = requests.file_position();
+    // An older release copies the lineage of the original along with its requests.
+    let lineage = requests.lineage().filter(|it| copied_for.is_none_or(|place| place == (it.file, it.index)));
+    let (file, index) = copied_for.or(lineage.map(|it| (it.file, it.index))).unwrap_or_default();
+    let supersedes_below = lineage.map_or(0, |it| it.supersedes_below.raw());
+    pb::InspectReplicaReply { file: file.raw(), index: index.raw(), supersedes_below, ..reply }
 }
 
 /// Refuses a copy if its handle is in use at another version. Repeating the same order is allowed.
@@ -256,14 +257,20 @@ impl Drop for CopyInProgress<'_> {
 
 /// Refuses version 0, which means "none". A replica that has never taken over the content of a grant has
 /// `adopted` = 0. At version 0, `adopted` would equal its version, and it would wrongly look up to date.
-fn check_version(version: ChunkVersion) -> Result<()> {
-    if version == ChunkVersion::NONE { Err(Error::bad_argument("version 0 is not valid")) } else { Ok(()) }
+pub(super) fn parse_version(raw: u64) -> Result<ChunkVersion> {
+    let version = Some(ChunkVersion::from_raw(raw)).filter(|version| *version != ChunkVersion::NONE);
+    version.ok_or_else(|| Error::bad_argument("version 0 is not valid"))
+}
+
+/// Refuses the handle of a shard, which no grant or copy may empty or fill.
+pub(super) fn parse_chunk_handle(raw: u64) -> Result<ChunkHandle> {
+    let handle = Some(ChunkHandle::from_raw(raw)).filter(|handle| !handle.is_shard());
+    handle.ok_or_else(|| Error::bad_argument("this order takes the handle of a chunk, not that of a shard"))
 }
 
 pub(crate) fn parse_grant(request: &pb::StoreVersionRequest) -> Result<Grant> {
-    check_version(ChunkVersion::from_raw(request.version))?;
     Ok(Grant {
-        version: ChunkVersion::from_raw(request.version),
+        version: parse_version(request.version)?,
         members: request.members.iter().map(Into::into).collect(),
         base: request.base.iter().copied().map(ServerId::from_raw).collect(),
         primary: ServerId::from_raw(request.primary),

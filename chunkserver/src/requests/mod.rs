@@ -1,9 +1,10 @@
 //! Carries out the requests of clients, primaries and the leader. Each locks its chunk, asks `replica` what is
 //! allowed, and calls `store`.
 //!
-//! May use: `data`, `replica`, `state`, `store`.
+//! May use: `codec`, `data`, `replica`, `state`, `store`.
 
 pub(crate) mod block_sources;
+pub(crate) mod coded_read;
 pub(crate) mod data_handler;
 pub(crate) mod disks;
 pub(crate) mod draft;
@@ -12,6 +13,7 @@ pub(crate) mod grant;
 pub(crate) mod grpc_service;
 pub(crate) mod read;
 pub(crate) mod reconcile;
+pub(crate) mod shards;
 pub(crate) mod trace;
 pub(crate) mod waiting_read;
 pub(crate) mod write;

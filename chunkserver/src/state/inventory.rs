@@ -48,7 +48,7 @@ impl Inventory for Chunkserver {
             .collect();
         replicas.extend(loaded.iter().filter_map(|chunk| self.describe_loaded(chunk)));
         replicas.sort_by_key(|replica| replica.handle);
-        ReplicaPage { replicas, up_to: page.up_to.filter(|last| self.owns(last.raw())) }
+        ReplicaPage { replicas, up_to: page.up_to.and_then(|last| self.skip_other_groups(last)) }
     }
 
     fn describe(&self, handle: ChunkHandle) -> Option<pb::ReplicaReport> {
@@ -73,6 +73,16 @@ impl Chunkserver {
             Some(emulated) => &**emulated,
             None => self,
         }
+    }
+
+    /// Where the next page begins after one that ended at `last`. `None` if this group has no higher handles.
+    fn skip_other_groups(&self, last: ChunkHandle) -> Option<ChunkHandle> {
+        if self.owns(last.raw()) {
+            return Some(last);
+        }
+        // Guard shard_of_root: the shards of each index follow the pieces of all other groups.
+        let next = self.group.piece_ranges().find(|range| range.start > last.raw())?;
+        self.store.has_shards().then(|| ChunkHandle::from_raw(next.start - 1))
     }
 
     /// If the chunk stays locked, the report has its state from when it was last unlocked, and the chunk is reported again later.

@@ -52,7 +52,9 @@ impl Chunkserver {
 
     fn replica_from(&self, state: &ReplicaState, first_change: ChangeNumber) -> Replica {
         let validation = ChunkValidation { first_change, ..ChunkValidation::default() };
-        let commit = CommitState::committed_if(state.commit_mark.is_some_and(|mark| mark >= state.serial));
+        // A power cut erases commit marks. A shard needs none, and has no primary to ask.
+        let is_marked = state.commit_mark.is_some_and(|mark| mark >= state.serial);
+        let commit = CommitState::committed_if(is_marked || state.handle.is_shard());
         Replica::from_disk(self.own_id(), state.handle, summary_of(state), commit, validation)
     }
 

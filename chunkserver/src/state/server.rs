@@ -28,6 +28,7 @@ use tonic::transport::Channel;
 use crate::replica::{ChunkValidation, CommitState, Fence, Replica, ReplicaSummary};
 use crate::state::change_journal::{Change, ChangeJournal};
 use crate::state::chunk::{Chunk, State};
+use crate::state::descriptions::DescriptionCache;
 use crate::state::hanging_disks::DiskHangDetector;
 use crate::state::inventory::Inventory;
 use crate::state::loaded_chunks::LoadedChunks;
@@ -35,6 +36,7 @@ use crate::state::lock_marks::LockMarks;
 use crate::state::member_timings::MemberTimings;
 use crate::state::repair_throttle::Throttle;
 use crate::state::session_expiry::ExpiredSessions;
+use crate::state::siblings::Siblings;
 use crate::store::{self, ReadFrom, Store};
 
 /// Timeout of gRPC calls between chunkservers: an adoption copies a whole chunk.
@@ -63,6 +65,7 @@ pub(crate) struct Shared {
     has_volumes: AtomicBool,
     /// Limits the rate at which this server fetches replicas from other servers.
     pub(crate) throttle: Throttle,
+    pub(crate) descriptions: DescriptionCache,
     channels: Mutex<BTreeMap<(ServerId, String), Arc<BatchingClient>>>,
     /// The running calls that may wait for a disk.
     pub(crate) disk_waits: DiskHangDetector,
@@ -137,6 +140,7 @@ pub(crate) struct Chunkserver {
     pub(crate) deleted_count: AtomicU64,
     /// How long the members of this server's chunks take to apply mutations.
     pub(crate) paces: MemberTimings,
+    pub(crate) siblings: Siblings,
     /// A change of this number makes the server send heartbeats at once.
     pub(crate) urgent: watch::Sender<u64>,
 }
@@ -205,6 +209,7 @@ impl Chunkserver {
             failed_disks: AtomicUsize::new(store.failed_disk_count()),
             deleted_count: AtomicU64::new(0),
             paces: MemberTimings::default(),
+            siblings: Siblings::default(),
             urgent: watch::Sender::new(0),
             store,
             environment,
@@ -217,7 +222,8 @@ impl Chunkserver {
             chunk.with_state(State::mark_removed);
             self.remove_chunk(&chunk);
         }
-        for replica in self.store.list_range(ChunkHandle::from_raw(Group::ROOT.ids().end)..) {
+        let above = self.store.list_range(ChunkHandle::from_raw(Group::ROOT.ids().end)..);
+        for replica in above.iter().filter(|replica| !self.owns(replica.handle.raw())) {
             self.record_change(replica.handle, Change::Removed);
         }
     }
@@ -240,7 +246,7 @@ impl Chunkserver {
         Err(Error::bad_argument(format!("{handle} belongs to {owner}, not to {}", self.group)))
     }
 
-    /// A range with all handles that this group [owns](Self::owns). That of the root group includes the others.
+    /// A range with all replicas that this group [owns](Self::owns). That of the root group includes the others.
     pub(crate) fn handles(&self) -> (Bound<ChunkHandle>, Bound<ChunkHandle>) {
         if self.group.is_root() {
             return (Unbounded, Unbounded);

@@ -246,6 +246,7 @@ impl Chunkserver {
             volumes,
             omits_disks: false,
             takes_short_answers: true,
+            knows_shards: true,
         })
     }
 

@@ -48,6 +48,7 @@ pub use replicas::copy::{CopyOptions, VersionedChunk};
 pub use replicas::deletions::Deletions;
 pub(crate) use replicas::read::ReadFrom;
 pub use replicas::read::{FileRange, VerifiedRead};
+pub(crate) use replicas::stage::{PieceMeta, StagedPiece, SyncedPiece};
 pub use types::content::{
     Content, DiskSpaceReport, Durability, Membership, Mutation, REQUESTS_MAX, ReplicaState,
 };
@@ -449,7 +450,7 @@ impl Store {
     pub(crate) fn copy_to_disk(&self, handle: ChunkHandle, to: usize) -> Result<Option<Relocation>> {
         let (from, chunk) = self.find(handle)?;
         match self.inner.disks.get(to).filter(|to| !Arc::ptr_eq(from, to)) {
-            Some(to) => background::relocate::copy_to_disk(from, to, &chunk),
+            Some(to) => background::relocate::copy_to_disk(self, from, to, &chunk),
             None => Ok(None),
         }
     }

@@ -31,6 +31,7 @@ mod idle_chunks;
 mod life_cycle;
 mod packs;
 mod relocate;
+mod shards;
 mod shared_files;
 pub(crate) mod tally;
 mod transient_faults;

@@ -127,7 +127,7 @@ impl Store {
                 break;
             }
             *after = chunk.handle;
-            match relocate::copy_to_disk(from, to, &chunk) {
+            match relocate::copy_to_disk(self, from, to, &chunk) {
                 // Repair comes first.
                 Ok(None) | Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => {}
                 Ok(Some(copied)) if is_large => return Ok(vec![copied]),

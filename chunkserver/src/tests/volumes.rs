@@ -413,3 +413,31 @@ async fn crash_reporter_tells_each_leader_its_last_epoch() {
     crate::report_end_of_chunkserver(input.as_bytes(), &[], &Environment::real()).await.unwrap();
     assert_eq!([&one, &other].map(|group| group.said().left.clone()), [[6], [8]]);
 }
+
+#[test]
+fn each_group_reports_exactly_its_own_shards() {
+    use crate::state::inventory::Inventory;
+    use crate::store::PieceMeta;
+
+    let (_files, root) = server_on(&["/a", "/b"]);
+    let pieces_of = |group: Group| -> BTreeSet<u64> {
+        let chunks = group.ids().skip(1).take(5).map(ChunkHandle::from_raw);
+        chunks.flat_map(|chunk| chunk.pieces().step_by(5)).map(ChunkHandle::raw).collect()
+    };
+    for piece in (0..3).filter_map(Group::from_number).flat_map(pieces_of) {
+        let version = ChunkVersion::from_raw(1);
+        let synced = root.store.stage(ChunkHandle::from_raw(piece), 0).unwrap().sync().unwrap();
+        synced.commit(PieceMeta { version, adopted: version, ..PieceMeta::default() }).unwrap();
+    }
+    let groups = Groups::new(root);
+    for number in [1, 2] {
+        groups.load_volume(&volume(number.into(), number, Vec::new())).unwrap();
+    }
+    for (server, size) in groups.all().flat_map(|server| [(server, 2), (server, 7), (server, 1000)]) {
+        let first = Some(server.page_after(None, size));
+        let pages = std::iter::successors(first, |page| Some(server.page_after(Some(page.up_to?), size)));
+        let reported: Vec<u64> = pages.take(100).flat_map(|page| page.replicas).map(|it| it.handle).collect();
+        assert_eq!(reported, Vec::from_iter(pieces_of(server.group)), "{}, pages of {size}", server.group);
+        assert_eq!(server.chunk_count(), 20);
+    }
+}

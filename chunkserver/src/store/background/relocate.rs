@@ -11,6 +11,7 @@ use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::size::BLOCK_BYTES;
 
+use crate::store::Store;
 use crate::store::disk::chunk::{Chunk, State};
 use crate::store::disk::free_space::INODES_RESERVED;
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
@@ -65,6 +66,7 @@ fn can_move(state: &State) -> bool {
 /// Copies a replica to another disk. Corrupt blocks go along as they are, and all others are verified. `None` if it can't move
 /// now, as while a block is unreadable: that may come back.
 pub(crate) fn copy_to_disk(
+    store: &Store,
     from: &Arc<Disk>,
     to: &Arc<Disk>,
     chunk: &Arc<Chunk>,
@@ -78,6 +80,7 @@ pub(crate) fn copy_to_disk(
         state.meta.clone()
     };
     let length = meta.content.length;
+    store.raise_format_if_shard(to, chunk.handle)?;
     let copy = Replacement::create(to, chunk.handle, length)?;
     let piece_bytes = if bad.is_empty() { PIECE_BYTES } else { BLOCK_BYTES };
     let mut relocation = Relocation {

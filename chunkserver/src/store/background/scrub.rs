@@ -90,6 +90,7 @@ fn rate(state: &HealthState, now: UnixMs, period: Duration) -> u64 {
 /// Returns true if the pass over the disk has ended first.
 pub(crate) fn scrub(disk: &Disk, cost: u64, now: UnixMs, report: &mut ScrubReport) -> Result<bool> {
     while report.cost() < cost {
+        // Guard parity_never_scrubbed: the position survives restarts. Parity shards sort last, and no client reads them.
         let position = disk.health.state.lock().record.scrub;
         let next = disk
             .chunks

@@ -403,6 +403,7 @@ fn start_disk(
         shared_files: SharedFiles::new(
             directory.identity.as_ref().is_some_and(|identity| identity.has_links),
         ),
+        has_shards: directory.identity.as_ref().is_some_and(|identity| identity.has_shards).into(),
         recent_replicas: AtomicU64::new(0),
         last_space: Mutex::new(files.space(&path).map_err(|error| error.to_string())),
         directory: directory.path,

@@ -84,6 +84,8 @@ pub(crate) struct Disk {
     pub(crate) open_files: OpenFiles,
     pub(crate) packs: Packs,
     pub(crate) shared_files: SharedFiles,
+    /// Whether the disk has the format that allows shards.
+    pub(crate) has_shards: AtomicBool,
     /// How many of the latest new replicas this disk has got.
     pub(crate) recent_replicas: AtomicU64,
     /// Number of names added to the directory of chunks, and how many of them are durable.

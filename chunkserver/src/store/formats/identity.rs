@@ -7,6 +7,7 @@
 //!
 //! Format 4 adds `volumes`. An older release must not open such a directory: it would report the replicas of the
 //! volumes to the root group. Nor one of format 5, whose replicas may share files: it would cut these to the shorter replica.
+//! Nor one of format 6, which may have shards: it would serve a replica although a newer shard lies beside it.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +19,9 @@ use gfs_proto::pb;
 use gfs_proto::volume::Volume;
 use serde::{Deserialize, Serialize};
 
-use super::records::{FORMAT, FORMAT_WITHOUT_LINKS, FORMAT_WITHOUT_PACKS, FORMAT_WITHOUT_VOLUMES};
+use super::records::{
+    FORMAT, FORMAT_WITHOUT_LINKS, FORMAT_WITHOUT_PACKS, FORMAT_WITHOUT_SHARDS, FORMAT_WITHOUT_VOLUMES,
+};
 use crate::store::files::{File, Files, open_if_listed};
 use crate::store::types::error::{Error, Result};
 
@@ -52,6 +55,9 @@ pub(crate) struct IdentityFile {
     /// Whether it has format 5 or higher.
     #[serde(skip)]
     pub(crate) has_links: bool,
+    /// Whether it has format 6 or higher.
+    #[serde(skip)]
+    pub(crate) has_shards: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -94,6 +100,7 @@ impl IdentityFile {
             volumes: Vec::new(),
             allows_packs: false,
             has_links: false,
+            has_shards: false,
         }
     }
     pub(crate) fn with_registration(self, registered: Option<(ClusterId, ServerId)>) -> Self {
@@ -140,14 +147,16 @@ impl IdentityFile {
         if !has_links && identity.volumes.is_empty() == (found > FORMAT_WITHOUT_VOLUMES) {
             return Err(damaged());
         }
-        Ok(Self { allows_packs: found > FORMAT_WITHOUT_PACKS, has_links, ..identity })
+        let has_shards = found > FORMAT_WITHOUT_SHARDS;
+        Ok(Self { allows_packs: found > FORMAT_WITHOUT_PACKS, has_links, has_shards, ..identity })
     }
 
     /// The content of the file.
     pub(crate) fn encode(&self) -> serde_json::Result<String> {
         // Guard format_raised_early: a server without volumes can go back to an older release.
         let format = match (self.volumes.is_empty(), self.allows_packs) {
-            _ if self.has_links => FORMAT,
+            _ if self.has_shards => FORMAT,
+            _ if self.has_links => FORMAT_WITHOUT_SHARDS,
             (false, _) => FORMAT_WITHOUT_LINKS,
             (true, true) => FORMAT_WITHOUT_VOLUMES,
             (true, false) => FORMAT_WITHOUT_PACKS,

@@ -33,9 +33,10 @@ pub(crate) use part::{PartHead, parse_part, parse_part_with_life, part_bytes, pu
 
 /// The format of a data directory; a higher one is refused. Format 1 does not store the request number below which
 /// a client repeats nothing (`first_unacked`, `first_kept`). It can be read, and is rewritten as format 2.
-/// Format 3 may have packs, format 4 also replicas of volumes, and format 5 also replicas that share a file. Only the file
-/// `identity` says so, which older releases read first.
-pub(crate) const FORMAT: u32 = 5;
+/// Format 3 may have packs, format 4 also replicas of volumes, format 5 also replicas that share a file, and format 6 also
+/// shards. Only the file `identity` says so, which older releases read first.
+pub(crate) const FORMAT: u32 = 6;
+pub(crate) const FORMAT_WITHOUT_SHARDS: u32 = 5;
 pub(crate) const FORMAT_WITHOUT_LINKS: u32 = 4;
 pub(crate) const FORMAT_WITHOUT_VOLUMES: u32 = 3;
 pub(crate) const FORMAT_WITHOUT_PACKS: u32 = 2;

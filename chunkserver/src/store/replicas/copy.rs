@@ -11,7 +11,7 @@ use crate::store::Store;
 use crate::store::formats::checksums;
 use crate::store::types::content::{Content, Membership, REQUESTS_MAX, ReplicaState};
 use crate::store::types::error::{Error, Result};
-use crate::store::types::request_ids::Lineage;
+use crate::store::types::request_ids::{Lineage, Requests};
 
 /// Bytes copied at a time.
 const PIECE_BYTES: u32 = 1 << 20;
@@ -28,6 +28,24 @@ pub struct CopyOptions {
     pub length: Option<u32>,
     /// The file that gets the copy, and the index of the chunk in that file.
     pub place: Option<(EntryId, ChunkIndex)>,
+}
+
+impl CopyOptions {
+    /// The request ids that a copy takes over from its original, with its own place among them.
+    pub(crate) fn requests_of_copy(self, original: &Requests, copy: ChunkHandle) -> Requests {
+        let mut requests =
+            self.length.map_or_else(|| original.clone(), |length| original.truncated_to(length));
+        requests.set_file_position(self.place.filter(|_| requests.len() < REQUESTS_MAX));
+        // A truncation ends the file here. A copy on write leaves the chunks after it as they were.
+        let inherited =
+            original.lineage().map_or(ChunkHandle::from_raw(1), |lineage| lineage.supersedes_below);
+        let supersedes_below = if self.length.is_some() { copy } else { inherited };
+        requests.set_lineage(
+            self.place.map(|(file, index)| Lineage { file, index, supersedes_below }),
+            REQUESTS_MAX,
+        );
+        requests
+    }
 }
 
 /// Copies a replica that is not being written. Every copied byte is verified, and the copy keeps the checksums of
@@ -51,17 +69,9 @@ pub(crate) fn copy(
     let content = store.content(handle)?;
     let mut kept = match options.length {
         Some(length) => resized_content(store, handle, &content, length)?,
-        None => content.clone(),
+        None => Content { block_crcs: content.block_crcs.clone(), requests: Requests::default(), ..content },
     };
-    kept.requests.set_file_position(options.place.filter(|_| kept.requests.len() < REQUESTS_MAX));
-    // A truncation ends the file here. A copy on write leaves the chunks after it as they were.
-    let inherited =
-        content.requests.lineage().map_or(ChunkHandle::from_raw(1), |lineage| lineage.supersedes_below);
-    let supersedes_below = if options.length.is_some() { target.handle } else { inherited };
-    kept.requests.set_lineage(
-        options.place.map(|(file, index)| Lineage { file, index, supersedes_below }),
-        REQUESTS_MAX,
-    );
+    kept.requests = options.requests_of_copy(&content.requests, target.handle);
     if options.length.is_none()
         && let Some(made) = store.link(source, target, &kept)?
     {
@@ -93,8 +103,8 @@ pub(crate) fn copy(
     adoption.commit()
 }
 
-/// The replica's content, truncated or extended with zeros to this length. The copy takes appends, even if
-/// the chunk was sealed.
+/// The replica's content without its requests, truncated or extended with zeros to this length. The copy takes
+/// appends, even if the chunk was sealed.
 fn resized_content(store: &Store, handle: ChunkHandle, content: &Content, length: u32) -> Result<Content> {
     let limit = store.find(handle)?.0.options.chunk_bytes_max.raw();
     if length > limit {
@@ -113,8 +123,7 @@ fn resized_content(store: &Store, handle: ChunkHandle, content: &Content, length
             *last = crc32fast::hash(&store.read(handle, start, length - start)?.data);
         }
     }
-    let requests = content.requests.truncated_to(length);
-    Ok(Content { length, block_crcs, requests, sealed: false, serial: content.serial })
+    Ok(Content { length, block_crcs, requests: Requests::default(), sealed: false, serial: content.serial })
 }
 
 /// Checks that the replica has everything that was acknowledged up to this version.

@@ -7,6 +7,7 @@ use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use parking_lot::MutexGuard;
 
+use super::replacement::Replacement;
 use crate::store::disk::chunk::{Chunk, LentBlocks, State};
 use crate::store::disk::free_space::Reservation;
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES, Storage};
@@ -86,17 +87,19 @@ pub(crate) struct OldFileCleanup {
     waiters: Vec<Completion>,
 }
 
-/// Empties a locked replica, durably. Its old file is removed when the log record about that is durable.
-fn clear_replica_content(
+/// Gives a locked replica the content in `replacement`, or empties it, durably. Its old file is removed when the log
+/// record about that is durable.
+pub(super) fn replace_content(
     disk: &Arc<Disk>,
     chunk: &Arc<Chunk>,
     mut state: MutexGuard<'_, State>,
     permit: &mut LogPermit<'_>,
     meta: Meta,
+    replacement: Option<&Replacement>,
 ) -> Result<ReplicaState> {
     let old = disk.storage_of(chunk, &state);
     let waiters = std::mem::take(&mut state.sync_waiters);
-    state.meta = meta.clone();
+    state.meta = meta;
     disk.damaged.forget(chunk.handle);
     state.created = false;
     state.restored = false;
@@ -106,8 +109,12 @@ fn clear_replica_content(
     state.adoption += 1;
     state.writes = 0;
     state.writes_synced = 0;
-    let record = Record::Full { handle: chunk.handle, meta };
-    let sequence = disk.log_record(chunk, &mut state, permit, &record, AppendOptions::with_sync());
+    if let Some(replacement) = replacement {
+        replacement.install(disk, &mut state);
+    }
+    let options = replacement.map_or_else(AppendOptions::with_sync, Replacement::append_options);
+    let record = Record::Full { handle: chunk.handle, meta: state.meta.clone() };
+    let sequence = disk.log_record(chunk, &mut state, permit, &record, options);
     let summary = state.replica_state(chunk.handle);
     drop(state);
     OldFileCleanup { sequence, old, waiters }.finish(disk, chunk.handle)?;
@@ -164,7 +171,7 @@ pub(crate) fn recreate_empty(
         }
     };
     let meta = EmptyReplicaKind::Fresh(lineage).meta(version, disk.next_generation());
-    clear_replica_content(disk, chunk, state, &mut permit, meta)
+    replace_content(disk, chunk, state, &mut permit, meta, None)
 }
 
 pub(crate) fn store_version(
@@ -184,7 +191,7 @@ pub(crate) fn store_version(
     state.adoption += 1;
     if membership == Membership::Joiner {
         let empty = EmptyReplicaKind::Partial.meta(version, disk.next_generation());
-        return clear_replica_content(disk, chunk, state, &mut permit, empty);
+        return replace_content(disk, chunk, state, &mut permit, empty, None);
     }
     fault::at("store::version::before_record");
     state.meta.version = version;

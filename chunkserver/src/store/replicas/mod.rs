@@ -12,6 +12,8 @@ pub(crate) mod lent_blocks;
 pub(crate) mod life_cycle;
 pub(crate) mod read;
 pub(crate) mod replacement;
+mod shards;
 pub(crate) mod shared_files;
+pub(crate) mod stage;
 mod unpack;
 pub(crate) mod verify;

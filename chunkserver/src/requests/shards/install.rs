@@ -1,0 +1,67 @@
+//! Makes a piece that was written outside any grant one of this server's pieces.
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion};
+use gfs_proto::net::blocking;
+use gfs_proto::{Error, Result};
+
+use crate::replica::{CommitState, Replica, ReplicaSummary};
+use crate::state::change_journal::Change;
+use crate::state::chunk::summary_of;
+use crate::state::server::Chunkserver;
+use crate::store::{self, PieceMeta, SyncedPiece};
+
+impl Chunkserver {
+    /// Runs a call that waits for the disk of a piece.
+    pub(super) fn call_store<T>(
+        &self,
+        piece: ChunkHandle,
+        call: impl FnOnce() -> store::Result<T>,
+    ) -> Result<T> {
+        self.check_disk_responds(piece)?;
+        self.run_watching_for_disk_hang(piece, || blocking(call)).map_err(|error| self.to_wire_error(&error))
+    }
+
+    /// Commits a piece, and reports it. If this server has one with the same handle and version, `replaces` decides
+    /// under its lock whether that one is replaced or kept.
+    pub(super) fn install_piece(
+        &self,
+        handle: ChunkHandle,
+        piece: SyncedPiece,
+        meta: PieceMeta,
+        replaces: &dyn Fn(ReplicaSummary) -> Result<bool>,
+    ) -> Result<()> {
+        self.with_chunk_or_create(handle, |state| {
+            // Guard late_order_replaces: a grant may have named the present piece while the new one was written.
+            if let Some(held) = held_at(handle, state.replica.as_ref().map(Replica::summary), meta.version)?
+                && !replaces(held)?
+            {
+                return Ok(());
+            }
+            let made = summary_of(&self.call_store(handle, || piece.commit(meta))?);
+            match &mut state.replica {
+                Some(replica) => {
+                    replica.on_remade(made, self.now());
+                    self.record_change(handle, Change::Changed);
+                }
+                None => state.replica = Some(self.record_new_replica(handle, made, CommitState::Committed)),
+            }
+            state.wake_waiters_and_drop_tickets();
+            Ok(())
+        })
+    }
+}
+
+/// Returns `held` if it has the version of an order, and `None` if it is older.
+/// Fails with [`Error::VersionMismatch`] if it is newer.
+pub(super) fn held_at(
+    piece: ChunkHandle,
+    held: Option<ReplicaSummary>,
+    asked: ChunkVersion,
+) -> Result<Option<ReplicaSummary>> {
+    match held {
+        Some(held) if held.version > asked => {
+            Err(Error::VersionMismatch { handle: piece.chunk(), asked, here: held.version })
+        }
+        held => Ok(held.filter(|held| held.version == asked)),
+    }
+}
