@@ -2,6 +2,7 @@
 //! and orders as a leader sends them.
 
 mod bad_blocks;
+mod coded_reads;
 mod exactly_once;
 mod fsck_accept;
 mod lock_marks;

@@ -179,6 +179,15 @@ impl<'a, H: Handler> Guard<'a, H> {
     /// Checks a frame before its payload is read. An inner error is sent as the answer to the frame. An outer error
     /// ends the connection.
     pub(super) fn check(&mut self, frame: &Frame) -> io::Result<Result<()>> {
+        let allowed = self.check_sender(frame)?;
+        // Only the leader's orders make shards. Any chunkserver may send a `Draft`, which could plant one.
+        if allowed.is_ok() && frame.head.handle.is_shard() && frame.head.kind != Kind::Read {
+            return Ok(Err(Error::bad_argument("a shard can only be read")));
+        }
+        Ok(allowed)
+    }
+
+    fn check_sender(&mut self, frame: &Frame) -> io::Result<Result<()>> {
         let mode = self.handler.gate().mode();
         if mode != Mode::Closed {
             if self.is_misdirected {
@@ -200,8 +209,9 @@ impl<'a, H: Handler> Guard<'a, H> {
                 self.mark_proved();
                 Ok(Ok(()))
             }
-            _ => {
-                if self.standing.0.load(Ordering::Relaxed) == PROVED {
+            (_, certified) => {
+                // A sibling with an outdated chunk access token still has its certificate.
+                if certified.is_none() && self.standing.0.load(Ordering::Relaxed) == PROVED {
                     self.standing.0.store(REFUSED, Ordering::Relaxed);
                 }
                 metrics::counter!("gfs_refused_passes_total").increment(1);

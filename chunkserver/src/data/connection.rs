@@ -32,9 +32,10 @@ use super::handler::Handler;
 use super::push::{self, Push};
 use super::push_buffer::PushBuffer;
 use super::push_limit::{PushAdmission, PushPermit};
+use super::read::ReadPlan;
 use super::request::{
-    ReadRequest, awaited_length, carries_bytes, parse_apply, parse_draft, parse_greeting,
-    parse_outcome_request, parse_read, parse_write,
+    ReadRequest, awaited_length, carries_bytes, parse_apply, parse_draft, parse_expected_shard,
+    parse_greeting, parse_outcome_request, parse_read, parse_write,
 };
 use super::send::{self, Answer};
 use super::signs_of_life::{REQUESTS_MAX, RequestTracker, StallTimeoutReader};
@@ -317,21 +318,27 @@ impl<H: Handler> DataPlane<H> {
         // Reserve memory before reading: for the whole range with `verify`, else for a partial block at each end.
         let bytes = if verify { length } else { length.min(2 * BLOCK_BYTES) };
         let mut held = self.reserve_answer_memory(peer, bytes, timeout).await?;
-        let mut plan = if frame.head.kind == Kind::Fetch {
-            Some(self.handler.fetch(request.clone()).await?)
-        } else {
-            self.handler.read(request.clone()).await?
-        };
+        let mut plan = self.plan_read(frame, &request).await?;
         if plan.is_none() {
             // Release the memory before waiting for more, to avoid a deadlock with other reads.
             drop(held);
             held = self.reserve_answer_memory(peer, length, timeout).await?;
             request.verify = true;
-            plan = self.handler.read(request.clone()).await?;
+            plan = self.plan_read(frame, &request).await?;
         }
         let plan = plan.ok_or_else(|| Error::internal("a verified read returned no plan"))?;
         fault::try_reach("data::before_read_answer").await?;
         Ok(Answer::for_read(frame.head.request, &request, plan).with_permits(held))
+    }
+
+    async fn plan_read(&self, frame: &Frame, request: &ReadRequest) -> Result<Option<ReadPlan>> {
+        if frame.head.kind == Kind::Fetch {
+            self.handler.fetch(request.clone()).await.map(Some)
+        } else if request.handle.is_shard() {
+            self.handler.read_shard(request, &parse_expected_shard(frame)?)
+        } else {
+            self.handler.read(request.clone(), &self.buffer).await
+        }
     }
 
     async fn reserve_answer_memory(

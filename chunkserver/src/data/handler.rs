@@ -1,12 +1,15 @@
 //! The interface between the data plane and the rules of the chunk protocol.
 
+use std::sync::Arc;
+
 use gfs_proto::access::Gate;
 use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, RequestId, ServerId, Uuid};
 use gfs_proto::{Result, pb};
 
+use super::push_buffer::PushBuffer;
 use super::read::ReadPlan;
-use super::request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};
+use super::request::{ApplyRequest, DraftRequest, ExpectedShard, ReadRequest, WriteRequest};
 
 /// Carries out the requests that the data plane receives. All methods may be called concurrently and in any order.
 ///
@@ -48,8 +51,15 @@ pub(crate) trait Handler: Send + Sync + 'static {
 
     /// Checks whether this replica may serve a client's read, and plans which bytes are sent from the file and which
     /// from memory, both under the chunk's lock. `None` if all of the data must be read into memory: the caller then
-    /// reserves memory and repeats the call with `request.verify` set.
-    fn read(&self, request: ReadRequest) -> impl Future<Output = Result<Option<ReadPlan>>> + Send;
+    /// reserves memory and repeats the call with `request.verify` set. The memory for decoding comes from `buffer`.
+    fn read(
+        &self,
+        request: ReadRequest,
+        buffer: &Arc<PushBuffer>,
+    ) -> impl Future<Output = Result<Option<ReadPlan>>> + Send;
+
+    /// Like `read`, for another chunkserver that reads a shard by its stored handle.
+    fn read_shard(&self, request: &ReadRequest, expected: &ExpectedShard) -> Result<Option<ReadPlan>>;
 
     /// Waits until more than `length` bytes of the chunk are committed, or until waiting makes no sense. Unlike the other
     /// futures, this one may be dropped.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gfs_proto::coding::DescriptionHash;
 use gfs_proto::frame::{Frame, Head, Kind};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, DataId, RequestId, Serial};
 use gfs_proto::link::Peer;
@@ -83,10 +84,20 @@ pub(crate) struct ReadRequest {
     pub(crate) length: u32,
     /// Whether this server reads every byte into memory and checks it.
     pub(crate) verify: bool,
+    /// Whether the reader itself has asked for `verify`. A damaged shard then fails the read, as a damaged replica does.
+    pub(crate) reports_damage: bool,
     /// The replica may serve the read if a leader has validated it within this time.
     pub(crate) max_age: Duration,
     /// How long the reader waits for the answer.
     pub(crate) timeout: Duration,
+}
+
+/// Identifies the shard that another chunkserver wants to read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ExpectedShard {
+    pub(crate) description: DescriptionHash,
+    /// The checksums of the header's blocks, which decide if the header is damaged. Empty in the first attempt.
+    pub(crate) header_crcs: Vec<u32>,
 }
 
 fn timeout_of(head: &Head) -> Duration {
@@ -196,7 +207,23 @@ pub(super) fn parse_read(frame: &Frame) -> Result<ReadRequest> {
     let meta: pb::ReadMeta = frame.meta()?;
     let verify = meta.verify || kind == Kind::Fetch;
     let max_age = Duration::from_millis(meta.max_age_ms);
-    Ok(ReadRequest { handle, version, offset, length, verify, max_age, timeout: timeout_of(&frame.head) })
+    Ok(ReadRequest {
+        handle,
+        version,
+        offset,
+        length,
+        verify,
+        reports_damage: verify,
+        max_age,
+        timeout: timeout_of(&frame.head),
+    })
+}
+
+pub(super) fn parse_expected_shard(frame: &Frame) -> Result<ExpectedShard> {
+    let meta: pb::ReadMeta = frame.meta()?;
+    let description = DescriptionHash::from_slice(&meta.description_hash)
+        .ok_or_else(|| Error::bad_argument("the read of a shard must name its description"))?;
+    Ok(ExpectedShard { description, header_crcs: meta.header_crcs })
 }
 
 /// The length that the chunk should exceed before a frame is answered; `None` if its sender doesn't want to wait.
@@ -226,6 +253,7 @@ pub(crate) fn fuzz_parse(frame: &Frame) {
     let _draft = parse_draft(frame, false);
     let _push = Push::parse(frame).map(drop);
     let _hello = frame.meta::<pb::HelloMeta>();
+    let _shard = parse_expected_shard(frame);
     let _outcome = parse_outcome_request(frame);
     if let Ok(read) = parse_read(frame) {
         assert!(read.length <= PAYLOAD_BYTES_MAX && read.offset.checked_add(read.length).is_some());

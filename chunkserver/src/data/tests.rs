@@ -118,7 +118,7 @@ impl Handler for Fake {
     async fn store_draft(&self, _: DraftRequest, _: Payload) -> Result<()> {
         Ok(())
     }
-    async fn read(&self, request: ReadRequest) -> Result<Option<ReadPlan>> {
+    async fn read(&self, request: ReadRequest, _: &Arc<PushBuffer>) -> Result<Option<ReadPlan>> {
         if request.handle != CHUNK {
             return Err(Error::NoSuchChunk { handle: request.handle });
         }
@@ -131,8 +131,15 @@ impl Handler for Fake {
         self.questions.fetch_add(1, Ordering::Relaxed);
         std::future::pending().await
     }
+    fn read_shard(&self, request: &ReadRequest, _: &ExpectedShard) -> Result<Option<ReadPlan>> {
+        Err(Error::NoSuchChunk { handle: request.handle })
+    }
+
     async fn fetch(&self, request: ReadRequest) -> Result<ReadPlan> {
-        self.read(request).await?.ok_or_else(|| Error::internal("a verified read returned no plan"))
+        let no_buffer = PushBuffer::new(Environment::real().clock, 0);
+        self.read(request, &no_buffer)
+            .await?
+            .ok_or_else(|| Error::internal("a verified read returned no plan"))
     }
     async fn committed_position(&self, _: ChunkHandle, _: ChunkVersion) -> Result<pb::CommittedReplyMeta> {
         self.questions.fetch_add(1, Ordering::Relaxed);

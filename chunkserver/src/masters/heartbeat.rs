@@ -513,6 +513,7 @@ impl MasterConnection {
 
     fn handle_heartbeat_reply(&self, sent: SentHeartbeat, reply: pb::HeartbeatReply) {
         let server = &self.server;
+        server.siblings.note_master(&self.address, self.client(), reply.leader, server.now());
         if reply.leader {
             *server.leader.lock() = Some(self.client());
             server.is_leader_very_crowded.store(reply.is_very_crowded, Ordering::Relaxed);

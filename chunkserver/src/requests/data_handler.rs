@@ -7,13 +7,26 @@ use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, RequestId, ServerId, Uuid};
 use gfs_proto::{Error, Result, pb};
 
-use crate::data::{ApplyRequest, DraftRequest, Handler, ReadPlan, ReadRequest, WriteRequest};
+use crate::data::{
+    ApplyRequest, DraftRequest, ExpectedShard, Handler, PushBuffer, ReadPlan, ReadRequest, WriteRequest,
+};
 use crate::state::groups::Groups;
 use crate::store::ReadFrom;
 
 /// Serves the requests of the data plane from this server's replicas. The greeting is the root group's.
 #[derive(Debug)]
 pub(crate) struct ReplicaHandler(pub(crate) Arc<Groups>);
+
+impl ReplicaHandler {
+    /// The stored handles of the pieces that may serve a frame with this handle.
+    fn pieces_behind(&self, handle: ChunkHandle) -> Vec<ChunkHandle> {
+        let store = &self.0.root.store;
+        if handle.is_shard() || !store.has_shards() {
+            return vec![handle];
+        }
+        store.pieces_of(handle)
+    }
+}
 
 impl Handler for ReplicaHandler {
     fn identity(&self) -> Result<(ClusterId, ServerId)> {
@@ -48,14 +61,18 @@ impl Handler for ReplicaHandler {
         server.run_with_request_metrics("draft", server.store_and_replicate_draft(&request, &payload)).await
     }
 
-    async fn read(&self, request: ReadRequest) -> Result<Option<ReadPlan>> {
+    async fn read(&self, request: ReadRequest, buffer: &Arc<PushBuffer>) -> Result<Option<ReadPlan>> {
         let server = self.0.for_frame(request.handle)?;
-        let plan = server.run_with_request_metrics("read", server.read_chunk(&request)).await;
+        let plan = server.run_with_request_metrics("read", server.read_chunk(&request, buffer)).await;
         if let Ok(Some(plan)) = &plan {
             let length = request.length.min(plan.committed_length.saturating_sub(request.offset));
             server.shared.traffic.count_read(length.into());
         }
         plan
+    }
+
+    fn read_shard(&self, request: &ReadRequest, expected: &ExpectedShard) -> Result<Option<ReadPlan>> {
+        self.0.for_frame(request.handle)?.read_for_sibling(request, expected)
     }
 
     async fn until_longer_than(&self, handle: ChunkHandle, length: u32) {
@@ -86,14 +103,20 @@ impl Handler for ReplicaHandler {
     }
 
     fn check_disk_responds(&self, handle: ChunkHandle) -> Result<()> {
-        self.0.root.check_disk_responds(handle)
+        let root = &self.0.root;
+        let checked =
+            self.pieces_behind(handle).into_iter().try_for_each(|piece| root.check_disk_responds(piece));
+        checked.map_err(|_| Error::MemberFailed { handle, server: root.own_id() })
     }
 
     fn schedule_verification(&self, handle: ChunkHandle) {
         let Some(server) = self.0.owner_of(handle).cloned() else { return };
+        let pieces = self.pieces_behind(handle);
         self.0.root.environment.workers.start(move || {
-            if let Err(error) = server.verify_replica(handle, ReadFrom::Cache) {
-                tracing::debug!(%handle, %error, "could not verify a chunk");
+            for handle in pieces {
+                if let Err(error) = server.verify_replica(handle, ReadFrom::Cache) {
+                    tracing::debug!(%handle, %error, "could not verify a chunk");
+                }
             }
         });
     }

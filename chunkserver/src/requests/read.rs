@@ -1,13 +1,14 @@
 //! Serves reads: only committed bytes, only from validated replicas (promises P3 and P6).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::link::Peer;
 use gfs_proto::{Error, Result, fault, pb};
 
-use crate::data::ReadRequest;
 use crate::data::read::{ReadPart, ReadPlan, StoredChunk, plan_parts_and_read_edges};
+use crate::data::{PushBuffer, ReadRequest};
 use crate::replica::{ChunkPosition, ReadDecision, ReadQuery};
 use crate::state::chunk::{Chunk, State};
 use crate::state::server::Chunkserver;
@@ -30,19 +31,23 @@ enum ReadStep {
 
 impl Chunkserver {
     /// Checks and plans a client's read. `None` if it must be repeated with `request.verify`, to read into memory.
-    pub(crate) async fn read_chunk(&self, request: &ReadRequest) -> Result<Option<ReadPlan>> {
+    pub(crate) async fn read_chunk(
+        &self,
+        request: &ReadRequest,
+        buffer: &Arc<PushBuffer>,
+    ) -> Result<Option<ReadPlan>> {
         fault::try_reach("replica::read_received").await?;
+        if let Some(read) = self.admit_coded_read(request)? {
+            fault::reach("replica::before_read_served").await;
+            return self.finish_coded_read(read, request, buffer).await;
+        }
         let chunk = self.chunk_for_request(request.handle)?;
         let end = self.now().plus(request.timeout);
         // Set to the chunk's version right after its primary has told this server what is committed.
         let mut asked = None;
         for _ in 0..CHECKS_MAX {
             let check = |state: &mut State| self.check_and_plan_read(&chunk, state, request, asked.take());
-            let lock_and_check = || match self.is_quick_to_read(request) {
-                true => chunk.with_state_inline(check),
-                false => chunk.with_state(check),
-            };
-            match self.run_watching_for_disk_hang(chunk.handle, lock_and_check)? {
+            match self.run_read_locked(&chunk, self.is_quick_to_read(request), check)? {
                 ReadStep::Plan(plan) => {
                     fault::reach("replica::before_read_served").await;
                     return Ok(plan);
@@ -70,7 +75,20 @@ impl Chunkserver {
         Err(Error::Busy { what: format!("the range of {} that is being written", chunk.handle) })
     }
 
-    fn is_quick_to_read(&self, request: &ReadRequest) -> bool {
+    /// Runs `read` under the chunk's lock. Unless it is quick, the other tasks are moved off this thread first.
+    pub(super) fn run_read_locked<T>(
+        &self,
+        chunk: &Chunk,
+        is_quick: bool,
+        read: impl FnOnce(&mut State) -> T,
+    ) -> T {
+        self.run_watching_for_disk_hang(chunk.handle, || match is_quick {
+            true => chunk.with_state_inline(read),
+            false => chunk.with_state(read),
+        })
+    }
+
+    pub(super) fn is_quick_to_read(&self, request: &ReadRequest) -> bool {
         let ReadRequest { handle, offset, length, .. } = *request;
         length == 0 || (length <= QUICK_BYTES_MAX && self.store.is_in_memory(handle, offset, length))
     }
@@ -124,7 +142,7 @@ impl Chunkserver {
     }
 
     /// Plans how the bytes of an answer are sent.
-    fn plan_parts(&self, request: &ReadRequest) -> Result<Option<Vec<ReadPart>>> {
+    pub(super) fn plan_parts(&self, request: &ReadRequest) -> Result<Option<Vec<ReadPart>>> {
         let ReadRequest { handle, offset, length, verify, .. } = *request;
         plan_parts_and_read_edges(&StoredChunk { store: &self.store, handle }, offset, length, verify)
             .inspect_err(|error| self.report_if_bad_block(handle, error))

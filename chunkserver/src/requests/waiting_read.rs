@@ -1,5 +1,6 @@
 //! Holds a read at the end of a chunk until the next commit. This only delays the read, which is then checked like any other.
 
+use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::link::Peer;
 use gfs_proto::pb;
@@ -21,6 +22,12 @@ impl Chunkserver {
     /// Waits until more than `length` bytes are committed, or the chunk is sealed or gets a new grant. The caller limits
     /// the time.
     pub(crate) async fn until_longer_than(&self, handle: ChunkHandle, length: u32) {
+        if let Some(shard) = self.serving_shards(handle).pop() {
+            if let Some(woken) = self.subscribe_at_shard(shard, length) {
+                woken.await.ok();
+            }
+            return;
+        }
         let Some(chunk) = self.find_chunk(handle) else { return };
         while let Some(awaited) = chunk.with_state_inline(|state| subscribe_unless_longer(state, length)) {
             match awaited {
@@ -40,6 +47,18 @@ impl Chunkserver {
                 }
             }
         }
+    }
+
+    /// A coded chunk grows only after it is turned back into replicas, which wakes the waiters of its shards.
+    fn subscribe_at_shard(&self, shard: ShardHandle, length: u32) -> Option<oneshot::Receiver<()>> {
+        let description = self.shared.descriptions.last_read(shard)?;
+        if description.content().length > length || description.content().sealed {
+            return None;
+        }
+        self.find_chunk(shard.stored())?.with_state_inline(|state| {
+            state.replica.as_ref()?.check_validated(&self.fence.lock(), self.now()).ok()?;
+            Some(state.commit_waiters.subscribe(Serial::default().next()))
+        })
     }
 }
 

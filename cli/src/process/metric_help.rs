@@ -13,6 +13,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ("gfs_compacted_packs_total", "Packs that were emptied and removed."),
     ("gfs_compaction_moved_bytes_total", "Bytes of replicas that moved to empty a pack."),
     ("gfs_compared_rows_total", "Rows that the masters have compared."),
+    ("gfs_decoded_bytes_total", "Bytes of a shard that were computed from other shards."),
     ("gfs_disk_checksum_errors_total", "Blocks on the disk that did not match their checksums."),
     ("gfs_disk_io_errors_total", "File operations that failed on the disk."),
     ("gfs_late_server_reports_total", "Placements of small files for which a client found the server late."),

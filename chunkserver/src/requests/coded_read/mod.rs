@@ -1,0 +1,14 @@
+//! Reads erasure-coded chunks (docs/develop/decisions/0101). A *sibling* is a server with another shard of the chunk.
+//!
+//! Each file uses only the files above it in this list:
+//! - `for_sibling`: gives the stored bytes of a shard to another chunkserver
+//! - `source`: reads the stored bytes of one shard, here or on a sibling
+//! - `shard_reader`: reads the payload of any shard, and decodes it from others if necessary
+//! - `for_client`: serves any range of the chunk
+
+mod for_client;
+mod for_sibling;
+mod shard_reader;
+mod source;
+
+pub(crate) use shard_reader::ShardReader;

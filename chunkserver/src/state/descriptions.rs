@@ -1,0 +1,96 @@
+//! Reads the descriptions in the headers of this server's shards, and caches them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use gfs_proto::coding::ShardHandle;
+use gfs_proto::id::ChunkVersion;
+use gfs_proto::net::blocking;
+use gfs_proto::size::BLOCK_BYTES;
+use gfs_proto::{Error, Result};
+use parking_lot::Mutex;
+
+use crate::codec::{CodecError, Description, ShardHeader};
+use crate::state::server::Chunkserver;
+
+/// Enough for the descriptions of a thousand chunks of 64 MiB.
+const CACHE_BYTES_MAX: usize = 16 << 20;
+
+/// Changes when another shard is stored under the same handle.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ShardIdentity {
+    adopted: ChunkVersion,
+    /// The first block contains the hash of the description.
+    first_crc: Option<u32>,
+}
+
+/// Drops the oldest entries when it is full.
+#[derive(Default)]
+pub(crate) struct DescriptionCache(Mutex<Entries>);
+
+#[derive(Default)]
+struct Entries {
+    by_shard: BTreeMap<ShardHandle, (ShardIdentity, Arc<Description>)>,
+    /// Each insertion with its size. If a shard was inserted twice, it is dropped early.
+    inserted: VecDeque<(ShardHandle, usize)>,
+    bytes: usize,
+}
+
+impl DescriptionCache {
+    /// Only a hint, because the shard may have been replaced since.
+    pub(crate) fn last_read(&self, shard: ShardHandle) -> Option<Arc<Description>> {
+        Some(self.0.lock().by_shard.get(&shard)?.1.clone())
+    }
+
+    fn find(&self, shard: ShardHandle, identity: ShardIdentity) -> Option<Arc<Description>> {
+        Some(self.0.lock().by_shard.get(&shard).filter(|(cached, _)| *cached == identity)?.1.clone())
+    }
+
+    fn insert(&self, shard: ShardHandle, identity: ShardIdentity, description: Arc<Description>) {
+        // A description holds its fields both encoded and decoded.
+        let bytes = size_of::<Description>() + 2 * description.encoded().len();
+        let mut entries = self.0.lock();
+        entries.bytes += bytes;
+        while entries.bytes > CACHE_BYTES_MAX
+            && let Some((oldest, freed)) = entries.inserted.pop_front()
+        {
+            entries.by_shard.remove(&oldest);
+            entries.bytes -= freed;
+        }
+        entries.by_shard.insert(shard, (identity, description));
+        entries.inserted.push_back((shard, bytes));
+    }
+}
+
+impl Chunkserver {
+    /// May wait for the disk. Fails with [`Error::Corrupt`] or [`Error::Unreadable`] if the header is damaged.
+    pub(crate) fn shard_description(&self, shard: ShardHandle) -> Result<Arc<Description>> {
+        let handle = shard.stored();
+        let adopted = self.store.state(handle).map_err(|error| self.to_wire_error(&error))?.adopted;
+        let content = self.store.content(handle).map_err(|error| self.to_wire_error(&error))?;
+        let identity = ShardIdentity { adopted, first_crc: content.block_crcs.first().copied() };
+        if let Some(description) = self.shared.descriptions.find(shard, identity) {
+            return Ok(description);
+        }
+        let read = |length: u32| {
+            blocking(|| self.store.read(handle, 0, length.min(content.length)))
+                .map_err(|error| self.to_wire_error(&error))
+                .inspect_err(|_| self.report_condition(handle))
+        };
+        let damaged = || Error::Corrupt { handle, block: 0 };
+        let refuse =
+            |error: CodecError| if error == CodecError::BadHeader { damaged() } else { error.into() };
+        let first = read(BLOCK_BYTES)?;
+        let length = ShardHeader::length(&first.data).map_err(refuse)?;
+        let whole = if length > BLOCK_BYTES { read(length)? } else { first };
+        let ShardHeader { index, description } = ShardHeader::decode(&whole.data).map_err(refuse)?;
+        if ShardHandle::new(description.handle(), index) != shard {
+            return Err(damaged());
+        }
+        let description = Arc::new(description);
+        // The checksum comes from this read, because the shard may have been replaced just before it.
+        let identity = ShardIdentity { adopted, first_crc: whole.crcs.first().copied() };
+        self.shared.descriptions.insert(shard, identity, description.clone());
+        Ok(description)
+    }
+}
