@@ -1,5 +1,7 @@
 //! Erasure coding, and the set-up that its tests share.
 
+mod reads;
+
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
