@@ -84,6 +84,14 @@ def test_times_keep_their_precision(fs, home):
     assert fs.change(home, trash_seconds=None).trash_seconds is None
 
 
+def test_directory_keeps_its_erasure_code(fs, home):
+    for coding in [gfs.Coding("4+2", after_seconds=90, racks=1), gfs.Coding(None), None]:
+        fs.change(home, coding=coding)
+        assert fs.stat(home).coding == coding
+    with pytest.raises(OSError, match="at least 2 data shards"):
+        fs.change(home, coding=gfs.Coding("1+2"))
+
+
 def test_conditions_protect_what_others_have_changed(fs, home):
     path, other = f"{home}/a", f"{home}/b"
     seen = fs.write(path, "1")

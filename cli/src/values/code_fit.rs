@@ -27,8 +27,10 @@ pub(crate) fn describe_misfits(coding: Coding, replication: u32, overview: &Clus
         ));
     }
     let racks_of_replicas = replication.min(most).min(u32::try_from(racks.len()).unwrap_or(u32::MAX));
-    let (survived, wanted) =
-        (racks_survived(code, &racks), coding.racks.unwrap_or(racks_of_replicas.saturating_sub(1)));
+    let (survived, wanted) = (
+        racks_survived(code, &racks),
+        racks_of_replicas.saturating_sub(1).min(coding.racks.unwrap_or(u32::MAX)),
+    );
     if servers < shards {
         notes.push(format!(
             "coding waits, because {code} needs {shards} chunkservers and the cluster has {servers}: add some, or choose a \

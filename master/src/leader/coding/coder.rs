@@ -162,9 +162,7 @@ impl Coder {
     async fn convert(self: Arc<Self>, reign: Reign, handle: ChunkHandle, step: Step, targets: Vec<ServerId>) {
         let is_recoding = matches!(step, Step::Code(_)) && self.grants.turned_back_ago(handle).is_some();
         let outcome = match step {
-            Step::Revoke => {
-                self.grants.run_or_await_grant(&reign, handle, GrantOptions::read_only()).await.map(drop)
-            }
+            Step::Revoke => self.grants.run_or_await_grant(&reign, handle, GrantOptions::read_only()).await,
             Step::Code(code) => self.grants.code_chunk(&reign, handle, code, &targets).await,
             Step::TurnBack => self.grants.turn_back(&reign, handle).await,
         };

@@ -14,8 +14,8 @@ use crate::plan::coding_pace::{CodingPace, Load};
 use crate::plan::shard_placement::Unplaceable;
 use crate::state::Chunk;
 
-/// Turning back stops while servers still have room for this many chunks, so that clients can go on writing.
-const SPARE_CHUNKS: u32 = 16;
+/// Turning back stops while servers still have this many times the room that a write needs, so that clients can go on.
+const SPARE_FACTOR: u32 = 4;
 
 /// Judges chunks at one moment. It remembers the answers that take a look at every server.
 pub(super) struct Judge<'a> {
@@ -106,7 +106,7 @@ impl<'a> Judge<'a> {
         let Self { cluster, now, chunk_bytes, .. } = *self;
         let count = || {
             cluster
-                .placement_candidates(chunk_bytes.saturating_mul(SPARE_CHUNKS), &BTreeSet::new(), now)
+                .placement_candidates(chunk_bytes.saturating_mul(SPARE_FACTOR), &BTreeSet::new(), now)
                 .len()
         };
         if *self.servers_with_room.get_or_insert_with(count) >= goal as usize {

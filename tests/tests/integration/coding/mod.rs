@@ -1,5 +1,6 @@
 //! Erasure coding, and the set-up that its tests share.
 
+mod policy;
 mod reads;
 
 use std::os::unix::fs::FileExt;

@@ -1,6 +1,7 @@
 //! Tests of versions and object locks.
 
 mod against_model;
+mod coding_rules;
 mod events;
 pub(super) mod golden;
 mod keeping;
