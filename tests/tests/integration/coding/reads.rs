@@ -77,9 +77,7 @@ async fn an_older_client_reads_and_appends_to_a_coded_file() {
     std::fs::write(&record, "one more line\n").unwrap();
     let run = |words: &[&str]| {
         let mut command = std::process::Command::new(old.path());
-        command
-            .envs(token.iter().map(|file| ("GFS_TOKEN_FILE", file)))
-            .stdin(std::fs::File::open(&record).unwrap());
+        command.envs(token.iter().map(|file| ("GFS_TOKEN_FILE", file)));
         let output = command.args(["--masters", &masters]).args(words).output().unwrap();
         assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
         output.stdout
@@ -88,7 +86,7 @@ async fn an_older_client_reads_and_appends_to_a_coded_file() {
     run(&["chunks", "--verify", FILE]);
     coded.cluster.kill(&holder).unwrap();
     assert!(run(&["cat", FILE]) == bytes);
-    run(&["append", FILE]);
+    run(&["append", FILE, record.to_str().unwrap()]);
     let all = run(&["cat", FILE]);
     let added = String::from_utf8_lossy(all.strip_prefix(&bytes[..]).unwrap());
     assert_eq!(added.matches("one more line").count(), 1);

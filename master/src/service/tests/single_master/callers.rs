@@ -5,6 +5,7 @@ use gfs_proto::access::pass::{PassIssuer, Right, Terms};
 use gfs_proto::access::{
     Call, Caller, Credential, Fingerprint, Role, ServerIdentity, User, UserKind, server_pass_key,
 };
+use gfs_proto::coding::{Code, DescriptionHash};
 use gfs_proto::id::{ClientId, RequestId, Uuid};
 use gfs_proto::pb::access_server::Access;
 
@@ -15,7 +16,7 @@ use crate::state::admin::access;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::schema::access::{AccessChange, AccessRefusal};
 use crate::state::schema::command::LEVEL;
-use crate::state::{Address, Changes, Condition, EntryKind};
+use crate::state::{Address, Changes, CodedForm, Condition, EntryKind, Form};
 
 const ALICE: u32 = 2001;
 const BOB: u32 = 2002;
@@ -181,6 +182,51 @@ async fn chunk_tokens_have_the_callers_right_and_the_newest_key() {
     alone.change(AccessChange::AddAuthority { authority }).await;
     alone.change(AccessChange::DropOldAuthority { pass_root: new_chunk_token_root().unwrap() }).await;
     assert_eq!(given(user(ALICE)).await.unwrap().passes, expected(Right::ReadAndWrite));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_members_certificate_gets_tokens_for_shards() {
+    let alone = Alone::with_keys(false).await;
+    for number in 1..=5 {
+        alone.register(number, None).await;
+    }
+    let handle = alone.add_chunk(alone.create("/f").await, 0).await;
+    let [first, source, named] = [1, 2, 3].map(ChunkVersion::from_raw);
+    let confirm = |version| Command::ConfirmGrant { handle, version, lease_expires_at: UnixMs::default() };
+    let members = [1, 2, 3].map(ServerId::from_raw).to_vec();
+    let (base, primary) = (members.clone(), members[0]);
+    alone
+        .propose(Command::PrepareGrant {
+            handle,
+            expected_version: first,
+            members,
+            base,
+            primary,
+            writer: false,
+        })
+        .await;
+    alone.propose(confirm(source)).await;
+    let (code, description) = (Code::new(2, 2).unwrap(), DescriptionHash::from_bytes([9; 32]));
+    let shards = code.indexes().zip((2..).map(ServerId::from_raw)).collect();
+    let coded = CodedForm { code, length: 1 << 20, source, description, shards };
+    let form = Form::Shards { coded, taken_back: Vec::new() };
+    alone.propose(Command::PrepareForm { handle, expected_version: source, form }).await;
+
+    let count_tokens = async |caller, server| {
+        let description_hash = description.to_message();
+        let request =
+            pb::LocateShardsRequest { server, handle: handle.raw(), description_hash, ..Default::default() };
+        let reply = by(caller, alone.service.locate_shards(Request::new(request))).await.ok()?.into_inner();
+        let tokens = reply.shards.into_iter().filter_map(|shard| shard.pass);
+        Some(tokens.inspect(|token| assert_eq!(token.transport(), pb::Transport::Tls)).count())
+    };
+    let certified = |number| chunkserver_with(Uuid::from_bytes([number; 16]), application(LISTED).1);
+    assert_eq!(count_tokens(certified(2), 2).await, None, "the grant is pending");
+    alone.propose(confirm(named)).await;
+    assert_eq!(count_tokens(certified(2), 2).await, Some(4));
+    assert_eq!(count_tokens(certified(1), 1).await, None, "a former member");
+    assert_eq!(count_tokens(certified(1), 2).await, None, "the id of another server");
+    assert_eq!(count_tokens(user(ALICE), 2).await, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
