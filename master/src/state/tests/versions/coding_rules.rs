@@ -29,25 +29,28 @@ fn nearest_rule_covers_old_versions_but_not_the_trash() {
         files.map(|id| rules.of_file(&world.memory, &read::entry(&world.memory, id).unwrap()).unwrap())
     };
     let (top, none, own) = (coded("4+2"), coded("none"), coded("2+2"));
-    world.propose_own(change("/v/hot", with_rule(none))).unwrap();
+    world.propose_own(change(at("/v/hot"), with_rule(none))).unwrap();
     assert!(!is_coding_used(&world.memory));
-    world.propose_own(change("/", with_rule(top))).unwrap();
-    world.propose_own(change("/d", with_rule(own))).unwrap();
+    world.propose_own(change(at("/"), with_rule(top))).unwrap();
+    world.propose_own(change(at("/d"), with_rule(own))).unwrap();
     assert!(is_coding_used(&world.memory));
     assert_eq!(rules_in(&world), [top, none, none, own, own]);
 
-    world.propose_own(change("/v/hot", with_rule(None))).unwrap();
-    world.propose_own(rename("/d/g", "/g")).unwrap();
+    world.propose_own(change(at("/v/hot"), with_rule(None))).unwrap();
+    world.propose_own(rename("/d/g", "/g", Changes::default())).unwrap();
     world.propose_own(Command::Delete { path: path("/d"), recursive: true }).unwrap();
     assert_eq!(rules_in(&world), [top, top, top, None, top]);
-    assert!(matches!(world.propose_own(change("/g", with_rule(own))), Err(Rejected::NotADirectory { .. })));
+    assert!(matches!(
+        world.propose_own(change(at("/g"), with_rule(own))),
+        Err(Rejected::NotADirectory { .. })
+    ));
 }
 
 #[test]
 fn rule_needs_its_cluster_version_in_every_command() {
     let changes = with_rule(None);
     let parts = vec![Framed(AttributeChange { at: at("/"), changes: changes.clone() })];
-    for command in [change("/", changes.clone()), publish("/f", changes), Command::ChangeAll { parts }] {
+    for command in [change(at("/"), changes.clone()), publish("/f", changes), Command::ChangeAll { parts }] {
         assert_eq!(command.required_level(), CODING_LEVEL, "{command}");
     }
 }
