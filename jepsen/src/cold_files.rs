@@ -21,7 +21,7 @@ const FILE_BYTES: Range<usize> = 600_000..1 << 20;
 /// A prime above the length of each file: its multiples reach every offset once.
 const STRIDE: usize = 1_299_709;
 /// Some writes come before the chunk is coded again, some meanwhile, and most afterwards.
-const READS_PER_WRITE: Range<u32> = 2..7;
+const READS_PER_WRITE: Range<u32> = 2..8;
 const PAUSE_MS: Range<u64> = 500..1500;
 
 /// Coded files, and what was acknowledged of them.

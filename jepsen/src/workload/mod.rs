@@ -70,8 +70,8 @@ pub const STANDING_VOLUMES_MAX: usize = 4;
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// With an erasure code, writers rest in these parts of each cycle. The short rest ends while chunks are being coded.
-const RESTS_MS: [std::ops::Range<u128>; 2] = [1500..5000, 6000..8000];
-const CYCLE_MS: u128 = 8000;
+const RESTS_MS: [std::ops::Range<u128>; 2] = [2000..7000, 8000..11_000];
+const CYCLE_MS: u128 = 11_000;
 
 /// A workload and its checker.
 pub struct Workload {

@@ -181,7 +181,7 @@ fn damaged_blocks() -> bool {
     judge(&[&[RIGHT], blocks::BUGS].concat(), &["right"], blocks::explore)
 }
 
-/// Three grants show each seeded bug. With four, a chunk is coded, written and coded again.
+/// With three grants, a coded chunk is written and coded again. They show each seeded bug.
 fn erasure_coding(grants: u8) -> bool {
     let explore = |bug: &str| coding::explore(bug, if bug == RIGHT.0 { grants } else { 3 });
     judge(&[&[RIGHT], coding::BUGS].concat(), &["right"], explore)
@@ -220,7 +220,7 @@ fn main() {
         Some("reports") => continued_reports(),
         Some("lookups") => lookups_without_a_round(),
         Some("blocks") => damaged_blocks(),
-        Some("code") => erasure_coding(word(1).and_then(|grants| grants.parse().ok()).unwrap_or(4)),
+        Some("code") => erasure_coding(word(1).and_then(|grants| grants.parse().ok()).unwrap_or(3)),
         Some("walk") => {
             let number = |i: usize| word(i).and_then(|w| w.parse().ok());
             walk(
