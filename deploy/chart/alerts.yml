@@ -73,11 +73,6 @@ groups:
         for: 6h
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} chunks are in too few racks: do the chunkservers of the other racks have room?"}
-      - alert: GfsCodingBlocked
-        expr: max(gfs_coding_blocked_chunks) > 0
-        for: 6h
-        labels: {severity: warning}
-        annotations: {summary: "{{ $value }} chunks can't be erasure coded or turned back: run gfs df"}
       - alert: GfsGatewayErrors
         # Status 501 is the answer to calls that gfs does not support.
         expr: sum by (instance) (rate(gfs_s3_request_seconds_count{status=~"500|503"}[5m])) > 0

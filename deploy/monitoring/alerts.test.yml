@@ -144,16 +144,6 @@ tests:
             exp_annotations: {summary: "3 chunks are in too few racks: do the chunkservers of the other racks have room?"}
   - interval: 15s
     input_series:
-      - {series: 'gfs_coding_blocked_chunks{instance="a:1"}', values: '0 3x2000'}
-    alert_rule_test:
-      - {alertname: GfsCodingBlocked, eval_time: 0s}
-      - alertname: GfsCodingBlocked
-        eval_time: 361m
-        exp_alerts:
-          - exp_labels: {severity: warning}
-            exp_annotations: {summary: "3 chunks can't be erasure coded or turned back: run gfs df"}
-  - interval: 15s
-    input_series:
       - {series: 'gfs_s3_request_seconds_count{operation="PutObject",status="503",instance="d:1"}', values: '0+1x2000'}
       - {series: 'gfs_s3_request_seconds_count{operation="GetObject",status="404",instance="e:1"}', values: '0+1x2000'}
       - {series: 'gfs_s3_request_seconds_count{operation="PutBucketPolicy",status="501",instance="e:1"}', values: '0+1x2000'}

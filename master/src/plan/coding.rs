@@ -131,10 +131,7 @@ impl Wait {
 
     /// Whether the cluster can't do what a directory asks for, so that an operator should look.
     pub(crate) fn is_blocked(&self) -> bool {
-        matches!(
-            self,
-            Self::TooFewServers { .. } | Self::FewerRacks { .. } | Self::NoRoom { .. } | Self::Failed(_)
-        )
+        matches!(self, Self::TooFewServers { .. } | Self::FewerRacks { .. } | Self::NoRoom { .. })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Health checks about whether there are enough chunkservers, and enough space on them, for new data.
+//! Health checks about whether there are enough chunkservers, and enough space on them, for new data and for shards.
 
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 use gfs_proto::text::{count_of, show_bytes};
@@ -17,6 +17,14 @@ pub(super) fn judge(overview: &ClusterOverview, facts: &Facts, found: &mut Found
     let needed = u64::from(overview.replication.min(facts.details.min_replicas));
     let findings = [too_few(overview, facts, servers, needed), full(overview, facts, servers, needed)];
     findings.into_iter().flatten().for_each(|finding| found.add(finding));
+    // The root group's totals include those of the volumes. A silent server has a health check of its own.
+    if facts.served_volume.is_none() && overview.chunkservers.iter().all(|server| server.alive) {
+        for wait in overview.coding.iter().flat_map(|coding| &coding.waiting).filter(|wait| wait.blocked) {
+            let text = format!("{} can't be converted. {}", count_of(wait.chunks, "chunk"), wait.text);
+            let finding = Finding::new(Light::CodingBlocked, Color::Yellow, text).about(&wait.reason);
+            found.add(finding.advise("This names the files:", "gfs explain /"));
+        }
+    }
 }
 
 #[derive(Clone, Copy)]

@@ -97,6 +97,8 @@ lights! {
     OlderRelease = "older_release",
     /// Something was not measured, so it is unknown whether all is well.
     Unmeasured = "unmeasured",
+    /// The cluster lacks the servers, racks or room for the erasure code of a directory.
+    CodingBlocked = "coding_blocked",
 }
 
 impl Light {

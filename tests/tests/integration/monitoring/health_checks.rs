@@ -208,6 +208,25 @@ async fn stuck_drain_and_misplaced_chunks_are_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn code_that_survives_fewer_racks_is_found() {
+    let mut cluster = Cluster::start(unsecured(Shape { chunkservers: 2, ..Shape::default() })).await.unwrap();
+    for rack in ["b", "c"] {
+        let new = cluster.prepare_server(Role::Chunkserver).unwrap();
+        cluster.set_flag(&new, "--rack", Some(rack)).unwrap();
+        cluster.restart(&new).unwrap();
+    }
+    cluster.wait_until_up().await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    fs.write("/film", vec![7; 1 << 20]).await.unwrap();
+    operate(&cluster, "set / code=2+2 after=0s");
+    until_check_fails(&cluster, "coding_blocked", |found| found["subject"] == "fewer_racks").await;
+    see(&cluster, "coding_blocked", &["GfsFinding"]).await;
+    operate(&cluster, "set / racks=1");
+    gfs_tests::wait_until_coded(&fs, "/film").await.unwrap();
+    see_green(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn old_backup_is_found() {
     let cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
     operate(&cluster, "cluster set --backup-every 1s");
