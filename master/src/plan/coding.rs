@@ -11,7 +11,8 @@ use gfs_proto::text::{count_of, show_rough_duration};
 const SHORT_DIVISOR: u32 = 32;
 /// Writes change the modification time of their file within this time.
 const QUIET_MS: u64 = 2000;
-/// The longest rest of a chunk that a write has turned back.
+/// A chunk that a write has turned back rests this many times `after`, up to the next limit.
+const REST_FACTOR: u32 = 10;
 const REST_MAX: Duration = Duration::from_secs(600);
 
 /// What is known of a chunk that is stored as replicas, and whose directory has a code.
@@ -26,8 +27,6 @@ pub(crate) struct ReplicatedChunk {
     pub(crate) is_changing: bool,
     pub(crate) lacks_replica: bool,
     pub(crate) turned_back_ago: Option<Duration>,
-    /// How often it was coded again soon after it had been turned back.
-    pub(crate) recodings: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,7 +94,7 @@ impl ReplicatedChunk {
         if self.idle < cold_after {
             return Err(Wait::Recent { left: cold_after.saturating_sub(self.idle) });
         }
-        let rest = quiet.saturating_mul(2_u32.saturating_pow(self.recodings)).max(after).min(REST_MAX);
+        let rest = after.saturating_mul(REST_FACTOR).max(quiet).min(REST_MAX);
         match self.turned_back_ago {
             Some(ago) if ago < rest => Err(Wait::TurnedBack { left: rest.saturating_sub(ago) }),
             _ if self.is_leased => Ok(Step::Revoke),
@@ -240,12 +239,12 @@ mod tests {
     }
 
     #[test]
-    fn chunk_that_is_written_again_and_again_rests_longer() {
-        let rests = |seconds, recodings| {
+    fn chunk_rests_after_it_was_turned_back() {
+        let rests = |seconds, after| {
             let turned_back_ago = Some(Duration::from_secs(seconds));
-            step(ReplicatedChunk { turned_back_ago, recodings, ..cold() }, "4+2", Duration::ZERO).is_err()
+            step(ReplicatedChunk { turned_back_ago, ..cold() }, "4+2", Duration::from_secs(after)).is_err()
         };
-        assert!(rests(1, 0) && rests(15, 3) && rests(599, 99));
-        assert!(!rests(2, 0) && !rests(16, 3) && !rests(600, 99));
+        assert!(rests(1, 0) && rests(29, 3) && rests(599, 99));
+        assert!(!rests(2, 0) && !rests(30, 3) && !rests(600, 99));
     }
 }

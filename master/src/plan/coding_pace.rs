@@ -16,7 +16,7 @@ const RUNNING_MAX: usize = 256;
 const AHEAD: Duration = Duration::from_millis(100);
 /// The pause after a failure begins at a second, and doubles up to this. A chunk is safe while it waits.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
-/// Maximum number of chunks whose past is remembered. A forgotten one is only tried sooner.
+/// Maximum number of chunks whose failures are remembered. A forgotten one is only tried sooner.
 const REMEMBERED_MAX: usize = 16_384;
 
 /// The work that one conversion makes.
@@ -31,7 +31,7 @@ pub(crate) struct Load {
 pub(crate) struct CodingPace {
     running: BTreeMap<ChunkHandle, BTreeSet<ServerId>>,
     servers: BTreeMap<ServerId, ServerLoad>,
-    pasts: BTreeMap<ChunkHandle, Past>,
+    backoffs: BTreeMap<ChunkHandle, Backoff>,
 }
 
 #[derive(Debug, Default)]
@@ -42,8 +42,7 @@ struct ServerLoad {
 }
 
 #[derive(Debug, Default)]
-struct Past {
-    recodings: u32,
+struct Backoff {
     failures: u32,
     paused_until: Moment,
     error: String,
@@ -78,34 +77,24 @@ impl CodingPace {
             self.servers.entry(id).and_modify(|server| server.conversions -= 1);
         }
         if let Err(error) = outcome {
-            let past = self.past_of(handle);
-            let pause = Duration::from_secs(2_u64.saturating_pow(past.failures)).min(PAUSE_MAX);
-            (past.failures, past.paused_until, past.error) =
-                (past.failures.saturating_add(1), now.plus(pause), error);
-        } else if let Some(past) = self.pasts.get_mut(&handle) {
-            *past = Past { recodings: past.recodings, ..Past::default() };
+            if self.backoffs.len() >= REMEMBERED_MAX {
+                self.backoffs.clear();
+            }
+            let backoff = self.backoffs.entry(handle).or_default();
+            let pause = Duration::from_secs(2_u64.saturating_pow(backoff.failures)).min(PAUSE_MAX);
+            (backoff.failures, backoff.paused_until, backoff.error) =
+                (backoff.failures.saturating_add(1), now.plus(pause), error);
+        } else {
+            self.backoffs.remove(&handle);
         }
     }
 
     /// The error of the last conversion, during the pause after it.
     pub(crate) fn recent_failure(&self, handle: ChunkHandle, now: Moment) -> Option<&str> {
-        self.pasts.get(&handle).filter(|past| now < past.paused_until).map(|past| past.error.as_str())
-    }
-
-    pub(crate) fn count_recoding(&mut self, handle: ChunkHandle) {
-        let past = self.past_of(handle);
-        past.recodings = past.recodings.saturating_add(1);
-    }
-
-    pub(crate) fn recodings(&self, handle: ChunkHandle) -> u32 {
-        self.pasts.get(&handle).map_or(0, |past| past.recodings)
-    }
-
-    fn past_of(&mut self, handle: ChunkHandle) -> &mut Past {
-        if self.pasts.len() >= REMEMBERED_MAX {
-            self.pasts.clear();
-        }
-        self.pasts.entry(handle).or_default()
+        self.backoffs
+            .get(&handle)
+            .filter(|backoff| now < backoff.paused_until)
+            .map(|backoff| backoff.error.as_str())
     }
 }
 

@@ -160,19 +160,19 @@ impl Coder {
     }
 
     async fn convert(self: Arc<Self>, reign: Reign, handle: ChunkHandle, step: Step, targets: Vec<ServerId>) {
-        let is_recoding = matches!(step, Step::Code(_)) && self.grants.turned_back_ago(handle).is_some();
         let outcome = match step {
             Step::Revoke => self.grants.run_or_await_grant(&reign, handle, GrantOptions::read_only()).await,
             Step::Code(code) => self.grants.code_chunk(&reign, handle, code, &targets).await,
             Step::TurnBack => self.grants.turn_back(&reign, handle).await,
         };
-        let mut pace = self.pace.lock();
-        match &outcome {
-            Ok(()) if is_recoding => pace.count_recoding(handle),
-            Ok(()) => {}
-            Err(error) => tracing::debug!(%handle, ?step, %error, "chunk conversion failed"),
+        if let Err(error) = &outcome {
+            tracing::debug!(%handle, ?step, %error, "chunk conversion failed");
         }
-        pace.finish(handle, outcome.map_err(|error| error.to_string()), self.context.clock.moment());
+        self.pace.lock().finish(
+            handle,
+            outcome.map_err(|error| error.to_string()),
+            self.context.clock.moment(),
+        );
     }
 
     fn mismatches_at(&self, places: &[FileChunk]) -> Result<Vec<Mismatch>> {

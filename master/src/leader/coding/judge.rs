@@ -58,7 +58,6 @@ impl<'a> Judge<'a> {
                     // The length of the file counts holes, but reports lag behind a writer.
                     length: if known.is_leased { known.length } else { self.cluster.chunk_length(chunk) },
                     lacks_replica: !self.cluster.is_healthy(chunk, self.now),
-                    recodings: pace.recodings(chunk.handle),
                     ..*known
                 };
                 let step = known.next_step(*code, Duration::from_millis(rule.after_ms), self.chunk_bytes);
