@@ -40,7 +40,8 @@ pub(crate) use access::{
 pub(crate) use attributes::{Chmod, Chown, NewLength, Set, Tag, Touch, Truncate};
 pub(crate) use backup::{Backup, BackupKey, Restore};
 pub(crate) use cluster::chunkservers::{
-    ClusterForget, Df, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke,
+    ClusterForget, Df, MaintenanceTarget, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance,
+    ServerRevoke,
 };
 pub(crate) use cluster::disks::{Disk, DiskDrain, DiskList, DiskUndrain, NamedDisk, Scrub};
 pub(crate) use cluster::fsck::{Chunks, Fsck};

@@ -79,14 +79,17 @@ that nothing is copied if it comes back in time. Chunks that are written meanwhi
 
 Examples:
   gfs server maintenance s4 2h
+  gfs server maintenance --rack host2 2h
   gfs server maintenance s4 --end";
 
 #[derive(Args, Debug)]
 #[command(after_help = MAINTENANCE_HELP)]
 pub(crate) struct ServerMaintenance {
     /// The server, as `gfs server list` shows it
-    #[arg(value_parser = parse_server)]
-    pub(crate) server: u64,
+    server: String,
+    /// SERVER is the name of a rack: take all its chunkservers
+    #[arg(long)]
+    rack: bool,
     /// How long, from now on: at most 30d
     #[arg(value_name = "TIME", value_parser = parse_duration, default_value = "30min")]
     pub(crate) time: Duration,
@@ -95,6 +98,22 @@ pub(crate) struct ServerMaintenance {
     pub(crate) end: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
+}
+
+pub(crate) enum MaintenanceTarget<'a> {
+    Server(u64),
+    Rack(&'a str),
+}
+
+impl ServerMaintenance {
+    pub(crate) fn target(&self) -> Result<MaintenanceTarget<'_>, String> {
+        if self.rack {
+            return Ok(MaintenanceTarget::Rack(&self.server));
+        }
+        parse_server(&self.server)
+            .map(MaintenanceTarget::Server)
+            .map_err(|why| format!("{why}, or add --rack"))
+    }
 }
 
 const STOP_HELP: &str = "\
@@ -111,8 +130,11 @@ Examples:
 #[command(after_help = STOP_HELP)]
 pub(crate) struct OkToStop {
     /// The servers to stop at the same time, as `gfs server list` shows them
-    #[arg(required = true, value_name = "SERVER", value_parser = parse_server)]
+    #[arg(required_unless_present = "rack", value_name = "SERVER", value_parser = parse_server)]
     pub(crate) servers: Vec<u64>,
+    /// Stop all chunkservers of this rack
+    #[arg(long, value_name = "NAME", conflicts_with = "servers")]
+    pub(crate) rack: Option<String>,
     /// Replicas that each chunk needs while the servers are stopped [default: as many as its file wants]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) enough: Option<u32>,

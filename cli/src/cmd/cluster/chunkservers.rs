@@ -10,13 +10,14 @@ use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
 use serde_json::{Value, json};
 
 use crate::args::{
-    ClusterForget, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke, TopSettings,
+    ClusterForget, MaintenanceTarget, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance,
+    ServerRevoke, TopSettings,
 };
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::df;
 use crate::cmd::cluster::disks::show;
 use crate::connection::session::{Session, run_connected};
-use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
 use crate::output::ProgressLine;
 use crate::output::print_line;
 
@@ -29,7 +30,11 @@ pub(crate) async fn run(top: &TopSettings, args: Server) -> Result<()> {
     match args {
         Server::List(args) => run_connected(top, &args.settings, list, &args).await,
         Server::Drain(args) => run_connected(top, &args.settings, drain, &args).await,
-        Server::Maintenance(args) => run_connected(top, &args.settings, set_maintenance, &args).await,
+        Server::Maintenance(args) => {
+            // A mistake in the name is reported even if no master answers.
+            args.target().map_err(usage_error)?;
+            run_connected(top, &args.settings, set_maintenance, &args).await
+        }
         Server::Forget(args) => run_connected(top, &args.settings, forget_server, &args).await,
         Server::Revoke(args) => run_connected(top, &args.settings, revoke, &args).await,
     }
@@ -114,26 +119,45 @@ fn as_text(server: &ListedServer, disks: &[Disk], widths: ColumnWidths) -> Strin
     )
 }
 
-/// Returns how long the maintenance lasts.
-pub(crate) async fn begin_or_end_maintenance(fs: &Gfs, args: &ServerMaintenance) -> Result<Duration> {
-    let time = if args.end { Duration::ZERO } else { args.time };
-    fs.admin()
-        .maintain_server(ServerId::from_raw(args.server), time)
-        .await
-        .map_err(explain_unknown_server)?;
-    Ok(time)
+async fn servers_of_rack(fs: &Gfs, rack: &str) -> Result<Vec<ServerId>> {
+    let mut servers = fs.admin().disk_free().await?;
+    // An unset variable in a script must not select all servers that have no rack.
+    servers.retain(|server| server.rack == rack && !rack.is_empty());
+    if servers.is_empty() {
+        let what = format!("no chunkserver is in the rack {rack:?}");
+        return Err(exit::error_with_advice(exit::NOT_FOUND, what, "`gfs server list` shows the racks"));
+    }
+    Ok(servers.iter().map(|server| ServerId::from_raw(server.id)).collect())
+}
+
+fn maintenance_time(args: &ServerMaintenance) -> Duration {
+    if args.end { Duration::ZERO } else { args.time }
+}
+
+/// Returns the servers that it has changed.
+pub(crate) async fn begin_or_end_maintenance(fs: &Gfs, args: &ServerMaintenance) -> Result<Vec<ServerId>> {
+    let servers = match args.target().map_err(usage_error)? {
+        MaintenanceTarget::Server(server) => vec![ServerId::from_raw(server)],
+        MaintenanceTarget::Rack(rack) => servers_of_rack(fs, rack).await?,
+    };
+    for server in &servers {
+        fs.admin().maintain_server(*server, maintenance_time(args)).await.map_err(explain_unknown_server)?;
+    }
+    Ok(servers)
 }
 
 async fn set_maintenance(session: &Session, args: &ServerMaintenance) -> Result<()> {
-    let server = ServerId::from_raw(args.server);
-    let time = begin_or_end_maintenance(&session.fs, args).await?;
+    let time = maintenance_time(args);
     let maintenance_ms = (!time.is_zero()).then(|| u64::try_from(time.as_millis()).ok()).flatten();
-    session.print(&json!({"server": args.server, "maintenance_ms": maintenance_ms}), || {
-        match time.is_zero() {
-            true => format!("{server} is not in maintenance any more"),
-            false => format!("{server} is in maintenance for {}", show_rough_duration(time)),
-        }
-    })
+    for server in begin_or_end_maintenance(&session.fs, args).await? {
+        session.print(&json!({"server": server.raw(), "maintenance_ms": maintenance_ms}), || {
+            match time.is_zero() {
+                true => format!("{server} is not in maintenance any more"),
+                false => format!("{server} is in maintenance for {}", show_rough_duration(time)),
+            }
+        })?;
+    }
+    Ok(())
 }
 
 /// The progress of a drain. `awaited` is the reason why it is blocked, if it is.
@@ -191,7 +215,10 @@ async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
 }
 
 pub(crate) async fn ok_to_stop(session: &Session, args: &OkToStop) -> Result<()> {
-    let servers: Vec<ServerId> = args.servers.iter().copied().map(ServerId::from_raw).collect();
+    let servers: Vec<ServerId> = match &args.rack {
+        Some(rack) => servers_of_rack(&session.fs, rack).await?,
+        None => args.servers.iter().copied().map(ServerId::from_raw).collect(),
+    };
     let progress = ProgressLine::show(session.json, "checking the chunks of these servers");
     let admin = session.fs.admin();
     let check = if args.each {
