@@ -27,6 +27,8 @@ pub struct Config {
     pub masters: Vec<String>,
     /// The file with the gateway's token. With `None`, the SDK looks in its default token files.
     pub token_file: Option<PathBuf>,
+    /// Copies of that file on other disks. Each connection for a user reads the token again.
+    pub token_copies: Vec<PathBuf>,
     /// The directory whose subdirectories are the buckets.
     pub root: FilePath,
     /// Domains whose subdomains are buckets.
@@ -56,6 +58,7 @@ impl Config {
         Self {
             masters,
             token_file: None,
+            token_copies: Vec::new(),
             root: FilePath::root(),
             domains: Vec::new(),
             abandoned: Duration::from_secs(7 * 86_400),
@@ -69,6 +72,14 @@ impl Config {
             disks_encrypted: false,
             proxies: Vec::new(),
         }
+    }
+
+    /// The token file, or a copy of it if its disk has failed.
+    pub fn readable_token_file(&self) -> Option<&PathBuf> {
+        let mut files = self.token_file.iter().chain(&self.token_copies);
+        files
+            .find(|file| self.token_copies.is_empty() || std::fs::read(file).is_ok())
+            .or(self.token_file.as_ref())
     }
 
     pub(crate) fn scheme(&self) -> &'static str {
@@ -113,5 +124,5 @@ pub enum CertificateSource {
 
 pub(crate) fn connect(config: &Config, timeout: Duration) -> Connect {
     let connect = Gfs::connect(&config.masters).patience(timeout).window(WINDOW).write_buffer(config.memory);
-    config.token_file.iter().fold(connect, Connect::token_file)
+    config.readable_token_file().into_iter().fold(connect, Connect::token_file)
 }

@@ -70,7 +70,7 @@ pub fn has_started(dir: &Path) -> bool {
 }
 
 /// The member to which a data directory belongs; `None` if that can't be read.
-pub(crate) fn member_of(dir: &Path) -> Option<MemberIdentity> {
+pub fn member_of(dir: &Path) -> Option<MemberIdentity> {
     parse_identity(dir, &fs::read(dir.join(IDENTITY)).ok()?).ok()?.member
 }
 

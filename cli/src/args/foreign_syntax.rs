@@ -51,8 +51,9 @@ fn translate_age_flag(word: &OsStr, value: &OsStr) -> Option<(&'static str, Stri
 /// Turns `[minio] server DIR ..` into `single DIR ..`. The commands of `gfs server` have a plain word in that place.
 fn translate_minio_server(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let is_at = |at: usize, word: &str| arguments.get(at).is_some_and(|found| found == word);
-    let is_path_or_flag =
-        |word: &str| word.contains('/') || word == "data" || (word.starts_with("--") && word != "--help");
+    let is_path_or_flag = |word: &str| {
+        word.contains(['/', '{']) || word == "data" || (word.starts_with("--") && word != "--help")
+    };
     let has_flag_of_minio = || {
         let mut names = arguments.iter().filter_map(|word| word.to_str()?.split('=').next());
         names.any(|name| ["--address", "--console-address", "--certs-dir"].contains(&name))

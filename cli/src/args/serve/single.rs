@@ -7,10 +7,11 @@ use clap::{Arg, Args};
 use gfs_page::PublicUrl;
 
 use super::gateway::Gateway;
-use crate::values::units::{parse_number, parse_scrub_period};
+use crate::values::units::{parse_bytes, parse_number, parse_scrub_period};
 
 const SINGLE_HELP: &str = "\
-The cluster is secured, keeps one replica of each file, and can grow later: see docs/run/single.md. The command also takes the \
+The cluster is secured, and can grow later: see docs/run/single.md. On one drive it keeps one replica of each file. On three or \
+more it uses replicas and erasure coding, and rebuilds a drive that you replace with an empty one. The command also takes the \
 flags of `gfs gateway`, such as --domain and --tls-cert. Without a secret it makes one, and prints it once.
 
 Environment:
@@ -20,27 +21,31 @@ Environment:
 
 Examples:
   GFS_S3_BUCKETS=photos,logs gfs single --data ~/s3
+  gfs single --data /mnt/disk{1...4}
   gfs single --data /srv/gfs --s3 :9443 --tls-cert /etc/ssl/s3.pem
   gfs single --data /srv/gfs --advertise 10.0.0.1";
 
 #[derive(Args, Debug)]
 #[command(after_help = SINGLE_HELP, mut_args = hide_flag_of_gateway)]
 pub(crate) struct Single {
-    /// Directory for everything that is stored [default: /data]
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    /// Directory for everything that is stored, or one for each drive, as in /data{1...4} [default: /data]
+    #[arg(long, value_name = "DIR", num_args = 1..)]
+    pub(crate) data: Vec<PathBuf>,
     /// Let other machines reach the master and the chunkserver, by this name or address [default: 127.0.0.1]
     #[arg(long, value_name = "HOST")]
     pub(crate) advertise: Option<String>,
-    /// Port of the master
-    #[arg(long, value_name = "PORT", default_value = "7000", value_parser = parse_number::<u16>)]
-    pub(crate) master_port: u16,
-    /// Port of the chunkserver
-    #[arg(long, value_name = "PORT", default_value = "7100", value_parser = parse_number::<u16>)]
-    pub(crate) chunkserver_port: u16,
+    /// Port of the master. Those of further drives take the next ports, or those of a list with commas
+    #[arg(long, value_name = "PORT", default_value = "7000", value_delimiter = ',', value_parser = parse_number::<u16>)]
+    pub(crate) master_port: Vec<u16>,
+    /// Port of the chunkserver. Those of further drives take the next ports, or those of a list with commas
+    #[arg(long, value_name = "PORT", default_value = "7100", value_delimiter = ',', value_parser = parse_number::<u16>)]
+    pub(crate) chunkserver_port: Vec<u16>,
     /// Verify every stored byte within this time [default: 30d] [env: GFS_SCRUB_PERIOD]
     #[arg(long, value_name = "TIME", value_parser = parse_scrub_period)]
     pub(crate) scrub_period: Option<Duration>,
+    /// Memory of all chunkservers together for received data and for coding [default: 128MiB for each drive]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    pub(crate) buffer: Option<u64>,
     #[command(flatten)]
     pub(crate) gateway: Gateway,
     #[command(flatten)]
@@ -78,7 +83,7 @@ pub(crate) struct MinioServer {
 fn hide_flag_of_gateway(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "data" | "advertise" | "master_port" | "chunkserver_port" | "scrub_period" | "log" => flag,
-        "console_address" | "console_url" => flag,
+        "buffer" | "console_address" | "console_url" => flag,
         "s3" => flag
             .help("Address for S3: HOST:PORT, or :PORT for every address of this machine [default: :9000]"),
         "config" => {
@@ -103,7 +108,7 @@ pub(crate) struct Health {
     /// The S3 address of a gateway [default: that of `gfs single`]
     #[arg(value_name = "HOST:PORT", conflicts_with_all = ["data", "if_single"])]
     pub(crate) address: Option<String>,
-    /// The directory of `gfs single` [default: /data]
+    /// The directory of `gfs single`, or any of its drives [default: /data]
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
     /// Succeed if `gfs single` has never run in this directory, as in a container with another server

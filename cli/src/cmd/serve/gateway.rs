@@ -1,6 +1,7 @@
 //! `gfs gateway`: serves S3 until a stop signal.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use anyhow::Result;
 use tokio::net::TcpListener;
@@ -33,6 +34,11 @@ impl BoundGateway {
         };
         tracing::info!(address = %listener.local_addr()?, root = %config.root, version = args::version(), "listening");
         Ok(Self { config, listener, metrics })
+    }
+
+    pub(super) fn with_token_copies(mut self, copies: Vec<PathBuf>) -> Self {
+        self.config.token_copies = copies;
+        self
     }
 
     pub(super) fn address(&self) -> Result<SocketAddr> {

@@ -2,20 +2,24 @@
 //!
 //! May use: nothing beside it.
 
+mod drives;
 #[cfg(test)]
 mod tests;
 mod variables;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
+use gfs_proto::size::PAYLOAD_BYTES_MAX;
 
+pub(crate) use self::drives::Redundancy;
 pub(crate) use self::variables::{Variables, WantedBucket, WantedConsole, WantedKey, is_variable_of_single};
 use crate::args::{self, LogFormat};
 use crate::exit::usage_error;
-use crate::values::{address, local_path};
+use crate::values::address;
 
 pub(crate) const DATA_DEFAULT: &str = "/data";
 const S3_DEFAULT: &str = ":9000";
@@ -24,16 +28,24 @@ const BITNAMI_DATA: &str = "/bitnami/minio/data";
 
 #[derive(Debug)]
 pub(crate) struct SingleSettings {
-    pub(crate) data: PathBuf,
-    pub(crate) master: ServerAddress,
-    pub(crate) chunkserver: ServerAddress,
+    pub(crate) drives: Vec<WantedDrive>,
     /// `None` leaves it to the settings file.
     pub(crate) scrub_period: Option<Duration>,
+    /// For each chunkserver. `None` leaves it to the settings file.
+    pub(crate) buffer_bytes: Option<u64>,
     pub(crate) gateway: args::Gateway,
     pub(crate) key: WantedKey,
     pub(crate) buckets: Vec<WantedBucket>,
     pub(crate) console: Option<WantedConsole>,
     pub(crate) ignored: Vec<IgnoredSetting>,
+}
+
+/// A directory, and the addresses of the servers that use it.
+#[derive(Clone, Debug)]
+pub(crate) struct WantedDrive {
+    pub(crate) path: PathBuf,
+    pub(crate) master: Option<ServerAddress>,
+    pub(crate) chunkserver: ServerAddress,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,18 +62,24 @@ pub(crate) struct IgnoredSetting {
 }
 
 pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> Result<SingleSettings> {
-    let args::Single { data, advertise, master_port, chunkserver_port, scrub_period, mut gateway, minio } =
-        flags;
+    let args::Single {
+        data,
+        advertise,
+        master_port,
+        chunkserver_port,
+        scrub_period,
+        buffer,
+        mut gateway,
+        minio,
+    } = flags;
     if !gateway.masters.is_empty() || gateway.token_file.is_some() {
         return Err(usage_error(
             "`gfs single` runs its own cluster: leave out --masters and --token-file, or run `gfs gateway`",
         ));
     }
-    if master_port == chunkserver_port {
-        return Err(usage_error("--master-port and --chunkserver-port must differ"));
-    }
     variables.add_from_file()?;
-    let data = choose_data_directory(data.map_or(minio.directories, |data| vec![data]), &mut variables)?;
+    let paths = choose_drives([data, minio.directories].concat(), &mut variables)?;
+    let buffer_bytes = buffer.map(|bytes| divide_buffer(bytes, paths.len() as u64)).transpose()?;
     gateway.s3 = gateway.s3.or(minio.address).or_else(|| variables.take_s3_address());
     gateway.s3_default = Some(S3_DEFAULT);
     if gateway.domain.is_empty() {
@@ -85,8 +103,33 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
     let console = variables.take_console(minio.console_address, minio.console_url);
     let ignored = variables.into_ignored();
     let host = advertise.as_deref().map_or("127.0.0.1", str::trim);
-    let (master, chunkserver) = (server_address(host, master_port)?, server_address(host, chunkserver_port)?);
-    Ok(SingleSettings { data, master, chunkserver, scrub_period, gateway, key, buckets, console, ignored })
+    let masters = server_addresses(host, "--master-port", master_port, Redundancy::of(paths.len()).masters)?;
+    let chunkservers = server_addresses(host, "--chunkserver-port", chunkserver_port, paths.len())?;
+    let mut taken = BTreeSet::new();
+    if let Some(twice) =
+        masters.iter().chain(&chunkservers).find(|address| !taken.insert(address.listen.clone()))
+    {
+        return Err(usage_error(format!(
+            "two servers would listen on {}: change --master-port or --chunkserver-port",
+            twice.listen
+        )));
+    }
+    let mut masters = masters.into_iter();
+    let drives = std::iter::zip(paths, chunkservers)
+        .map(|(path, chunkserver)| WantedDrive { path, master: masters.next(), chunkserver })
+        .collect();
+    Ok(SingleSettings { drives, scrub_period, buffer_bytes, gateway, key, buckets, console, ignored })
+}
+
+fn divide_buffer(bytes: u64, drives: u64) -> Result<u64> {
+    let least = drives * u64::from(PAYLOAD_BYTES_MAX);
+    if bytes < least {
+        return Err(usage_error(format!(
+            "--buffer must hold one write for each drive: give at least {}MiB",
+            least >> 20
+        )));
+    }
+    Ok(bytes / drives)
 }
 
 /// MinIO makes `CAs` by itself. A missing directory, or one with other files, is a mistake that must not turn TLS off.
@@ -96,22 +139,26 @@ fn has_no_certificate(directory: &Path) -> bool {
         .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "CAs")))
 }
 
-fn choose_data_directory(mut given: Vec<PathBuf>, variables: &mut Variables) -> Result<PathBuf> {
+fn choose_drives(mut given: Vec<PathBuf>, variables: &mut Variables) -> Result<Vec<PathBuf>> {
     if given.is_empty() {
         let named = variables.take("MINIO_VOLUMES").or_else(|| variables.take("MINIO_DATA_DIR"));
         given.extend(named.iter().flat_map(|text| text.split_whitespace()).map(PathBuf::from));
     }
-    let means_several = |path: &Path| ["...", "://"].iter().any(|sign| path.to_string_lossy().contains(sign));
     match given.as_slice() {
-        [] if Path::new(BITNAMI_DATA).is_dir() => Ok(BITNAMI_DATA.into()),
-        [] => Ok(DATA_DEFAULT.into()),
-        [one] if one.as_os_str().is_empty() => Err(usage_error("--data DIR is empty")),
-        [one] if !means_several(one) => Ok(std::path::absolute(local_path::resolve_directory(one)?)?),
-        _ => Err(usage_error(
-            "gfs has no erasure sets of several drives or hosts: write `single --data /data` with one directory, and add \
-             servers later (docs/run/single.md)",
-        )),
+        [] if Path::new(BITNAMI_DATA).is_dir() => Ok(vec![BITNAMI_DATA.into()]),
+        [] => Ok(vec![DATA_DEFAULT.into()]),
+        given => drives::resolve_drives(given),
     }
+}
+
+/// If there are more servers than ports, the others take the ports after the last.
+fn server_addresses(host: &str, flag: &str, ports: Vec<u16>, count: usize) -> Result<Vec<ServerAddress>> {
+    let following = (ports.last().copied().unwrap_or(u16::MAX)..=u16::MAX).skip(1);
+    let ports: Vec<u16> = ports.into_iter().chain(following).take(count).collect();
+    if ports.len() < count {
+        return Err(usage_error(format!("{flag}: {count} servers need a port each, so choose a lower one")));
+    }
+    ports.into_iter().map(|port| server_address(host, port)).collect()
 }
 
 /// A server listens on all addresses, unless it announces one of loopback.

@@ -28,20 +28,64 @@ fn command_lines_of_minio_are_understood() {
     ] {
         let found = settings(line, &[]).unwrap();
         assert_eq!(
-            (found.data.to_str(), found.gateway.s3.as_deref()),
+            (found.drives[0].path.to_str(), found.gateway.s3.as_deref()),
             (Some("/export"), Some(":9002")),
             "{line}"
         );
         assert!(found.ignored.is_empty());
         assert_eq!(found.console.unwrap().listen, ":9001");
     }
-    assert!(settings("server data", &[]).unwrap().data.ends_with("data"));
-    assert!(settings("server d2 --console-address :9001", &[]).unwrap().data.ends_with("d2"));
+    assert!(settings("server data", &[]).unwrap().drives[0].path.ends_with("data"));
+    assert!(settings("server d2 --console-address :9001", &[]).unwrap().drives[0].path.ends_with("d2"));
     let found = settings("server /data --certs-dir /certs --json", &[]).unwrap().gateway;
     assert_eq!((found.tls_key, found.log), (Some("/certs/private.key".into()), Some(LogFormat::Json)));
-    for line in ["server /data{1...4}", "server /a /b", "server http://minio1/data"] {
-        assert!(refusal(line, &[]).contains("`single --data /data`"), "{line}");
+}
+
+#[test]
+fn drives_are_written_as_for_minio() {
+    let paths = |line, variables: &[(&str, &str)]| {
+        let drives = settings(line, variables).unwrap().drives;
+        drives.iter().map(|drive| drive.path.to_str().unwrap()).collect::<Vec<_>>().join(" ")
+    };
+    for line in
+        ["server /d{1...3}", "server /d1 /d{2...3}", "single --data /d{1...3}", "single --data /d1 /d2 /d3"]
+    {
+        assert_eq!(paths(line, &[]), "/d1 /d2 /d3", "{line}");
     }
+    assert_eq!(paths("single", &[("MINIO_VOLUMES", "/d{08...10}/s3")]), "/d08/s3 /d09/s3 /d10/s3");
+    assert_eq!(paths("server /c{0...1}d{9...10}", &[]), "/c0d9 /c0d10 /c1d9 /c1d10");
+    for (line, advice) in [
+        ("server http://minio{1...4}/data", "`single --data /data`"),
+        ("server /a /b", "three or more"),
+        ("server /d{1...3} /d2/", "given twice"),
+        ("server /d{4...1}", "ascending"),
+        ("server /d1...4", "ascending"),
+        ("server /d{1...9}{1...9}", "at most 32"),
+        ("server /d{1...4} --master-port 7098", "two servers would listen on 127.0.0.1:7100"),
+        ("server /d{1...4} --chunkserver-port 65533", "a lower one"),
+        ("server /d{1...4} --buffer 63MiB", "at least 64MiB"),
+    ] {
+        assert!(refusal(line, &[]).contains(advice), "{line}");
+    }
+}
+
+#[test]
+fn drives_get_ports_and_a_share_of_the_buffer() {
+    let found = settings("server /d{1...4} --master-port 10,20 --buffer 1GiB", &[]).unwrap();
+    let masters: Vec<_> =
+        found.drives.iter().filter_map(|drive| Some(&*drive.master.as_ref()?.listen)).collect();
+    assert_eq!(masters, ["127.0.0.1:10", "127.0.0.1:20", "127.0.0.1:21"]);
+    assert_eq!(
+        (&*found.drives[3].chunkserver.listen, found.buffer_bytes),
+        ("127.0.0.1:7103", Some(256 << 20))
+    );
+}
+
+#[test]
+fn number_of_drives_decides_on_the_code() {
+    let codes = [3, 4, 5, 6, 7, 8, 11, 32].map(|drives| Redundancy::of(drives).code.unwrap().to_string());
+    assert_eq!(codes, ["2+1", "2+2", "3+2", "4+2", "4+2", "5+2", "8+2", "8+2"]);
+    assert_eq!(Redundancy::of(1), Redundancy { masters: 1, replication: 1, code: None });
 }
 
 #[test]
@@ -84,7 +128,10 @@ fn variables_without_effect_are_named() {
     ];
     let found = settings("single", &variables).unwrap();
     assert_eq!(found.key, WantedKey { id: Some("minio-admin".into()), secret: Some(" pass word".into()) });
-    assert_eq!((found.data.to_str(), found.gateway.s3.as_deref()), (Some("/export"), Some(":9100")));
+    assert_eq!(
+        (found.drives[0].path.to_str(), found.gateway.s3.as_deref()),
+        (Some("/export"), Some(":9100"))
+    );
     assert_eq!(found.gateway.domain, ["s3.example.com"]);
     assert_eq!(ignored(&found), ["MINIO_ROOT_USER", "GFS_S3_BUCKET", "MINIO_KMS_SECRET_KEY"]);
     let shown = format!("{found:?}");
@@ -164,8 +211,9 @@ fn buckets_are_listed_as_for_bitnami() {
 
 #[test]
 fn servers_stay_on_loopback_unless_a_host_is_advertised() {
-    let master =
-        |line| settings(line, &[]).map(|found| [found.master.listen, found.master.advertise]).unwrap();
+    let master = |line| {
+        settings(line, &[]).unwrap().drives.remove(0).master.map(|at| [at.listen, at.advertise]).unwrap()
+    };
     assert_eq!(master("single"), ["127.0.0.1:7000"; 2]);
     assert_eq!(master("single --advertise gfs-1"), ["0.0.0.0:7000", "gfs-1:7000"]);
     assert_eq!(master("single --advertise fd00::1 --master-port 7"), ["[::]:7", "[fd00::1]:7"]);

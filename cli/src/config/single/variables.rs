@@ -52,7 +52,7 @@ const ADVICE: [(&str, &str); 16] = [
     ("MINIO_SERVER_ACCESS_KEY", "`gfs key create` makes further keys"),
     ("MINIO_SERVER_SECRET_KEY", "`gfs key create` makes further keys"),
     ("MINIO_SERVER_URL", "every host name works"),
-    ("MINIO_STORAGE_CLASS", "there are no erasure codes; `gfs set` chooses the number of replicas"),
+    ("MINIO_STORAGE_CLASS", "the number of drives decides on the code; `gfs set / code=4+2` chooses another"),
 ];
 
 /// The root key as the variables describe it. There is no secret without an id.

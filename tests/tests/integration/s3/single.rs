@@ -1,6 +1,7 @@
 //! `gfs single` and `gfs health`: the first start, changed variables, kills, and growth into a cluster.
 
 mod console;
+mod drives;
 mod image;
 mod instance;
 

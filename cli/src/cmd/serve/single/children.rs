@@ -1,4 +1,4 @@
-//! The master and the chunkserver of `gfs single`. They share its log, are restarted when they die, and end with it.
+//! The masters and chunkservers of `gfs single`. They share its log, are restarted when they die, and end with it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,16 +12,19 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::directory::DataDirectory;
+use super::drives::{Drive, Drives};
 use crate::args::LogFormat;
-use crate::config::single::{ServerAddress, is_variable_of_single};
+use crate::config::single::is_variable_of_single;
 use crate::process::exit_with_parent;
+use crate::values::data_directories::Directories;
 use crate::values::units::show_duration;
 
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 /// A server that dies this often, each time soon after its start, has a fault that no restart mends.
 const DEATHS_MAX: u32 = 4;
 const SOON: Duration = Duration::from_secs(30);
+/// How often such a server is tried again, while the servers of other drives do its work.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Role {
@@ -38,37 +41,63 @@ impl fmt::Display for Role {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Server {
+    role: Role,
+    /// Index among the usable drives.
+    drive: usize,
+}
+
 pub(super) struct ServerPlan<'a> {
-    pub(super) directory: &'a DataDirectory,
-    pub(super) master: &'a ServerAddress,
-    pub(super) chunkserver: &'a ServerAddress,
+    pub(super) drives: &'a Drives,
     pub(super) scrub_period: Option<Duration>,
+    /// For each chunkserver.
+    pub(super) buffer_bytes: Option<u64>,
     pub(super) log: Option<LogFormat>,
     pub(super) settings_file: Option<PathBuf>,
 }
 
 impl ServerPlan<'_> {
-    fn command(&self, role: Role) -> Result<Command> {
+    fn drive(&self, server: Server) -> &Drive {
+        &self.drives.usable[server.drive]
+    }
+
+    /// A new server joins with the invitation that the master of `inviter` writes.
+    fn command(&self, server: Server, inviter: &Drive) -> Result<Command> {
+        let Drive { directory, master, chunkserver } = self.drive(server);
         let mut command =
             Command::new(std::env::current_exe().context("can't find the path of this program")?);
-        command.arg(role.to_string());
-        let address = match role {
+        command.arg(server.role.to_string());
+        let address = match server.role {
             Role::Master => {
-                command.arg("--data").arg(self.directory.master());
-                command.arg("--invite-file").arg(self.directory.invitation());
-                if !self.directory.has_cluster() {
-                    command.args(["--bootstrap", "--closed", "--replication", "1"]);
+                let address = master.as_ref().context("this drive has no master")?;
+                command.arg("--data").arg(directory.master());
+                command.arg("--invite-file").arg(directory.invitation());
+                let joined = self.drives.usable.iter().filter_map(Drive::joined_master);
+                let others: Vec<&str> = joined.filter(|other| *other != address.advertise).collect();
+                if !others.is_empty() {
+                    // Members need this too: they all move at once when --advertise changes.
+                    command.args(["--join", &others.join(",")]);
+                    if !directory.has_cluster() {
+                        command.arg("--invited").arg(inviter.directory.invitation().with_extension("master"));
+                    }
+                } else if self.drives.is_new && server.drive == 0 && !directory.has_cluster() {
+                    let replication = self.drives.redundancy().replication.to_string();
+                    command.args(["--bootstrap", "--closed", "--replication", &replication]);
                 }
-                self.master
+                address
             }
             Role::Chunkserver => {
-                command.arg("--data").arg(self.directory.chunks());
-                command.arg("--invited").arg(self.directory.invitation());
-                command.args(["--masters", &self.master.advertise]);
+                command.arg("--data").arg(Directories::escape(&directory.chunks()));
+                command.arg("--invited").arg(inviter.directory.invitation());
+                command.args(["--masters", &self.drives.masters().join(",")]);
                 if let Some(period) = self.scrub_period {
                     command.args(["--scrub-period", &show_duration(period)]);
                 }
-                self.chunkserver
+                if let Some(bytes) = self.buffer_bytes {
+                    command.args(["--buffer", &bytes.to_string()]);
+                }
+                chunkserver
             }
         };
         command.args(["--listen", &address.listen, "--advertise", &address.advertise]);
@@ -99,7 +128,7 @@ struct Child {
 /// Use it only on the main thread: the kernel kills children with the thread that started them.
 pub(super) struct Children<'a> {
     plan: ServerPlan<'a>,
-    servers: BTreeMap<Role, Child>,
+    servers: BTreeMap<Server, Child>,
     child_ended: unix::Signal,
 }
 
@@ -108,14 +137,57 @@ impl<'a> Children<'a> {
         Ok(Self { plan, servers: BTreeMap::new(), child_ended: unix::signal(SignalKind::child())? })
     }
 
-    pub(super) fn start(&mut self, role: Role) -> Result<()> {
-        let process = self.plan.command(role)?.spawn().with_context(|| format!("can't start the {role}"))?;
-        let early_deaths = self.servers.get(&role).map_or(0, |former| former.early_deaths);
-        self.servers.insert(
-            role,
-            Child { pid: Some(Pid::from_child(&process)), start: Instant::now(), early_deaths },
-        );
+    /// Starts the masters that have the cluster's state, or the one that makes the cluster.
+    pub(super) fn start_first_masters(&mut self) -> Result<()> {
+        let drives = self.plan.drives;
+        for (index, drive) in drives.usable.iter().enumerate() {
+            if drive.joined_master().is_some() || (drives.is_new && index == 0) {
+                self.start(Server { role: Role::Master, drive: index })?;
+            }
+        }
         Ok(())
+    }
+
+    /// Starts the servers that need a leader: chunkservers and new masters.
+    pub(super) fn start_other_servers(&mut self) -> Result<()> {
+        let drives = self.plan.drives;
+        for (index, drive) in drives.usable.iter().enumerate() {
+            let master = Server { role: Role::Master, drive: index };
+            if drive.master.is_some() && !self.servers.contains_key(&master) {
+                self.start(master)?;
+            }
+            self.start(Server { role: Role::Chunkserver, drive: index })?;
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, server: Server) -> Result<()> {
+        let early_deaths = self.servers.get(&server).map_or(0, |former| former.early_deaths);
+        let child = Child { pid: None, start: Instant::now(), early_deaths };
+        // Guard unmounted_drive: the server would make a new directory in the bare mount point.
+        if self.plan.drives.are_several() && !self.plan.drive(server).directory.is_present() {
+            self.servers.insert(server, child);
+            return self.note_death(server, "its drive is gone");
+        }
+        let mut command = self.plan.command(server, self.plan.drive(self.inviter().unwrap_or(server)))?;
+        let process = command.spawn().with_context(|| format!("can't start the {}", server.role))?;
+        self.servers.insert(server, Child { pid: Some(Pid::from_child(&process)), ..child });
+        Ok(())
+    }
+
+    /// The master that is most likely to keep its invitations fresh.
+    fn inviter(&self) -> Option<Server> {
+        let masters = self
+            .with_role(Role::Master)
+            .filter(|(master, _)| self.plan.drive(*master).directory.has_cluster());
+        masters.min_by_key(|(_, child)| (child.pid.is_none(), child.start)).map(|(master, _)| master)
+    }
+
+    fn with_role(&self, role: Role) -> impl Iterator<Item = (Server, &Child)> {
+        self.servers
+            .iter()
+            .filter(move |(server, _)| server.role == role)
+            .map(|(server, child)| (*server, child))
     }
 
     pub(super) async fn watch_during<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -132,11 +204,11 @@ impl<'a> Children<'a> {
                 return error;
             }
             let waiting = self.servers.iter().filter(|(_, child)| child.pid.is_none());
-            let next = waiting.map(|(role, child)| (child.start, *role)).min();
+            let next = waiting.map(|(server, child)| (child.start, *server)).min();
             tokio::select! {
                 _ = self.child_ended.recv() => {}
-                Some(role) = async { let (due, role) = next?; sleep_until(due).await; Some(role) } => {
-                    if let Err(error) = self.start(role) {
+                Some(server) = async { let (due, server) = next?; sleep_until(due).await; Some(server) } => {
+                    if let Err(error) = self.start(server) {
                         return error;
                     }
                 }
@@ -145,38 +217,50 @@ impl<'a> Children<'a> {
     }
 
     fn note_deaths(&mut self) -> Result<()> {
-        while let Some((role, status)) = self.reap() {
-            let Some(child) = self.servers.get_mut(&role) else { continue };
-            child.early_deaths = if child.start.elapsed() < SOON { child.early_deaths + 1 } else { 0 };
-            if child.early_deaths >= DEATHS_MAX {
-                return Err(anyhow!(
-                    "the {role} has ended {DEATHS_MAX} times in a row ({status}): its lines above say why"
-                ));
-            }
-            child.start = Instant::now() + RESTART_PAUSE;
-            tracing::warn!(server = %role, %status, "restarting a server that has ended");
+        while let Some((server, status)) = self.reap() {
+            self.note_death(server, &status.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Plans the restart. Fails if no server with this role stays up.
+    fn note_death(&mut self, server: Server, status: &str) -> Result<()> {
+        let Some(child) = self.servers.get_mut(&server) else { return Ok(()) };
+        child.early_deaths = if child.start.elapsed() < SOON { child.early_deaths + 1 } else { 0 };
+        let has_failed = child.early_deaths >= DEATHS_MAX;
+        child.start = Instant::now() + if has_failed { RETRY_PAUSE } else { RESTART_PAUSE };
+        let (role, drive) = (server.role, self.plan.drive(server).directory.path().display());
+        if self.with_role(role).all(|(_, child)| child.pid.is_none() && child.early_deaths >= DEATHS_MAX) {
+            return Err(anyhow!(
+                "the {role} has ended {DEATHS_MAX} times in a row ({status}): its lines above say why"
+            ));
+        }
+        if has_failed {
+            tracing::error!(server = %role, %drive, %status, "running without a server that keeps ending: check its drive");
+        } else {
+            tracing::warn!(server = %role, %drive, %status, "restarting a server that has ended");
         }
         Ok(())
     }
 
     /// The next server that has ended. Also reaps the orphans that process 1 inherits.
-    fn reap(&mut self) -> Option<(Role, ExitStatus)> {
+    fn reap(&mut self) -> Option<(Server, ExitStatus)> {
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
-            if let Some((role, child)) = self.servers.iter_mut().find(|(_, child)| child.pid == Some(pid)) {
+            if let Some((server, child)) = self.servers.iter_mut().find(|(_, child)| child.pid == Some(pid)) {
                 child.pid = None;
-                return Some((*role, ExitStatus::from_raw(status.as_raw())));
+                return Some((*server, ExitStatus::from_raw(status.as_raw())));
             }
         }
         None
     }
 
-    /// Stops a server, and kills it at the deadline.
+    /// Stops all servers with this role, and kills them at the deadline.
     pub(super) async fn stop(&mut self, role: Role, deadline: Instant) {
         self.send(role, Signal::TERM);
         let ended = async {
             loop {
                 while self.reap().is_some() {}
-                if self.servers.get(&role).is_none_or(|child| child.pid.is_none()) {
+                if self.with_role(role).all(|(_, child)| child.pid.is_none()) {
                     return;
                 }
                 self.child_ended.recv().await;
@@ -189,10 +273,10 @@ impl<'a> Children<'a> {
     }
 
     fn send(&self, role: Role, signal: Signal) {
-        if let Some(pid) = self.servers.get(&role).and_then(|child| child.pid)
-            && let Err(error) = kill_process(pid, signal)
-        {
-            tracing::debug!(server = %role, %error, "can't send a signal");
+        for pid in self.with_role(role).filter_map(|(_, child)| child.pid) {
+            if let Err(error) = kill_process(pid, signal) {
+                tracing::debug!(server = %role, %error, "can't send a signal");
+            }
         }
     }
 }

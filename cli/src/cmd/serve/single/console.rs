@@ -24,7 +24,7 @@ pub(super) async fn start(
     stop: CancellationToken,
 ) -> Result<()> {
     let listener = bind_listener("--console-address", &wanted.listen).await?;
-    let token_file = gateway.token_file.clone().context("the gateway has no token")?;
+    let token_file = gateway.readable_token_file().cloned().context("the gateway has no token")?;
     let fs = Gfs::connect(&gateway.masters).patience(TIMEOUT).token_file(&token_file).await?;
     let (address, root) = (address_in_links(&wanted.listen, &listener)?, gateway.root.as_str().to_owned());
     let mut config = Config { address, url: wanted.url, buckets: root.clone(), tls: None };

@@ -1,30 +1,32 @@
-//! The directory of `gfs single`.
+//! The directory of `gfs single` on one drive.
 //!
 //! ```text
 //! master/ chunks/            ordinary data directories of the two servers
 //! token gateway.token        of the administrator and of the gateway
 //! invitation[.master]        kept fresh by the master
 //! single.lock s3-address     held while the command runs; where `gfs health` asks
+//! drive-number               its position among several drives; the first has no such file
 //! ```
 
 use std::fs::{self, File, TryLockError};
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use gfs_master::identity;
-use gfs_proto::files::{create_private_directory, replace_file};
+use gfs_proto::files::{create_private_directory, none_if_absent, replace_file};
 use gfs_proto::text::shell_quote;
 
 use crate::exit::usage_error;
 
-const MASTER: &str = "master";
+pub(super) const MASTER: &str = "master";
 const CHUNKS: &str = "chunks";
 const TOKEN: &str = "token";
 const GATEWAY_TOKEN: &str = "gateway.token";
 const INVITATION: &str = "invitation";
+const DRIVE_NUMBER: &str = "drive-number";
 const LOCK: &str = "single.lock";
 pub(super) const S3_ADDRESS: &str = "s3-address";
 /// The image sets this variable to a symbolic link, through which other commands find the directory.
@@ -35,50 +37,61 @@ const NAMES_MAX: usize = 10;
 /// A locked directory.
 pub(super) struct DataDirectory {
     path: PathBuf,
-    _lock: File,
+    lock: File,
 }
+
+/// Another process has locked this directory.
+#[derive(Debug)]
+pub(super) struct InUse(PathBuf);
+
+impl fmt::Display for InUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "another `gfs single` uses {}: stop it, or choose another --data", self.0.display())
+    }
+}
+impl std::error::Error for InUse {}
 
 pub(super) fn link_of_image() -> Option<PathBuf> {
     std::env::var_os(LINK_VARIABLE).filter(|link| !link.is_empty()).map(PathBuf::from)
 }
 
 impl DataDirectory {
-    pub(super) fn open(path: PathBuf) -> Result<Self> {
-        refuse_data_of_others(&path)?;
+    /// `number` counts the drives from 1.
+    pub(super) fn open(path: PathBuf, number: usize) -> Result<Self> {
         let lock = create_private_directory(&path)
             .and_then(|()| File::options().create(true).truncate(false).write(true).open(path.join(LOCK)))
             .map_err(|error| explain_unwritable(&path, error))?;
         match lock.try_lock() {
             Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                bail!("another `gfs single` uses {}: stop it, or choose another --data", path.display())
-            }
+            Err(TryLockError::WouldBlock) => return Err(InUse(path).into()),
             Err(TryLockError::Error(error)) => {
                 return Err(error).with_context(|| format!("can't lock {}", path.display()));
             }
         }
-        let directory = Self { path, _lock: lock };
+        let directory = Self { path, lock };
         // Make them here: a server would expand a `$` in a path that does not exist.
         for server in [directory.master(), directory.chunks()] {
             let made = create_private_directory(&server).and_then(|()| fs::read_dir(&server));
             made.map_err(|error| explain_unwritable(&directory.path, error))?;
         }
-        if !directory.has_cluster() {
-            directory.prepare_for_new_cluster()?;
+        let file = directory.path.join(DRIVE_NUMBER);
+        if number > 1 && !file.exists() {
+            replace_file(&file, format!("{number}\n").as_bytes())
+                .map_err(|error| explain_unwritable(&directory.path, error))?;
         }
         Ok(directory)
     }
 
-    fn prepare_for_new_cluster(&self) -> Result<()> {
-        // Guard second_cluster: the chunkserver starts only after the master, so the master's data is gone.
-        if self.chunks().join("identity").exists() {
-            return Err(usage_error(format!(
-                "{} has chunks, but the master's data in {} is missing or damaged: put it back, or `gfs restore` a backup \
-                 there; for an empty store, choose another --data",
-                self.path.display(),
-                self.master().display()
-            )));
+    /// Whether the path still leads to the directory that was locked.
+    pub(super) fn is_present(&self) -> bool {
+        match (self.lock.metadata(), fs::metadata(self.path.join(LOCK))) {
+            (Ok(locked), Ok(found)) => (locked.dev(), locked.ino()) == (found.dev(), found.ino()),
+            _ => false,
         }
+    }
+
+    /// Removes what an earlier cluster has left.
+    pub(super) fn remove_credentials(&self) -> Result<()> {
         for outdated in [self.token(), self.gateway_token(), self.invitation()] {
             if outdated.exists() {
                 fs::remove_file(&outdated).with_context(|| format!("can't remove {}", outdated.display()))?;
@@ -87,7 +100,7 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Tells other commands where the gateway and this directory are.
+    /// Tells `gfs health` where the gateway is.
     pub(super) fn announce(&self, mut s3: SocketAddr) -> Result<()> {
         if s3.ip().is_unspecified() {
             s3.set_ip(Ipv4Addr::LOCALHOST.into());
@@ -98,24 +111,7 @@ impl DataDirectory {
             replace_file(&file, text.as_bytes())
                 .with_context(|| format!("can't write {}", file.display()))?;
         }
-        if let Some(link) = link_of_image()
-            && let Err(error) = self.point_link_here(&link)
-        {
-            tracing::warn!(
-                link = %link.display(), %error,
-                "can't change the link to the data directory: `gfs health` needs --data, and other commands --token-file"
-            );
-        }
         Ok(())
-    }
-
-    fn point_link_here(&self, link: &Path) -> io::Result<()> {
-        match fs::read_link(link) {
-            Ok(target) if target == self.path => return Ok(()),
-            Ok(_) => fs::remove_file(link)?,
-            Err(_) => {}
-        }
-        std::os::unix::fs::symlink(&self.path, link)
     }
 
     /// MinIO takes directories for buckets, and some compose files make their buckets with `mkdir`.
@@ -158,8 +154,68 @@ impl DataDirectory {
     }
 }
 
+/// Lets the other commands in the container find this directory.
+pub(super) fn point_link_to(path: &Path) {
+    if let Some(link) = link_of_image()
+        && let Err(error) = replace_link(&link, path)
+    {
+        tracing::warn!(
+            link = %link.display(), %error,
+            "can't change the link to the data directory: `gfs health` needs --data, and other commands --token-file"
+        );
+    }
+}
+
+fn replace_link(link: &Path, path: &Path) -> io::Result<()> {
+    match fs::read_link(link) {
+        Ok(target) if target == path => return Ok(()),
+        Ok(_) => fs::remove_file(link)?,
+        Err(_) => {}
+    }
+    std::os::unix::fs::symlink(path, link)
+}
+
+/// Whether `gfs single` has run in this directory, or a backup was restored there.
+pub(super) fn was_used(path: &Path) -> bool {
+    [MASTER, CHUNKS].iter().any(|name| path.join(name).exists())
+}
+
+fn has_chunks(path: &Path) -> bool {
+    path.join(CHUNKS).join("identity").exists()
+}
+
+/// The position of a drive decides on its ports, and on whether it has a master.
+pub(super) fn check_drive_number(path: &Path, number: usize) -> Result<()> {
+    let file = path.join(DRIVE_NUMBER);
+    let stored = match none_if_absent(&file, fs::read_to_string(&file)) {
+        Ok(Some(text)) => text.trim().parse().ok(),
+        Ok(None) => has_chunks(path).then_some(1),
+        Err(_) => None,
+    };
+    match stored.filter(|stored| *stored != number) {
+        None => Ok(()),
+        Some(stored) => Err(usage_error(format!(
+            "{} is drive {stored} of its store, but is given as drive {number}: give all drives in their former order, also \
+             those that have failed",
+            path.display()
+        ))),
+    }
+}
+
+/// Guard second_cluster: chunkservers start only after a master. So if no drive has a master, its data is gone.
+pub(super) fn refuse_chunks_without_master(path: &Path) -> Result<()> {
+    if has_chunks(path) {
+        return Err(usage_error(format!(
+            "{} has chunks, but the master's data is missing or damaged: put it back, or `gfs restore` a backup into the \
+             directory `{MASTER}` of the first drive; for an empty store, choose another --data",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
 /// An empty store beside such data would look as if the data were lost.
-fn refuse_data_of_others(path: &Path) -> Result<()> {
+pub(super) fn refuse_data_of_others(path: &Path) -> Result<()> {
     let has = |name: &str| path.join(name).symlink_metadata().is_ok();
     let shown = path.display();
     if has(".minio.sys") {

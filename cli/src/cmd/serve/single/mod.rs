@@ -1,13 +1,15 @@
-//! `gfs single`: a secured cluster on one machine, for S3 (decision 0059). The master and the chunkserver are child
-//! processes, and the gateway runs in this one. `gfs health` checks it.
+//! `gfs single`: a secured cluster on one machine, for S3 (decision 0059). Each drive has a chunkserver, and the
+//! first drives have a master. These are child processes, and the gateway runs in this one. `gfs health` checks it.
 //!
 //! May use: `gateway`.
 
 mod children;
 mod console;
 mod directory;
+mod drives;
 pub(crate) mod health;
 mod setup;
+mod upkeep;
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -20,7 +22,9 @@ use tokio_util::task::TaskTracker;
 
 use self::children::{Children, Role, ServerPlan};
 use self::directory::DataDirectory;
+use self::drives::Drives;
 use self::setup::Setup;
+use self::upkeep::Upkeep;
 use super::gateway::BoundGateway;
 use crate::args;
 use crate::config::single::{ServerAddress, SingleSettings, Variables, single_settings};
@@ -38,44 +42,43 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<()> {
     // First of all: process 1 gets no signal for which it has no handler.
     let mut signal = StopSignal::listen()?;
-    let SingleSettings { data, master, chunkserver, scrub_period, gateway, key, buckets, console, ignored } =
+    let SingleSettings { drives, scrub_period, buffer_bytes, gateway, key, buckets, console, ignored } =
         single_settings(flags, Variables::new(std::env::vars_os()))?;
-    let directory = DataDirectory::open(data)?;
+    let drives = Drives::open(&drives)?;
+    let mut tokens = drives.directories().map(DataDirectory::gateway_token);
     let (log, settings_file) = (gateway.log, settings_file(top, &gateway));
-    let own_cluster = args::Gateway {
-        masters: vec![master.advertise.clone()],
-        token_file: Some(directory.gateway_token()),
-        ..gateway
-    };
+    let own_cluster = args::Gateway { masters: drives.masters(), token_file: tokens.next(), ..gateway };
     // Clients that come early wait in the port's queue, instead of being refused.
-    let gateway = BoundGateway::bind(top, own_cluster).await?;
+    let gateway = BoundGateway::bind(top, own_cluster).await?.with_token_copies(tokens.collect());
     let s3 = gateway.address()?;
-    directory.announce(s3)?;
-    directory.warn_of_other_files();
+    drives.announce(s3)?;
+    drives.log_problems();
     for setting in ignored {
         tracing::warn!(name = setting.name, "ignoring a setting: {}", setting.advice);
     }
-    wait_for_free_port("--master-port", &master).await?;
-    wait_for_free_port("--chunkserver-port", &chunkserver).await?;
+    for drive in &drives.usable {
+        if let Some(master) = &drive.master {
+            wait_for_free_port("--master-port", master).await?;
+        }
+        wait_for_free_port("--chunkserver-port", &drive.chunkserver).await?;
+    }
 
-    let plan = ServerPlan {
-        directory: &directory,
-        master: &master,
-        chunkserver: &chunkserver,
-        scrub_period,
-        log,
-        settings_file,
-    };
-    let mut children = Children::new(plan)?;
-    let setup = Setup { directory: &directory, master: &master, chunkserver: &chunkserver };
+    let mut children =
+        Children::new(ServerPlan { drives: &drives, scrub_period, buffer_bytes, log, settings_file })?;
+    let setup = Setup { drives: &drives };
     let root = gateway.root().to_owned();
     let stop = CancellationToken::new();
     let web_ui = TaskTracker::new();
     let start = async {
-        children.start(Role::Master)?;
+        children.start_first_masters()?;
         let fs = children.watch_during(setup.log_in()).await?;
-        children.start(Role::Chunkserver)?;
-        children.watch_during(setup.prepare(fs, &key, &root, &buckets)).await?;
+        children.start_other_servers()?;
+        children.watch_during(setup.prepare(&fs, &key, &root, &buckets)).await?;
+        if drives.are_several() {
+            tokio::spawn(stop.clone().run_until_cancelled_owned(Box::pin(Upkeep::new(fs, &drives).run())));
+        } else {
+            fs.close().await;
+        }
         // S3 must not depend on the web UI, whose port may be taken.
         if let Some(wanted) = console
             && let Err(error) =
@@ -93,7 +96,7 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
     let mut is_serving = matches!(started, Some(Ok(())));
     let mut outcome = started.unwrap_or(Ok(()));
     if is_serving {
-        tracing::info!(%s3, data = %directory.path().display(), "ready");
+        tracing::info!(%s3, data = %drives.usable[0].directory.path().display(), drives = drives.usable.len(), "ready");
         outcome = tokio::select! {
             served = &mut serving => {
                 is_serving = false;

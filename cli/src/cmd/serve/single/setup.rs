@@ -1,19 +1,20 @@
-//! What `gfs single` sets up before it serves: tokens, the root key and the buckets. Each start does all steps, and
-//! each step finds out what is missing. So a start can be killed at any moment.
+//! What `gfs single` sets up before it serves: tokens, the root key, the buckets and the code. Each start does all
+//! steps, and each step finds out what is missing. So a start can be killed at any moment.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use gfs_client::fs::{Connect, ErrorKind, Gfs, User, UserKind};
+use anyhow::{Context, Result, anyhow, ensure};
+use gfs_client::fs::{Changes, Coding, Connect, ErrorKind, Gfs, Token, User, UserKind};
 use gfs_gateway::public_access::{self, PublicAccess};
 use gfs_gateway::{keys, root_key};
 use tokio::time::{Instant, sleep};
 
 use super::POLL;
 use super::directory::DataDirectory;
+use super::drives::{Drive, Drives};
 use crate::cmd::access::login::{make_administrator, save_token};
-use crate::config::single::{ServerAddress, WantedBucket, WantedKey};
+use crate::config::single::{WantedBucket, WantedKey};
 use crate::exit::{self, message_of};
 use crate::output::print_line;
 
@@ -23,96 +24,164 @@ const GATEWAY: &str = "single-gateway";
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the log says what the start waits for.
 const REMINDER: Duration = Duration::from_secs(15);
+/// How long the start waits for the servers of all drives. After that it goes on without those that may have failed.
+const ALL_SERVERS_TIMEOUT: Duration = Duration::from_secs(15);
+/// Objects don't change, so coding only has to skip those that are soon deleted.
+const CODE_AFTER: Duration = Duration::from_secs(600);
 
 pub(super) struct Setup<'a> {
-    pub(super) directory: &'a DataDirectory,
-    pub(super) master: &'a ServerAddress,
-    pub(super) chunkserver: &'a ServerAddress,
+    pub(super) drives: &'a Drives,
 }
 
 impl Setup<'_> {
     fn connect(&self, token: &Path) -> Connect {
-        Gfs::connect(std::slice::from_ref(&self.master.advertise)).patience(TIMEOUT).token_file(token)
+        Gfs::connect(self.drives.masters()).patience(TIMEOUT).token_file(token)
     }
 
-    /// `None` if the token is missing or refused.
-    async fn try_token(&self, token: &Path) -> Result<Option<Gfs>> {
-        if !token.exists() {
-            return Ok(None);
+    /// Connects with the first copy of a token that the masters accept, and gives that to all drives.
+    async fn try_token(&self, file_in: fn(&DataDirectory) -> PathBuf) -> Result<Option<Gfs>> {
+        for file in self.drives.directories().map(file_in).filter(|file| file.exists()) {
+            match self.connect(&file).await {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
+                connected => {
+                    let fs = connected?;
+                    self.drives.share_token(&file)?;
+                    return Ok(Some(fs));
+                }
+            }
         }
-        match self.connect(token).await {
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
-            connected => Ok(Some(connected?)),
-        }
+        Ok(None)
     }
 
     /// Connects as the administrator, as soon as there is a leader.
     pub(super) async fn log_in(&self) -> Result<Gfs> {
-        let token = self.directory.token();
-        repeat_while_unavailable("a leading master", async || {
-            wait_unless(self.directory.has_cluster(), "the master is making the cluster")?;
-            let listens = tokio::net::TcpStream::connect(&self.master.advertise).await.is_ok();
-            wait_unless(listens, "the master does not listen yet")?;
-            if let Some(fs) = self.try_token(&token).await? {
+        let awaited = match self.drives.are_several() {
+            true => "a leading master; if most drives with a master are lost, see docs/run/several-drives.md",
+            false => "a leading master",
+        };
+        repeat_while_unavailable(awaited, async || {
+            let running = self.drives_with_running_master().await;
+            wait_unless(!running.is_empty(), "no master listens yet")?;
+            if let Some(fs) = self.try_token(DataDirectory::token).await? {
                 return Ok(fs);
             }
-            let masters = [self.master.advertise.clone()];
-            let login =
-                make_administrator(&self.directory.master(), &masters, ADMINISTRATOR, TIMEOUT).await?;
-            save_token(&token, &login.token)?;
-            Ok(self.connect(&token).await?)
+            let token = self.make_token(&running).await?;
+            self.drives.write_to_each(|directory| save_token(&directory.token(), &token))?;
+            self.try_token(DataDirectory::token).await?.context("the masters refuse the new token")
         })
         .await
+    }
+
+    async fn drives_with_running_master(&self) -> Vec<&Drive> {
+        let mut running = Vec::new();
+        for drive in &self.drives.usable {
+            if let Some(address) = drive.joined_master()
+                && tokio::net::TcpStream::connect(address).await.is_ok()
+            {
+                running.push(drive);
+            }
+        }
+        running
+    }
+
+    /// Tries the certificate of each master, because one may be damaged or outdated.
+    async fn make_token(&self, running: &[&Drive]) -> Result<Token> {
+        let mut last_error = anyhow!("no master runs");
+        for drive in running {
+            match make_administrator(
+                &drive.directory.master(),
+                &self.drives.masters(),
+                ADMINISTRATOR,
+                TIMEOUT,
+            )
+            .await
+            {
+                Ok(login) => return Ok(login.token),
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
     }
 
     /// `root` is the directory of the buckets.
     pub(super) async fn prepare(
         &self,
-        fs: Gfs,
+        fs: &Gfs,
         key: &WantedKey,
         root: &str,
         buckets: &[WantedBucket],
     ) -> Result<()> {
         let prepared = repeat_while_unavailable("the masters", async || {
-            self.ensure_gateway_token(&fs).await?;
-            ensure_root_key(&fs, key).await.context("can't store the key")?;
-            ensure_buckets(&fs, root, buckets).await
+            self.ensure_gateway_token(fs).await?;
+            ensure_root_key(fs, key).await.context("can't store the key")?;
+            ensure_buckets(fs, root, buckets).await
         });
         prepared.await?;
-        let free_bytes = repeat_while_unavailable("the chunkserver", async || {
-            let servers = fs.admin().disk_free().await?;
-            // A server that has only registered has no size yet, and would look full.
-            let own = servers.iter().find(|server| {
-                server.address == self.chunkserver.advertise && server.alive && server.total_bytes > 0
-            });
-            wait_unless(own.is_some(), "it has not reported to the leader")?;
-            Ok(own.map(|own| own.free_bytes))
-        });
-        if free_bytes.await? == Some(0) {
-            tracing::warn!("the disk is too full for new objects: servers keep 512 MiB of it free");
+        self.wait_for_servers(fs).await?;
+        // A held cluster version or a full disk must not prevent the start.
+        if let Err(error) = self.ensure_code(fs).await {
+            tracing::warn!(
+                error = message_of(&error),
+                "can't turn erasure coding on: the next start tries again"
+            );
         }
+        Ok(())
+    }
+
+    async fn wait_for_servers(&self, fs: &Gfs) -> Result<()> {
+        let deadline = Instant::now() + ALL_SERVERS_TIMEOUT;
+        let needed = |all: usize| if Instant::now() < deadline { all } else { 1 };
+        let drives = &self.drives.usable;
+        let is_full = repeat_while_unavailable("the chunkserver", async || {
+            let mut own = fs.admin().disk_free().await?;
+            own.retain(|server| drives.iter().any(|drive| drive.chunkserver.advertise == server.address));
+            // A server that has only registered has no size yet, and would look full.
+            own.retain(|server| server.alive && server.total_bytes > 0);
+            wait_unless(own.len() >= needed(drives.len()), "it has not reported to the leader")?;
+            Ok(own.iter().any(|server| server.free_bytes == 0))
+        });
+        if is_full.await? {
+            tracing::warn!("a disk is too full for new objects: servers keep 512 MiB of it free");
+        }
+        let masters = self.drives.masters();
         repeat_while_unavailable("the master's new address", async || {
             let members = fs.admin().leader().await?.members;
-            wait_unless(
-                members.iter().any(|member| member.address == self.master.advertise),
-                "it is not announced",
-            )?;
-            // Commands find the master by the token file, and each connection saves the present addresses in it.
-            self.connect(&self.directory.token()).await?.close().await;
+            let own = members.iter().filter(|member| member.voter && masters.contains(&member.address));
+            wait_unless(own.count() >= needed(masters.len()), "it is not announced")?;
+            // Commands find the masters by the token file, and each connection saves the present addresses in it.
+            if let Some(connected) = self.try_token(DataDirectory::token).await? {
+                connected.close().await;
+            }
             Ok(())
         })
-        .await?;
-        fs.close().await;
+        .await
+    }
+
+    /// Leaves any setting of the root as it is, also `code=none`.
+    async fn ensure_code(&self, fs: &Gfs) -> Result<()> {
+        let redundancy = self.drives.redundancy();
+        let Some(code) = redundancy.code else { return Ok(()) };
+        let root = fs.attributes("/").await?;
+        if root.replication.is_none() && fs.admin().overview().await?.replication == 1 {
+            tracing::warn!(
+                "objects have one replica, and would not survive a failed drive: run `gfs set -R / replication={}`",
+                redundancy.replication
+            );
+        }
+        if root.coding.is_none() {
+            fs.change("/", Changes::new().coding(Coding::new(code).after(CODE_AFTER))).await?;
+            tracing::info!(%code, "turned erasure coding on");
+        }
         Ok(())
     }
 
     async fn ensure_gateway_token(&self, fs: &Gfs) -> Result<()> {
-        let file = self.directory.gateway_token();
-        if let Some(gateway) = self.try_token(&file).await? {
+        if let Some(gateway) = self.try_token(DataDirectory::gateway_token).await? {
             gateway.close().await;
             return Ok(());
         }
-        save_token(&file, &fs.admin().replace_user(&User::new(GATEWAY, UserKind::Gateway, 0, 0)).await?)
+        let token = fs.admin().replace_user(&User::new(GATEWAY, UserKind::Gateway, 0, 0)).await?;
+        self.drives.write_to_each(|directory| save_token(&directory.gateway_token(), &token))
     }
 }
 
