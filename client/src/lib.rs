@@ -48,6 +48,7 @@ mod fake;
 #[cfg(test)]
 mod tests;
 
+pub use admin::chunk_checks::ChunkPieces;
 pub use admin::chunkservers::{AffectedFile, Drain, ListedServer, StopCheck};
 pub use admin::cluster_status::{ClusterDetails, MisplacedChunk, Slowness, Uneven, VolumeDetails};
 pub use admin::compare_replicas::{Comparison, ReplicaBytes, ReplicaSums};

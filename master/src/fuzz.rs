@@ -234,7 +234,7 @@ fn check_decisions(dice: &mut Dice<'_>, cluster: &Cluster, now: Moment) {
     });
     assert!(ranks.is_sorted_by_key(|rank| rank));
     for (server, _) in cluster.servers().iter() {
-        let _standing = cluster.membership_of(*server, None, now);
+        let _standing = cluster.membership_of(*server, ChunkHandle::default(), None, now);
     }
     assert!(cluster.count_alive_servers(now) <= cluster.servers().len());
     assert!(cluster.weak_chunks().iter().all(|(_, weak)| weak.live < weak.goal));

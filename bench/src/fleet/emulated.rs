@@ -13,6 +13,7 @@ use gfs_memory_files::MemoryFiles;
 use gfs_proto::access::InvitationSource;
 use gfs_proto::batches::with_batches;
 use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::pb::shards_server::ShardsServer;
 use gfs_proto::work::Workers;
 use gfs_proto::{Environment, pb};
 use gfs_tests::{Cluster, Role, TIMEOUT, eventually};
@@ -52,7 +53,7 @@ pub(super) struct EmulatedFleet {
     pub(super) copies: AtomicU64,
     pub(super) stop: CancellationToken,
     by_id: OnceLock<HashMap<ServerId, Arc<Machine>>>,
-    replication: usize,
+    layout: Layout,
     /// The longest delay of this process's timers since the last check.
     delay: Mutex<Duration>,
     pub(super) faults: Mutex<Vec<String>>,
@@ -88,14 +89,15 @@ impl EmulatedFleet {
             copies: AtomicU64::new(0),
             stop,
             by_id: OnceLock::new(),
-            replication: layout.replication(),
+            layout,
             delay: Mutex::default(),
             faults: Mutex::default(),
         });
         let threads = (0..THREADS).map(|_| fleet.start_thread()).collect::<Result<Vec<_>>>()?;
         for ((machine, config), thread) in fleet.machines.iter().zip(configs).zip(threads.iter().cycle()) {
             let (machine, fleet, environment) = (machine.clone(), fleet.clone(), environment.clone());
-            let orders = with_batches(Orders { machine: machine.clone(), fleet: fleet.clone() });
+            let orders = Orders { machine: machine.clone(), fleet: fleet.clone() };
+            let orders = with_batches(orders.clone()).add_service(ShardsServer::new(orders));
             let running = async move {
                 let listener = environment.net.listen("127.0.0.1:0").await?;
                 anyhow::Ok(
@@ -142,11 +144,18 @@ impl EmulatedFleet {
         self.machines.iter().filter(|machine| !machine.stop.is_cancelled())
     }
 
-    /// A whole replica may go only if enough others are as new. Scenes remove no file for good.
+    /// A whole piece may go only if enough replicas, or all shards, are as new. Scenes remove no file for good.
     pub(super) fn check_deletion(&self, deleted: &pb::ReplicaReport) {
-        let others = self.machines.iter().filter_map(|machine| machine.replicas.get(deleted.handle));
-        let as_new = others.filter(|other| !other.partial && other.adopted >= deleted.adopted);
-        if !deleted.partial && deleted.length > 0 && as_new.take(self.replication).count() < self.replication
+        let has = |stored: ChunkHandle, count: usize| {
+            let others = self.machines.iter().filter_map(|machine| machine.replicas.get(stored.raw()));
+            others.filter(|other| !other.partial && other.adopted >= deleted.adopted).nth(count - 1).is_some()
+        };
+        let chunk = ChunkHandle::from_raw(deleted.handle).chunk();
+        let has_all_shards = self
+            .layout
+            .code
+            .is_some_and(|code| chunk.pieces().skip(1).take(code.shards().into()).all(|shard| has(shard, 1)));
+        if !deleted.partial && deleted.length > 0 && !has_all_shards && !has(chunk, self.layout.replication())
         {
             self.faults.lock().push(format!("a replica that is needed was deleted: {deleted:?}"));
         }

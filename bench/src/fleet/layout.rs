@@ -4,7 +4,9 @@
 use std::ops::Range;
 
 use gfs_master::state::generated_files::GeneratedFile;
+use gfs_proto::coding::{Code, SHARDS_MAX};
 use gfs_proto::id::{ChunkVersion, ServerId};
+use gfs_proto::size::BLOCK_BYTES;
 
 pub(super) const CHUNK_BYTES: u32 = 64 << 20;
 pub(super) const RACK_SERVERS: usize = 40;
@@ -21,6 +23,12 @@ pub(super) struct Layout {
     pub(super) files: u32,
     /// Whether each file is one small chunk that was written once.
     pub(super) is_small: bool,
+    pub(super) code: Option<Code>,
+}
+
+/// About how long a shard is, with its header.
+pub(super) fn shard_length(chunk_length: u32, data_shards: u32) -> u32 {
+    chunk_length / data_shards.max(1) + BLOCK_BYTES
 }
 
 /// The finalizer of SplitMix64.
@@ -38,11 +46,16 @@ fn scale(value: u32, times: u32, by: u32) -> u32 {
 
 impl Layout {
     pub(super) fn replication(&self) -> usize {
-        REPLICAS.min(self.servers)
+        REPLICAS.min(self.code.map_or(self.servers, |code| usize::from(code.parity()) + 1))
     }
 
+    fn members_per_chunk(&self) -> usize {
+        self.code.map_or(self.replication(), |code| code.shards().into())
+    }
+
+    /// The number of all replicas or shards.
     pub(super) fn replicas(&self) -> u64 {
-        u64::from(self.chunks) * self.replication() as u64
+        u64::from(self.chunks) * self.members_per_chunk() as u64
     }
 
     /// `None` in a cluster with too few racks for the replicas of a chunk.
@@ -51,33 +64,40 @@ impl Layout {
         (racks >= REPLICAS).then(|| server % racks)
     }
 
-    /// The servers that have the chunk, in different racks.
+    /// The servers that have the chunk, spread evenly over the racks.
     pub(super) fn members(&self, chunk: u32) -> impl Iterator<Item = usize> + use<> {
         let place = |server| self.rack(server).unwrap_or(server);
-        let (mut members, mut found) = ([0; REPLICAS], 0);
+        let (mut members, mut found) = ([0; SHARDS_MAX as usize], 0);
+        let places = if self.rack(0).is_some() { self.servers / RACK_SERVERS } else { self.servers };
         for server in (2..u32::MAX).map(|salt| mix(chunk, salt) as usize % self.servers) {
-            if members[..found].iter().all(|member| place(*member) != place(server)) {
+            let of_this_round = &members[found - found % places..found];
+            if !members[..found].contains(&server)
+                && of_this_round.iter().all(|member| place(*member) != place(server))
+            {
                 members[found] = server;
                 found += 1;
             }
-            if found == self.replication() {
+            if found == self.members_per_chunk() {
                 break;
             }
         }
         members.into_iter().take(found)
     }
 
-    /// The chunks of each server, in their order.
-    pub(super) fn chunks_of_servers(&self) -> Vec<Vec<u32>> {
-        let mut all = vec![Vec::new(); self.servers];
+    /// The chunks of each server, in their order: one list of replicas, or one list for each shard index.
+    pub(super) fn chunks_of_servers(&self) -> Vec<Vec<Vec<u32>>> {
+        let lists = self.code.map_or(1, |code| usize::from(code.shards()));
+        let mut all = vec![vec![Vec::new(); lists]; self.servers];
         for chunk in 0..self.chunks {
-            self.members(chunk).for_each(|server| all[server].push(chunk));
+            self.members(chunk)
+                .enumerate()
+                .for_each(|(index, server)| all[server][index % lists].push(chunk));
         }
         all
     }
 
     pub(super) fn version(&self, chunk: u32) -> u64 {
-        if self.is_small { 1 } else { 1 + u64::from(mix(chunk, 0) % 6) }
+        if self.is_small { 1 } else { 1 + u64::from(self.code.is_some()) + u64::from(mix(chunk, 0) % 6) }
     }
 
     /// Only the last chunk of a file is not full.
@@ -108,6 +128,7 @@ impl Layout {
             let file = |file| GeneratedFile {
                 length: self.chunks_of_file(file).map(|chunk| u64::from(self.length(chunk))).sum(),
                 chunks: self.chunks_of_file(file).map(describe).collect(),
+                code: self.code,
             };
             (first..self.files.min(first + DIRECTORY_FILES)).map(file).collect()
         })

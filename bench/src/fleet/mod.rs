@@ -10,6 +10,7 @@ mod orders;
 mod replicas;
 mod scenes;
 mod setup;
+mod shard_orders;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
+use gfs_proto::coding::Code;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::layout::Layout;
@@ -34,9 +36,12 @@ pub(crate) struct Arguments {
     /// Number of chunkservers. From 120 on they are in racks of 40.
     #[arg(long, default_value_t = 1000, value_parser = value_parser!(u16).range(1..=2000))]
     servers: u16,
-    /// Number of chunks. Each has three replicas.
+    /// Number of chunks. Each has three replicas, unless it is coded.
     #[arg(long, default_value_t = 10_000_000, value_parser = value_parser!(u32).range(1..=1_000_000_000))]
     chunks: u32,
+    /// Begins with all chunks coded, such as 4+2.
+    #[arg(long, conflicts_with_all = ["small", "real"])]
+    code: Option<Code>,
     /// Number of files, if there are that many chunks.
     #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u32).range(1..))]
     files: u32,
@@ -96,7 +101,11 @@ fn allow_all_open_files() -> Result<()> {
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
-    let &Arguments { servers, chunks, masters, real, .. } = arguments;
+    let &Arguments { servers, chunks, masters, real, code, .. } = arguments;
+    ensure!(
+        code.is_none_or(|code| u16::from(code.shards()) <= servers),
+        "the code needs a server for each shard"
+    );
     ensure!(
         !arguments.scenes.iter().rev().skip(1).any(|scene| scene.is_last()),
         "no scene can follow `drain` or `loss`"
@@ -105,13 +114,14 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     let is_small = real || arguments.small;
     let files = if is_small { chunks } else { arguments.files.min(chunks) };
     let kind = if real { "real" } else { "emulated" };
+    let coded = code.map(|code| format!(", coded {code}")).unwrap_or_default();
     let mut out = std::io::stdout();
     writeln!(out, "{}", machine::describe(&std::env::temp_dir()))?;
     writeln!(
         out,
-        "{masters} masters, {servers} {kind} chunkservers, {chunks} chunks in {files} files, secured"
+        "{masters} masters, {servers} {kind} chunkservers, {chunks} chunks in {files} files{coded}, secured"
     )?;
-    let layout = Layout { servers: servers.into(), chunks, files, is_small };
+    let layout = Layout { servers: servers.into(), chunks, files, is_small, code };
     let mut fleet = Fleet::prepare(masters.into(), layout, real).await?;
     let mut failed_scenes = 0;
     for scene in [None].into_iter().chain(arguments.scenes.iter().copied().map(Some)) {

@@ -12,24 +12,29 @@ use tonic::{Request, Response, Status};
 
 use super::emulated::{EmulatedFleet, Machine};
 
-const SYNC: Duration = Duration::from_millis(5);
+pub(super) const SYNC: Duration = Duration::from_millis(5);
 const LINK_BYTES_PER_SECOND: u64 = 1_250_000_000;
 
-type Reply<T> = Result<Response<T>, Status>;
+pub(super) type Reply<T> = Result<Response<T>, Status>;
 
+#[derive(Clone)]
 pub(super) struct Orders {
     pub(super) machine: Arc<Machine>,
     pub(super) fleet: Arc<EmulatedFleet>,
 }
 
 impl Orders {
-    fn check<T>(&self, request: Request<T>, head: impl Fn(&T) -> &Option<pb::OrderHead>) -> Result<T, Error> {
+    pub(super) fn check<T>(
+        &self,
+        request: Request<T>,
+        head: impl Fn(&T) -> &Option<pb::OrderHead>,
+    ) -> Result<T, Error> {
         let request = request.into_inner();
         self.machine.server.check_order(head(&request).clone())?;
         Ok(request)
     }
 
-    fn replica(&self, handle: u64) -> Result<pb::ReplicaReport, Error> {
+    pub(super) fn replica(&self, handle: u64) -> Result<pb::ReplicaReport, Error> {
         self.machine.replicas.get(handle).ok_or(Error::NoSuchChunk { handle: ChunkHandle::from_raw(handle) })
     }
 
@@ -44,7 +49,7 @@ impl Orders {
 }
 
 /// When a copy has arrived, after those that the server is receiving already.
-fn end_of_copy(receiver: &Machine, bytes: u32, limit: u64) -> Instant {
+pub(super) fn end_of_copy(receiver: &Machine, bytes: u32, limit: u64) -> Instant {
     let rate = if limit == 0 { LINK_BYTES_PER_SECOND } else { limit.min(LINK_BYTES_PER_SECOND) };
     let mut end = receiver.receives_until.lock();
     *end = Instant::now().max(*end) + Duration::from_micros(u64::from(bytes) * 1_000_000 / rate);

@@ -10,11 +10,12 @@ use gfs_proto::id::ChunkHandle;
 use gfs_proto::pb;
 use parking_lot::Mutex;
 
-use super::layout::{CHUNK_BYTES, Layout};
+use super::layout::{CHUNK_BYTES, Layout, shard_length};
 
 const DISKS: u64 = 12;
 const DISK_BYTES: u64 = 20_000_000_000_000;
 
+/// The replicas of the layout, or its shards with one index.
 #[derive(Debug)]
 struct Generated {
     layout: Layout,
@@ -26,6 +27,7 @@ impl Generated {
     fn report(&self, chunk: u32) -> pb::ReplicaReport {
         let (handle, version) = (self.first_handle + u64::from(chunk), self.layout.version(chunk));
         let length = self.layout.length(chunk);
+        let length = self.layout.code.map_or(length, |code| shard_length(length, code.data().into()));
         pb::ReplicaReport { handle, version, adopted: version, length, ..Default::default() }
     }
 
@@ -37,16 +39,19 @@ impl Generated {
 
 #[derive(Debug, Default)]
 pub(super) struct Replicas {
-    generated: OnceLock<Generated>,
+    generated: OnceLock<Vec<Generated>>,
     /// `None` for a replica that was deleted.
     changes: Mutex<BTreeMap<u64, Option<pb::ReplicaReport>>>,
     count: AtomicU64,
 }
 
 impl Replicas {
-    pub(super) fn fill(&self, layout: Layout, first_handle: u64, chunks: Vec<u32>) {
-        self.count.fetch_add(chunks.len() as u64, Ordering::Relaxed);
-        self.generated.get_or_init(|| Generated { layout, first_handle, chunks });
+    pub(super) fn fill(&self, layout: Layout, first_handle: u64, lists: Vec<Vec<u32>>) {
+        self.count.fetch_add(lists.iter().map(|chunks| chunks.len() as u64).sum(), Ordering::Relaxed);
+        let firsts = ChunkHandle::from_raw(first_handle).pieces().skip(layout.code.is_some().into());
+        let generated =
+            firsts.zip(lists).map(|(first, chunks)| Generated { layout, first_handle: first.raw(), chunks });
+        self.generated.get_or_init(|| generated.collect());
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -55,7 +60,8 @@ impl Replicas {
 
     pub(super) fn get(&self, handle: u64) -> Option<pb::ReplicaReport> {
         let changed = self.changes.lock().get(&handle).cloned();
-        changed.unwrap_or_else(|| self.generated.get()?.describe(handle))
+        changed
+            .unwrap_or_else(|| self.generated.get()?.iter().find_map(|generated| generated.describe(handle)))
     }
 
     pub(super) fn set(&self, handle: u64, replica: Option<pb::ReplicaReport>) {
@@ -68,13 +74,15 @@ impl Replicas {
 impl Inventory for Replicas {
     fn page_after(&self, after: Option<ChunkHandle>, size: usize) -> ReplicaPage {
         let after = after.map_or(0, ChunkHandle::raw);
-        let (mut replicas, mut up_to) = (Vec::new(), None);
-        if let Some(generated) = self.generated.get() {
+        let mut replicas: Vec<pb::ReplicaReport> = Vec::new();
+        for generated in self.generated.get().into_iter().flatten() {
             let handle = |chunk: &u32| generated.first_handle + u64::from(*chunk);
             let rest = &generated.chunks[generated.chunks.partition_point(|chunk| handle(chunk) <= after)..];
-            replicas.extend(rest.iter().take(size).map(|chunk| generated.report(*chunk)));
-            up_to = (rest.len() > size).then(|| handle(&rest[size - 1]));
+            let room = size + 1 - replicas.len();
+            replicas.extend(rest.iter().take(room).map(|chunk| generated.report(*chunk)));
         }
+        let mut up_to = (replicas.len() > size).then(|| replicas[size - 1].handle);
+        replicas.truncate(size);
         let changes = self.changes.lock();
         let changed: BTreeMap<_, _> =
             changes.range((Excluded(after), up_to.map_or(Unbounded, Included))).collect();

@@ -34,10 +34,11 @@ impl Fleet {
         let used = self.processors(std::slice::from_ref(&leader)).used();
         let cost = used.as_secs_f64() * 1e6 / self.layout.replicas() as f64;
         let memory = self.memory_mib(&leader)?;
+        let piece = if self.layout.code.is_some() { "shard" } else { "replica" };
         self.wait_until_masters_rest().await?;
         Ok(format!(
             "all masters restarted: all serve after {serving:.1?}, counted after {counted:.1?}; \
-             the leader needed {used:.1?} of a core, {cost:.2} µs a replica, and {memory} MiB"
+             the leader needed {used:.1?} of a core, {cost:.2} µs a {piece}, and {memory} MiB"
         ))
     }
 
@@ -185,6 +186,10 @@ impl Fleet {
         let emulated = self.emulated.as_ref().context("the scene `loss` needs emulated servers")?;
         let of_two_racks = |number: &usize| self.layout.rack(*number).unwrap_or(*number) < 2;
         let lost: Vec<_> = (0..self.layout.servers).filter(of_two_racks).take(RACK_SERVERS).collect();
+        // Otherwise the repair of shards would wait for a quarter of an hour.
+        if self.layout.code.is_some() {
+            self.time_command(&["cluster", "set", "--lost-after", "10s"])?;
+        }
         let load = Load::start(self, Mix::Lookups, 50, 500).await?;
         lost.iter().for_each(|number| emulated.machines[*number].stop.cancel());
         let (began, epochs) = (Instant::now(), self.epochs());

@@ -78,7 +78,7 @@ impl Fleet {
                 emulated.machines[number].replicas.fill(layout, first_handle, chunks);
             } else {
                 let directory = fleet.cluster.data_of(&real[number]);
-                tokio::task::spawn_blocking(move || fill_store(&directory, layout, first_handle, &chunks))
+                tokio::task::spawn_blocking(move || fill_store(&directory, layout, first_handle, &chunks[0]))
                     .await??;
                 fleet.cluster.restart(&real[number])?;
             }

@@ -1,6 +1,7 @@
 //! Checks the replicas of chunks, and accepts a partial replica after a loss (docs/develop/decisions/0020).
 
 use gfs_transport::leader::Master;
+use gfs_types::coding::Code;
 use gfs_types::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_types::{Error, Result, pb};
 
@@ -8,6 +9,20 @@ use crate::state::core::Core;
 
 /// Number of chunks on one page. Most files have fewer.
 const PAGE_CHUNKS: u32 = 1024;
+
+/// A chunk with its replicas and shards.
+#[derive(Clone, PartialEq, Debug)]
+#[non_exhaustive]
+pub struct ChunkPieces {
+    /// Its list of replicas also has the shards. The goal of a coded chunk is its number of shards.
+    pub chunk: pb::CheckedChunk,
+    /// `None` if the chunk is not coded. It may still have unfinished or leftover shards.
+    pub code: Option<Code>,
+    /// For each entry in the chunk's list of replicas, the index of the shard, or `None` for a replica.
+    pub shards: Vec<Option<u32>>,
+    /// False if no chunkserver has reported any shard to the chunk's group of masters.
+    pub group_has_shards: bool,
+}
 
 impl Core {
     #[gfs_transport::boxed]
@@ -34,11 +49,26 @@ impl Core {
 
     #[gfs_transport::boxed]
     pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
-        let request = pb::InspectChunkRequest { handle: handle.raw() };
+        Ok(self
+            .chunk_pieces(pb::InspectChunkRequest { handle: handle.raw(), only_reports: false })
+            .await?
+            .chunk)
+    }
+
+    #[gfs_transport::boxed]
+    pub(crate) async fn chunk_pieces(&self, request: pb::InspectChunkRequest) -> Result<ChunkPieces> {
         let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
         let reply = self.ask_leader(self.timeout(), ask).await?;
         self.observe_rev(reply.rev);
-        reply.chunk.ok_or_else(|| Error::internal("a master's answer lacks the chunk"))
+        let chunk = reply.chunk.ok_or_else(|| Error::internal("a master's answer lacks the chunk"))?;
+        let mut shards = vec![None; chunk.replicas.len().saturating_sub(reply.shards.len())];
+        shards.extend(reply.shards.into_iter().map(Some));
+        Ok(ChunkPieces {
+            chunk,
+            code: Code::from_raw(reply.code),
+            shards,
+            group_has_shards: reply.group_has_shards,
+        })
     }
 
     #[gfs_transport::boxed]

@@ -33,7 +33,7 @@ impl Core {
                 located.details.tokens_of(chunk.handle)
             }
             None => {
-                let request = pb::InspectChunkRequest { handle: chunk.handle.raw() };
+                let request = pb::InspectChunkRequest { handle: chunk.handle.raw(), only_reports: false };
                 let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
                 self.ask_leader(self.timeout(), ask).await?.passes.into()
             }

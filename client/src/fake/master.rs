@@ -414,7 +414,7 @@ impl Master for FakeMaster {
         self.call("inspect_chunk", |cluster| {
             let found = cluster.chunks.get(&handle).ok_or_else(|| not_found("chunk"))?;
             let chunk = Some(pb::CheckedChunk { handle, version: found.version, ..Default::default() });
-            Ok(pb::InspectChunkReply { chunk, rev: cluster.next_rev(), passes: Vec::new() })
+            Ok(pb::InspectChunkReply { chunk, rev: cluster.next_rev(), ..Default::default() })
         })
         .await
     }

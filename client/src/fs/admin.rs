@@ -16,6 +16,7 @@ use gfs_types::pb::{
 use super::{Code, CodingEstimate, File, Invitation, Result, Token, TraceId, Volume, run_change, run_read};
 use crate::admin::access::{AccessChange, AccessStatus, User};
 use crate::admin::all_groups::Scope;
+use crate::admin::chunk_checks::ChunkPieces;
 use crate::admin::chunkservers::{ListedServer, StopCheck};
 use crate::admin::cluster_status::{ClusterDetails, MisplacedChunk};
 use crate::admin::compare_replicas::{Comparison, ReplicaBytes};
@@ -187,6 +188,10 @@ impl Admin {
         @root describe_process(process: &ServerProcess) -> ProcessReport, fails "`Unavailable` if the server is silent or too old.";
         /// A chunk, with the state that each of its servers reports.
         inspect_chunk(handle: ChunkHandle) -> CheckedChunk, fails "`NotFound` or `Unavailable` if there is no such chunk.";
+        /// Like [`Admin::inspect_chunk`], and tells which entries are shards.
+        inspect_pieces(handle: ChunkHandle) -> ChunkPieces, fails "`NotFound` or `Unavailable` if there is no such chunk.";
+        /// Like [`Admin::inspect_pieces`], but only with what the leader knows. It does not wait for silent chunkservers.
+        reported_pieces(handle: ChunkHandle) -> ChunkPieces, fails "`NotFound` or `Unavailable` if there is no such chunk.";
         /// The chunks of a file whose replicas are in fewer racks than they could be. The leader moves them.
         misplaced_chunks(file: EntryId) -> Vec<MisplacedChunk>, fails "`NotFound`.";
         /// A page of orphans with handles above `after`; empty if there are no more. Orphans are chunks that belong to

@@ -20,12 +20,38 @@ const UNREADABLE_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct ChunksOnBadDisks {
-    /// Chunks of which one live member lacks a block that another one has, and since when.
+    /// Chunks of which one live member lacks a block that another one has, and since when. Also coded chunks with a
+    /// shard that can be replaced where it is, or taken back.
     repairable: BTreeMap<ChunkHandle, Moment>,
     /// Chunks with a member whose disk is being emptied, and since when.
     leaving: BTreeMap<ChunkHandle, Moment>,
     /// Chunks with a block that no live member can supply.
     with_gaps: BTreeSet<ChunkHandle>,
+}
+
+/// To which lists of [`ChunksOnBadDisks`] a chunk belongs.
+pub(super) struct DiskTrouble {
+    pub(super) is_repairable: bool,
+    pub(super) is_leaving: bool,
+    pub(super) has_gaps: bool,
+}
+
+impl ChunksOnBadDisks {
+    pub(super) fn set(&mut self, handle: ChunkHandle, trouble: DiskTrouble, now: Moment) {
+        let Self { repairable, leaving, with_gaps } = self;
+        if trouble.has_gaps {
+            with_gaps.insert(handle);
+        } else {
+            with_gaps.remove(&handle);
+        }
+        for (chunks, belongs) in [(repairable, trouble.is_repairable), (leaving, trouble.is_leaving)] {
+            if belongs {
+                chunks.entry(handle).or_insert(now);
+            } else {
+                chunks.remove(&handle);
+            }
+        }
+    }
 }
 
 impl Server {
@@ -71,8 +97,12 @@ impl Cluster {
         lost_blocks(&self.bad_blocks_of(servers, handle)).count()
     }
 
-    /// The fewest copies that any block has on the usable members other than those in `avoid`.
+    /// The fewest copies that any block has on the usable members other than those in `avoid`. For a coded chunk, its
+    /// margin plus one.
     pub(crate) fn usable_copies(&self, chunk: &Chunk, avoid: &BTreeSet<ServerId>, now: Moment) -> u32 {
+        if chunk.coded().is_some() {
+            return self.copies_in_shards(chunk, &self.usable_shards(chunk, avoid, now));
+        }
         let members = self.usable_current_members(chunk, avoid, now);
         self.fewest_copies(&members.into_iter().map(|(server, _)| server).collect::<Vec<_>>(), chunk.handle)
     }
@@ -88,19 +118,7 @@ impl Cluster {
         let gaps = self.count_gaps(live, handle);
         let lacks_more = |bad: &BadBlocks| bad.iter().count() > gaps;
         let is_repairable = self.bad_blocks_of(live, handle).into_iter().flatten().any(lacks_more);
-        let ChunksOnBadDisks { repairable, leaving, with_gaps } = &mut self.on_bad_disks;
-        if gaps > 0 {
-            with_gaps.insert(handle);
-        } else {
-            with_gaps.remove(&handle);
-        }
-        for (chunks, belongs) in [(repairable, is_repairable), (leaving, is_leaving)] {
-            if belongs {
-                chunks.entry(handle).or_insert(now);
-            } else {
-                chunks.remove(&handle);
-            }
-        }
+        self.on_bad_disks.set(handle, DiskTrouble { is_repairable, is_leaving, has_gaps: gaps > 0 }, now);
     }
 
     pub(crate) fn has_repairable_blocks(&self, handle: ChunkHandle) -> bool {
@@ -120,9 +138,25 @@ impl Cluster {
         now: Moment,
     ) -> Vec<ServerId> {
         let bad = |server: &ServerId| self.bad_blocks(*server, chunk.handle);
-        let is_due = now.since(since) >= UNREADABLE_GRACE
-            || chunk.members.iter().filter_map(bad).any(|bad| !bad.corrupt.is_empty());
+        let is_due =
+            chunk.members.iter().any(|server| self.is_block_repair_due(*server, chunk.handle, since, now));
         chunk.members.iter().copied().filter(|server| is_due && bad(server).is_some()).collect()
+    }
+
+    pub(crate) fn is_block_repair_due(
+        &self,
+        server: ServerId,
+        stored: ChunkHandle,
+        since: Moment,
+        now: Moment,
+    ) -> bool {
+        self.bad_blocks(server, stored)
+            .is_some_and(|bad| !bad.corrupt.is_empty() || now.since(since) >= UNREADABLE_GRACE)
+    }
+
+    pub(crate) fn has_hanging_shard(&self, server: ServerId, handle: ChunkHandle) -> bool {
+        let server = self.servers.get(&server).filter(|server| server.has_hanging_disk());
+        server.is_some_and(|it| it.replicas.shards_of(handle).any(|(_, shard)| shard.hangs))
     }
 
     pub(crate) fn chunks_with_gaps(&self) -> &BTreeSet<ChunkHandle> {

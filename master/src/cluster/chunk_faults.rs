@@ -51,7 +51,7 @@ impl Cluster {
 
     /// `silent` is the number of silent chunkservers, including those that this master has never heard.
     pub(crate) fn chunk_faults(&self, silent: u32, view: &dyn View, now: Moment) -> ChunkFaults {
-        let mut faults = ChunkFaults::default();
+        let mut faults = ChunkFaults { may_be_coded: self.has_seen_shards(), ..ChunkFaults::default() };
         let mut fewest = self.lowest_goal.lowest();
         let (mut young_weak, mut young_unreadable) = (0, 0);
         let is_young = |since| silent == 0 && now.since(since) < LASTING;

@@ -2,6 +2,7 @@
 //! that the server still has to hand over. A scan over all chunks fills this set, and changes of the state update it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
@@ -16,12 +17,17 @@ const LOOKED_AT_MAX: usize = 1000;
 const COUNTED_MAX: usize = 100_000;
 /// Maximum number of chunks of one set that are examined for the progress of a drain.
 const PROGRESS_CHUNKS_MAX: usize = 10_000;
+/// How long repair waits for a silent server's shards, unless an operator has set a time. Making a shard reads k others.
+const SHARDS_LOST_AFTER: Duration = Duration::from_secs(15 * 60);
 
 /// The chunkservers that are being drained or are in maintenance.
 #[derive(Debug, Default)]
 pub(super) struct PlannedServers {
     drains: BTreeMap<ServerId, Drain>,
     maintained: BTreeSet<ServerId>,
+    /// The servers that are drained or were removed. Repair does not wait for their shards.
+    given_up: BTreeSet<ServerId>,
+    pub(super) shards_lost_after: Duration,
 }
 
 #[derive(Debug)]
@@ -72,6 +78,14 @@ impl Cluster {
             self.plans.maintained = maintained;
             self.recheck_weak_from = Some(ChunkHandle::default());
         }
+        let given_up: BTreeSet<ServerId> =
+            rows.iter().filter(|row| row.plans.drains || row.is_forgotten()).map(|row| row.server).collect();
+        if given_up != self.plans.given_up && self.has_seen_shards() {
+            self.recheck_weak_from = Some(ChunkHandle::default());
+        }
+        self.plans.given_up = given_up;
+        let chosen = read::chosen_lost_after_ms(view).ok().flatten();
+        self.plans.shards_lost_after = chosen.map_or(SHARDS_LOST_AFTER, Duration::from_millis);
         let drains = &mut self.plans.drains;
         drains.retain(|server, _| drained.contains(server));
         let known = drains.len();
@@ -117,6 +131,10 @@ impl Cluster {
         &self.plans.maintained
     }
 
+    pub(super) fn is_expected_back(&self, server: ServerId) -> bool {
+        !self.plans.given_up.contains(&server) || self.plans.maintained.contains(&server)
+    }
+
     pub(crate) fn is_draining(&self, server: ServerId) -> bool {
         self.plans.drains.contains_key(&server)
     }
@@ -140,14 +158,15 @@ impl Cluster {
         } else {
             estimate_matches(drain.chunks.iter().copied(), drain.chunks.len(), |handle| weak.contains(handle))
         };
-        // Also count chunks without a current replica: this server is no member, but may have their last copy.
+        // Also count chunks without a current replica: this server is no member, but may have their last copy, or a
+        // shard that they need.
         let last_copies = self.servers.get(&server).map_or(0, |server| {
             let held = &server.replicas;
             let is_last_copy = |handle: ChunkHandle| {
-                !drain.chunks.contains(&handle) && unreadable.contains(handle) && held.contains(handle)
+                !drain.chunks.contains(&handle) && unreadable.contains(handle) && held.has_piece_of(handle)
             };
             match held.len() < unreadable.len() {
-                true => estimate_matches(held.handles(), held.len(), is_last_copy),
+                true => estimate_matches(held.handles().map(ChunkHandle::chunk), held.len(), is_last_copy),
                 false => estimate_matches(unreadable.handles(), unreadable.len(), is_last_copy),
             }
         });

@@ -26,7 +26,8 @@ pub(crate) struct Reign {
     pub(crate) over: CancellationToken,
 }
 
-/// Whether a heartbeat answer allows `server` to serve its replica of the chunk, which is at `version`.
+/// Whether a heartbeat answer allows `server` to serve its piece of the chunk, which is at `version`. The piece must be
+/// of the confirmed form.
 pub(super) fn may_serve(chunk: &Chunk, server: ServerId, version: ChunkVersion) -> bool {
     // Guard server_fence_only: a heartbeat answer allows serving replica by replica, not for a whole server. A replica
     // needs the confirmed version, and its server must be a confirmed member.

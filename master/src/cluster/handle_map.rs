@@ -152,7 +152,7 @@ impl<V: Packable> PackedMap<V> {
         &mut self.open.get_or_insert_with(unpack).1
     }
 
-    fn close_block(&mut self) {
+    pub(super) fn close_block(&mut self) {
         let Some((key, entries)) = self.open.take() else { return };
         self.blocks.remove(&key);
         match self.blocks.range_mut(..key).next_back() {

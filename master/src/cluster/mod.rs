@@ -16,11 +16,15 @@ mod handle_map;
 pub(crate) mod lease_cursor;
 mod neighbours;
 mod orphans;
+mod piece_map;
 mod reachability;
 mod replica_health;
 mod scan;
 mod server;
 mod server_table;
+mod shard_health;
+mod shard_placement;
+mod shards;
 mod silences;
 mod silent_servers;
 mod slow_servers;
@@ -38,6 +42,7 @@ use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, UnixMs};
 
 use crate::plan::garbage::Membership;
+use crate::plan::margin::Spread;
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 use reachability::Reachability;
@@ -48,10 +53,12 @@ pub(crate) use drain::DrainProgress;
 pub(crate) use duplicate_servers::Admission;
 pub(crate) use fence::{FENCE, Reign, fence_end};
 pub(crate) use full_servers::Shortage;
+pub(crate) use piece_map::stored_handle;
 pub(crate) use replica_health::{KnownReplica, chunk_health};
 pub(crate) use server::{
     DiskSpace, EarlierReports, Registration, Report, ReportPart, ReportedReplica, Server,
 };
+pub(crate) use shards::{ReportedShard, ShardCensus, copies_goal, servers_goal};
 pub(crate) use slow_servers::Pace;
 
 /// A server without a heartbeat for this long is silent.
@@ -84,7 +91,7 @@ const RECENT_HALVING: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
     servers: ServerTable,
-    /// Servers that may hold a replica of a chunk although its row does not list them as members. To find all replicas of
+    /// Servers that may hold a replica or shard of a chunk that its row does not name. To find all pieces of
     /// a chunk, ask its members and these servers.
     strays: BTreeSet<(ChunkHandle, ServerId)>,
     rings: neighbours::Rings,
@@ -100,6 +107,10 @@ pub(crate) struct Cluster {
     plans: drain::PlannedServers,
     /// Number of racks with a live server that is not being drained, up to the highest replication.
     racks: usize,
+    /// How many shards of one chunk these racks can take.
+    rack_capacity: Spread,
+    /// The highest shard index that was reported, plus one.
+    shard_indexes: usize,
     /// After a maintenance has begun or ended: the first weak chunk that was not examined again yet.
     recheck_weak_from: Option<ChunkHandle>,
     scan: scan::Scan,
@@ -168,15 +179,19 @@ impl Cluster {
         handle: ChunkHandle,
         members: &[ServerId],
     ) -> impl Iterator<Item = (ServerId, &Server, ReportedReplica)> + use<'_> {
+        self.possible_holders(handle, members).into_iter().filter_map(move |id| {
+            let server = self.servers.get(&id)?;
+            Some((id, server, server.replicas.get(handle)?))
+        })
+    }
+
+    fn possible_holders(&self, handle: ChunkHandle, members: &[ServerId]) -> Vec<ServerId> {
         let strays =
             self.strays.range((handle, ServerId::default())..).take_while(|(other, _)| *other == handle);
         let mut holders: Vec<ServerId> = members.iter().copied().chain(strays.map(|(_, id)| *id)).collect();
         holders.sort_unstable();
         holders.dedup();
-        holders.into_iter().filter_map(move |id| {
-            let server = self.servers.get(&id)?;
-            Some((id, server, server.replicas.get(handle)?))
-        })
+        holders
     }
 
     fn replicas_of(
@@ -188,7 +203,7 @@ impl Cluster {
 
     /// Makes the next look at a chunk include this server, which may not be among the members in its row.
     pub(crate) fn note_possible_holder(&mut self, handle: ChunkHandle, server: ServerId) {
-        self.strays.insert((handle, server));
+        self.strays.insert((handle.chunk(), server));
     }
 
     /// Whether heartbeats take so much of a master's time that servers should send fewer and shorter ones.
@@ -209,9 +224,11 @@ impl Cluster {
     ) -> Vec<ChunkHandle> {
         let mut found: Vec<_> =
             self.weak_chunks().iter_from(from).take(limit).map(|(handle, _)| handle).collect();
-        for server in servers.iter().filter_map(|id| self.servers.get(id)) {
+        for run in
+            servers.iter().filter_map(|id| self.servers.get(id)).flat_map(|it| it.replicas.runs_from(from))
+        {
             let last = found.get(limit - 1).copied();
-            let handles = server.replicas.iter_from(from).take(limit).map(|(handle, _)| handle);
+            let handles = run.take(limit).map(|(stored, _)| stored.chunk());
             found.extend(handles.take_while(|handle| last.is_none_or(|last| *handle < last)));
             found.sort();
             found.dedup();
@@ -283,6 +300,7 @@ impl Cluster {
             return false;
         };
         server.remember_lost_replicas(&gone, now);
+        self.shard_indexes = self.shard_indexes.max(server.replicas.index_count());
         if server.is_unexamined && report.full.is_some_and(|part| part.last) {
             self.scan.add_unexamined(id);
         }
@@ -390,6 +408,7 @@ impl Cluster {
     /// Reads one chunk from the replicated state, and updates its soft state. After a read error, the chunk counts as
     /// deleted, which only stops servers from serving it. Code that deletes replicas must not rely on that result.
     pub(crate) fn refresh_chunk(&mut self, handle: ChunkHandle, view: &dyn View, now: Moment) {
+        let handle = handle.chunk();
         self.update_chunk(handle, read::chunk(view, handle).ok().as_ref(), now);
     }
 
@@ -399,38 +418,95 @@ impl Cluster {
         let confirmed = chunk.map_or(&[][..], |chunk| &chunk.members);
         let held: Vec<_> =
             self.replicas_with(handle, confirmed).map(|(id, _, replica)| (id, replica)).collect();
+        let shards = self.shards_of(handle, confirmed);
         self.strays
             .extract_if((handle, ServerId::default())..=(handle, ServerId::from_raw(u64::MAX)), |_| true)
             .for_each(drop);
-        self.strays
-            .extend(held.iter().filter(|(id, _)| !confirmed.contains(id)).map(|(id, _)| (handle, *id)));
-        self.update_chunk_with_replicas(handle, chunk, &held, now);
+        self.note_strays(handle, chunk, &held, &shards);
+        self.update_chunk_with_pieces(handle, chunk, &held, &shards, now);
     }
 
-    /// `held` must have all reported replicas of the chunk.
-    fn update_chunk_with_replicas(
+    fn note_strays(
         &mut self,
         handle: ChunkHandle,
         chunk: Option<&Chunk>,
         held: &[(ServerId, ReportedReplica)],
+        shards: &[ReportedShard],
+    ) {
+        let members = chunk.filter(|chunk| chunk.coded().is_none()).map_or(&[][..], |chunk| &chunk.members);
+        self.strays.extend(held.iter().filter(|(id, _)| !members.contains(id)).map(|(id, _)| (handle, *id)));
+        let unnamed = shards.iter().filter(|shard| chunk.is_none_or(|chunk| !shard.is_named(chunk)));
+        self.strays.extend(unnamed.map(|shard| (handle, shard.server)));
+    }
+
+    fn allow_or_deny(&mut self, id: ServerId, stored: ChunkHandle, may_serve: bool, now: Moment) {
+        let Some(server) = self.servers.get_mut(&id) else { return };
+        if may_serve {
+            server.allow(stored);
+        } else {
+            server.deny(stored);
+        }
+        if !server.is_alive(now) {
+            self.silences.note_counted_without(id, stored.chunk());
+        }
+    }
+
+    /// `held` and `shards` must have all reported pieces of the chunk.
+    fn update_chunk_with_pieces(
+        &mut self,
+        handle: ChunkHandle,
+        chunk: Option<&Chunk>,
+        held: &[(ServerId, ReportedReplica)],
+        shards: &[ReportedShard],
         now: Moment,
     ) {
-        let newest = chunk
-            .map(|chunk| orphans::newest_beyond(chunk, held.iter().map(|(_, replica)| *replica)))
-            .unwrap_or_default();
+        let reports = held.iter().map(|(_, replica)| *replica).chain(shards.iter().map(|shard| shard.report));
+        let newest = match chunk {
+            // Guard restore_falls_back: the confirmed form is outdated, so no piece counts until the pending grant is confirmed.
+            Some(chunk) if chunk.history.restored_content.is_some() => ChunkVersion::from_raw(u64::MAX),
+            Some(chunk) => orphans::newest_beyond(chunk, reports),
+            None => ChunkVersion::NONE,
+        };
+        let may_serve =
+            |chunk: &Chunk, id, version| version >= newest && fence::may_serve(chunk, id, version);
+        // Guard old_piece_validated: a member may serve only the piece that the row names.
         for (id, replica) in held {
-            let may_serve = replica.version >= newest
-                && chunk.is_some_and(|chunk| fence::may_serve(chunk, *id, replica.version));
-            let Some(server) = self.servers.get_mut(id) else { continue };
-            if may_serve {
-                server.allow(handle);
-            } else {
-                server.deny(handle);
+            let serves =
+                chunk.is_some_and(|chunk| chunk.coded().is_none() && may_serve(chunk, *id, replica.version));
+            self.allow_or_deny(*id, handle, serves, now);
+        }
+        for shard in shards {
+            let serves = chunk.is_some_and(|chunk| {
+                shard.is_named(chunk)
+                    && !chunk.changes_form()
+                    && may_serve(chunk, shard.server, shard.report.version)
+            });
+            self.allow_or_deny(shard.server, stored_handle(handle, Some(shard.index)), serves, now);
+        }
+        match chunk.and_then(|chunk| Some((chunk, chunk.coded()?))) {
+            None => self.update_replicated_chunk(handle, chunk, held, newest, now),
+            Some((chunk, form)) if newest == ChunkVersion::NONE => {
+                self.restored.remove(&handle);
+                self.update_coded_chunk(chunk, form, shards, now);
             }
-            if !server.is_alive(now) {
-                self.silences.note_counted_without(*id, handle);
+            Some((chunk, form)) => {
+                self.restored.insert(handle);
+                let shards: Vec<_> =
+                    shards.iter().copied().filter(|it| it.report.version >= newest).collect();
+                self.update_coded_chunk(chunk, form, &shards, now);
             }
         }
+    }
+
+    /// Updates the lists that repair works from. Replicas below `newest` don't count.
+    fn update_replicated_chunk(
+        &mut self,
+        handle: ChunkHandle,
+        chunk: Option<&Chunk>,
+        held: &[(ServerId, ReportedReplica)],
+        newest: ChunkVersion,
+        now: Moment,
+    ) {
         let mut live = 0;
         let (mut is_damaged, mut is_leaving) = (false, false);
         let mut is_restored = newest != ChunkVersion::NONE;
@@ -469,28 +545,19 @@ impl Cluster {
         }
         self.update_bad_disks(handle, &members, is_leaving, now);
         self.update_drain_membership(handle, chunk);
-        self.update_replica_count(handle, chunk, live, now);
-        self.update_misplaced(handle, chunk, live, rack_count, now);
+        self.update_replica_count(handle, chunk, live, &ShardCensus::default(), now);
+        let could_be = self.racks.min(live as usize);
+        self.set_misplaced(handle, chunk.filter(|chunk| live >= chunk.goal && rack_count < could_be), now);
     }
 
-    fn update_misplaced(
-        &mut self,
-        handle: ChunkHandle,
-        chunk: Option<&Chunk>,
-        live: u32,
-        racks: usize,
-        now: Moment,
-    ) {
-        let could_be = self.racks.min(live as usize);
-        match chunk {
-            Some(chunk) if live > 0 && live >= chunk.goal && racks < could_be => {
-                let since = self.misplaced.get(&handle).map_or(now, |known| known.since);
-                let leased_until = chunk.lease.as_ref().map(|lease| lease.expires_at);
-                self.misplaced.insert(handle, TooFewRacks { since, leased_until });
-            }
-            Some(_) | None => {
-                self.misplaced.remove(&handle);
-            }
+    /// `misplaced` is the chunk's row if it is in too few racks.
+    fn set_misplaced(&mut self, handle: ChunkHandle, misplaced: Option<&Chunk>, now: Moment) {
+        if let Some(chunk) = misplaced {
+            let since = self.misplaced.get(&handle).map_or(now, |known| known.since);
+            let leased_until = chunk.lease.as_ref().map(|lease| lease.expires_at);
+            self.misplaced.insert(handle, TooFewRacks { since, leased_until });
+        } else {
+            self.misplaced.remove(&handle);
         }
     }
 
@@ -509,6 +576,11 @@ impl Cluster {
         avoid: &BTreeSet<ServerId>,
         now: Moment,
     ) -> Vec<(ServerId, String)> {
+        if chunk.coded().is_some() {
+            let shards = self.usable_shards(chunk, avoid, now);
+            let holders = chunk.members.iter().filter(|id| shards.iter().any(|(_, server)| server == *id));
+            return holders.map(|id| (*id, self.rack_of(*id).to_owned())).collect();
+        }
         let newest = self.version_newer_than_state(chunk);
         let usable = |id: &ServerId| {
             let server =
@@ -528,6 +600,9 @@ impl Cluster {
         avoid: &BTreeSet<ServerId>,
         now: Moment,
     ) -> Vec<(ServerId, String)> {
+        if chunk.coded().is_some() {
+            return Vec::new();
+        }
         let mut base = self.usable_current_members(chunk, avoid, now);
         if base.is_empty() && !self.has_only_restored_replicas(chunk, now) {
             return base;
@@ -619,13 +694,17 @@ impl Cluster {
                 continue;
             }
             let mut replica = server.replicas.get(handle).unwrap_or_default();
-            if replica.version < version {
+            if replica.version < version && handle.is_shard() {
+                // Naming a shard repairs none of its blocks.
+                replica = ReportedReplica { version, partial: false, restored: false, ..replica };
+            } else if replica.version < version {
                 replica = ReportedReplica { version, length, ..ReportedReplica::default() };
             } else if replica.version == version && server.registered <= since {
                 replica = ReportedReplica { partial: false, restored: false, length, ..replica };
             }
             server.record_replica(handle, replica);
-            self.strays.insert((handle, *id));
+            self.shard_indexes = self.shard_indexes.max(server.replicas.index_count());
+            self.strays.insert((handle.chunk(), *id));
         }
     }
 
@@ -641,13 +720,27 @@ impl Cluster {
             && server.replicas.get(handle).is_none_or(|replica| replica.version <= version)
         {
             server.drop_replica(handle);
-            self.strays.remove(&(handle, id));
+            if !server.replicas.has_piece_of(handle.chunk()) {
+                self.strays.remove(&(handle.chunk(), id));
+            }
         }
     }
 
-    /// What the replicated state says about a server and a chunk. This decides whether its replica is garbage.
-    pub(crate) fn membership_of(&self, id: ServerId, chunk: Option<&Chunk>, now: Moment) -> Membership {
+    /// What the replicated state says about a server's replica or shard. This decides whether it is garbage.
+    pub(crate) fn membership_of(
+        &self,
+        id: ServerId,
+        stored: ChunkHandle,
+        chunk: Option<&Chunk>,
+        now: Moment,
+    ) -> Membership {
         let Some(chunk) = chunk else { return Membership::NoSuchChunk };
+        if stored.is_shard()
+            || chunk.coded().is_some()
+            || !self.shards_of(chunk.handle, &chunk.members).is_empty()
+        {
+            return self.membership_among_shards(id, stored, chunk, now);
+        }
         let pending = chunk.pending.as_ref();
         if chunk.members.contains(&id) || pending.is_some_and(|pending| pending.members.contains(&id)) {
             return Membership::Member;

@@ -2,11 +2,12 @@
 //! their state was restored from an older copy.
 
 use std::collections::BTreeSet;
+use std::collections::btree_set::Range;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 
-use super::{Cluster, ReportedReplica};
+use super::{Cluster, ReportedReplica, Server, stored_handle};
 use crate::state::lookup::read;
 use crate::state::{Chunk, Rejected, View};
 
@@ -15,7 +16,7 @@ const PAGE_CHUNKS: usize = 1000;
 
 #[derive(Default)]
 pub(crate) struct OrphanPage {
-    /// Each orphan with the servers that hold a replica.
+    /// Each orphan with the servers that hold a replica or a shard.
     pub(crate) orphans: Vec<(ChunkHandle, Vec<ServerId>)>,
     /// Where the next page begins; `None` after the last one.
     pub(crate) next: Option<ChunkHandle>,
@@ -56,15 +57,22 @@ impl Cluster {
         })
     }
 
+    /// The denied pieces of all servers from a chunk on, in runs that are in the order of chunks.
+    fn denied_runs(&self, from: ChunkHandle) -> impl Iterator<Item = (&Server, Range<'_, ChunkHandle>)> {
+        self.servers.values().flat_map(move |server| {
+            server.replicas.ranges_from(from).map(move |range| (server, server.denied.range(range)))
+        })
+    }
+
     /// The denied chunk that follows the first [`PAGE_CHUNKS`] of all servers.
     fn end_of_denied_page(&self, from: ChunkHandle) -> Option<ChunkHandle> {
         let mut lowest = BTreeSet::<ChunkHandle>::new();
-        for server in self.servers.values() {
-            for handle in server.denied.range(from..) {
-                if lowest.len() > PAGE_CHUNKS && lowest.last().is_some_and(|last| handle >= last) {
+        for (_, run) in self.denied_runs(from) {
+            for handle in run.map(|stored| stored.chunk()) {
+                if lowest.len() > PAGE_CHUNKS && lowest.last().is_some_and(|last| handle >= *last) {
                     break;
                 }
-                lowest.insert(*handle);
+                lowest.insert(handle);
                 if lowest.len() > PAGE_CHUNKS + 1 {
                     lowest.pop_last();
                 }
@@ -81,11 +89,11 @@ impl Cluster {
         }
         let next = self.end_of_denied_page(from);
         let mut found = BTreeSet::new();
-        for server in self.servers.values() {
-            for handle in server.denied.range(from..).take_while(|it| next.is_none_or(|next| **it < next)) {
+        for (server, run) in self.denied_runs(from) {
+            for handle in run.take_while(|it| next.is_none_or(|next| it.chunk() < next)) {
                 let replica = server.replicas.get(*handle).map(|replica| replica.version);
                 if read::is_orphaned(view, *handle, replica.unwrap_or_default())? {
-                    found.insert(*handle);
+                    found.insert(handle.chunk());
                 }
             }
         }
@@ -95,6 +103,13 @@ impl Cluster {
             for (id, _, replica) in self.replicas_with(handle, &members) {
                 if read::is_orphaned(view, handle, replica.version)? {
                     holders.push(id);
+                }
+            }
+            for shard in self.shards_of(handle, &members) {
+                let stored = stored_handle(handle, Some(shard.index));
+                if !holders.contains(&shard.server) && read::is_orphaned(view, stored, shard.report.version)?
+                {
+                    holders.push(shard.server);
                 }
             }
             Ok((handle, holders))

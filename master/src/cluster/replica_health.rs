@@ -4,19 +4,25 @@ use std::collections::BTreeSet;
 
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::blocks::BlockSet;
+use gfs_proto::coding::ShardIndex;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 
+use super::shard_health::coded_health;
 use super::{Cluster, ReportedReplica, Server};
 use crate::plan::health::{Health, ReplicaState, judge_damaged, judge_health};
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 
-/// What is known of one server's replica of a chunk.
+/// What is known of one server's replica or shard of a chunk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct KnownReplica {
     pub(crate) server: ServerId,
-    /// Whether the server is a confirmed member of the chunk.
+    /// `None` for a replica.
+    pub(crate) shard: Option<ShardIndex>,
+    /// Whether the piece is from a time that the masters have lost in a restore.
+    pub(crate) is_newer_than_state: bool,
+    /// Whether the confirmed grant names this piece.
     pub(crate) member: bool,
     pub(crate) state: ReplicaState,
     /// The version that the server reported; [`ChunkVersion::NONE`] if it has reported no replica.
@@ -51,6 +57,7 @@ impl Cluster {
         let newest = self.version_newer_than_state(chunk);
         let is_whole = |(id, server, replica): &(ServerId, &Server, ReportedReplica)| {
             server.is_usable(now)
+                && chunk.coded().is_none()
                 && !avoid.contains(id)
                 && !chunk.members.contains(id)
                 && replica.version >= newest
@@ -60,11 +67,12 @@ impl Cluster {
     }
 
     /// The confirmed members of a chunk and all other servers that hold a replica of it, by id. A silent server that
-    /// an operator has removed is listed without a replica, because its replicas won't come back.
+    /// an operator has removed is listed without a replica, because its replicas won't come back. The shards follow.
     pub(crate) fn known_replicas(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> Vec<KnownReplica> {
         let is_forgotten = |id| read::server(view, id).ok().flatten().is_some_and(|row| row.is_forgotten());
         let others = self.replicas_of(chunk).map(|(id, ..)| id);
-        let all: BTreeSet<ServerId> = chunk.members.iter().copied().chain(others).collect();
+        let members = if chunk.coded().is_some() { &[][..] } else { &chunk.members };
+        let all: BTreeSet<ServerId> = members.iter().copied().chain(others).collect();
         let known = |id: ServerId| {
             let server = self.servers.get(&id);
             let version =
@@ -73,13 +81,15 @@ impl Cluster {
             if state == ReplicaState::Away && is_forgotten(id) {
                 state = ReplicaState::Missing;
             }
-            let member = chunk.members.contains(&id);
+            let member = members.contains(&id);
             let is_damaged = matches!(state, ReplicaState::Corrupt | ReplicaState::Unreadable)
                 && self.live_current_replica(chunk, id, now).is_some();
             let bad_blocks = self.bad_blocks(id, chunk.handle).filter(|_| is_damaged).cloned();
-            KnownReplica { server: id, member, state, version: version.unwrap_or_default(), bad_blocks }
+            let version = version.unwrap_or_default();
+            let is_newer_than_state = version > chunk.version && self.is_restored(chunk.handle);
+            KnownReplica { server: id, shard: None, is_newer_than_state, member, state, version, bad_blocks }
         };
-        all.into_iter().map(known).collect()
+        all.into_iter().map(known).chain(self.known_shards(chunk, &is_forgotten, now)).collect()
     }
 }
 
@@ -87,6 +97,15 @@ impl Cluster {
 pub(crate) fn chunk_health(chunk: &Chunk, replicas: &[KnownReplica]) -> Health {
     if chunk.confirmed == ChunkVersion::NONE {
         return Health::Healthy;
+    }
+    // Only the descriptions of the shards tell which content is the newest, and whether enough of it is there.
+    let is_undecided =
+        replicas.iter().any(|it| it.is_newer_than_state) && replicas.iter().any(|it| it.shard.is_some());
+    if is_undecided || chunk.history.restored_content.is_some() {
+        return Health::Away;
+    }
+    if let Some(form) = chunk.coded() {
+        return coded_health(form, replicas);
     }
     let members = || replicas.iter().filter(|replica| replica.member);
     let damaged: Vec<&BadBlocks> = members().filter_map(|replica| replica.bad_blocks.as_ref()).collect();
@@ -114,7 +133,11 @@ fn replica_state(chunk: &Chunk, id: ServerId, server: Option<&Server>) -> Replic
             Some(_) | None => ReplicaState::Unreadable,
         },
         Some(replica) if replica.corrupt => ReplicaState::Corrupt,
-        Some(replica) if !chunk.members.contains(&id) || replica.version < chunk.confirmed => {
+        Some(replica)
+            if chunk.coded().is_some()
+                || !chunk.members.contains(&id)
+                || replica.version < chunk.confirmed =>
+        {
             ReplicaState::Stale
         }
         Some(replica) if replica.hangs => ReplicaState::Unreadable,

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gfs_proto::coding::ShardIndex;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 
-use super::{Cluster, ReportedReplica, SILENCE, Server};
+use super::{Cluster, ReportedReplica, ReportedShard, SILENCE, Server};
 use crate::state::lookup::chunk_rows::ChunkRows;
 use crate::state::lookup::read;
 use crate::state::schema::table::View;
@@ -39,7 +40,7 @@ pub(crate) struct ExaminedReplicas {
     pub(crate) is_growing: bool,
 }
 
-type HeldReplica = (ChunkHandle, ServerId, ReportedReplica);
+type HeldReplica = (ChunkHandle, ServerId, Option<ShardIndex>, ReportedReplica);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 struct Position {
@@ -132,7 +133,8 @@ impl Window {
     }
 
     fn add(&mut self, server: ServerId, replicas: impl Iterator<Item = (ChunkHandle, ReportedReplica)>) {
-        for (handle, replica) in replicas {
+        for (stored, replica) in replicas {
+            let handle = stored.chunk();
             if self.held.len() >= self.held_max {
                 self.shorten();
             }
@@ -140,7 +142,7 @@ impl Window {
                 self.next = Some(self.next.map_or(handle, |next| next.min(handle)));
                 return;
             }
-            self.held.push((handle, server, replica));
+            self.held.push((handle, server, stored.shard_index(), replica));
         }
     }
 
@@ -297,7 +299,7 @@ impl Cluster {
         let Ok(window) = self.read_window(view, &mut buffer) else { return false };
         let has_all_rows = self.scan.all_rows.is_some();
         let mut rows = buffer.as_slice().iter().filter(|chunk| window.reaches(chunk.handle)).peekable();
-        let mut held = Vec::new();
+        let (mut held, mut shards) = (Vec::new(), Vec::new());
         for replicas in window.held.chunk_by(|one, other| one.0 == other.0) {
             let (handle, ..) = replicas[0];
             while let Some(other) = rows.next_if(|chunk| chunk.handle < handle) {
@@ -307,8 +309,14 @@ impl Cluster {
             }
             let chunk = rows.next_if(|chunk| chunk.handle == handle);
             held.clear();
-            held.extend(replicas.iter().map(|(_, server, replica)| (*server, *replica)));
-            self.examine_replicas(handle, chunk, &mut held, now);
+            shards.clear();
+            for &(_, server, shard, report) in replicas {
+                match shard {
+                    None => held.push((server, report)),
+                    Some(index) => shards.push(ReportedShard { index, server, report }),
+                }
+            }
+            self.examine_pieces(handle, chunk, &mut held, &mut shards, now);
             self.rerank_if_undeleted(handle, view);
         }
         rows.filter(|_| has_all_rows).for_each(|chunk| self.examine_row(chunk, view, now));
@@ -320,29 +328,35 @@ impl Cluster {
         true
     }
 
-    /// `held` lists the chunk's replicas on the scanned servers. This adds those of its other members. If a server that is no
-    /// member has a replica (a stray), all replicas are looked up instead.
-    fn examine_replicas(
+    /// `held` and `shards` list the chunk's pieces on the scanned servers. This adds those of its other members. If the row
+    /// does not name one of the pieces (a stray), all are looked up instead.
+    fn examine_pieces(
         &mut self,
         handle: ChunkHandle,
         chunk: Option<&Chunk>,
         held: &mut Vec<(ServerId, ReportedReplica)>,
+        shards: &mut Vec<ReportedShard>,
         now: Moment,
     ) {
-        let members = chunk.map_or(&[][..], |chunk| &chunk.members);
-        self.strays.extend(held.iter().filter(|(id, _)| !members.contains(id)).map(|(id, _)| (handle, *id)));
+        self.note_strays(handle, chunk, held, shards);
         let has_strays =
             self.strays.range((handle, ServerId::default())..).next().is_some_and(|next| next.0 == handle);
         if has_strays {
             return self.update_chunk(handle, chunk, now);
         }
-        for member in members {
+        let form = chunk.and_then(Chunk::coded);
+        for &(index, server) in form.map_or(&[][..], |form| &form.shards) {
+            if shards.iter().all(|shard| shard.index != index) {
+                shards.extend(self.reported_shard(handle, index, server));
+            }
+        }
+        for member in chunk.filter(|_| form.is_none()).map_or(&[][..], |chunk| &chunk.members) {
             if held.iter().all(|(id, _)| id != member) {
                 let replica = self.servers.get(member).and_then(|server| server.replicas.get(handle));
                 held.extend(replica.map(|replica| (*member, replica)));
             }
         }
-        self.update_chunk_with_replicas(handle, chunk, held, now);
+        self.update_chunk_with_pieces(handle, chunk, held, shards, now);
     }
 
     fn examine_row(&mut self, chunk: &Chunk, view: &dyn View, now: Moment) {
@@ -361,15 +375,16 @@ impl Cluster {
                 .checked_add(self.scan.width.saturating_add(self.scan.width / 2 + 1))
                 .map(ChunkHandle::from_raw)
         };
+        let held_max = rows * (self.shard_indexes + 1).max(4);
         let mut window = Window {
             from,
             until: if has_all_rows { buffer.read_page(view, from, rows)? } else { guess() },
             next: None,
-            held: Vec::with_capacity(if has_all_rows { 4 * rows } else { SPARSE_STEP_REPLICAS }),
-            held_max: 4 * rows,
+            held: Vec::with_capacity(if has_all_rows { held_max } else { SPARSE_STEP_REPLICAS }),
+            held_max,
         };
         for (id, server) in self.scan.servers.keys().filter_map(|id| Some((id, self.servers.get(id)?))) {
-            window.add(*id, server.replicas.iter_from(from));
+            server.replicas.runs_from(from).for_each(|run| window.add(*id, run));
         }
         window.sort();
         if has_all_rows {

@@ -8,7 +8,8 @@ use gfs_proto::pb;
 use gfs_proto::time::Moment;
 
 use super::SILENCE;
-use super::handle_map::{Packable, PackedMap, PackedSet};
+use super::handle_map::{Packable, PackedSet};
+use super::piece_map::PieceMap;
 use super::reachability::Reachability;
 use crate::plan::placement::Candidate;
 use crate::state::Chunk;
@@ -18,7 +19,7 @@ const LOST_MAX: usize = 10_000;
 /// With this many bits, a length is right to within half a percent.
 const LENGTH_BITS: u32 = 9;
 
-/// What a server reported of one replica.
+/// What a server reported of one replica or shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ReportedReplica {
     /// The version that the server has stored.
@@ -73,7 +74,10 @@ impl ReportedReplica {
     pub(crate) fn is_current(&self, chunk: &Chunk, server: ServerId) -> bool {
         // Guard current_by_version: a server that joined an unconfirmed grant has a high version, but is not
         // a confirmed member.
-        chunk.members.contains(&server) && self.version >= chunk.confirmed && self.has_content()
+        chunk.coded().is_none()
+            && chunk.members.contains(&server)
+            && self.version >= chunk.confirmed
+            && self.has_content()
     }
 
     /// Whether the replica would be current if its data directory were not an older copy.
@@ -181,8 +185,11 @@ pub(crate) struct Server {
     pub(crate) release: String,
     /// Number of replicas placed on the server recently.
     pub(crate) recent: u64,
-    /// The replicas that the server holds, as far as this master knows.
-    pub(crate) replicas: PackedMap<ReportedReplica>,
+    /// Whether its release can store shards.
+    pub(crate) knows_shards: bool,
+    /// The replicas and shards that the server holds, as far as this master knows. Here and in the following fields, a shard
+    /// has the handle under which it is stored.
+    pub(crate) replicas: PieceMap,
     replica_bytes: u64,
     /// The bad blocks of its damaged replicas.
     pub(super) bad_blocks: BTreeMap<ChunkHandle, BadBlocks>,
@@ -291,7 +298,7 @@ impl Server {
         self.reports.last_sequence
     }
 
-    /// Total bytes of the server's replicas, as reported.
+    /// Total bytes of the server's replicas and shards, as reported.
     pub(crate) fn replica_bytes(&self) -> u64 {
         self.replica_bytes
     }

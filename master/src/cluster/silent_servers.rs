@@ -1,14 +1,16 @@
 //! Finds silent servers and weak chunks (those with too few live replicas), in steps of limited size.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gfs_proto::coding::SHARDS_MAX;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::Moment;
 
 use super::server::Server;
 use super::{Cluster, OWN_PAUSE, RECENT_HALVING, SILENCE};
+use crate::plan::margin::Spread;
 use crate::state::View;
 use crate::state::lookup::read;
 
@@ -20,6 +22,8 @@ const RECHECK_BATCH: usize = 2000;
 const MASS_LATE_ONE_IN: usize = 4;
 /// How often a crowded master reads all rows of its servers.
 const PLANS_PERIOD: Duration = Duration::from_secs(2);
+// Racks are counted only up to the highest replication.
+const _: () = assert!(SHARDS_MAX as u32 <= REPLICATION_MAX);
 
 impl Cluster {
     pub(crate) fn note_role(&mut self, is_leader: bool) {
@@ -82,17 +86,17 @@ impl Cluster {
     /// Counts the racks that have a usable server. With another number, any chunk may be in fewer racks than it could be, so all
     /// chunks are examined again.
     fn update_racks(&mut self, now: Moment) {
-        let (mut usable, mut silent) = (BTreeSet::new(), BTreeMap::<&str, Vec<Moment>>::new());
+        let (mut usable, mut silent) = (BTreeMap::<&str, usize>::new(), BTreeMap::<&str, Vec<Moment>>::new());
         for (id, server) in self.servers.iter() {
             if !server.is_alive(now) {
                 silent.entry(&server.rack).or_default().push(server.last_heard);
             // A rack doesn't count if all its servers are being emptied, because no replica should move there.
             } else if usable.len() < REPLICATION_MAX as usize
-                && !usable.contains(&server.rack)
+                && usable.get(server.rack.as_str()).is_none_or(|servers| *servers < usize::from(SHARDS_MAX))
                 && !self.is_draining(*id)
                 && !self.has_only_bad_disks(*id)
             {
-                usable.insert(&server.rack);
+                *usable.entry(&server.rack).or_default() += 1;
             }
         }
         silent.retain(|_, servers| servers.len() >= LARGE_RACK);
@@ -100,8 +104,14 @@ impl Cluster {
             silent.remove(server.rack.as_str());
         }
         self.silent_rack_heard = silent.into_values().flatten().max();
+        // With a rack for each shard, the sizes of the racks don't matter.
+        let most = if usable.len() >= usize::from(SHARDS_MAX) { 1 } else { usize::MAX };
+        let capacity = Spread::capacity(usable.values().map(|servers| most.min(*servers)).collect());
         let usable = usable.len();
-        if std::mem::replace(&mut self.racks, usable) != usable {
+        let affects_shards = std::mem::replace(&mut self.rack_capacity, capacity) != capacity
+            && usable > 1
+            && self.has_seen_shards();
+        if std::mem::replace(&mut self.racks, usable) != usable || affects_shards {
             self.scan.add_all_rows();
         }
     }

@@ -392,7 +392,8 @@ fn only_reported_replicas_on_live_servers_count_as_good() {
     let mut cluster = cluster();
     register(&mut cluster, 4, EPOCH);
     let outsider = ServerId::from_raw(4);
-    let good = |cluster: &Cluster, now| match cluster.membership_of(outsider, Some(&chunk()), now) {
+    let good = |cluster: &Cluster, now| match cluster.membership_of(outsider, handle(7), Some(&chunk()), now)
+    {
         Membership::Outsider { good_elsewhere, .. } => good_elsewhere,
         other @ (Membership::NoSuchChunk | Membership::Member | Membership::NewerThanState) => {
             panic!("{other:?}")
@@ -403,8 +404,11 @@ fn only_reported_replicas_on_live_servers_count_as_good() {
     register(&mut cluster, 1, 2);
     assert_eq!(good(&cluster, at(0)), 2);
     assert_eq!(good(&cluster, at(4000)), 0, "replicas on silent servers do not count");
-    assert_eq!(cluster.membership_of(outsider, Some(&pending(&[1, 4])), at(0)), Membership::Member);
-    assert_eq!(cluster.membership_of(outsider, None, at(0)), Membership::NoSuchChunk);
+    assert_eq!(
+        cluster.membership_of(outsider, handle(7), Some(&pending(&[1, 4])), at(0)),
+        Membership::Member
+    );
+    assert_eq!(cluster.membership_of(outsider, handle(7), None, at(0)), Membership::NoSuchChunk);
 }
 
 #[test]

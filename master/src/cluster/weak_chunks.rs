@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_proto::coding::{Layout, SHARDS_MAX};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 
 use super::handle_map::{Packable, PackedMap, PackedSet};
 use super::lease_cursor::LeaseKey;
-use super::{Cluster, SILENCE, Server};
+use super::{Cluster, SILENCE, Server, ShardCensus, copies_goal, stored_handle};
 use crate::plan::repair::RepairRank;
 use crate::state::lookup::deleted_chunks::is_only_in_trash;
 use crate::state::{Chunk, View};
@@ -24,7 +25,8 @@ const RACK_LOST_AFTER: Duration = Duration::from_secs(120);
 /// A chunk's lack of replicas: how many it has, and how many are wanted (`goal`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Weakness {
-    /// Number of current replicas on live servers. If some are damaged, the fewest copies that any block has.
+    /// Number of current replicas on live servers. If some are damaged, the fewest copies that any block has. For a coded
+    /// chunk, its margin plus one.
     pub(crate) live: u32,
     pub(crate) goal: u32,
     /// Number of current replicas on silent servers in maintenance.
@@ -35,6 +37,9 @@ pub(crate) struct Weakness {
     pub(crate) leased_until: Option<UnixMs>,
     /// Whether the chunk belongs only to deleted files; false until this was checked.
     pub(crate) deleted: bool,
+    pub(crate) is_coded: bool,
+    /// Whether the chunk is coded, and lacks only shards of silent servers.
+    pub(crate) awaits_shards: bool,
 }
 
 impl Packable for Weakness {
@@ -59,7 +64,9 @@ impl Weakness {
     /// servers in maintenance are not replaced.
     pub(crate) fn repair_rank(&self) -> Option<RepairRank> {
         let is_short = self.live + self.in_maintenance < self.goal;
-        RepairRank::new(self.live, self.goal, self.deleted).filter(|_| is_short)
+        let mut rank = RepairRank::new(self.live, self.goal, self.deleted).filter(|_| is_short)?;
+        rank.awaits_shards = self.awaits_shards;
+        Some(rank)
     }
 }
 
@@ -169,7 +176,10 @@ impl Cluster {
         // A server that has just ended may be back in a moment. It gets as much time as one that falls silent.
         let has_just_left = |server: &Server| server.has_left && now.since(server.last_heard) < SILENCE;
         let weak_for_min = if self.servers.values().any(has_just_left) { SILENCE } else { Duration::ZERO };
-        move |rank| rank.delay(lost_after).max(weak_for_min)
+        let shards_lost_after = self.plans.shards_lost_after.max(lost_after);
+        move |rank| {
+            rank.delay(if rank.awaits_shards { shards_lost_after } else { lost_after }).max(weak_for_min)
+        }
     }
 
     /// The chunks to repair now, the most urgent first.
@@ -218,53 +228,88 @@ impl Cluster {
 
     /// Whether a chunk has all its replicas, and none of them is damaged.
     pub(crate) fn is_healthy(&self, chunk: &Chunk, now: Moment) -> bool {
+        if chunk.coded().is_some() {
+            return self.is_complete(chunk, now) && !self.is_restored(chunk.handle);
+        }
         let has_all = chunk.members.len() >= chunk.goal as usize;
         chunk.confirmed == ChunkVersion::NONE
-            || (has_all && chunk.members.iter().all(|server| self.has_whole_replica(chunk, *server, now)))
+            || (has_all
+                && !(self.has_seen_shards() && self.is_restored(chunk.handle))
+                && chunk.members.iter().all(|server| self.has_whole_replica(chunk, *server, now)))
     }
 
     /// Length of a chunk in bytes, to within half a percent: the greatest that a member has reported.
     pub(crate) fn chunk_length(&self, chunk: &Chunk) -> u32 {
+        if let Some(form) = chunk.coded() {
+            return form.length;
+        }
         let length = |id: &ServerId| Some(self.servers.get(id)?.replicas.get(chunk.handle)?.length);
         chunk.members.iter().filter_map(length).max().unwrap_or_default()
     }
 
-    /// Whether one of `servers`, which are alive, has no usable replica of a chunk yet, so that it could take one.
+    /// About how many bytes each member stores.
+    pub(crate) fn piece_length(&self, chunk: &Chunk) -> u32 {
+        chunk.coded().map_or_else(
+            || self.chunk_length(chunk),
+            |form| Layout::new(form.code, form.length).shard_bytes(),
+        )
+    }
+
+    /// Whether one of `servers`, which are alive, has no usable piece of a chunk yet, so that it could take one.
     /// `live` is the number of current replicas.
     pub(crate) fn any_can_take_replica(&self, handle: ChunkHandle, live: u32, servers: &[ServerId]) -> bool {
         let holds = |id: &ServerId| {
             self.servers.get(id).is_some_and(|server: &Server| {
-                let replica = server.replicas.get(handle);
-                replica.is_some_and(|it| it.hangs || (it.has_content() && !server.denied.contains(&handle)))
+                let replica = server.replicas.get(handle).map(|replica| (handle, replica));
+                let shards = server
+                    .replicas
+                    .shards_of(handle)
+                    .map(|(index, it)| (stored_handle(handle, Some(index)), it));
+                let mut pieces = replica.into_iter().chain(shards);
+                pieces.any(|(stored, it)| it.hangs || (it.has_content() && !server.denied.contains(&stored)))
             })
         };
         // With more servers than replicas, at least one server has none. Then the replicas need not be checked.
-        u32::try_from(servers.len()).unwrap_or(u32::MAX) > live || !servers.iter().all(holds)
+        let is_coded =
+            self.has_seen_shards() && self.counted.weak.get(handle).is_some_and(|weak| weak.is_coded);
+        let holders_max = if is_coded { u32::from(SHARDS_MAX) } else { live };
+        u32::try_from(servers.len()).unwrap_or(u32::MAX) > holders_max || !servers.iter().all(holds)
     }
 
-    /// Records whether `live`, the number of current replicas on live servers, is too low or too high.
+    /// Records whether `live`, the number of current replicas on live servers, is too low or too high. `census` matters only for
+    /// a weak coded chunk.
     pub(super) fn update_replica_count(
         &mut self,
         handle: ChunkHandle,
         chunk: Option<&Chunk>,
         live: u32,
+        census: &ShardCensus,
         now: Moment,
     ) {
         // A chunk that was never confirmed has no content to lose.
         let confirmed = chunk.filter(|chunk| chunk.confirmed != ChunkVersion::NONE);
         if let Some(chunk) = confirmed {
-            self.lowest_goal.add(chunk.goal);
+            self.lowest_goal.add(copies_goal(chunk));
         }
-        let weakness = confirmed.filter(|chunk| live < chunk.goal).map(|chunk| Weakness {
+        let weakness = confirmed.filter(|chunk| live < copies_goal(chunk)).map(|chunk| Weakness {
             live,
-            goal: chunk.goal,
-            in_maintenance: self.count_replicas_in_maintenance(chunk, now),
+            goal: copies_goal(chunk),
+            in_maintenance: match chunk.coded() {
+                None => self.count_replicas_in_maintenance(chunk, now),
+                Some(_) => {
+                    let is_maintained = |server: ServerId| self.servers_in_maintenance().contains(&server);
+                    self.copies_after_return(chunk, census, &is_maintained).saturating_sub(live)
+                }
+            },
+            is_coded: chunk.coded().is_some(),
+            awaits_shards: !census.away.is_empty()
+                && self.copies_after_return(chunk, census, &|_| true) >= copies_goal(chunk),
             since: self.counted.weak_since(handle, now),
             leased_until: chunk.lease.as_ref().map(|lease| lease.expires_at),
             deleted: self.counted.weak.get(handle).is_some_and(|weakness| weakness.deleted),
         });
         self.counted.set_weakness(handle, weakness);
-        if confirmed.is_some_and(|chunk| live > chunk.goal) {
+        if confirmed.is_some_and(|chunk| live > copies_goal(chunk)) {
             self.counted.surplus.insert(handle);
         } else {
             self.counted.surplus.remove(&handle);

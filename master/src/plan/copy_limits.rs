@@ -36,6 +36,8 @@ pub(crate) enum Direction {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct PlannedCopy {
     pub(crate) from: ServerId,
+    /// Further servers that send as much, because a shard is computed from several others.
+    pub(crate) also_from: Vec<ServerId>,
     /// The servers that receive the replica. If there are none, the repair copies nothing and only removes a replica.
     pub(crate) to: Vec<ServerId>,
     pub(crate) bytes: u64,
@@ -52,8 +54,10 @@ impl PlannedCopy {
 
     fn bytes_by_server(&self) -> impl Iterator<Item = (ServerId, Direction, u64)> {
         let sent = self.bytes.saturating_mul(self.to.len() as u64);
-        let out = (!self.to.is_empty()).then_some((self.from, Direction::Out, sent));
-        out.into_iter().chain(self.to.iter().map(|server| (*server, Direction::In, self.bytes)))
+        let received = self.bytes.saturating_mul(1 + self.also_from.len() as u64);
+        let senders = (!self.to.is_empty()).then_some(&self.from).into_iter().chain(&self.also_from);
+        let out = senders.map(move |server| (*server, Direction::Out, sent));
+        out.chain(self.to.iter().map(move |server| (*server, Direction::In, received)))
     }
 }
 
@@ -134,7 +138,12 @@ mod tests {
         ServerId::from_raw(raw)
     }
     fn copy(from: u64, to: &[u64], bytes: u64) -> PlannedCopy {
-        PlannedCopy { from: server(from), to: to.iter().copied().map(server).collect(), bytes }
+        PlannedCopy {
+            from: server(from),
+            also_from: Vec::new(),
+            to: to.iter().copied().map(server).collect(),
+            bytes,
+        }
     }
 
     /// How many bytes server 2 receives in a minute, if each copy takes this long and the next copy is always
@@ -197,6 +206,13 @@ mod tests {
         assert!(traffic.can_start_copy(server(1), Direction::In, now), "server 1 may receive while it sends");
         traffic.finish_copy(&copy(1, &[2, 3], MIB), second(2));
         assert!(traffic.lanes.is_empty() && traffic.free_slots() == SLOTS_MAX);
+    }
+
+    #[test]
+    fn receiver_of_a_computed_shard_pays_for_all_senders() {
+        let computed = PlannedCopy { also_from: vec![server(2)], ..copy(1, &[3], MIB) };
+        let charged = computed.bytes_by_server().map(|(server, _, bytes)| (server.raw(), bytes / MIB));
+        assert_eq!(charged.collect::<Vec<_>>(), [(1, 1), (2, 1), (3, 2)]);
     }
 
     #[test]

@@ -94,16 +94,40 @@ impl Imbalance {
         members: &[(ServerId, String)],
         bytes: u64,
     ) -> Option<ServerId> {
+        let stays_in = |rack: &str| members.iter().any(|(server, other)| *server != from && other == rack);
+        let keeps_its_rack = members.iter().all(|(server, rack)| *server != from || stays_in(rack));
+        self.choose_in_racks(from, members, bytes, &|rack| keeps_its_rack || !stays_in(rack))
+    }
+
+    /// Like [`Self::choose_receiver`], for a shard. The move must not make the chunk's spread over racks less even.
+    pub(crate) fn choose_shard_receiver(
+        &self,
+        from: ServerId,
+        members: &[(ServerId, String)],
+        bytes: u64,
+    ) -> Option<ServerId> {
+        let staying =
+            |rack: &str| members.iter().filter(|(server, other)| *server != from && other == rack).count();
+        let (_, own) = members.iter().find(|(server, _)| *server == from)?;
+        let in_own = staying(own);
+        self.choose_in_racks(from, members, bytes, &|rack| staying(rack) <= in_own)
+    }
+
+    fn choose_in_racks(
+        &self,
+        from: ServerId,
+        members: &[(ServerId, String)],
+        bytes: u64,
+        allows_rack: &dyn Fn(&str) -> bool,
+    ) -> Option<ServerId> {
         let excess =
             self.servers.iter().find(|entry| entry.load.server == from).map(ServerShare::excess_bytes);
         let excess = excess.filter(|excess| *excess > 0)?;
-        let stays_in = |rack: &str| members.iter().any(|(server, other)| *server != from && other == rack);
-        let keeps_its_rack = members.iter().all(|(server, rack)| *server != from || stays_in(rack));
         let fits = |entry: &&ServerShare| {
             entry.missing_bytes() > 0
                 && bytes < excess.saturating_add(entry.missing_bytes())
                 && members.iter().all(|(server, _)| *server != entry.load.server)
-                && (keeps_its_rack || !stays_in(&entry.load.rack))
+                && allows_rack(&entry.load.rack)
         };
         let fitting = self.servers.iter().filter(fits);
         Some(fitting.max_by_key(|entry| (entry.missing_bytes(), entry.load.server))?.load.server)
@@ -222,6 +246,15 @@ mod tests {
         // A replica may move from a rack with two replicas to a rack without one.
         assert!(taker(1, &on(&[(1, "a"), (5, "a")])).is_some_and(|to| to == server(4)));
         assert_eq!(taker(1, &on(&[(1, "a"), (5, "a"), (4, "b")])), None, "each other server has a replica");
+    }
+
+    #[test]
+    fn shard_does_not_move_to_a_rack_that_has_as_many() {
+        let all = loads(&[(500, "a"), (500, "a"), (500, "b"), (500, "b"), (0, "b")]);
+        let members: Vec<_> = all[..4].iter().map(|load| (load.server, load.rack.clone())).collect();
+        let imbalance = Imbalance::measure(all, CHUNK, false).unwrap();
+        let taker = |from| imbalance.choose_shard_receiver(server(from), &members, CHUNK.into());
+        assert_eq!([1, 3].map(taker), [None, Some(server(5))]);
     }
 
     #[test]

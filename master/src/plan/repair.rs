@@ -28,6 +28,8 @@ pub(crate) struct RepairRank {
     pub(crate) stage: RepairStage,
     /// Number of missing replicas. The chunk with the most comes first.
     missing: Reverse<u32>,
+    /// Whether the chunk lacks only shards of silent servers, for which repair waits longer.
+    pub(crate) awaits_shards: bool,
 }
 
 /// Chunks that are equally urgent: they have the same number of live replicas, and either all of them are in
@@ -44,9 +46,11 @@ impl RepairRank {
     /// The rank of a chunk with this many live current replicas. `None` if the chunk needs no new replica, or
     /// has no live one that could be copied.
     pub(crate) fn new(live: u32, goal: u32, deleted: bool) -> Option<Self> {
-        (1..goal)
-            .contains(&live)
-            .then(|| Self { stage: RepairStage { deleted, live }, missing: Reverse(goal - live) })
+        (1..goal).contains(&live).then(|| Self {
+            stage: RepairStage { deleted, live },
+            missing: Reverse(goal - live),
+            awaits_shards: false,
+        })
     }
 
     /// How long a chunk lacks replicas before it is repaired. With one replica left, repair begins at once. Otherwise it

@@ -10,6 +10,7 @@ use gfs_types::volume::{Group, Volume};
 use gfs_types::{Result, pb};
 
 use super::{Scope, Selection};
+use crate::admin::chunk_checks::ChunkPieces;
 use crate::admin::cluster_status::MisplacedChunk;
 use crate::admin::orphans::Orphan;
 use crate::state::core::Core;
@@ -33,6 +34,16 @@ impl Scope {
 
     pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
         self.ask_owner(handle.raw(), |core| async move { core.inspect_chunk(handle).await }).await
+    }
+
+    pub(crate) async fn inspect_pieces(&self, handle: ChunkHandle) -> Result<ChunkPieces> {
+        let request = pb::InspectChunkRequest { handle: handle.raw(), only_reports: false };
+        self.ask_owner(handle.raw(), |core| async move { core.chunk_pieces(request).await }).await
+    }
+
+    pub(crate) async fn reported_pieces(&self, handle: ChunkHandle) -> Result<ChunkPieces> {
+        let request = pb::InspectChunkRequest { handle: handle.raw(), only_reports: true };
+        self.ask_owner(handle.raw(), |core| async move { core.chunk_pieces(request).await }).await
     }
 
     pub(crate) async fn accept_replica(

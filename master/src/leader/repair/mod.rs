@@ -9,4 +9,5 @@ pub(crate) mod priorities;
 pub(crate) mod rebalance;
 pub(crate) mod repairer;
 pub(crate) mod restored_replicas;
+mod shards;
 pub(crate) mod slow_members;

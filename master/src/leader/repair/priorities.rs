@@ -10,6 +10,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::{Moment, UnixMs};
 
 use super::repairer::{RepairJob, RepairPurpose, Repairer, Repairs};
+use super::shards::ShardPlanner;
 use crate::cluster::Cluster;
 use crate::cluster::{Drain, NewReplicas};
 use crate::leader::grants::older_replicas::heirs_of_members;
@@ -44,7 +45,7 @@ pub(crate) struct RepairPlanner<'a> {
     pub(crate) view: &'a dyn View,
     pub(crate) now: Moment,
     pub(crate) wall: UnixMs,
-    chunk_bytes: u32,
+    pub(super) chunk_bytes: u32,
     traffic: &'a mut CopyTraffic,
     bytes_per_second: u64,
     /// Number of replicas that a write needs.
@@ -121,11 +122,14 @@ impl<'a> RepairPlanner<'a> {
         handle: ChunkHandle,
         wanted: RepairRequest,
     ) -> Result<RepairJob, PlanOutcome> {
-        let RepairRequest { purpose, leaves, joins } = wanted;
         if self.is_full() || self.jobs.iter().any(|(planned, _)| *planned == handle) {
             return Err(PlanOutcome::Later);
         }
         let chunk = self.chunk_unless_deleted(handle).ok_or(PlanOutcome::Later)?;
+        if let Some(shards) = ShardPlanner::new(self, &chunk) {
+            return shards.choose_job(&wanted);
+        }
+        let RepairRequest { purpose, leaves, joins } = wanted;
         let mut candidates = self.cluster.nearby_candidates(
             NewReplicas::of(&chunk, self.chunk_bytes),
             &BTreeSet::new(),
@@ -165,11 +169,12 @@ impl<'a> RepairPlanner<'a> {
         }
         let copy = PlannedCopy {
             from: choice.primary,
+            also_from: Vec::new(),
             to: choice.joiners(),
             bytes: self.cluster.chunk_length(&chunk).into(),
         };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
-        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, began: self.now })
+        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, shards: None, began: self.now })
     }
 
     pub(super) fn can_start_copy(&self, server: ServerId, direction: Direction) -> bool {
@@ -364,16 +369,24 @@ fn surplus_members(
 
 impl RepairPlanner<'_> {
     /// Plans up to `count` grants in which the members of a chunk repair each other.
-    fn plan_block_repairs(&mut self, count: usize, is_eligible: impl Fn(ChunkHandle) -> bool) {
+    fn plan_block_repairs(&mut self, count: usize, failures: impl Fn(ChunkHandle) -> Option<u32>) {
         let (cluster, limit) = (self.cluster, self.jobs.len() + count);
         let chunks = cluster.chunks_with_repairable_blocks().iter().take(SEARCHED_MAX);
-        for (handle, since) in chunks.filter(|(handle, _)| is_eligible(**handle)).take(repair::LOOKED_AT_MAX)
+        for (handle, since) in
+            chunks.filter(|(handle, _)| failures(**handle).is_some()).take(repair::LOOKED_AT_MAX)
         {
             if self.jobs.len() >= limit || self.is_full() {
                 break;
             }
             let is_planned = self.jobs.iter().any(|(planned, _)| planned == handle);
             let Some(chunk) = self.chunk_unless_deleted(*handle).filter(|_| !is_planned) else { continue };
+            let in_place =
+                |shards: ShardPlanner<'_>| shards.choose_job_in_place(*since, failures(*handle).unwrap_or(0));
+            let for_shards = ShardPlanner::new(self, &chunk).map(in_place);
+            if let Some(chosen) = for_shards {
+                chosen.into_iter().for_each(|job| self.add_job(*handle, job));
+                continue;
+            }
             let to = cluster.members_due_for_block_repair(&chunk, *since, self.now);
             let from = chunk.members.iter().find(|server| !to.contains(server)).or(to.first()).copied();
             let can_receive =
@@ -383,11 +396,23 @@ impl RepairPlanner<'_> {
                 .iter()
                 .filter_map(|server| Some(cluster.bad_blocks(*server, *handle)?.iter().count()))
                 .max();
-            let copy = PlannedCopy { from, to, bytes: blocks.unwrap_or(0) as u64 * u64::from(BLOCK_BYTES) };
+            let copy = PlannedCopy {
+                from,
+                also_from: Vec::new(),
+                to,
+                bytes: blocks.unwrap_or(0) as u64 * u64::from(BLOCK_BYTES),
+            };
             let purpose = RepairPurpose::Blocks;
             self.add_job(
                 *handle,
-                RepairJob { purpose, copy, leaves: BTreeSet::new(), avoid_as_primary: None, began: self.now },
+                RepairJob {
+                    purpose,
+                    copy,
+                    leaves: BTreeSet::new(),
+                    avoid_as_primary: None,
+                    shards: None,
+                    began: self.now,
+                },
             );
         }
     }
@@ -505,6 +530,7 @@ impl Repairer {
                     copy: PlannedCopy::default(),
                     leaves: BTreeSet::new(),
                     avoid_as_primary: None,
+                    shards: None,
                     began: now,
                 };
                 planner.add_job(handle, job);
@@ -512,7 +538,7 @@ impl Repairer {
         }
         let running = under_way.values().filter(|job| job.purpose == RepairPurpose::Blocks).count();
         planner.plan_block_repairs(BLOCK_REPAIRS_MAX.saturating_sub(running), |handle| {
-            failures(backoffs, handle).is_some()
+            failures(backoffs, handle)
         });
         planner.plan_missing_replicas(weak, most_urgent_running(under_way, now), backoffs);
         // All further jobs take a replica away from a server.

@@ -147,12 +147,12 @@ fn server_load(id: ServerId, server: &Server) -> ServerLoad {
 }
 
 /// Whether a replica may move now: its chunk needs no repair, and no client can be writing the chunk.
-fn may_move(cluster: &Cluster, chunk: &Chunk, from: ServerId, wall: UnixMs) -> bool {
+fn may_move(cluster: &Cluster, chunk: &Chunk, wall: UnixMs) -> bool {
     let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
     let has_other_work = cluster.weak_chunks().contains(chunk.handle)
         || cluster.misplaced_chunks().contains_key(&chunk.handle)
         || cluster.over_replicated_chunks().contains(&chunk.handle);
-    chunk.members.contains(&from) && chunk.pending.is_none() && !is_leased && !has_other_work
+    chunk.pending.is_none() && !is_leased && !has_other_work
 }
 
 impl RepairPlanner<'_> {
@@ -178,21 +178,29 @@ impl RepairPlanner<'_> {
             }
             let mut search = balance.searched.remove(&from).unwrap_or_default();
             let begin = ChunkHandle::from_raw(search.last.map_or(0, |last| last.raw().saturating_add(1)));
-            for (handle, replica) in server.replicas.iter_from(begin) {
+            for (stored, replica) in server.replicas.iter_from(begin) {
                 if free_slots == 0 || searches == 0 {
                     break;
                 }
                 searches -= 1;
-                search.last = Some(handle);
+                search.last = Some(stored);
+                let handle = stored.chunk();
                 if replica.length == 0 || replica.length > chunk_bytes_max || !is_open(handle) {
                     continue;
                 }
                 let chunk = read::chunk(view, handle);
-                let Some(chunk) = chunk.ok().filter(|chunk| may_move(cluster, chunk, from, self.wall)) else {
+                let Some(chunk) = chunk.ok().filter(|chunk| {
+                    chunk.names_piece(from, stored.shard_index()) && may_move(cluster, chunk, self.wall)
+                }) else {
                     continue;
                 };
                 let racks = cluster.usable_current_members(&chunk, &BTreeSet::new(), self.now);
-                let Some(to) = imbalance.choose_receiver(from, &racks, replica.length.into()) else {
+                let choose = if stored.is_shard() {
+                    Imbalance::choose_shard_receiver
+                } else {
+                    Imbalance::choose_receiver
+                };
+                let Some(to) = choose(&imbalance, from, &racks, replica.length.into()) else {
                     continue;
                 };
                 search.found = true;

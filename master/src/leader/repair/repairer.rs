@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 
 use super::rebalance::Rebalancing;
 use super::slow_members::Replacements;
-use crate::cluster::Reign;
+use crate::cluster::{Cluster, Reign, stored_handle};
+use crate::leader::grants::forms::ShardChange;
 use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
 use crate::leader::leases::writers::is_file_writable;
@@ -86,7 +87,7 @@ impl FinishedCounts {
 pub(crate) enum RepairPurpose {
     /// A chunk without a current replica gets former members back whose replicas still have all data.
     Restore,
-    /// The members of a chunk replace their bad blocks by those of the others.
+    /// The members of a chunk replace their bad blocks by those of the others. A coded chunk also takes shards back.
     Blocks,
     /// A chunk with too few replicas gets one more.
     Add(RepairStage),
@@ -106,6 +107,8 @@ pub(crate) struct RepairJob {
     pub(crate) leaves: BTreeSet<ServerId>,
     /// The primary, if it is busy sending other replicas. Another member then becomes the primary and sends this one.
     pub(crate) avoid_as_primary: Option<ServerId>,
+    /// What the repair does if the chunk is coded.
+    pub(crate) shards: Option<ShardChange>,
     pub(crate) began: Moment,
 }
 
@@ -242,9 +245,9 @@ impl Repairer {
     }
 
     /// Waits for the members' reports. Until they have come, the chunk would be repaired again.
-    async fn wait_for_repaired_blocks(&self, handle: ChunkHandle) -> Result<()> {
+    async fn wait_for_repaired_blocks(&self, is_damaged: &(dyn Fn(&Cluster) -> bool + Sync)) -> Result<()> {
         for _ in 0..REPORT_WAITS {
-            if !self.context.soft.with(|cluster, _, _| cluster.has_repairable_blocks(handle)) {
+            if !self.context.soft.with(|cluster, _, _| is_damaged(cluster)) {
                 return Ok(());
             }
             tokio::time::sleep(REFILL_PAUSE).await;
@@ -255,6 +258,20 @@ impl Repairer {
     /// Guard clone_without_grant: a new replica becomes a member only by joining a grant.
     async fn run_repair(&self, reign: &Reign, handle: ChunkHandle, job: &RepairJob) -> Result<()> {
         let before = self.context.chunk(handle)?;
+        // The chunk has changed its form since the repair was planned.
+        if before.coded().is_some() != job.shards.is_some() {
+            return Ok(());
+        }
+        if let Some(change) = &job.shards {
+            self.grants.change_shards(reign, handle, change).await?;
+            tracing::debug!(%handle, ?change, "shards repaired or moved");
+            let is_damaged = |cluster: &Cluster| {
+                change.make.iter().any(|&(index, server)| {
+                    cluster.bad_blocks(server, stored_handle(handle, Some(index))).is_some()
+                })
+            };
+            return self.wait_for_repaired_blocks(&is_damaged).await;
+        }
         self.grants.run_or_await_grant(reign, handle, self.repair_options(&before, job)).await?;
         let mut after = self.context.chunk(handle)?;
         // Moving a chunk's only replica takes two grants: the second removes the old replica once the new one is whole.
@@ -267,7 +284,7 @@ impl Repairer {
             return Err(Error::unavailable("no new replica was made, or an old one was not removed"));
         }
         if job.purpose == RepairPurpose::Blocks {
-            self.wait_for_repaired_blocks(handle).await?;
+            self.wait_for_repaired_blocks(&|cluster: &Cluster| cluster.has_repairable_blocks(handle)).await?;
         }
         // A lost server causes many repairs, so each gets only a debug line. `FinishedCounts` logs their number.
         match job.purpose {

@@ -21,8 +21,10 @@ pub(crate) struct ChunkFaults {
     pub(crate) unreadable_in_trash: u64,
     /// Some replicas can be read, but fewer than wanted.
     pub(crate) below_goal: u64,
-    /// The fewest live replicas that any chunk has; `None` if there are no chunks.
+    /// The fewest live replicas that any chunk has; `None` if there are no chunks. A coded chunk counts with its margin plus one.
     pub(crate) fewest_replicas: Option<u32>,
+    /// Whether the findings should mention shards.
+    pub(crate) may_be_coded: bool,
 }
 
 pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut Found) {
@@ -44,6 +46,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
         }
     };
     let chunks = |count| count_of(count, "chunk");
+    let nor_shards = if faults.may_be_coded { ", nor enough shards" } else { "" };
     let may_come_back = may_data_come_back(overview, facts);
     let bring_back = match disks::any_may_hide_data(overview, facts) {
         true => "Mend the failed disks, and start the silent chunkservers if there are any.",
@@ -53,14 +56,14 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
     let (text, advice) = if may_come_back {
         (
             format!(
-                "No good replica of {} is on a working disk, but the data may come back.",
+                "No good replica of {} is on a working disk{nor_shards}, but the data may come back.",
                 chunks(faults.lost)
             ),
             format!("Keep the files. {bring_back} This names the files:"),
         )
     } else {
         (
-            format!("No good replica is left of {}.", chunks(faults.lost)),
+            format!("No good replica is left of {}{nor_shards}.", chunks(faults.lost)),
             "First save what is left of each file with `gfs get --salvage PATH LOCAL`. Then store the file again, from a copy \
              elsewhere if you have one. This names the files:"
                 .to_owned(),
@@ -86,7 +89,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
     add(faults.on_bad_disks, finding.advise(advice, "gfs fsck"));
 
     let text = format!(
-        "{} {} no replica on a live chunkserver.",
+        "{} {} no replica on a live chunkserver{nor_shards}.",
         chunks(faults.away),
         verb(faults.away, "has", "have")
     );
@@ -129,11 +132,18 @@ fn is_maintenance_the_only_cause(overview: &ClusterOverview, facts: &Facts) -> b
 }
 
 fn below_goal(count: u64, overview: &ClusterOverview, facts: &Facts) -> Finding {
+    let may_be_coded = facts.chunks.is_some_and(|faults| faults.may_be_coded);
+    let pieces = if may_be_coded { "replicas or shards" } else { "replicas" };
     let lack =
-        format!("{} {} fewer replicas than wanted", count_of(count, "chunk"), verb(count, "has", "have"));
+        format!("{} {} fewer {pieces} than wanted", count_of(count, "chunk"), verb(count, "has", "have"));
     let finding = |text| Finding::new(Light::ChunksBelowGoal, Color::Yellow, text);
     let without_place = facts.details.chunks_without_place.min(count);
     let these = match without_place {
+        0 if may_be_coded => {
+            let advice = "The leader replaces them, unless their servers are in maintenance. It waits longer for the shards of \
+                          a silent server: `gfs explain PATH` tells how long. This names the files:";
+            return finding(format!("{lack}.")).advise(advice, "gfs fsck");
+        }
         0 => {
             let advice =
                 "The leader copies them, unless their servers are in maintenance. This names the files:";

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::join_all;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::{Error, Result, pb};
 
@@ -13,7 +14,7 @@ use crate::service::messages::convert;
 use crate::service::{CommittedCommand, Service};
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
-use crate::state::{Applied, Chunk, Command, Rejected};
+use crate::state::{Applied, Chunk, Command, Form, Rejected};
 
 /// Maximum number of chunks looked at by one call.
 const CHECK_MAX: u32 = 1024;
@@ -57,14 +58,29 @@ impl Service {
         let handle = ChunkHandle::from_raw(request.handle);
         let (chunk, rev) = self.read_state(None, |view| read::chunk(view, handle)).await?;
         let (health, replicas) = self.health_and_replicas(&chunk);
-        let servers: Vec<ServerId> = replicas.iter().map(|replica| replica.server).collect();
-        let replies = self.parts.servers.inspect_replicas(&reign, handle, &servers).await;
+        let mut asked = Vec::new();
+        for piece in replicas.iter().filter(|_| !request.only_reports) {
+            let stored = cluster::stored_handle(handle, piece.shard);
+            asked.push(self.parts.servers.inspect_replicas(
+                &reign,
+                stored,
+                std::slice::from_ref(&piece.server),
+            ));
+        }
+        let replies = join_all(asked).await.into_iter().flatten();
         let mut checked = self.describe_checked_chunk(ChunkIndex::default(), &chunk, health, &replicas);
         for (replica, reply) in checked.replicas.iter_mut().zip(replies) {
             replica.inspected = reply.ok();
         }
         let passes = self.chunk_tokens_to_inspect(&checked, chunk.version)?;
-        Ok(pb::InspectChunkReply { chunk: Some(checked), rev, passes })
+        Ok(pb::InspectChunkReply {
+            chunk: Some(checked),
+            rev,
+            passes,
+            code: chunk.coded().map_or(0, |form| form.code.raw()),
+            shards: replicas.iter().filter_map(|piece| piece.shard).map(u32::from).collect(),
+            group_has_shards: self.soft.with(|cluster, _, _| cluster.has_seen_shards()),
+        })
     }
 
     /// Makes the replica of one member the content of the chunk (docs/develop/decisions/0020).
@@ -98,16 +114,28 @@ impl Service {
         given_up.extend(forgotten);
         // Check the operator's decision only if the chunk still has the version that the operator saw. Otherwise this
         // request is a repeat, or the operator looked at an outdated state.
-        if chunk.version == expected_version
-            && self.parts.decisions.check_decision_and_is_older(&reign, &chunk, server, &given_up).await?
-        {
-            self.leader.check_cluster_version(BEFORE_FILES)?;
-        }
+        let decisions = &self.parts.decisions;
+        let shards = if chunk.version != expected_version {
+            // A repeat must be the same kind of command.
+            if chunk.pending.is_some() { chunk.pending_coded().cloned() } else { chunk.coded().cloned() }
+        } else if decisions.involves_shards(&chunk)? {
+            decisions.check_decision_among_forms(&reign, &chunk, server, &given_up).await?
+        } else {
+            if decisions.check_decision_and_is_older(&reign, &chunk, server, &given_up).await? {
+                self.leader.check_cluster_version(BEFORE_FILES)?;
+            }
+            None
+        };
         // Propose the command even if the decision was not checked: if the request is a repeat, the state
         // returns the stored answer.
-        let command = match self.leader.check_cluster_version(BEFORE_FILES) {
-            Ok(()) => Command::AcceptOlder { handle, expected_version, server },
-            Err(_) => Command::AcceptReplica { handle, expected_version, server },
+        let command = match (shards, self.leader.check_cluster_version(BEFORE_FILES)) {
+            (Some(coded), _) => {
+                let content = coded.source;
+                let form = Form::Shards { taken_back: coded.servers(), coded };
+                Command::RestoreForm { handle, expected_version, form, content, accepted: Some(server) }
+            }
+            (None, Ok(())) => Command::AcceptOlder { handle, expected_version, server },
+            (None, Err(_)) => Command::AcceptReplica { handle, expected_version, server },
         };
         let (rev, version) = match self.propose_mutation(request.request, command).await.map_err(Error::from)
         {
@@ -210,7 +238,7 @@ pub(crate) fn checked_chunk_message(
         handle: chunk.handle.raw(),
         version: chunk.version.raw(),
         confirmed: chunk.confirmed.raw(),
-        goal: chunk.goal,
+        goal: cluster::servers_goal(chunk),
         health: health.into(),
         replicas: replicas.iter().map(describe).collect(),
     }

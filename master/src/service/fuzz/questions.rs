@@ -193,7 +193,13 @@ impl Stage {
         let at = |server: ServerId| pb::Replica { server: server.raw(), ..pb::Replica::default() };
         let message = fsck::checked_chunk_message(index, chunk, health, &replicas, at);
         let members = message.replicas.iter().filter(|replica| replica.member);
-        let members: Vec<u64> = members.filter_map(|member| Some(member.replica.as_ref()?.server)).collect();
+        let mut members: Vec<u64> =
+            members.filter_map(|member| Some(member.replica.as_ref()?.server)).collect();
+        // Shards are listed by index, and a server can have several.
+        if chunk.coded().is_some() {
+            members.sort_unstable();
+            members.dedup();
+        }
         assert_eq!(
             members,
             chunk

@@ -113,6 +113,7 @@ impl pb::registry_server::Registry for Service {
             }
             let known = cluster.record_heartbeat(server, epoch, space, now);
             if known {
+                cluster.set_knows_shards(server, request.knows_shards);
                 cluster.add_pace_report(server, request.pace_period, &convert::parse_paces(&request));
                 if let Some(freezes) = &request.freezes {
                     cluster.add_freeze_report(server, freezes.count, Duration::from_micros(freezes.total_us));

@@ -2,6 +2,7 @@
 
 mod policy;
 mod reads;
+mod repair;
 mod small_cluster;
 
 use std::os::unix::fs::FileExt;

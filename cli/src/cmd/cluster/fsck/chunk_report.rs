@@ -19,7 +19,7 @@ pub(super) fn is_damaged(chunk: &CheckedChunk) -> bool {
 }
 
 /// Whether a member's disk can't read some blocks now.
-fn is_unreadable(chunk: &CheckedChunk) -> bool {
+pub(super) fn is_unreadable(chunk: &CheckedChunk) -> bool {
     chunk
         .replicas
         .iter()
@@ -70,7 +70,7 @@ fn health_name(chunk: &CheckedChunk) -> &'static str {
     }
 }
 
-fn whole_members(chunk: &CheckedChunk) -> impl Iterator<Item = &CheckedReplica> {
+pub(super) fn whole_members(chunk: &CheckedChunk) -> impl Iterator<Item = &CheckedReplica> {
     chunk.replicas.iter().filter(|replica| replica.member && replica_state_name(replica) == "whole")
 }
 
@@ -121,6 +121,10 @@ pub(super) fn server_with_best_replica(chunk: &CheckedChunk) -> Option<u64> {
 
 /// The command that accepts the best replica as the chunk's content.
 pub(super) fn accept_command(chunk: &CheckedChunk) -> Option<String> {
+    Some(command_to_accept(chunk, server_with_best_replica(chunk)?))
+}
+
+pub(super) fn command_to_accept(chunk: &CheckedChunk, best: u64) -> String {
     let away: Vec<String> = chunk
         .replicas
         .iter()
@@ -128,8 +132,7 @@ pub(super) fn accept_command(chunk: &CheckedChunk) -> Option<String> {
         .filter_map(|replica| replica.replica.as_ref().map(|it| format!("s{}", it.server)))
         .collect();
     let given_up = if away.is_empty() { String::new() } else { format!(" --given-up {}", away.join(",")) };
-    let best = server_with_best_replica(chunk)?;
-    Some(format!("gfs fsck --accept c{}@v{} --from s{best}{given_up}", chunk.handle, chunk.version))
+    format!("gfs fsck --accept c{}@v{} --from s{best}{given_up}", chunk.handle, chunk.version)
 }
 
 pub(super) fn as_json(
@@ -225,12 +228,8 @@ fn may_need_decision(chunk: &CheckedChunk) -> bool {
     matches!(chunk.health(), ChunkHealth::Waiting | ChunkHealth::Away)
 }
 
-pub(super) fn as_text(
-    position: &ChunkPosition<'_>,
-    chunk: &CheckedChunk,
-    shortage: Option<Shortage>,
-) -> String {
-    let what = match chunk.health() {
+pub(super) fn describe_health(chunk: &CheckedChunk, shortage: Option<Shortage>) -> String {
+    match chunk.health() {
         ChunkHealth::Waiting => "waits for a decision: every current replica may have lost data".to_owned(),
         ChunkHealth::Lost if is_damaged(chunk) => {
             "lost in part: some blocks are corrupt in every replica".to_owned()
@@ -242,16 +241,20 @@ pub(super) fn as_text(
         ChunkHealth::Lost => "lost: no usable replica is left".to_owned(),
         ChunkHealth::Away => "away: no server with a whole replica answers".to_owned(),
         ChunkHealth::BelowGoal => {
-            let why = match shortage {
-                None => "",
-                Some(Shortage::Space) => "; the other chunkservers have no room",
-                Some(Shortage::Servers) => "; too few chunkservers are alive",
-            };
+            let why = Shortage::as_clause(shortage);
             format!("too few replicas: {} of {}{why}", whole_members(chunk).count(), chunk.goal)
         }
         ChunkHealth::Healthy if is_damaged(chunk) => "a replica is damaged".to_owned(),
         ChunkHealth::Healthy | ChunkHealth::Unspecified => health_name(chunk).to_owned(),
-    };
+    }
+}
+
+pub(super) fn as_text(
+    position: &ChunkPosition<'_>,
+    chunk: &CheckedChunk,
+    shortage: Option<Shortage>,
+) -> String {
+    let what = describe_health(chunk, shortage);
     let path = escape_controls(position.path);
     let mut lines = vec![format!("{path} #{} c{} v{}  {what}", position.index, chunk.handle, chunk.version)];
     lines.extend(chunk.replicas.iter().map(replica_as_text));
@@ -263,18 +266,20 @@ pub(super) fn as_text(
     lines.join("\n")
 }
 
-fn replica_as_text(replica: &CheckedReplica) -> String {
-    let (server, address) = replica.replica.as_ref().map_or((0, ""), |at| (at.server, at.address.as_str()));
+pub(super) fn describe_bad_blocks(inspected: &InspectReplicaReply) -> String {
+    let bad = [(inspected.corrupt_blocks, "corrupt"), (inspected.unreadable_blocks, "unreadable")];
+    let bad = bad.into_iter().filter(|(count, _)| *count > 0);
+    bad.map(|(count, how)| format!("; {} {how}", count_of(count.into(), "block"))).collect()
+}
+
+pub(super) fn replica_as_text(replica: &CheckedReplica) -> String {
     let holds = match &replica.inspected {
         Some(inspected) if inspected.present => {
             let committed = match inspected.committed_length {
                 Some(length) => format!("the first {length} are committed"),
                 None => "it is unknown how many are committed".to_owned(),
             };
-            let bad = [(inspected.corrupt_blocks, "corrupt"), (inspected.unreadable_blocks, "unreadable")];
-            let bad = bad.into_iter().filter(|(count, _)| *count > 0);
-            let bad: String =
-                bad.map(|(count, how)| format!("; {} {how}", count_of(count.into(), "block"))).collect();
+            let bad = describe_bad_blocks(inspected);
             format!(
                 "v{} (content of v{}), {} bytes after {} mutations, {committed}{bad}",
                 inspected.version, inspected.adopted, inspected.length, inspected.serial
@@ -283,6 +288,11 @@ fn replica_as_text(replica: &CheckedReplica) -> String {
         Some(_) | None if replica.version == 0 => String::new(),
         Some(_) | None => format!("v{}", replica.version),
     };
+    piece_as_text(replica, &holds)
+}
+
+pub(super) fn piece_as_text(replica: &CheckedReplica, holds: &str) -> String {
+    let (server, address) = replica.replica.as_ref().map_or((0, ""), |at| (at.server, at.address.as_str()));
     let outsider = if replica.member { "" } else { ", not a member" };
     let name = format!("s{server}");
     format!("  {name:<5} {address:<22} {}{outsider}  {holds}", replica_state_name(replica))

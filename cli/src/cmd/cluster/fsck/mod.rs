@@ -9,6 +9,7 @@ mod code_estimate;
 pub(crate) mod fuzz;
 mod orphans;
 mod repair_capacity;
+mod shard_report;
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::{Admin, Cause, Error, Volume, VolumeState};
 use gfs_client::{
-    CheckChunksReply, CheckedChunk, ChunkHealth, ClusterDetails, SurveyCursor, SurveyReply, SurveyedChunk,
+    CheckChunksReply, CheckedChunk, ChunkHealth, ChunkPieces, ClusterDetails, SurveyCursor, SurveyReply,
+    SurveyedChunk,
 };
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_proto::text::count_of;
@@ -66,6 +68,7 @@ pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
         session,
         silences: Vec::new(),
         true_alarms: 0,
+        without_shards: Vec::new(),
         details: &details,
         any_misplaced: details.chunks_misplaced > 0,
         space: ServersByRoom::from_cluster(&details),
@@ -252,6 +255,8 @@ struct Checker<'a> {
     any_misplaced: bool,
     /// Number of chunks that still lacked a replica after [`Checker::wait_for_reports`].
     true_alarms: u32,
+    /// The groups of masters that need not be asked about shards again.
+    without_shards: Vec<Group>,
     space: ServersByRoom,
     tally: ProblemCounts,
     bar: ProgressBar,
@@ -431,6 +436,12 @@ impl Checker<'_> {
     async fn recheck_and_report_unhealthy(&mut self, path: &str, chunk: CheckedChunk) -> Result<()> {
         let position = ChunkPosition { path, index: chunk.index };
         let is_plain = chunk.health() == ChunkHealth::BelowGoal && !chunk_report::is_damaged(&chunk);
+        match self.pieces_if_any_is_shard(ChunkHandle::from_raw(chunk.handle)).await {
+            Ok(Some(pieces)) => return self.report_with_shards(&position, &pieces),
+            Ok(None) => {}
+            Err(error) if failed_with!(error, NoSuchChunk) => return Ok(()),
+            Err(error) => return Err(error.into()),
+        }
         // If a chunk only lacks replicas, the leader's answer is enough. Otherwise ask the chunk's servers:
         // they can know more.
         let chunk = if self.true_alarms < TRUE_ALARMS_MAX && chunk_report::may_be_unreported(&chunk) {
@@ -447,6 +458,32 @@ impl Checker<'_> {
         self.tally.count_chunk(&chunk, shortage);
         let json = chunk_report::as_json(&position, &chunk, shortage);
         self.bar.suspend(|| self.session.print(&json, || chunk_report::as_text(&position, &chunk, shortage)))
+    }
+
+    async fn pieces_if_any_is_shard(&mut self, handle: ChunkHandle) -> Result<Option<ChunkPieces>, Error> {
+        let (admin, group) = (self.session.fs.admin(), Group::of_id(handle.raw()));
+        if self.without_shards.contains(&group) {
+            return Ok(None);
+        }
+        let pieces = admin.reported_pieces(handle).await?;
+        if pieces.shards.iter().all(Option::is_none) {
+            self.without_shards.extend((!pieces.group_has_shards).then_some(group));
+            return Ok(None);
+        }
+        let is_plain =
+            pieces.chunk.health() == ChunkHealth::BelowGoal && !chunk_report::is_damaged(&pieces.chunk);
+        Ok(Some(if is_plain { pieces } else { admin.inspect_pieces(handle).await? }))
+    }
+
+    fn report_with_shards(&mut self, position: &ChunkPosition<'_>, pieces: &ChunkPieces) -> Result<()> {
+        let chunk = &pieces.chunk;
+        if chunk.health() == ChunkHealth::Healthy && !chunk_report::is_damaged(chunk) {
+            return Ok(());
+        }
+        let shortage = chunk_report::repair_shortage(chunk, &self.space);
+        self.tally.count_chunk(chunk, shortage);
+        let json = shard_report::as_json(position, pieces, shortage);
+        self.bar.suspend(|| self.session.print(&json, || shard_report::as_text(position, pieces, shortage)))
     }
 
     /// Inspects a chunk until the leader knows all replicas that its members have.

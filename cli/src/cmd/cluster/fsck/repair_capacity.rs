@@ -20,6 +20,15 @@ pub(super) enum Shortage {
 }
 
 impl Shortage {
+    /// What follows the sentence that a chunk has too few replicas or shards.
+    pub(super) fn as_clause(shortage: Option<Self>) -> &'static str {
+        match shortage {
+            None => "",
+            Some(Self::Space) => "; the other chunkservers have no room",
+            Some(Self::Servers) => "; too few chunkservers are alive",
+        }
+    }
+
     /// The name in JSON.
     pub(super) fn name(self) -> &'static str {
         match self {

@@ -1,0 +1,91 @@
+//! Which chunkservers can get shards.
+
+use std::collections::BTreeSet;
+
+use gfs_proto::coding::Code;
+use gfs_proto::id::ServerId;
+use gfs_proto::time::Moment;
+
+use super::{Cluster, NewReplicas};
+use crate::plan::placement::Candidate;
+use crate::plan::shard_placement::{Unplaceable, best_spread, pick_for_shards, racks_survived};
+use crate::state::Chunk;
+
+/// Neighbours for each shard, in one search after the other. A search is widened if its racks are too uneven.
+const NEIGHBOURS_PER_SHARD: [u32; 3] = [1, 4, 32];
+
+impl Cluster {
+    pub(crate) fn set_knows_shards(&mut self, id: ServerId, knows_shards: bool) {
+        if let Some(server) = self.servers.get_mut(&id) {
+            server.knows_shards = knows_shards;
+        }
+    }
+
+    pub(crate) fn takes_shards(&self, candidate: &Candidate) -> bool {
+        !candidate.failing && self.servers.get(&candidate.server).is_some_and(|server| server.knows_shards)
+    }
+
+    /// Servers near a chunk's members that can take shards. The members may be among them.
+    pub(crate) fn shard_candidates(
+        &self,
+        chunk: &Chunk,
+        code: Code,
+        chunk_bytes: u32,
+        now: Moment,
+    ) -> Vec<Candidate> {
+        let (best, mut candidates) = (self.rack_capacity.best_for(code), Vec::new());
+        for neighbours in NEIGHBOURS_PER_SHARD {
+            let goal = neighbours * u32::from(code.shards());
+            let wanted = NewReplicas { goal, ..NewReplicas::of(chunk, chunk_bytes) };
+            candidates = self.nearby_candidates(wanted, &BTreeSet::new(), now);
+            for member in &chunk.members {
+                if candidates.iter().all(|candidate| candidate.server != *member) {
+                    candidates.extend(self.candidate(*member, chunk_bytes, now));
+                }
+            }
+            candidates.retain(|candidate| self.takes_shards(candidate));
+            let is_enough =
+                candidates.len() > usize::from(code.shards()) && best_spread(&candidates, code) <= best;
+            if is_enough || goal as usize >= self.servers.len() {
+                break;
+            }
+        }
+        candidates
+    }
+
+    /// The server for each shard of a chunk that is to be coded, by index. The shards survive as many lost racks as the
+    /// replicas, or `racks` if that is fewer.
+    pub(crate) fn place_shards(
+        &self,
+        chunk: &Chunk,
+        code: Code,
+        racks: Option<u32>,
+        chunk_bytes: u32,
+        is_busy: &dyn Fn(ServerId) -> bool,
+        now: Moment,
+    ) -> Result<Vec<ServerId>, Unplaceable> {
+        let mut candidates = self.shard_candidates(chunk, code, chunk_bytes, now);
+        candidates.iter_mut().for_each(|candidate| candidate.busy = is_busy(candidate.server));
+        let used: BTreeSet<&str> = chunk.members.iter().map(|server| self.rack_of(*server)).collect();
+        // Replicas that are in too few racks would be moved.
+        let replica_racks = u32::try_from(used.len().max(self.racks)).unwrap_or(u32::MAX).min(chunk.goal);
+        let wanted = replica_racks.saturating_sub(1).min(racks.unwrap_or(u32::MAX));
+        pick_for_shards(&candidates, code, &chunk.members, wanted, chunk.handle.raw())
+    }
+
+    /// How many lost racks a chunk would survive if it were coded now.
+    pub(crate) fn racks_survived_by(
+        &self,
+        code: Code,
+        chunk_bytes: u32,
+        now: Moment,
+    ) -> Result<u32, Unplaceable> {
+        let mut candidates = self.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
+        candidates.retain(|candidate| self.takes_shards(candidate));
+        racks_survived(&candidates, code)
+    }
+
+    pub(crate) fn rack_of(&self, server: ServerId) -> &str {
+        self.servers.get(&server).map_or("", |server| server.rack.as_str())
+    }
+}
