@@ -41,7 +41,9 @@ impl Coded {
             (Form::Shards { coded, taken_back: Vec::new() }, self.stage.chunk(handle).version);
         self.stage.propose(Command::PrepareForm { handle, expected_version, form }).unwrap();
         let version = self.stage.chunk(handle).version;
-        self.stage.propose(Command::ConfirmGrant { handle, version, expires_at: UnixMs::default() }).unwrap();
+        self.stage
+            .propose(Command::ConfirmGrant { handle, version, lease_expires_at: UnixMs::default() })
+            .unwrap();
         shards
             .into_iter()
             .for_each(|(index, at)| self.report(at.raw(), index.into(), Some(self.whole()), None));
