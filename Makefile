@@ -302,7 +302,7 @@ faulty-programs: setup-tests
 faults: faulty-programs
 	$(UNIT_TESTS) --package gfs-transport --features faults fault::
 	@GFS_BIN=$(TARGET)/faults/gfs tests/run ignored \
-		events_that_had_no_room removed_when_empty_or_given_up without_an_answer_stays_with_its_volume
+		events_that_had_no_room removed_when_empty_or_given_up without_an_answer_stays_with_its_volume at_each_step_of_a_conversion
 	$(FAULTY) faults
 	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+kill+pause+leader+cut-heartbeats+cut-servers
 	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+leader+cut-groups --volumes 2 --workload mixed,volumes

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use gfs_fuzz::Dice;
+use gfs_proto::coding::Code;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId, Term};
 use gfs_proto::path::FilePath;
 use gfs_proto::{Error, Result, pb};
@@ -18,7 +19,7 @@ use super::leases::client_leases::{ClientLease, FailureHint};
 use super::leases::copy_on_write::{ChunkPosition, chunk_at};
 use super::parts::LeaderParts;
 use super::shared::chunkserver_calls::GarbageReplica;
-use super::shared::interfaces::{Log as _, Orders, ServerAddress};
+use super::shared::interfaces::{Log as _, Orders, Reply, ServerAddress, ShardOrders};
 use super::testing::{CLUSTER, PlainLog, Stage};
 use crate::state::Command;
 use crate::state::lookup::read;
@@ -189,6 +190,47 @@ impl Orders for Anybody {
     }
 }
 
+impl ShardOrders for Anybody {
+    fn describe_chunk(
+        &self,
+        _: ServerAddress,
+        request: pb::DescribeChunkRequest,
+    ) -> Reply<'_, pb::DescribeChunkReply> {
+        let summary = Some(pb::DescriptionSummary {
+            data_shards: request.data_shards,
+            parity_shards: request.parity_shards,
+            source_version: request.version,
+            hash: vec![1; 32].into(),
+            ..Default::default()
+        });
+        Box::pin(self.answer(request.handle, pb::DescribeChunkReply { summary, ..Default::default() }))
+    }
+    fn make_shard(&self, _: ServerAddress, request: pb::MakeShardRequest) -> Reply<'_, pb::MakeShardReply> {
+        Box::pin(self.answer(request.handle, pb::MakeShardReply::default()))
+    }
+    fn name_shards(
+        &self,
+        _: ServerAddress,
+        request: pb::NameShardsRequest,
+    ) -> Reply<'_, pb::NameShardsReply> {
+        Box::pin(self.answer(request.handle, pb::NameShardsReply::default()))
+    }
+    fn decode_chunk(
+        &self,
+        _: ServerAddress,
+        request: pb::DecodeChunkRequest,
+    ) -> Reply<'_, pb::DecodeChunkReply> {
+        Box::pin(self.answer(request.handle, pb::DecodeChunkReply::default()))
+    }
+    fn read_description(
+        &self,
+        _: ServerAddress,
+        request: pb::ReadDescriptionRequest,
+    ) -> Reply<'_, pb::ReadDescriptionReply> {
+        Box::pin(self.answer(request.handle, pb::ReadDescriptionReply::default()))
+    }
+}
+
 /// Arbitrary answers of chunkservers to orders: the leader must neither hang nor conclude more than was
 /// answered.
 pub(crate) fn answers(data: &[u8]) {
@@ -234,7 +276,7 @@ async fn step(
     let handle = chunk_at(&*stage.log, position).map_or(first, |chunk| chunk.handle);
     let (kind, server, version) = servers.draw(|dice| {
         let server = ServerId::from_raw(1 + dice.below(SERVERS));
-        (dice.below(10), server, ChunkVersion::from_raw(dice.below(6)))
+        (dice.below(11), server, ChunkVersion::from_raw(dice.below(6)))
     });
     match kind {
         0..=2 => {
@@ -293,6 +335,10 @@ async fn step(
             duties.add_failure_report(server, handle, version, ServerId::from_raw(1));
             drop(duties.handle_heartbeat_requests(reign).await);
             drop(duties.resume_grants_and_fix_primaries(reign));
+        }
+        9 => {
+            let Ok(code) = Code::new(2, 2) else { return };
+            drop(parts.grants.code_chunk(reign, handle, code, &[1, 2, 3, 4].map(ServerId::from_raw)).await);
         }
         _ => {
             tokio::time::sleep(Duration::from_secs(11)).await;

@@ -14,6 +14,7 @@ use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
 
 mod servers;
+mod shards;
 
 use super::background::Duties;
 use super::parts::LeaderParts;
@@ -253,6 +254,7 @@ impl Stage {
         let space = DiskSpace { total_bytes: 1 << 40, free_bytes, used_bytes: 0, disks: Vec::new() };
         self.soft.with(|cluster, _, now| {
             cluster.record_heartbeat(server, epoch, space, now);
+            cluster.set_knows_shards(server, true);
             cluster
                 .record_answer_and_list_denied(
                     server,

@@ -7,7 +7,7 @@ use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 
 /// Conversions get this part of the repair rate.
-const RATE_DIVISOR: u64 = 10;
+pub(crate) const RATE_DIVISOR: u64 = 10;
 /// Conversions at one time for each server. The second one uses the time in which the first waits for commits.
 const PER_SERVER_MAX: usize = 2;
 /// Conversions at one time in the whole cluster. Each needs two grants, and clients must get grants, too.

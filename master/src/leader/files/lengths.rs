@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::restored_forms::may_have_other_form;
 use crate::leader::grants::start::{GRANT_TIMEOUT, Grants};
 use crate::leader::leases::primaries::Primaries;
 use crate::leader::leases::writers::Writers;
@@ -92,6 +93,13 @@ impl Lengths {
             let point = Point { version: chunk.version, serial: 0 };
             return Ok(WriteReport { handle, point, length: 0 });
         }
+        if let Some(coded) = chunk.coded() {
+            if may_have_other_form(&self.context, chunk)? {
+                return Err(Error::NoReplica { handle });
+            }
+            let point = Point { version: chunk.confirmed, serial: 0 };
+            return Ok(WriteReport { handle, point, length: coded.length });
+        }
         let replica = self.inspect_whole_replica(reign, chunk).await?;
         // After a grant that allows no writes, all members have the same content, and all of it is committed. So use
         // the whole length, even if the member doesn't know yet that all of it is committed.
@@ -112,7 +120,7 @@ impl Lengths {
     /// The final length, version and mutation count of a chunk that no client writes any more. `None` if only a new
     /// grant can tell, because the last mutation may be on some replicas only.
     async fn ask_final_length(&self, reign: &Reign, chunk: &Chunk) -> Result<Option<WriteReport>> {
-        if chunk.confirmed == ChunkVersion::NONE {
+        if chunk.confirmed == ChunkVersion::NONE || chunk.coded().is_some() {
             return self.ask_committed_length(reign, chunk).await.map(Some);
         }
         let replica = self.inspect_whole_replica(reign, chunk).await?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::blocks::BlockSet;
+use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
@@ -13,9 +14,12 @@ use parking_lot::Mutex;
 
 use super::earlier_readers::EarlierReaders;
 use super::fence::wait_for_exclusions;
+use super::forms::tracking::FormChanges;
+use super::forms::{PlacedShard, WantedForm};
 use super::freeze::FreezeGates;
 use super::older_replicas::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
+use super::restored_forms::command_for_newest_content;
 use crate::cluster::NewReplicas;
 use crate::cluster::Reign;
 use crate::cluster::corrupt_in_all;
@@ -26,7 +30,7 @@ use crate::plan::health::ReplicaState;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
 use crate::state::chunks::write_tracking;
 use crate::state::lookup::read;
-use crate::state::{Applied, Chunk, Command, PendingGrant, Point, Rejected};
+use crate::state::{Applied, Chunk, CodedForm, Command, PendingGrant, Point, Rejected};
 
 /// Length of a lease (GFS §3.1).
 pub(crate) const LEASE: Duration = Duration::from_secs(60);
@@ -39,7 +43,7 @@ const READ_ONLY_GRANTS_MAX: usize = 10_000;
 
 /// Why an attempt at a grant failed, and what the grant driver does next.
 #[derive(Debug)]
-enum Setback {
+pub(crate) enum Setback {
     /// These members failed: prepare anew without them.
     Members(Vec<(ServerId, Error)>),
     /// This primary has reported all other members as failed, but they work, so the primary is cut off: prepare anew
@@ -53,14 +57,17 @@ enum Setback {
     Restarted(Error),
     /// The base of this version lacks a block that a live member outside it may have: prepare anew with all members.
     LacksBlocks(ChunkVersion),
+    /// These shards could not be named at this version: prepare anew without them. Their servers may keep other pieces.
+    Shards(ChunkVersion, Vec<PlacedShard>),
     /// This driver gives up.
     End(Error),
 }
 
 #[derive(Default)]
-struct EarlierAttempts {
-    /// Servers that must not be members.
-    avoid: BTreeSet<ServerId>,
+pub(crate) struct EarlierAttempts {
+    /// Servers that must not be members with a replica.
+    pub(super) avoid: BTreeSet<ServerId>,
+    pub(super) failed_shards: BTreeSet<PlacedShard>,
     /// A pending grant that must not be resumed.
     unusable_version: Option<ChunkVersion>,
 }
@@ -85,9 +92,15 @@ impl From<Rejected> for Setback {
     }
 }
 
+/// The shards from which the members of a pending grant of replicas have decoded their content, if they have.
+fn decoded_form(chunk: &Chunk) -> Option<&CodedForm> {
+    chunk.coded().filter(|_| chunk.history.restored_content.is_none())
+}
+
 pub(crate) struct GrantDriver {
-    context: Arc<Context>,
-    gates: Arc<FreezeGates>,
+    pub(super) context: Arc<Context>,
+    pub(super) gates: Arc<FreezeGates>,
+    pub(super) forms: FormChanges,
     older: OlderReplicas,
     /// For each chunk: the version and primary of its last grant without writes. The driver makes no further grant
     /// without writes while that primary is active.
@@ -97,7 +110,7 @@ pub(crate) struct GrantDriver {
 impl GrantDriver {
     pub(crate) fn new(context: Arc<Context>, gates: Arc<FreezeGates>) -> Self {
         let older = OlderReplicas::new(context.clone());
-        Self { context, gates, older, read_only_grants: Mutex::default() }
+        Self { context, gates, forms: FormChanges::default(), older, read_only_grants: Mutex::default() }
     }
 
     /// Makes a grant. If members fail, tries again without them.
@@ -107,7 +120,7 @@ impl GrantDriver {
         handle: ChunkHandle,
         options: &GrantOptions,
     ) -> Result<()> {
-        let mut past = EarlierAttempts { avoid: options.avoid.clone(), unusable_version: None };
+        let mut past = EarlierAttempts { avoid: options.avoid.clone(), ..EarlierAttempts::default() };
         let mut last_error = Error::NoReplica { handle };
         for attempt in 0..ATTEMPTS_MAX {
             tokio::time::sleep(PAUSE * u32::try_from(attempt).unwrap_or(u32::MAX)).await;
@@ -131,7 +144,12 @@ impl GrantDriver {
                     last_error = error;
                 }
                 Setback::LacksBlocks(version) => {
-                    past = EarlierAttempts { avoid: BTreeSet::new(), unusable_version: Some(version) };
+                    past.avoid.clear();
+                    past.unusable_version = Some(version);
+                }
+                Setback::Shards(version, failed) => {
+                    past.failed_shards.extend(failed);
+                    past.unusable_version = Some(version);
                 }
                 Setback::Overtaken(error) => last_error = error,
                 Setback::End(error) => return Err(error),
@@ -149,6 +167,21 @@ impl GrantDriver {
     ) -> Result<(), Setback> {
         let handle = chunk.handle;
         let avoid = &past.avoid;
+        let failed =
+            avoid.iter().copied().chain(past.failed_shards.iter().map(|(_, server)| *server)).collect();
+        if let Some(command) = command_for_newest_content(&self.context, reign, &chunk, &failed).await? {
+            self.commit_prepare(handle, command).await?;
+            self.complete_pending_grant(reign, handle, &GrantOptions::read_only()).await?;
+            // The caller may want more than a readable chunk.
+            let is_enough = *options == GrantOptions::read_only();
+            return if is_enough { Ok(()) } else { Err(Setback::Overtaken(Error::GrantPending { handle })) };
+        }
+        if let Some(coded) = chunk.coded() {
+            return Box::pin(self.attempt_coded_grant(reign, &chunk, coded, options, past)).await;
+        }
+        if options.form != WantedForm::Present && chunk.pending.is_none() {
+            return Box::pin(self.attempt_coding(reign, &chunk, options)).await;
+        }
         if !self.can_resume(&chunk, options, past) {
             let older = self.older.find_usable(reign, &chunk, options, avoid).await?;
             match self.prepare_grant(&chunk, options, avoid, &older).await {
@@ -171,10 +204,11 @@ impl GrantDriver {
     }
 
     /// Whether the pending grant suits the caller and can be resumed. A new leader finds such grants in the log.
-    fn can_resume(&self, chunk: &Chunk, options: &GrantOptions, past: &EarlierAttempts) -> bool {
+    pub(super) fn can_resume(&self, chunk: &Chunk, options: &GrantOptions, past: &EarlierAttempts) -> bool {
         let Some(pending) = &chunk.pending else { return false };
         past.unusable_version != Some(pending.version)
-            && (pending.writer || !options.writer)
+            // The state lets no ordinary grant replace one that restores newer content.
+            && (pending.writer || !options.writer || chunk.history.restored_content.is_some())
             && self.context.soft.with(|cluster, _, now| {
                 pending
                     .members
@@ -238,6 +272,10 @@ impl GrantDriver {
         } else {
             Command::PrepareOlder { handle, expected_version, members, base, primary }
         };
+        self.commit_prepare(handle, command).await
+    }
+
+    pub(super) async fn commit_prepare(&self, handle: ChunkHandle, command: Command) -> Result<(), Setback> {
         fault::try_reach("grant::before_prepare").await?;
         let applied = self.commit_step(command).await?;
         fault::try_reach("grant::prepared").await?;
@@ -254,7 +292,7 @@ impl GrantDriver {
     }
 
     /// Steps 2 to 6 of the pending grant.
-    async fn complete_pending_grant(
+    pub(super) async fn complete_pending_grant(
         &self,
         reign: &Reign,
         handle: ChunkHandle,
@@ -271,6 +309,11 @@ impl GrantDriver {
             return Err(Setback::Overtaken(Error::NoReplica { handle }));
         };
         let readers = EarlierReaders::decide(&*self.context.log.view(), &self.gates, &chunk, &pending)?;
+        if chunk.pending_coded().is_some() {
+            return self
+                .complete_grant_of_shards(reign, &chunk, &pending, readers, &options.form, denied_since)
+                .await;
+        }
         self.store_version_on_all(reign, &chunk, &pending, readers).await?;
         fault::try_reach("grant::stored").await?;
         let mut sources = Vec::new();
@@ -285,7 +328,8 @@ impl GrantDriver {
         // Guard cut_with_some_left_out: a truncation of the chunk makes its grant wait here, before the confirm. A
         // grant that leaves out a server must not wait: if it were abandoned meanwhile, that server could serve its old
         // version again. So it goes on, and the truncation starts another grant.
-        let leaves_out = chunk.members.iter().any(|server| !pending.members.contains(server));
+        let leaves_out =
+            chunk.changes_form() || chunk.members.iter().any(|server| !pending.members.contains(server));
         // Guard cut_with_readers_kept: nor does a grant wait that began before the truncation, and has kept the readers.
         if !pending.writer && !leaves_out && readers == EarlierReaders::Refused {
             self.gates.check_in_and_wait_if_frozen(handle, pending.version).await;
@@ -293,7 +337,7 @@ impl GrantDriver {
         if options.for_client {
             sources.clear();
         }
-        self.confirm_grant(handle, &pending, denied_since, sources).await?;
+        self.confirm_grant(&chunk, &pending, denied_since, sources).await?;
         self.activate_primary(reign, &chunk, &pending).await
     }
 
@@ -359,6 +403,7 @@ impl GrantDriver {
                 keeps_readers: readers.are_kept_by(chunk, *server),
                 file: index.map_or(0, |_| chunk.file.raw()),
                 index: index.unwrap_or_default().raw(),
+                adopted_min: decoded_form(chunk).map_or(0, |coded| coded.source.raw()),
             };
             self.context.servers.store_version(reign, *server, request)
         }))
@@ -421,13 +466,17 @@ impl GrantDriver {
         };
         let answer = tokio::select! {
             answer = self.context.servers.reconcile(reign, pending.primary, request) => answer,
-            () = self.wait_until_silent(pending.primary) => Err(Error::unavailable("the primary sends no heartbeats")),
+            () = self.context.servers.wait_until_silent(pending.primary) => Err(Error::unavailable("the primary sends no heartbeats")),
         };
         match answer {
             Ok(reply) => Ok(self.older.record_sources(chunk.handle, pending.version, &reply)),
             // Guard late_activation: the primary restarted, and this version can't make it the primary again.
             Err(error @ Error::NotPrimary { .. }) => Err(Setback::Restarted(error)),
             Err(Error::Corrupt { .. }) if is_any_alive => Err(Setback::LacksBlocks(pending.version)),
+            // The shards still have the content, and must not wait for the disk of a new replica.
+            Err(Error::Unreadable { .. }) if decoded_form(chunk).is_some() => {
+                Err(Setback::LacksBlocks(pending.version))
+            }
             // The grant has to wait for a server or a disk.
             Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => {
                 Err(Error::NoReplica { handle: chunk.handle }.into())
@@ -437,6 +486,10 @@ impl GrantDriver {
     }
 
     fn left_out_members(&self, chunk: &Chunk, pending: &PendingGrant) -> Result<LeftOut> {
+        // The shards stop counting at the confirm, so the decoded replicas must have every block.
+        if decoded_form(chunk).is_some() {
+            return Ok(LeftOut { may_have_blocks: true, is_any_alive: true, ..LeftOut::default() });
+        }
         let is_left_out = |server: &ServerId| !pending.members.contains(server);
         if !chunk.members.iter().any(is_left_out) {
             return Ok(LeftOut::default());
@@ -464,13 +517,14 @@ impl GrantDriver {
 
     /// Grant step 5: commits the confirm. `sources` lists the points (version and mutation count) that have the same
     /// content as the members. A left-out replica at one of these points stays usable until a client gets the lease.
-    async fn confirm_grant(
+    pub(super) async fn confirm_grant(
         &self,
-        handle: ChunkHandle,
+        chunk: &Chunk,
         pending: &PendingGrant,
         since: Moment,
         sources: Vec<Point>,
     ) -> Result<(), Setback> {
+        let handle = chunk.handle;
         fault::try_reach("grant::before_confirm").await?;
         let lease_expires_at = self.context.clock.wall().plus(LEASE);
         // Guard confirm_not_cas: the state refuses the confirm unless this version is still the pending one.
@@ -485,9 +539,20 @@ impl GrantDriver {
         if applied != (Applied::Confirmed { version }) {
             return Err(Setback::End(Error::internal(applied)));
         }
+        self.forms.record_confirm(chunk, self.context.clock.moment());
         fault::try_reach("grant::confirmed").await?;
         self.context.soft.with(|cluster, view, now| {
-            cluster.record_adoption(handle, pending.version, &pending.members, since);
+            match chunk.pending_coded() {
+                Some(coded) => coded.shards.iter().for_each(|&(index, server)| {
+                    cluster.record_adoption(
+                        ShardHandle::new(handle, index).stored(),
+                        version,
+                        &[server],
+                        since,
+                    );
+                }),
+                None => cluster.record_adoption(handle, version, &pending.members, since),
+            }
             cluster.refresh_chunk(handle, view, now);
         });
         tracing::debug!(%handle, version = %pending.version, members = ?pending.members, "grant confirmed");
@@ -526,7 +591,7 @@ impl GrantDriver {
     /// Marks an unreachable or full server as suspect: no new replicas until its next heartbeat. Returns `error`, or
     /// ends the grant if the server has seen a newer leader.
     #[expect(clippy::wildcard_enum_match_arm, reason = "after any other error, the server can take replicas")]
-    fn suspect_if_unusable(&self, server: ServerId, error: Error) -> Result<Error, Setback> {
+    pub(super) fn suspect_if_unusable(&self, server: ServerId, error: Error) -> Result<Error, Setback> {
         match error {
             Error::StaleTerm { .. } => Err(Setback::End(Error::NotLeader { leader: None })),
             error @ (Error::Unavailable { .. } | Error::WrongServer { .. } | Error::DiskFull { .. }) => {
@@ -575,13 +640,6 @@ impl GrantDriver {
         match self.suspect_if_unusable(primary, error) {
             Ok(error) => Setback::Members(vec![(primary, error)]),
             Err(over) => over,
-        }
-    }
-
-    /// Waits until a server has sent no heartbeat for so long that it counts as dead.
-    async fn wait_until_silent(&self, server: ServerId) {
-        while self.context.soft.with(|cluster, _, now| cluster.is_alive(server, now)) {
-            tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
 }

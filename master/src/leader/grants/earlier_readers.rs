@@ -29,6 +29,7 @@ impl EarlierReaders {
         pending: &PendingGrant,
     ) -> Result<Self> {
         let is_refused = pending.writer
+            || chunk.changes_form()
             || gates.is_closed(chunk.handle)
             || read::accepted_replica(view, chunk.handle)?.is_some()
             // Guard bump_keeps_readers: any confirmed grant counts as the new version that a copy's writer waits for.

@@ -6,7 +6,10 @@
 pub(crate) mod driver;
 pub(crate) mod earlier_readers;
 pub(crate) mod fence;
+pub(crate) mod forms;
 pub(crate) mod freeze;
 pub(crate) mod older_replicas;
 pub(crate) mod options;
+pub(crate) mod piece_survey;
+pub(crate) mod restored_forms;
 pub(crate) mod start;

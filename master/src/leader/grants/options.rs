@@ -6,6 +6,7 @@ use gfs_proto::Result;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 
+use super::forms::WantedForm;
 use crate::cluster::Cluster;
 use crate::plan::grant_members::{ChosenMembers, GrantInputs, WantedMembers, choose_members};
 use crate::plan::placement::Candidate;
@@ -27,6 +28,7 @@ pub(crate) struct GrantOptions {
     pub(crate) for_client: bool,
     /// A member that must not be the primary if another can: clients can't reach it, or it is busy sending copies.
     pub(crate) avoid_as_primary: Option<ServerId>,
+    pub(crate) form: WantedForm,
 }
 
 impl GrantOptions {
@@ -40,6 +42,7 @@ impl GrantOptions {
             leaves: BTreeSet::new(),
             for_client: false,
             avoid_as_primary: None,
+            form: WantedForm::Present,
         }
     }
     /// A grant that allows no writes. It revokes the lease, and makes the members equal and readable.

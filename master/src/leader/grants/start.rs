@@ -47,8 +47,8 @@ pub(crate) async fn wait_for_grant<T>(
 }
 
 pub(crate) struct Grants {
-    context: Arc<Context>,
-    driver: GrantDriver,
+    pub(super) context: Arc<Context>,
+    pub(super) driver: GrantDriver,
     gates: Arc<FreezeGates>,
     running: SharedTasks<ChunkHandle, ()>,
 }

@@ -11,7 +11,10 @@ use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::busy_error;
+use crate::leader::grants::forms::pieces::PieceOrders;
+use crate::leader::grants::forms::{DecodePurpose, decode_on_servers};
 use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::restored_forms::may_have_other_form;
 use crate::leader::grants::start::Grants;
 use crate::leader::shared::context::Context;
 use crate::leader::shared::errors::explain_if_frozen;
@@ -172,6 +175,10 @@ impl Copies {
         if !self.needs_copy(&shared, position.file)? {
             return Ok(());
         }
+        // Restored masters may name pieces that lack later writes, until a grant has found the newest content.
+        if may_have_other_form(&self.context, &shared)? {
+            self.grants.run_or_await_grant(reign, shared.handle, GrantOptions::read_only()).await?;
+        }
         // This also waits for other grants of the chunk, such as those of a repair or of another file's copy on write.
         self.grants.revoke_lease(reign, shared.handle).await?;
         shared = self.context.chunk(shared.handle)?;
@@ -238,7 +245,7 @@ impl Copies {
     }
 
     /// Lets the given servers copy their replicas of a chunk, and returns the servers that succeeded. Each
-    /// server checks the version and the checksums itself.
+    /// server checks the version and the checksums itself. A coded chunk is decoded instead, on any servers.
     pub(crate) async fn copy_replicas(
         &self,
         reign: &Reign,
@@ -247,20 +254,25 @@ impl Copies {
         holders: &[ServerId],
     ) -> Result<Vec<ServerId>> {
         let CopySource { chunk, version, length, position: ChunkPosition { file, index } } = original;
-        let copied = futures::future::join_all(holders.iter().map(|server| {
-            let request = pb::CopyReplicaRequest {
-                head: None,
-                handle: chunk.handle.raw(),
-                version: version.raw(),
-                copy: copy.raw(),
-                copy_version: ChunkVersion::NONE.next().raw(),
-                length,
-                file: file.raw(),
-                index: index.raw(),
-            };
-            self.context.servers.copy_replica(reign, *server, request)
-        }))
-        .await;
+        let request = pb::CopyReplicaRequest {
+            head: None,
+            handle: chunk.handle.raw(),
+            version: version.raw(),
+            copy: copy.raw(),
+            copy_version: ChunkVersion::NONE.next().raw(),
+            length,
+            file: file.raw(),
+            index: index.raw(),
+        };
+        // Guard original_turned_back: the original stays coded. A write to a copy must not weaken or inflate a snapshot or a
+        // locked version.
+        if let Some(coded) = chunk.coded() {
+            let orders = PieceOrders { context: &self.context, reign, chunk };
+            return decode_on_servers(orders, coded, DecodePurpose::Copy(&request), &BTreeSet::new()).await;
+        }
+        let copying =
+            holders.iter().map(|server| self.context.servers.copy_replica(reign, *server, request.clone()));
+        let copied = futures::future::join_all(copying).await;
         let mut members = Vec::new();
         let mut bad_block = None;
         for (server, copied) in holders.iter().zip(copied) {

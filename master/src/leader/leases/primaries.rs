@@ -9,6 +9,7 @@ use gfs_proto::{Error, Result};
 use super::writers::is_file_writable;
 use crate::cluster::Reign;
 use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::restored_forms::may_have_other_form;
 use crate::leader::grants::start::{Grants, wait_for_grant};
 use crate::leader::shared::context::Context;
 use crate::state::lookup::read;
@@ -28,6 +29,10 @@ impl Primaries {
     pub(crate) async fn ensure_active_primary(&self, reign: &Reign, handle: ChunkHandle) -> Result<()> {
         let finding = async {
             let chunk = self.context.chunk(handle)?;
+            // All content of shards is committed, so their readers need no primary.
+            if chunk.coded().is_some() && !may_have_other_form(&self.context, &chunk)? {
+                return Ok(());
+            }
             let mut failed = BTreeSet::new();
             if let Some(primary) = self.grants.last_activated_primary(&chunk) {
                 match self.check_primary(reign, primary, handle, chunk.confirmed).await {
@@ -102,7 +107,11 @@ impl Primaries {
         accused: BTreeSet<ServerId>,
     ) -> Result<()> {
         let chunk = self.context.chunk(handle)?;
-        if chunk.confirmed != version || chunk.pending.is_some() || !chunk.members.contains(&reporter) {
+        if chunk.confirmed != version
+            || chunk.pending.is_some()
+            || chunk.coded().is_some()
+            || !chunk.members.contains(&reporter)
+        {
             return Ok(());
         }
         let primary = chunk.lease.as_ref().map(|lease| lease.primary);

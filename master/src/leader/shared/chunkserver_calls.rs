@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
+use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, ServerId};
-use gfs_proto::{Result, pb};
+use gfs_proto::{Error, Result, pb};
 
 use super::interfaces::{Orders, Reply, ServerAddress, SoftState};
 use crate::cluster::Reign;
@@ -110,6 +112,93 @@ impl Chunkservers {
     ) -> Reply<'_, u32> {
         request.head = self.order_head(reign, server);
         self.orders.copy_replica(self.soft.address_of(server), request)
+    }
+
+    pub(crate) fn describe_chunk(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        mut request: pb::DescribeChunkRequest,
+    ) -> Reply<'_, pb::DescribeChunkReply> {
+        request.head = self.order_head(reign, server);
+        self.fail_if_silent(reign, server, self.orders.describe_chunk(self.soft.address_of(server), request))
+    }
+
+    pub(crate) fn make_shard(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        mut request: pb::MakeShardRequest,
+    ) -> Reply<'_, pb::MakeShardReply> {
+        request.head = self.order_head(reign, server);
+        self.fail_if_silent(reign, server, self.orders.make_shard(self.soft.address_of(server), request))
+    }
+
+    pub(crate) fn name_shards(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        mut request: pb::NameShardsRequest,
+    ) -> Reply<'_, pb::NameShardsReply> {
+        request.head = self.order_head(reign, server);
+        self.fail_if_silent(reign, server, self.orders.name_shards(self.soft.address_of(server), request))
+    }
+
+    pub(crate) fn decode_chunk(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        mut request: pb::DecodeChunkRequest,
+    ) -> Reply<'_, pb::DecodeChunkReply> {
+        request.head = self.order_head(reign, server);
+        self.fail_if_silent(reign, server, self.orders.decode_chunk(self.soft.address_of(server), request))
+    }
+
+    /// With `verify`, the server also reads the whole shard, and compares it with its SHA-256.
+    pub(crate) fn read_description(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        shard: ShardHandle,
+        verify: bool,
+    ) -> Reply<'_, pb::ReadDescriptionReply> {
+        let head = self.order_head(reign, server);
+        let request = pb::ReadDescriptionRequest {
+            head,
+            handle: shard.chunk().raw(),
+            index: shard.index().into(),
+            verify,
+        };
+        self.fail_if_silent(
+            reign,
+            server,
+            self.orders.read_description(self.soft.address_of(server), request),
+        )
+    }
+
+    /// Ends the wait for an order with a long timeout when its server stops sending heartbeats, or when the reign ends.
+    fn fail_if_silent<'a, T: Send + 'a>(
+        &'a self,
+        reign: &Reign,
+        server: ServerId,
+        reply: Reply<'a, T>,
+    ) -> Reply<'a, T> {
+        let over = reign.over.clone();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = over.cancelled() => Err(Error::NotLeader { leader: None }),
+                reply = reply => reply,
+                () = self.wait_until_silent(server) => Err(Error::unavailable(format!("{server} sends no heartbeats"))),
+            }
+        })
+    }
+
+    /// Waits until a server has sent no heartbeat for so long that it counts as dead.
+    pub(crate) async fn wait_until_silent(&self, server: ServerId) {
+        while self.soft.with(|cluster, _, now| cluster.is_alive(server, now)) {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
     }
 
     /// Deletes replicas, except those whose version is higher by now, because they have joined a grant. Returns for

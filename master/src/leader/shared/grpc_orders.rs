@@ -9,13 +9,14 @@ use gfs_proto::batches::{BatchingClient, GrantStep};
 use gfs_proto::id::ServerId;
 use gfs_proto::net::{self, Net};
 use gfs_proto::pb::chunkserver_client::ChunkserverClient;
+use gfs_proto::pb::shards_client::ShardsClient;
 use gfs_proto::time::RECONCILE_TIMEOUT;
 use gfs_proto::trail::{Callee, TrailedChannel};
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 
 use super::errors::old_chunkserver_error;
-use super::interfaces::{Orders, Reply, ServerAddress};
+use super::interfaces::{Orders, Reply, ServerAddress, ShardOrders};
 
 /// Timeout of orders for which a chunkserver syncs at most one file.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,6 +29,7 @@ const NOTES_TIMEOUT: Duration = Duration::from_millis(1200);
 const DISK_ORDER_TIMEOUT: Duration = Duration::from_millis(1200);
 
 type Client = ChunkserverClient<TrailedChannel>;
+type Shards = ShardsClient<TrailedChannel>;
 
 /// Keeps one connection per server, made at the first order.
 pub(crate) struct GrpcOrders {
@@ -66,6 +68,16 @@ impl GrpcOrders {
         call: impl AsyncFnOnce(Client) -> Result<tonic::Response<T>, tonic::Status>,
     ) -> Result<T> {
         let reply = tokio::time::timeout(timeout, call(self.client_for(&to)?.single())).await;
+        Ok(reply.map_err(|_| silence_error(&to))??.into_inner())
+    }
+
+    async fn call_shards<T>(
+        &self,
+        to: ServerAddress,
+        timeout: Duration,
+        call: impl AsyncFnOnce(Shards) -> Result<tonic::Response<T>, tonic::Status>,
+    ) -> Result<T> {
+        let reply = tokio::time::timeout(timeout, call(self.client_for(&to)?.shards())).await;
         Ok(reply.map_err(|_| silence_error(&to))??.into_inner())
     }
 
@@ -146,5 +158,46 @@ impl Orders for GrpcOrders {
     fn probe(&self, to: ServerAddress, request: pb::ProbeRequest) -> Reply<'_, ()> {
         let send = async move |mut client: Client| client.probe(request).await;
         Box::pin(self.call_with_timeout(to, PROBE_TIMEOUT, send).map_ok(drop))
+    }
+}
+
+impl ShardOrders for GrpcOrders {
+    fn describe_chunk(
+        &self,
+        to: ServerAddress,
+        request: pb::DescribeChunkRequest,
+    ) -> Reply<'_, pb::DescribeChunkReply> {
+        let send = async move |mut client: Shards| client.describe_chunk(request).await;
+        Box::pin(self.call_shards(to, RECONCILE_TIMEOUT, send))
+    }
+    fn make_shard(&self, to: ServerAddress, request: pb::MakeShardRequest) -> Reply<'_, pb::MakeShardReply> {
+        let send = async move |mut client: Shards| client.make_shard(request).await;
+        Box::pin(self.call_shards(to, RECONCILE_TIMEOUT, send))
+    }
+    fn name_shards(
+        &self,
+        to: ServerAddress,
+        request: pb::NameShardsRequest,
+    ) -> Reply<'_, pb::NameShardsReply> {
+        let timeout = if request.verify { RECONCILE_TIMEOUT } else { ORDER_TIMEOUT };
+        let send = async move |mut client: Shards| client.name_shards(request).await;
+        Box::pin(self.call_shards(to, timeout, send))
+    }
+    fn decode_chunk(
+        &self,
+        to: ServerAddress,
+        request: pb::DecodeChunkRequest,
+    ) -> Reply<'_, pb::DecodeChunkReply> {
+        let send = async move |mut client: Shards| client.decode_chunk(request).await;
+        Box::pin(self.call_shards(to, RECONCILE_TIMEOUT, send))
+    }
+    fn read_description(
+        &self,
+        to: ServerAddress,
+        request: pb::ReadDescriptionRequest,
+    ) -> Reply<'_, pb::ReadDescriptionReply> {
+        let timeout = if request.verify { RECONCILE_TIMEOUT } else { ORDER_TIMEOUT };
+        let send = async move |mut client: Shards| client.read_description(request).await;
+        Box::pin(self.call_shards(to, timeout, send))
     }
 }

@@ -87,7 +87,7 @@ pub(crate) struct ServerAddress {
 pub(crate) type Reply<'a, T> = BoxFuture<'a, Result<T>>;
 
 /// Orders to chunkservers: gRPC in production. Each order has its own timeout.
-pub(crate) trait Orders: Send + Sync {
+pub(crate) trait Orders: ShardOrders + Send + Sync {
     /// Grant step 2: a member stores the new version.
     fn store_version(
         &self,
@@ -122,6 +122,31 @@ pub(crate) trait Orders: Send + Sync {
     ) -> Reply<'_, pb::ControlDiskReply>;
     /// The server's spans. `None` if its release keeps none.
     fn calls(&self, to: ServerAddress, request: pb::CallsRequest) -> Reply<'_, Option<pb::CallsReply>>;
+}
+
+/// The orders about coded chunks, which `shards.proto` describes.
+pub(crate) trait ShardOrders {
+    fn describe_chunk(
+        &self,
+        to: ServerAddress,
+        request: pb::DescribeChunkRequest,
+    ) -> Reply<'_, pb::DescribeChunkReply>;
+    fn make_shard(&self, to: ServerAddress, request: pb::MakeShardRequest) -> Reply<'_, pb::MakeShardReply>;
+    fn name_shards(
+        &self,
+        to: ServerAddress,
+        request: pb::NameShardsRequest,
+    ) -> Reply<'_, pb::NameShardsReply>;
+    fn decode_chunk(
+        &self,
+        to: ServerAddress,
+        request: pb::DecodeChunkRequest,
+    ) -> Reply<'_, pb::DecodeChunkReply>;
+    fn read_description(
+        &self,
+        to: ServerAddress,
+        request: pb::ReadDescriptionRequest,
+    ) -> Reply<'_, pb::ReadDescriptionReply>;
 }
 
 /// How long after the start of this process the soft state may be incomplete.

@@ -8,6 +8,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 
+use super::shards::StoredShards;
 use crate::leader::shared::interfaces::{Orders, ServerAddress};
 
 /// How a chunkserver behaves.
@@ -47,7 +48,7 @@ pub(in crate::leader) struct Servers {
     pub(super) full: Mutex<BTreeSet<u64>>,
     trace: Mutex<Vec<String>>,
     /// Versions that a server has stored since its last restart: chunk, version, server.
-    stored: Mutex<BTreeSet<(u64, u64, u64)>>,
+    pub(super) stored: Mutex<BTreeSet<(u64, u64, u64)>>,
     /// Versions that came with an operator's decision: chunk, version, server.
     accepted: Mutex<BTreeSet<(u64, u64, u64)>>,
     /// Grants, as chunk and version, whose primary has restarted since it stored the version.
@@ -57,15 +58,22 @@ pub(in crate::leader) struct Servers {
     /// Number of mutations of each chunk at its present version.
     mutations: Mutex<BTreeMap<u64, u64>>,
     /// Copies, each with the file for which it was made.
-    copies: Mutex<BTreeMap<u64, EntryId>>,
+    pub(super) copies: Mutex<BTreeMap<u64, EntryId>>,
     /// By chunk and server: the last version for which the server was told to refuse readers of earlier ones.
-    readable_from: Mutex<BTreeMap<(u64, u64), u64>>,
-    woken: tokio::sync::Notify,
+    pub(super) readable_from: Mutex<BTreeMap<(u64, u64), u64>>,
+    pub(super) shards: Mutex<StoredShards>,
+    /// After how many more orders some servers die.
+    deaths: Mutex<Option<(usize, Vec<u64>)>>,
+    pub(super) woken: tokio::sync::Notify,
 }
 
 impl Servers {
     pub(in crate::leader) fn set(&self, server: u64, mood: Mood) {
         self.moods.lock().insert(server, mood);
+    }
+    /// Lets servers die once the leader has sent this many orders to anybody.
+    pub(in crate::leader) fn kill_after_orders(&self, orders: usize, servers: &[u64]) {
+        *self.deaths.lock() = Some((orders, servers.to_vec()));
     }
     /// Fills the disks of a server: from its next heartbeat on, the server reports no room.
     pub(in crate::leader) fn fill(&self, server: u64) {
@@ -103,10 +111,15 @@ impl Servers {
     pub(in crate::leader) fn mood(&self, server: ServerId) -> Mood {
         self.moods.lock().get(&server.raw()).copied().unwrap_or(Mood::Well)
     }
-    fn record(&self, line: String) {
+    pub(super) fn record(&self, line: String) {
         self.trace.lock().push(line);
     }
-    async fn reach(&self, target: &ServerAddress) -> Result<Mood> {
+    pub(super) async fn reach(&self, target: &ServerAddress) -> Result<Mood> {
+        match &mut *self.deaths.lock() {
+            Some((0, servers)) => servers.drain(..).for_each(|server| self.set(server, Mood::Dead)),
+            Some((orders, _)) => *orders -= 1,
+            None => {}
+        }
         let mood = self.mood(target.server);
         if mood == Mood::Dead {
             return Err(Error::unavailable("connection refused"));

@@ -9,6 +9,7 @@ use gfs_transport::trace::{self, TracedChannel};
 use gfs_types::access::table::Allowed;
 use gfs_types::pb::batches_client::BatchesClient;
 use gfs_types::pb::chunkserver_client::ChunkserverClient;
+use gfs_types::pb::shards_client::ShardsClient;
 use gfs_types::size::MESSAGE_BYTES_MAX;
 use gfs_types::{Error, Result, pb};
 use parking_lot::Mutex;
@@ -55,6 +56,13 @@ impl BatchingClient {
     /// For the calls that are never part of a batch.
     pub fn single(&self) -> ChunkserverClient<TracedChannel> {
         ChunkserverClient::new(self.channel.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// For the orders about coded chunks, on the same connection.
+    pub fn shards(&self) -> ShardsClient<TracedChannel> {
+        ShardsClient::new(self.channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }

@@ -1,5 +1,6 @@
 //! Erasure coding, and the set-up that its tests share.
 
+mod changes;
 mod policy;
 mod reads;
 mod repair;

@@ -4,5 +4,6 @@ pub(crate) mod cut_off_primaries;
 pub(crate) mod earlier_readers;
 pub(crate) mod exclusion;
 pub(crate) mod failed_attempts;
+pub(crate) mod forms;
 pub(crate) mod interrupted;
 pub(crate) mod older_replicas;
