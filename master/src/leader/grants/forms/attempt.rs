@@ -17,7 +17,7 @@ use crate::leader::grants::driver::{EarlierAttempts, GrantDriver, Setback};
 use crate::leader::grants::earlier_readers::EarlierReaders;
 use crate::leader::grants::fence::wait_for_exclusions;
 use crate::leader::grants::options::GrantOptions;
-use crate::state::{Chunk, CodedForm, Command, Form, PendingGrant};
+use crate::state::{Chunk, CodedForm, Command, Form, PendingGrant, Point};
 
 impl WantedForm {
     /// Whether the caller has just had this shard checked against its SHA-256.
@@ -132,7 +132,10 @@ impl GrantDriver {
         if chunk.coded() == Some(coded) && readers == EarlierReaders::Refused {
             self.gates.check_in_and_wait_if_frozen(chunk.handle, pending.version).await;
         }
-        self.confirm_grant(chunk, pending, denied_since, Vec::new()).await
+        // The content is the same as before, so the new version must not count as a write to the file.
+        let source = Point { version: chunk.confirmed, serial: 0 };
+        let sources = if chunk.history.restored_content.is_none() { vec![source] } else { Vec::new() };
+        self.confirm_grant(chunk, pending, denied_since, sources).await
     }
 
     /// Each member checks the description of its shards, and stores the pending version.

@@ -52,7 +52,12 @@ impl PieceOrders<'_> {
     /// Lets one member describe the shards of its replica. Returns their form, and the whole description.
     pub(super) async fn describe(self, code: Code) -> Result<(CodedForm, Bytes)> {
         let Chunk { handle, confirmed, .. } = *self.chunk;
-        let members = self.chunk.members.iter().copied();
+        let knows_shards = |id: &ServerId| {
+            self.context
+                .soft
+                .with(|cluster, _, _| cluster.server(*id).is_some_and(|server| server.knows_shards))
+        };
+        let members = self.chunk.members.iter().copied().filter(knows_shards);
         // The version is part of the choice, so that a later attempt may ask another member.
         let server =
             members.min_by_key(|server| tie_break_hash(handle.raw() ^ confirmed.raw(), server.raw()));

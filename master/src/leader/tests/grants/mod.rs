@@ -7,3 +7,4 @@ pub(crate) mod failed_attempts;
 pub(crate) mod forms;
 pub(crate) mod interrupted;
 pub(crate) mod older_replicas;
+pub(crate) mod restored_forms;
