@@ -34,8 +34,12 @@ impl Cluster {
                 (Some(_), None) => ReplicaState::Missing,
                 (Some(_), Some(shard)) => shard_state(chunk, shard, bad),
             };
+            let is_left_out = |shard: &ReportedShard| {
+                !shard.is_named(chunk)
+                    && chunk.coded().is_some_and(|form| shard.report.version >= form.source)
+            };
             let is_damaged = matches!(state, ReplicaState::Corrupt | ReplicaState::Unreadable)
-                && shard.is_some_and(|shard| shard.is_current(chunk));
+                && shard.is_some_and(|shard| shard.is_current(chunk) || is_left_out(shard));
             let version = shard.map(|shard| shard.report.version).unwrap_or_default();
             KnownReplica {
                 server,

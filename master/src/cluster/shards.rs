@@ -45,6 +45,8 @@ pub(crate) struct ShardCensus {
     pub(crate) live: Vec<ReportedShard>,
     /// Shards on live servers that don't count, and can replace a missing or damaged one.
     pub(crate) spare: Vec<(ShardIndex, ServerId)>,
+    /// Missing shards of which a live server has one with bad blocks. It can't be taken back, but its good blocks can be read.
+    pub(crate) damaged_spare: Vec<(ShardIndex, ServerId)>,
     /// Missing shards that are probably on a silent server, which is expected back.
     pub(crate) away: Vec<(ShardIndex, ServerId)>,
 }
@@ -54,8 +56,18 @@ impl ShardCensus {
         self.live.iter().map(ReportedShard::place).collect()
     }
 
+    /// Whether there are spare shards, and a grant with them would have at least k.
+    pub(crate) fn can_take_back(&self, form: &CodedForm) -> bool {
+        !self.spare.is_empty() && self.places_with_spares().len() >= usize::from(form.code.data())
+    }
+
+    /// The shards from which another one can be made.
+    pub(crate) fn sources(&self) -> Vec<(ShardIndex, ServerId)> {
+        [self.places_with_spares(), self.damaged_spare.clone()].concat()
+    }
+
     /// The shards that would count after the spare ones were taken back.
-    pub(crate) fn places_with_spares(&self) -> Vec<(ShardIndex, ServerId)> {
+    fn places_with_spares(&self) -> Vec<(ShardIndex, ServerId)> {
         let mut places = self.live_places();
         places.retain(|(index, _)| self.spare.iter().all(|(spare, _)| spare != index));
         places.extend(&self.spare);
@@ -217,6 +229,12 @@ impl Cluster {
                 (!form.names(index, *server), self.is_draining(*server), chunk.members.contains(server))
             });
             census.spare.extend(spare.map(|server| (index, server)));
+            let damaged = of_index().find(|it| {
+                it.report.damaged && it.report.version >= form.source && self.is_alive(it.server, now)
+            });
+            census
+                .damaged_spare
+                .extend(damaged.filter(|_| live.is_none() && spare.is_none()).map(ReportedShard::place));
             let unreported =
                 form.holder(index).filter(|id| !self.servers.get(id).is_some_and(Server::has_full_report));
             let away =
@@ -253,10 +271,11 @@ impl Cluster {
         } else {
             let census = self.sort_shards(chunk, form, shards, now);
             let live = self.copies_in_shards(chunk, &census.live_places());
-            is_repairable = match census.spare.is_empty() {
-                true => live > 0 && whole < census.live.len(),
-                false => census.places_with_spares().len() >= usize::from(form.code.data()),
-            };
+            is_repairable = census.can_take_back(form)
+                || match live {
+                    0 => self.copies_in_shards(chunk, &census.sources()) > 0,
+                    _ => whole < census.live.len(),
+                };
             self.update_replica_count(chunk.handle, Some(chunk), live, &census, now);
         }
         self.on_bad_disks.set(chunk.handle, DiskTrouble { is_repairable, is_leaving, has_gaps: false }, now);

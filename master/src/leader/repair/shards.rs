@@ -66,12 +66,19 @@ impl<'a> ShardPlanner<'a> {
         let RepairPlanner { cluster, now, .. } = *self.planner;
         let is_readable = cluster.copies_in_shards(self.chunk, &self.census.live_places()) > 0;
         let tries_another_way = failures % 2 == 1 && is_readable;
-        if !self.census.spare.is_empty() && !tries_another_way {
+        if self.census.can_take_back(self.form) && !tries_another_way {
             if now.since(since) < TAKE_BACK_GRACE {
                 return Err(PlanOutcome::Later);
             }
             let change = ShardChange { take_back: self.census.spare.clone(), ..ShardChange::default() };
             return self.job(RepairPurpose::Blocks, change, PlannedCopy::default());
+        }
+        // Guard one_block_ends_shard: the chunk needs the good blocks of shards that were left out. All are replaced at once,
+        // because the grant needs k whole or named shards.
+        if let Some(&(index, holder)) = self.census.damaged_spare.first().filter(|_| !is_readable) {
+            let (make, take_back) = (self.census.damaged_spare.clone(), self.census.spare.clone());
+            let shards = Some(ShardChange { make, take_back, ..ShardChange::default() });
+            return Ok(RepairJob { shards, ..self.job_to_make(RepairPurpose::Blocks, index, holder)? });
         }
         let is_due = |shard: &&ReportedShard| {
             cluster.is_block_repair_due(
@@ -153,8 +160,8 @@ impl<'a> ShardPlanner<'a> {
         {
             Some(original) => vec![original.server],
             None => {
-                let others = live().filter(|shard| shard.index != index);
-                others.map(|shard| shard.server).take(self.form.code.data().into()).collect()
+                let others = self.census.sources().into_iter().filter(|(other, _)| *other != index);
+                others.map(|(_, sender)| sender).take(self.form.code.data().into()).collect()
             }
         };
         let (from, also_from) = senders.split_first().ok_or(PlanOutcome::Impossible)?;

@@ -247,3 +247,14 @@ async fn shard_leaves_a_rack_whose_loss_would_be_fatal() {
     coded.name([1, 2, 8, 4, 5, 6]);
     assert!(coded.stage.soft.with(|cluster, _, _| cluster.misplaced_chunks().is_empty()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn good_blocks_of_a_left_out_shard_save_the_chunk() {
+    // Guard one_block_ends_shard: block 2 is in only three named shards.
+    let coded = Coded::new(6).await;
+    coded.damage(0, 1);
+    coded.name([0, 2, 3, 4, 5, 6]);
+    coded.damage(1, 2);
+    coded.report(6, 5, None, None);
+    assert_eq!((coded.health(), coded.plan().as_str()), ((0, Health::Away), "make 0 on s1 from 4"));
+}
