@@ -13,8 +13,8 @@ mod grants;
 mod leases;
 mod parts;
 pub(crate) mod repair;
-mod self_check;
-mod shared;
+pub(crate) mod self_check;
+pub(crate) mod shared;
 mod task_health;
 
 use std::sync::Arc;

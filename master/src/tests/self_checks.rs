@@ -1,17 +1,24 @@
-//! Faults that exist only in a running master: a stale row in its cache, and a command with another result.
+//! Faults that exist only in a running master: a stale row in its cache, a command with another result, and shards that
+//! the witness has no reports of.
 
-use gfs_proto::id::MasterId;
+use std::collections::BTreeSet;
+
+use gfs_proto::coding::ShardIndex;
+use gfs_proto::id::{ChunkHandle, ChunkVersion, MasterId, ServerId, Uuid};
 use gfs_proto::leader::Master as Client;
 use gfs_proto::path::FilePath;
-use gfs_proto::time::UnixMs;
+use gfs_proto::time::{SystemClock, UnixMs};
 use gfs_proto::{net, pb};
 
 use super::*;
+use crate::leader::self_check::clearance::{Clearance, LoneCheck};
+use crate::leader::shared::chunkserver_calls::GarbageReplica;
 use crate::raft::SpoiledPlace::{Cache, Database};
+use crate::state::lookup::read;
 use crate::state::schema::codec::encode;
 use crate::state::schema::command::CHECKS_LEVEL;
 use crate::state::schema::format::{self, system};
-use crate::state::{Command, Proposal, Table, View, alarm, round};
+use crate::state::{Address, CodedForm, Command, Form, Proposal, Table, View, alarm, round};
 
 struct Group(Vec<Master>);
 
@@ -118,7 +125,7 @@ async fn command_with_another_result_raises_the_alarm() {
 async fn rounds_reach_a_late_row_without_being_asked() {
     let group = Group::start().await;
     let file = |number| {
-        let at = crate::state::Address::from(&FilePath::parse(&format!("/f{number}")).unwrap());
+        let at = Address::from(&FilePath::parse(&format!("/f{number}")).unwrap());
         let (handle, members, changes) = Default::default();
         crate::state::Framed(crate::state::SmallFile { at, id: None, length: 0, handle, members, changes })
     };
@@ -138,5 +145,54 @@ async fn rounds_reach_a_late_row_without_being_asked() {
     odd.spoil(Table::Name, &key, None, &[Database, Cache]);
     let fault = group.until_accused(odd.id()).await;
     assert!(fault.contains("name") && !fault.contains("f999"), "{fault}");
+    group.stop().await;
+}
+
+/// Commands that store a file on the first of three chunkservers, and then code it.
+fn commands_of_coded_file(handle: ChunkHandle) -> Vec<Command> {
+    let register = |number| Command::RegisterServer {
+        uuid: Uuid::from_bytes([number; 16]),
+        address: format!("127.0.0.{number}:0"),
+        rack: String::new(),
+    };
+    let source = ChunkVersion::from_raw(1);
+    let shards = ShardIndex::all().zip((1..=3).map(ServerId::from_raw)).collect();
+    let coded = CodedForm {
+        code: "2+1".parse().unwrap(),
+        length: 9,
+        source,
+        description: Default::default(),
+        shards,
+    };
+    let (at, members) = (Address::from(&FilePath::parse("/f").unwrap()), vec![ServerId::from_raw(1)]);
+    let (condition, changes, taken_back) = Default::default();
+    let coding = [
+        Command::OpenDrafts { count: 1, given_up: Vec::new() },
+        Command::Publish { at, replace: false, condition, length: 9, handle, members, changes },
+        Command::PrepareForm { handle, expected_version: source, form: Form::Shards { coded, taken_back } },
+        Command::ConfirmGrant { handle, version: source.next(), lease_expires_at: UnixMs::default() },
+    ];
+    (1..=3).map(register).chain(coding).collect()
+}
+
+// Guard complete_on_one_opinion.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn witness_without_reports_of_the_shards_keeps_the_replica() {
+    let group = Group::start().await;
+    let handle = read::next_chunk_handle(&group.leader().await.node.view()).unwrap();
+    for command in commands_of_coded_file(handle) {
+        group.apply(UnixMs::default(), command).await;
+    }
+    let garbage = vec![GarbageReplica { handle, version: ChunkVersion::from_raw(1) }];
+    let (clock, lone) = (SystemClock::new(), LoneCheck::default());
+    let cleared = async |with_shards: BTreeSet<ChunkHandle>| {
+        until("a witness answers", async || {
+            let clearance = Clearance::new(&group.leader().await.node, &clock, &lone);
+            clearance.confirm(ServerId::from_raw(1), garbage.clone(), &with_shards).await.ok()
+        })
+        .await
+    };
+    assert_eq!(cleared(BTreeSet::new()).await, garbage, "the rows alone allow the deletion");
+    assert_eq!(cleared(BTreeSet::from([handle])).await, []);
     group.stop().await;
 }

@@ -36,7 +36,7 @@ const KEPT_MAX: usize = 2000;
 pub(crate) struct SweptPage {
     pub(crate) garbage: Vec<GarbageReplica>,
     /// The existing chunks in `garbage` that are coded, or that lose a shard.
-    with_shards: BTreeSet<ChunkHandle>,
+    pub(crate) with_shards: BTreeSet<ChunkHandle>,
     /// Number of replicas that have to stay.
     kept: usize,
     /// Where the next page begins; `None` after the last one.

@@ -11,11 +11,12 @@ use crate::cluster::Reign;
 use crate::leader::files::lengths::Lengths;
 use crate::leader::grants::older_replicas::has_all_acknowledged_data;
 use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::restored_forms::{certain_content, may_have_other_form, survey_chunk};
 use crate::leader::grants::start::{GRANTS_MAX, Grants, wait_for_grant};
 use crate::leader::shared::chunkserver_calls::is_refused_as_corrupt;
 use crate::leader::shared::context::Context;
-use crate::state::Chunk;
 use crate::state::lookup::read;
+use crate::state::{Chunk, CodedForm, Form};
 
 pub(crate) struct OperatorDecisions {
     context: Arc<Context>,
@@ -91,6 +92,65 @@ impl OperatorDecisions {
             }
         }
         Ok(older)
+    }
+
+    /// Whether a decision about this chunk needs [`Self::check_decision_among_forms`].
+    pub(crate) fn involves_shards(&self, chunk: &Chunk) -> Result<bool> {
+        Ok(chunk.coded().is_some() || may_have_other_form(&self.context, chunk)?)
+    }
+
+    /// Checks that an operator may make the content of one server's piece that of the chunk: too few pieces of the newest
+    /// content may be left. Returns the shards with the accepted content, or `None` if the piece is a replica.
+    pub(crate) async fn check_decision_among_forms(
+        &self,
+        reign: &Reign,
+        chunk: &Chunk,
+        server: ServerId,
+        given_up: &BTreeSet<ServerId>,
+    ) -> Result<Option<CodedForm>> {
+        let (context, handle) = (&*self.context, chunk.handle);
+        let refuse = |what: String| Err(Error::bad_argument(what));
+        if !context.soft.has_all_reports()? {
+            return Err(Error::GrantPending { handle });
+        }
+        let survey = survey_chunk(context, reign, chunk).await?;
+        let newest = certain_content(context, chunk, &survey)?;
+        let is_recoverable = match newest.and_then(|content| survey.safest_form(content, &BTreeSet::new())) {
+            // Only restored masters turn to the leftover replicas of a coded chunk by themselves.
+            Some(Form::Replicas { .. }) => may_have_other_form(context, chunk)?,
+            Some(Form::Shards { .. }) => true,
+            None => false,
+        };
+        if is_recoverable {
+            return refuse(format!(
+                "{handle} has enough pieces of its newest content: repair needs no decision"
+            ));
+        }
+        if let Some(other) =
+            survey.unanswered.iter().map(|id| id.server).find(|other| !given_up.contains(other))
+        {
+            return refuse(format!(
+                "{other} may have a piece of {handle}, but does not answer or can't read it: \
+                 bring it back, or, if it is lost for good, add --given-up {other}"
+            ));
+        }
+        let mut own: Vec<_> = survey.pieces.iter().filter(|piece| piece.id.server == server).collect();
+        own.sort_by_key(|piece| piece.content);
+        for piece in own.into_iter().rev() {
+            if piece.id.index.is_none() && reason_to_refuse(&piece.state).is_none() {
+                return Ok(None);
+            }
+            let shards = survey.decodable_shards(piece.content, given_up);
+            if shards.as_ref().is_some_and(|coded| coded.servers().contains(&server)) {
+                return Ok(shards);
+            }
+        }
+        let left: Vec<String> = survey.pieces.iter().map(ToString::to_string).collect();
+        refuse(format!(
+            "{server} has neither a replica of {handle} nor one of enough shards to decode it. Left: {}. Accept another \
+             server, bring back the disks with the missing shards, or remove the file",
+            if left.is_empty() { "nothing".to_owned() } else { left.join(", ") }
+        ))
     }
 
     /// Carries out the grant that an operator's decision has prepared. After [`Error::GrantPending`], the grant

@@ -3,13 +3,16 @@
 //! Growth adds chunks to a file. A truncation, or a write to a chunk that a snapshot shares, replaces a chunk with a copy. The
 //! restored masters know none of these, but chunkservers store the file and the index with each of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::StreamExt;
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, ServerId};
+use gfs_proto::size::REPLICATION_MAX;
 
 use crate::cluster::{FENCE, Reign, chunk_health};
+use crate::leader::grants::piece_survey::{PieceId, Survey};
+use crate::leader::grants::restored_forms::{may_have_other_form, survey_chunk};
 use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::context::Context;
 use crate::leader::shared::interfaces::SoftState;
@@ -30,7 +33,7 @@ struct PlacedOrphan {
     file: EntryId,
     index: usize,
     chunk: LaterChunk,
-    /// The servers with the newest whole replicas.
+    /// The servers with the newest whole replicas or shards.
     members: Vec<ServerId>,
 }
 
@@ -98,16 +101,16 @@ async fn watch_chunks_that_have_grown(context: &Context, reign: &Reign) -> Resul
         if read::file_chunk(&*context.log.view(), file.id, index) != Ok(handle) {
             return Ok(());
         }
-        let replicas = context.servers.inspect_replicas(reign, handle, &chunk.members).await;
-        let longest = replicas.into_iter().flatten().map(|replica| u64::from(replica.length)).max();
+        let longest = longest_length(context, reign, &chunk).await?.map(u64::from);
         if longest.is_none_or(|length| Some(u64::from(index.raw()) * chunk_bytes + length) > file.length()) {
             // A locked file refuses this, and can't have grown.
             drop(context.log.propose(Command::ExpectWrites { file: file.id, index, handle }).await?);
         }
         Ok(())
     };
-    let newer: Vec<_> =
+    let mut newer: BTreeSet<_> =
         context.soft.with(|cluster, _, _| cluster.restored_chunks_after(ChunkHandle::default()).collect());
+    newer.extend(chunks_that_change_form(context)?);
     let checked: Vec<Result<()>> =
         futures::stream::iter(newer).map(check).buffer_unordered(AT_ONCE).collect().await;
     checked.into_iter().try_for_each(|done| {
@@ -115,6 +118,33 @@ async fn watch_chunks_that_have_grown(context: &Context, reign: &Reign) -> Resul
             |error| if matches!(error, gfs_proto::Error::NoSuchChunk { .. }) { Ok(()) } else { Err(error) },
         )
     })
+}
+
+/// If the backup was taken while a writer turned a chunk back, the written replicas have a version that the state knows.
+fn chunks_that_change_form(context: &Context) -> Result<Vec<ChunkHandle>> {
+    let view = context.log.view();
+    let (mut found, mut next) = (Vec::new(), Some(ChunkHandle::default()));
+    while let Some(from) = next {
+        let page = read::pending_grants(&*view, from, read::PAGE_ROWS_MAX)?;
+        next = page.items.last().filter(|_| page.more).map(|last| ChunkHandle::from_raw(last.raw() + 1));
+        let chunks = read::existing_chunks(&*view, &page.items)?;
+        found.extend(chunks.iter().filter(|chunk| chunk.changes_form()).map(|chunk| chunk.handle));
+    }
+    Ok(found)
+}
+
+/// `None` if no server answers.
+async fn longest_length(context: &Context, reign: &Reign, chunk: &Chunk) -> Result<Option<u32>> {
+    if may_have_other_form(context, chunk)? {
+        return Ok(survey_chunk(context, reign, chunk)
+            .await?
+            .pieces
+            .iter()
+            .map(|piece| piece.state.length)
+            .max());
+    }
+    let replicas = context.servers.inspect_replicas(reign, chunk.handle, &chunk.members).await;
+    Ok(replicas.into_iter().flatten().map(|replica| replica.length).max())
 }
 
 /// `is_untouched`: no client has used the restored files yet.
@@ -139,7 +169,7 @@ async fn adopt_orphans(context: &Context, reign: &Reign, is_untouched: bool) -> 
     completed.into_iter().collect()
 }
 
-/// Asks chunkservers about an orphan. `None` if it has no place in a file of the backup, or no replica is whole.
+/// Asks chunkservers about an orphan. `None` if it has no place in a file of the backup, or neither a shard nor a whole replica.
 async fn inspect_orphan(
     context: &Context,
     reign: &Reign,
@@ -150,16 +180,18 @@ async fn inspect_orphan(
     if context.chunk(handle).is_ok() {
         return None;
     }
-    let replies = context.servers.inspect_replicas(reign, handle, &servers).await;
-    let answered =
-        servers.into_iter().zip(replies).filter_map(|(server, replica)| Some((server, replica.ok()?)));
-    let mut whole: Vec<_> = answered.filter(|(_, replica)| has_content(replica)).collect();
-    let newest = whole.iter().map(|(_, replica)| replica.adopted).max()?;
-    whole.retain(|(_, replica)| replica.adopted == newest);
-    let (_, replica) = whole
-        .iter()
-        .filter(|(_, replica)| replica.file != 0)
-        .max_by_key(|(_, replica)| replica.supersedes_below)?;
+    let shards = context.soft.with(|cluster, _, _| cluster.shards_of(handle, &servers));
+    let shards = shards.into_iter().map(|shard| PieceId { server: shard.server, index: Some(shard.index) });
+    let asked: Vec<PieceId> =
+        servers.into_iter().map(|server| PieceId { server, index: None }).chain(shards).collect();
+    let mut survey = Survey::take(context, reign, handle, &asked).await;
+    // Even too few shards take their place: the chunk then waits for the others, and the file shows no older content.
+    survey.pieces.retain(|piece| piece.id.index.is_some() || has_content(&piece.state));
+    let newest = survey.newest_content();
+    let members: BTreeSet<ServerId> = survey.pieces_of(newest).map(|piece| piece.id.server).collect();
+    let states = survey.pieces_of(newest).map(|piece| &piece.state);
+    let replica =
+        states.filter(|replica| replica.file != 0).max_by_key(|replica| replica.supersedes_below)?;
     let view = context.log.view();
     let chunk = LaterChunk {
         handle,
@@ -172,7 +204,7 @@ async fn inspect_orphan(
         file,
         index: replica.index as usize,
         chunk,
-        members: whole.iter().map(|(server, _)| *server).collect(),
+        members: members.into_iter().take(REPLICATION_MAX as usize).collect(),
     })
 }
 
@@ -226,6 +258,12 @@ async fn complete_file(
 
 fn is_lost(context: &Context, chunk: &Chunk) -> bool {
     context.soft.with(|cluster, view, now| {
+        // Guard coded_looks_lost: if the form has changed since the backup, no member has the piece that the row names.
+        let involves_shards =
+            chunk.coded().is_some() || !cluster.shards_of(chunk.handle, &chunk.members).is_empty();
+        if involves_shards && cluster.has_any_piece(chunk) {
+            return false;
+        }
         chunk_health(chunk, &cluster.known_replicas(chunk, view, now)) == Health::Lost
     })
 }

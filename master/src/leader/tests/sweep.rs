@@ -295,3 +295,15 @@ async fn draft_is_deleted_only_after_being_given_up() {
     stage.parts.drafts.give_up_expired_drafts(&stage.reign).await.unwrap();
     assert_eq!(garbage(), drafts);
 }
+
+#[tokio::test(start_paused = true)]
+async fn replicas_of_a_coded_chunk_stay_while_a_shard_is_away() {
+    let stage = Stage::new(4);
+    let (handle, duties) = (stage.coded_chunk().await, stage.duties());
+    assert_eq!(garbage_on(&duties, 1), [handle]);
+    let page = duties.sweeper.find_garbage(server(1), ChunkHandle::default()).unwrap().unwrap();
+    assert_eq!(page.with_shards, BTreeSet::from([handle]), "the witness is asked about its shards");
+    stage.servers.set(4, Mood::Dead);
+    stage.pass(2 * cluster::SILENCE).await;
+    assert_eq!(garbage_on(&duties, 1), []);
+}

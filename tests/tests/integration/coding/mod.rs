@@ -4,6 +4,7 @@ mod changes;
 mod policy;
 mod reads;
 mod repair;
+mod restores;
 mod small_cluster;
 
 use std::os::unix::fs::FileExt;
