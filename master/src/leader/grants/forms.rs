@@ -37,8 +37,6 @@ pub(crate) struct ShardChange {
     pub(crate) make: Vec<PlacedShard>,
     /// Shards that exist, but don't count.
     pub(crate) take_back: Vec<PlacedShard>,
-    /// Shards that are no longer to be named.
-    pub(crate) leave: Vec<PlacedShard>,
 }
 
 impl ShardChange {
@@ -48,7 +46,6 @@ impl ShardChange {
 
     fn is_done_in(&self, coded: &CodedForm) -> bool {
         self.added().all(|shard| coded.shards.contains(&shard))
-            && !self.leave.iter().any(|shard| coded.shards.contains(shard))
     }
 }
 
@@ -127,10 +124,8 @@ impl Grants {
         let ready = ShardChange {
             make: successful_shards(&change.make, &made),
             take_back: successful_shards(&change.take_back, &verified),
-            // A shard that is to leave may be needed if its replacement has failed.
-            leave: if outcome.is_ok() { change.leave.clone() } else { Vec::new() },
         };
-        if outcome.is_ok() || ready.added().next().is_some() {
+        if ready.added().next().is_some() {
             let form = WantedForm::ChangedShards(Box::new(ready.clone()));
             let is_done = |after: &Chunk| after.coded().is_none_or(|coded| ready.is_done_in(coded));
             self.grant_form(reign, handle, form, &is_done).await?;

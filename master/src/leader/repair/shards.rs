@@ -77,7 +77,7 @@ impl<'a> ShardPlanner<'a> {
         // because the grant needs k whole or named shards.
         if let Some(&(index, holder)) = self.census.damaged_spare.first().filter(|_| !is_readable) {
             let (make, take_back) = (self.census.damaged_spare.clone(), self.census.spare.clone());
-            let shards = Some(ShardChange { make, take_back, ..ShardChange::default() });
+            let shards = Some(ShardChange { make, take_back });
             return Ok(RepairJob { shards, ..self.job_to_make(RepairPurpose::Blocks, index, holder)? });
         }
         let is_due = |shard: &&ReportedShard| {

@@ -63,10 +63,7 @@ pub(super) fn choose_shards(
     available.retain(|shard| !failed.contains(shard));
     let mut wanted: Vec<PlacedShard> =
         change.added().filter(|shard| !failed.contains(shard) && coded.code.contains(shard.0)).collect();
-    let leave: &[PlacedShard] = if wanted.len() == change.added().count() { &change.leave } else { &[] };
-    wanted.extend(
-        available.iter().copied().filter(|shard| coded.shards.contains(shard) && !leave.contains(shard)),
-    );
+    wanted.extend(available.iter().copied().filter(|shard| coded.shards.contains(shard)));
     // Verifying an unnamed shard takes time, so that is left to repair unless the grant needs the shard.
     let shards = first_of_each_index(chunk, coded, &wanted)
         .or_else(|_| first_of_each_index(chunk, coded, &[wanted, available].concat()))?;

@@ -245,8 +245,8 @@ async fn shard_stays_unless_its_replacement_is_good() {
     let stage = Stage::new(6);
     let handle = stage.coded_chunk().await;
     stage.servers.fill(6);
-    let (make, leave) = (vec![shard(0, 5), shard(1, 6)], vec![shard(0, 1), shard(1, 2)]);
-    change(&stage, handle, ShardChange { make, leave, ..ShardChange::default() }).await.unwrap_err();
+    let make = vec![shard(0, 5), shard(1, 6)];
+    change(&stage, handle, ShardChange { make, ..ShardChange::default() }).await.unwrap_err();
     assert_eq!(holders(&stage, handle), [5, 2, 3, 4]);
 
     let take_back = |raw| ShardChange { take_back: vec![shard(0, raw)], ..ShardChange::default() };
