@@ -87,6 +87,7 @@ impl Lengths {
     }
 
     async fn ask_committed_length(&self, reign: &Reign, chunk: &Chunk) -> Result<WriteReport> {
+        self.check_form_is_known(chunk)?;
         let handle = chunk.handle;
         if chunk.confirmed == ChunkVersion::NONE {
             // No client ever got a lease, so the chunk is empty.
@@ -94,9 +95,6 @@ impl Lengths {
             return Ok(WriteReport { handle, point, length: 0 });
         }
         if let Some(coded) = chunk.coded() {
-            if may_have_other_form(&self.context, chunk)? {
-                return Err(Error::NoReplica { handle });
-            }
             let point = Point { version: chunk.confirmed, serial: 0 };
             return Ok(WriteReport { handle, point, length: coded.length });
         }
@@ -123,11 +121,21 @@ impl Lengths {
         if chunk.confirmed == ChunkVersion::NONE || chunk.coded().is_some() {
             return self.ask_committed_length(reign, chunk).await.map(Some);
         }
+        self.check_form_is_known(chunk)?;
         let replica = self.inspect_whole_replica(reign, chunk).await?;
         // Without a lease, all members have the same content, and all of it is committed.
         let is_certain = chunk.lease.is_none() || replica.committed_length == Some(replica.length);
         let point = Point { version: ChunkVersion::from_raw(replica.adopted), serial: replica.serial };
         Ok(is_certain.then_some(WriteReport { handle: chunk.handle, point, length: replica.length }))
+    }
+
+    /// Restored masters may name pieces that lack later writes. Only a grant finds the newest content.
+    fn check_form_is_known(&self, chunk: &Chunk) -> Result<()> {
+        if may_have_other_form(&self.context, chunk)? {
+            Err(Error::NoReplica { handle: chunk.handle })
+        } else {
+            Ok(())
+        }
     }
 
     /// Inspects the primary's replica, or any current member's if the chunk has no lease. Fails unless the replica is

@@ -172,8 +172,8 @@ impl GrantDriver {
         if let Some(command) = command_for_newest_content(&self.context, reign, &chunk, &failed).await? {
             self.commit_prepare(handle, command).await?;
             self.complete_pending_grant(reign, handle, &GrantOptions::read_only()).await?;
-            // The caller may want more than a readable chunk.
-            let is_enough = *options == GrantOptions::read_only();
+            // Other callers ask for a writer only because the backup has a lease. That must not turn the chunk back.
+            let is_enough = !options.for_client && options.form == WantedForm::Present;
             return if is_enough { Ok(()) } else { Err(Setback::Overtaken(Error::GrantPending { handle })) };
         }
         if let Some(coded) = chunk.coded() {

@@ -166,7 +166,9 @@ impl GrantDriver {
                 version: chunk.version.raw(),
                 indexes: shards_on(server).map(|(index, _)| u32::from(index)).collect(),
                 description_hash: coded.description.to_message(),
-                verify: !new.iter().all(|shard| wanted.has_verified(*shard)),
+                // After a restore the shards may be all that is left, so one bad block must not keep a shard out.
+                verify: chunk.history.restored_content.is_none()
+                    && !new.iter().all(|shard| wanted.has_verified(*shard)),
                 // A shard that is not current may have missed a grant that refused readers.
                 keeps_readers: readers == EarlierReaders::Kept && new.is_empty(),
             };
