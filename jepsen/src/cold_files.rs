@@ -23,6 +23,8 @@ const STRIDE: usize = 1_299_709;
 /// Some writes come before the chunk is coded again, some meanwhile, and most afterwards.
 const READS_PER_WRITE: Range<u32> = 2..8;
 const PAUSE_MS: Range<u64> = 500..1500;
+/// By default, the shards of a lost server are replaced only after a run has ended.
+const LOST_AFTER: Duration = Duration::from_secs(9);
 
 /// Coded files, and what was acknowledged of them.
 pub struct ColdFiles {
@@ -55,6 +57,8 @@ impl ColdFiles {
     ) -> Result<Self> {
         let mut dice = StdRng::seed_from_u64(seed);
         let mut files = Vec::new();
+        let shorten_wait = async || Ok(writer.admin().set_lost_after(LOST_AFTER).await?);
+        eventually("the time until a server is lost is set", TIMEOUT, shorten_wait).await?;
         for directory in directories {
             eventually("the code is set", TIMEOUT, async || set_code(&writer, directory, code).await).await?;
             for number in 0..FILES_PER_DIRECTORY {
