@@ -32,8 +32,8 @@ impl Chunkserver {
             self.fetch_description(parse_chunk_handle(order.handle)?, hash, &order.sources).await?;
         let Wanted { handle, length, meta } = self.wanted_replica(order, &description)?;
         self.check_disk_responds(handle)?;
-        // Guard order_replaces_pending: the order's version may be that of a pending grant, which was then confirmed. A
-        // replica that has adopted since the chunk was coded may have writes that the shards lack.
+        // Guard order_replaces_pending: a replica that has the order's version, and has adopted since the chunk was
+        // coded, may have writes that the shards lack.
         let (version, adopted) = (meta.version, meta.adopted);
         let replaces = |held: ReplicaSummary| held.adopted <= adopted && held.adopted < version;
         if let Some(held) = held_at(handle, self.piece_summary(handle), version)? {
