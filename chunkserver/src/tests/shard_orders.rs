@@ -220,7 +220,9 @@ async fn wrong_blocks_with_right_checksums_are_never_stored() {
     assert!(matches!(leader.decode(4, 3, &[0, 1]).await, Err(Error::Corrupt { .. })));
     assert!(matches!(leader.make(4, 1, 3, &[1]).await, Err(Error::Corrupt { .. })));
     assert!(!leader.verify(4, 1).await.present && !leader.delete(4, CHUNK.raw(), 9).await);
-    leader.make(2, 1, 3, &[0, 2]).await.unwrap();
+    // With one more source, the orders do without the wrong one.
+    leader.decode(4, 3, &[0, 1, 2]).await.unwrap();
+    leader.make(2, 1, 3, &[0, 1, 2]).await.unwrap();
     leader.name(1, 4, true).await.unwrap();
 }
 

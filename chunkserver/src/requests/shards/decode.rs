@@ -1,5 +1,6 @@
 //! Decodes a chunk into a replica, so that it can be written again, or into a copy for copy on write or a truncation.
 
+use futures::FutureExt;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::net::blocking;
 use gfs_proto::size::BLOCK_BYTES;
@@ -8,7 +9,7 @@ use gfs_proto::{Error, Result, pb};
 use super::budget::{Budget, Priority};
 use super::install::held_at;
 use super::messages::parse_summary_hash;
-use super::transfer::{Pace, Sources, Transfer};
+use super::transfer::{Pace, Sources, Transfer, make_despite_one_wrong_source};
 use crate::codec::Description;
 use crate::replica::ReplicaSummary;
 use crate::requests::coded_read::ShardReader;
@@ -27,10 +28,17 @@ impl Chunkserver {
     /// Returns the length of the new replica.
     pub(super) async fn decode_chunk(&self, order: &pb::DecodeChunkRequest, budget: &Budget) -> Result<u32> {
         self.check_order_and_note_term(order.head.clone())?;
+        let make = |sources| {
+            self.decode_chunk_once(pb::DecodeChunkRequest { sources, ..order.clone() }, budget).boxed()
+        };
+        make_despite_one_wrong_source(&order.sources, &make).await
+    }
+
+    async fn decode_chunk_once(&self, order: pb::DecodeChunkRequest, budget: &Budget) -> Result<u32> {
         let hash = parse_summary_hash(order.summary.as_ref())?;
         let description =
             self.fetch_description(parse_chunk_handle(order.handle)?, hash, &order.sources).await?;
-        let Wanted { handle, length, meta } = self.wanted_replica(order, &description)?;
+        let Wanted { handle, length, meta } = self.wanted_replica(&order, &description)?;
         self.check_disk_responds(handle)?;
         // Guard order_replaces_pending: a replica that has the order's version, and has adopted since the chunk was
         // coded, may have writes that the shards lack.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use gfs_proto::coding::ShardHandle;
 use gfs_proto::net::blocking;
 use gfs_proto::{Error, Result, pb};
@@ -9,7 +10,7 @@ use gfs_proto::{Error, Result, pb};
 use super::budget::{Budget, Priority};
 use super::install::held_at;
 use super::messages::{parse_shard, parse_summary_hash};
-use super::transfer::{Pace, Sources, Transfer};
+use super::transfer::{Pace, Sources, Transfer, make_despite_one_wrong_source};
 use crate::codec::Description;
 use crate::requests::coded_read::ShardReader;
 use crate::requests::grant::parse_version;
@@ -20,11 +21,17 @@ impl Chunkserver {
     /// Returns the length of the shard with its header.
     pub(super) async fn make_shard(&self, order: &pb::MakeShardRequest, budget: &Budget) -> Result<u32> {
         self.check_order_and_note_term(order.head.clone())?;
+        let make =
+            |sources| self.make_shard_once(pb::MakeShardRequest { sources, ..order.clone() }, budget).boxed();
+        make_despite_one_wrong_source(&order.sources, &make).await
+    }
+
+    async fn make_shard_once(&self, order: pb::MakeShardRequest, budget: &Budget) -> Result<u32> {
         let (shard, version) = (parse_shard(order.handle, order.index)?, parse_version(order.version)?);
         let (handle, index) = (shard.stored(), shard.index());
         self.check_disk_responds(handle)?;
         let held = held_at(handle, self.piece_summary(handle), version)?;
-        let description = self.description_for_order(shard, order).await?;
+        let description = self.description_for_order(shard, &order).await?;
         let length = description.header_bytes() + description.layout().payload_length(index);
         let check_same_coding = || match self.shard_description(shard) {
             Ok(own) if own.hash() != description.hash() => {
@@ -41,7 +48,7 @@ impl Chunkserver {
         }
 
         let memory = budget.reserve(description.code(), Priority::Background).await?;
-        let (sources, pace) = self.plan_transfer(order, &description, budget);
+        let (sources, pace) = self.plan_transfer(&order, &description, budget);
         let transfer = Transfer { server: self, description: &description, sources, memory, pace };
         let mut staged = self.call_store(handle, || self.store.stage(handle, length))?;
         let mut append = |bytes: &[u8]| self.call_store(handle, || staged.append(bytes));

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use futures::stream::{StreamExt, TryStreamExt};
-use gfs_proto::coding::ShardIndex;
+use gfs_proto::coding::{SHARDS_MAX, ShardIndex};
 use gfs_proto::link::{self, Peer, ReadOptions};
 use gfs_proto::net::blocking;
 use gfs_proto::{Error, Result, pb};
@@ -46,6 +46,23 @@ pub(super) struct Transfer<'a> {
     pub(super) sources: Sources<'a>,
     pub(super) memory: Memory<'a>,
     pub(super) pace: Pace<'a>,
+}
+
+/// Makes a piece from `sources`. If it fails its SHA-256, a source has wrong blocks with right checksums. Nothing tells
+/// which one, so each is left out in turn.
+pub(super) async fn make_despite_one_wrong_source<'a>(
+    sources: &[pb::PieceSource],
+    make: &(dyn Fn(Vec<pb::PieceSource>) -> BoxFuture<'a, Result<u32>> + Sync),
+) -> Result<u32> {
+    let first = make(sources.to_vec()).await;
+    if matches!(first, Err(Error::Corrupt { block: 0, .. })) {
+        for left_out in 0..sources.len().min(SHARDS_MAX.into()) {
+            if let Ok(length) = make([&sources[..left_out], &sources[left_out + 1..]].concat()).await {
+                return Ok(length);
+            }
+        }
+    }
+    first
 }
 
 impl Transfer<'_> {

@@ -64,6 +64,10 @@ impl Store {
         self.find_disk(handle).is_none_or(|disk| disk.check_not_failed().is_err())
     }
 
+    pub(crate) fn responsive_disk_count(&self) -> usize {
+        self.responsive_disks().count()
+    }
+
     /// The disks that work and answer.
     pub(crate) fn responsive_disks(&self) -> impl Iterator<Item = &Arc<Disk>> {
         self.healthy_disks().filter(|disk| !disk.is_hanging())
