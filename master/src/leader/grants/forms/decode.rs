@@ -65,7 +65,11 @@ pub(crate) async fn decode_on_servers(
                     tracing::debug!(%handle, %server, %error, "chunkserver failed to decode a chunk");
                     if !matches!(
                         error,
-                        Error::Unavailable { .. } | Error::WrongServer { .. } | Error::DiskFull { .. }
+                        Error::Unavailable { .. }
+                            | Error::WrongServer { .. }
+                            | Error::DiskFull { .. }
+                            | Error::MemberFailed { .. }
+                            | Error::Busy { .. }
                     ) {
                         source_error = Some(error);
                     }
