@@ -47,6 +47,7 @@ impl ChangePermit<'_> {
             Error::SnapshotRuns { .. }
                 | Error::GrantPending { .. }
                 | Error::NoReplica { .. }
+                | Error::TooFewShards { .. }
                 | Error::NotEnoughServers { .. }
         );
         if is_blocked && let Ok(permit) = self.blocked.try_acquire() {
