@@ -9,6 +9,7 @@ use gfs_proto::id::{ChunkHandle, DataId};
 use gfs_proto::time::{Clock, Moment};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Unused data is dropped after this time: a client that still needs it pushes again (trap T42).
 const AGE_MAX: Duration = Duration::from_secs(90);
@@ -26,6 +27,8 @@ pub(crate) struct PushBuffer {
     bytes_max: usize,
     /// Behind a lock because all connections share it; every access is short.
     inner: Mutex<Inner>,
+    /// The bytes that reads may still take for decoding.
+    for_reads: Semaphore,
 }
 
 /// The key includes the chunk, so that a client with a chunk access token for another chunk can't use or replace the
@@ -54,9 +57,15 @@ pub(crate) struct Reservation {
     bytes: usize,
 }
 
+/// Reads may wait for a slow sibling, so they leave most of the buffer to writes.
+fn share_of_reads(buffer_bytes: usize) -> usize {
+    (buffer_bytes / 4).min(Semaphore::MAX_PERMITS)
+}
+
 impl PushBuffer {
     pub(crate) fn new(clock: Arc<dyn Clock>, bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { clock, bytes_max, inner: Mutex::default() })
+        let for_reads = Semaphore::new(share_of_reads(bytes_max));
+        Arc::new(Self { clock, bytes_max, inner: Mutex::default(), for_reads })
     }
 
     /// Reserves room for data before it is received.
@@ -95,6 +104,19 @@ impl PushBuffer {
                 reserved => return reserved,
             }
         }
+    }
+
+    /// Like [`PushBuffer::reserve_within`], for a read that decodes a shard.
+    pub(crate) async fn reserve_for_read(
+        self: &Arc<Self>,
+        bytes: usize,
+        timeout: Duration,
+    ) -> Result<(Reservation, SemaphorePermit<'_>)> {
+        let wanted = u32::try_from(bytes.min(share_of_reads(self.bytes_max))).unwrap_or(u32::MAX);
+        let Ok(Ok(share)) = tokio::time::timeout(timeout, self.for_reads.acquire_many(wanted)).await else {
+            return Err(Error::Busy { what: "the memory for decoding".into() });
+        };
+        Ok((self.reserve_within(bytes, timeout).await?, share))
     }
 
     /// The data with this id; marks it as used now.
@@ -207,6 +229,16 @@ mod tests {
     fn push(buffer: &Arc<PushBuffer>, number: u8, length: usize) -> Result<()> {
         buffer.reserve(length)?.fill(CHUNK, id(number), payload(length));
         Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_take_a_quarter_of_the_buffer_at_most() {
+        let buffer = PushBuffer::new(gfs_proto::Environment::real().clock, 400);
+        let first = buffer.reserve_for_read(100, RETRY_PAUSE).await.unwrap();
+        assert_eq!(buffer.used_bytes(), 100);
+        assert!(matches!(buffer.reserve_for_read(1, RETRY_PAUSE).await, Err(Error::Busy { .. })));
+        drop(first);
+        assert!(buffer.reserve_for_read(100, RETRY_PAUSE).await.is_ok());
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::state::siblings::{LOCATION_LIFE, LOOKUP_PAUSE};
 
 /// A longer range is read in steps, which limits the memory for decoding.
 const STEP_BYTES_MAX: u32 = 1 << 20;
-/// With a small buffer the steps are shorter, so that this many can be decoded at a time.
+/// With a small buffer the steps are shorter, so that this many fit into it.
 const STEPS_PER_BUFFER: usize = 16;
 
 /// A read that a shard has allowed. The content is fixed from here on, because all further reads name its description.

@@ -107,7 +107,7 @@ impl<'a> ShardReader<'a> {
                 {
                     let bytes =
                         usize::from(code.shards()) * range.len().next_multiple_of(BLOCK_BYTES as usize);
-                    reserved = Some(memory.reserve_within(bytes, MEMORY_TIMEOUT).await?);
+                    reserved = Some(memory.reserve_for_read(bytes, MEMORY_TIMEOUT).await?);
                 }
                 requests.push(self.ask(at, range.clone()));
                 timely.push(at);
