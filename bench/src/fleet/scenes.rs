@@ -186,9 +186,9 @@ impl Fleet {
         let emulated = self.emulated.as_ref().context("the scene `loss` needs emulated servers")?;
         let of_two_racks = |number: &usize| self.layout.rack(*number).unwrap_or(*number) < 2;
         let lost: Vec<_> = (0..self.layout.servers).filter(of_two_racks).take(RACK_SERVERS).collect();
-        // Otherwise the repair of shards would wait for a quarter of an hour.
+        // With the default of 10 s, the repair of shards would wait for a quarter of an hour.
         if self.layout.code.is_some() {
-            self.time_command(&["cluster", "set", "--lost-after", "10s"])?;
+            self.time_command(&["cluster", "set", "--lost-after", "9s"])?;
         }
         let load = Load::start(self, Mix::Lookups, 50, 500).await?;
         lost.iter().for_each(|number| emulated.machines[*number].stop.cancel());

@@ -459,12 +459,12 @@ pub fn older_points(view: &dyn View, handle: ChunkHandle) -> Result<Vec<Point>, 
 
 /// How long a chunkserver may be silent before its replicas are replaced, in milliseconds.
 pub fn lost_after_ms(view: &dyn View) -> Result<u64, Rejected> {
-    Ok(chosen_lost_after_ms(view)?.unwrap_or(LOST_AFTER_DEFAULT_MS))
+    Ok(row(view, Table::System, &system::LOST_AFTER)?.unwrap_or(LOST_AFTER_DEFAULT_MS))
 }
 
-/// `None` until an operator has set [`lost_after_ms`].
+/// [`lost_after_ms`], unless it has its default. The row does not tell: a volume also stores the default.
 pub(crate) fn chosen_lost_after_ms(view: &dyn View) -> Result<Option<u64>, Rejected> {
-    row(view, Table::System, &system::LOST_AFTER)
+    Ok(Some(lost_after_ms(view)?).filter(|chosen| *chosen != LOST_AFTER_DEFAULT_MS))
 }
 
 /// How many bytes per second each chunkserver sends and receives for repairs.

@@ -144,6 +144,8 @@ async fn members_serve_only_the_named_pieces() {
 #[tokio::test(start_paused = true)]
 async fn silent_server_is_awaited_while_a_margin_is_left() {
     let coded = Coded::new(7).await;
+    // A volume stores the default, too.
+    coded.stage.propose(Command::SetLostAfter { lost_after_ms: 10_000 }).unwrap();
     coded.kill(&[2]).await;
     coded.pass(14 * 60).await;
     assert_eq!((coded.health(), coded.plan()), ((2, Health::BelowGoal), String::new()));
