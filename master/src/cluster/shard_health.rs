@@ -9,7 +9,7 @@ use gfs_proto::time::Moment;
 
 use super::{Cluster, KnownReplica, ReportedShard, stored_handle};
 use crate::plan::health::{Health, ReplicaState};
-use crate::plan::margin::{LiveShard, equivalent_copies};
+use crate::plan::margin::{HEADER_BLOCK, LiveShard, equivalent_copies};
 use crate::state::{Chunk, CodedForm};
 
 impl Cluster {
@@ -95,7 +95,7 @@ fn may_recover(form: &CodedForm, pieces: &[KnownReplica]) -> bool {
         };
         let indexes: BTreeSet<ShardIndex> =
             pieces.iter().filter(may_have_it).filter_map(|piece| piece.shard).collect();
-        indexes.len() >= usize::from(form.code.data())
+        indexes.len() >= if block == Some(HEADER_BLOCK) { 1 } else { usize::from(form.code.data()) }
     };
     let mut corrupt =
         pieces.iter().filter_map(|piece| piece.bad_blocks.as_ref()).flat_map(|bad| bad.corrupt.iter());

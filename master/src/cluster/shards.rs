@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gfs_proto::coding::ShardIndex;
+use gfs_proto::coding::{Code, ShardIndex};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 
@@ -257,10 +257,7 @@ impl Cluster {
         let whole = shards.iter().filter(is_live).filter(|shard| !shard.report.damaged).count();
         let (mut is_misplaced, mut is_repairable) = (false, false);
         if whole == usize::from(form.code.shards()) && whole == chunk.members.len() {
-            let spread = || Spread::of(chunk.members.iter().map(|server| self.rack_of(*server)));
-            is_misplaced = self.racks > 1
-                && spread().survived_losses(form.code)
-                    < self.rack_capacity.best_for(form.code).survived_losses(form.code);
+            is_misplaced = self.racks > 1 && self.is_in_too_few_racks(chunk, form.code);
             self.update_replica_count(
                 chunk.handle,
                 Some(chunk),
@@ -281,6 +278,15 @@ impl Cluster {
         self.on_bad_disks.set(chunk.handle, DiskTrouble { is_repairable, is_leaving, has_gaps: false }, now);
         self.update_drain_membership(chunk.handle, Some(chunk));
         self.set_misplaced(chunk.handle, is_misplaced.then_some(chunk), now);
+    }
+
+    /// Whether a more even spread would survive more lost racks. A chunk that survives none also counts if the racks only lack
+    /// servers for that, so that a drain does not end this safety unnoticed.
+    fn is_in_too_few_racks(&self, chunk: &Chunk, code: Code) -> bool {
+        let survived =
+            Spread::of(chunk.members.iter().map(|server| self.rack_of(*server))).survived_losses(code);
+        let has_enough_racks = self.racks * usize::from(code.parity()) >= usize::from(code.shards());
+        survived < self.rack_capacity.best_for(code).survived_losses(code).max(has_enough_racks.into())
     }
 
     /// The margin plus one that a coded chunk has when those of its silent servers are back for which `returns` holds.

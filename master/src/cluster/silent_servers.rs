@@ -104,13 +104,11 @@ impl Cluster {
             silent.remove(server.rack.as_str());
         }
         self.silent_rack_heard = silent.into_values().flatten().max();
-        // With a rack for each shard, the sizes of the racks don't matter.
-        let most = if usable.len() >= usize::from(SHARDS_MAX) { 1 } else { usize::MAX };
-        let capacity = Spread::capacity(usable.values().map(|servers| most.min(*servers)).collect());
+        let capacity = Spread::capacity(usable.values().copied().collect());
         let usable = usable.len();
-        let affects_shards = std::mem::replace(&mut self.rack_capacity, capacity) != capacity
-            && usable > 1
-            && self.has_seen_shards();
+        let before = std::mem::replace(&mut self.rack_capacity, capacity);
+        let affects_shards = usable > 1
+            && before.best_for_count(self.shard_indexes) != capacity.best_for_count(self.shard_indexes);
         if std::mem::replace(&mut self.racks, usable) != usable || affects_shards {
             self.scan.add_all_rows();
         }

@@ -7,6 +7,9 @@ use gfs_proto::blocks::BadBlocks;
 use gfs_proto::coding::{Code, SHARDS_MAX};
 use gfs_proto::id::ServerId;
 
+/// All shards have the same description in this block, so one good copy of it is enough.
+pub(crate) const HEADER_BLOCK: u32 = 0;
+
 /// A shard that can be read. No two in a list may have the same index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LiveShard<'a> {
@@ -41,7 +44,11 @@ impl Spread {
 
     /// The most even spread of a code's shards within this capacity.
     pub(crate) fn best_for(self, code: Code) -> Self {
-        let (mut counts, mut left) = (Self::default().0, usize::from(code.shards()));
+        self.best_for_count(code.shards().into())
+    }
+
+    pub(crate) fn best_for_count(self, shards: usize) -> Self {
+        let (mut counts, mut left) = (Self::default().0, shards);
         for round in 0..self.0[0] {
             if left == 0 {
                 break;
@@ -77,7 +84,11 @@ pub(crate) fn equivalent_copies(code: Code, shards: &[LiveShard<'_>]) -> u32 {
         let has_it = |shard: &&LiveShard<'_>| {
             shard.bad_blocks.zip(block).is_none_or(|(bad, block)| !bad.contains(block))
         };
-        Spread::of(shards.iter().filter(has_it).map(|shard| shard.server)).fatal_losses(code)
+        let spread = Spread::of(shards.iter().filter(has_it).map(|shard| shard.server));
+        match block {
+            Some(HEADER_BLOCK) => spread.0.iter().map(|count| u32::from(*count > 0)).sum(),
+            Some(_) | None => spread.fatal_losses(code),
+        }
     };
     let bad_blocks = shards.iter().filter_map(|shard| shard.bad_blocks).flat_map(|bad| bad.iter());
     bad_blocks.map(|block| copies(Some(block))).fold(copies(None), u32::min)
@@ -113,6 +124,7 @@ mod tests {
     fn only_damage_in_the_same_block_adds_up() {
         assert_eq!(copies(&[1, 2, 3, 4, 5], &[1, 2, 3, 4]), 1);
         assert_eq!(copies(&[1, 2, 3, 4, 5], &[2, 2]), 0);
+        assert_eq!([3, 4, 5].map(|bad| copies(&[1, 2, 3, 4, 5], &[HEADER_BLOCK; 5][..bad])), [2, 1, 0]);
     }
 
     #[test]

@@ -248,6 +248,11 @@ async fn shard_leaves_a_rack_whose_loss_would_be_fatal() {
     assert_eq!(coded.plan(), "make 2 on s8 from 1");
     coded.name([1, 2, 8, 4, 5, 6]);
     assert!(coded.stage.soft.with(|cluster, _, _| cluster.misplaced_chunks().is_empty()));
+    coded.drain(8);
+    coded.pass(3).await;
+    coded.name([1, 2, 3, 4, 5, 6]);
+    let is_misplaced = coded.stage.soft.with(|cluster, _, _| !cluster.misplaced_chunks().is_empty());
+    assert!(is_misplaced, "the operator must learn that rack c lacks a server");
 }
 
 #[tokio::test(start_paused = true)]
