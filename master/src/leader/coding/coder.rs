@@ -1,7 +1,7 @@
 //! The background task of erasure coding. Passes over all files fill a queue, and conversions start from it as servers
 //! have time. A pass never waits for conversions, so its totals stay fresh while a large directory is coded.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +11,10 @@ use gfs_proto::pb::CodingOverview;
 use parking_lot::Mutex;
 
 use super::judge::Judge;
-use super::pass::{Pass, STEP_ROWS};
+use super::pass::{Pass, STEP_ROWS, next_rows};
+use super::queue::Queue;
 use super::wanted::{Mismatch, Wanted, chunks_at, find_mismatches};
-use crate::cluster::Reign;
+use crate::cluster::{Cluster, Reign};
 use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
 use crate::leader::shared::context::Context;
@@ -29,30 +30,13 @@ const STEPS_PER_TICK: usize = 4;
 /// After a pass the leader rests this many times as long as the pass took, within the next two limits.
 const REST_FACTOR: u32 = 4;
 const REST_MIN: Duration = Duration::from_millis(250);
-const REST_MAX: Duration = Duration::from_secs(600);
-/// Maximum number of queued chunks: 6 TB at the usual size. The next pass finds the others again.
-const QUEUED_MAX: usize = 100_000;
-/// How many queued chunks one tick tries to start.
-const TRIED_MAX: usize = 32;
-
-/// Chunks that are turned back come first, because they may be less safe than their files ask for.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Queued {
-    gets_shards: bool,
-    place: FileChunk,
-}
-
-impl Queued {
-    fn of(mismatch: &Mismatch, step: Step) -> Self {
-        Self { gets_shards: step != Step::TurnBack, place: mismatch.place }
-    }
-}
+const REST_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 struct Search {
     pass: Option<Pass>,
     last_totals: CodingOverview,
-    queue: BTreeSet<Queued>,
+    queue: Queue,
 }
 
 /// Locks are taken in this order: `search`, `pace`, the soft state.
@@ -95,10 +79,18 @@ impl Coder {
         if !self.is_used() {
             return Ok(());
         }
+        let pause = self.context.soft.with(|cluster, view, _| reason_to_pause(cluster, view))?;
+        if pause == Some(Wait::Counting) {
+            return Ok(());
+        }
         for _ in 0..STEPS_PER_TICK {
             self.continue_pass()?;
             tokio::task::yield_now().await;
         }
+        if pause.is_some() {
+            return Ok(());
+        }
+        self.refill_queue()?;
         self.start_queued(reign)
     }
 
@@ -117,13 +109,12 @@ impl Coder {
         let mismatches = {
             let view = self.context.log.view();
             pass.count_next_chunks(&*view)?;
-            self.mismatches_among(&*view, &pass.next_rows(&*view)?)?
+            self.mismatches_among(&*view, &next_rows(&*view, &mut pass.next_place)?)?
         };
         self.judge_each(&mismatches, &mut |judge, pace, mismatch| {
             let step = judge.next_step(mismatch, pace);
-            queue.extend(step.as_ref().ok().map(|step| Queued::of(mismatch, *step)));
-            if queue.len() > QUEUED_MAX {
-                queue.pop_last();
+            if let Ok(step) = &step {
+                queue.push(mismatch.place, *step);
             }
             pass.count_wait(&step.err().unwrap_or(Wait::Queued));
         })?;
@@ -134,11 +125,26 @@ impl Coder {
         Ok(())
     }
 
-    /// Judges the first chunks of the queue again, because they may have waited for hours.
+    /// Searches again where the queue has overflowed. The next pass may be hours away.
+    fn refill_queue(&self) -> Result<()> {
+        let queue = &mut self.search.lock().queue;
+        if !queue.needs_refill() {
+            return Ok(());
+        }
+        let view = self.context.log.view();
+        let mismatches = self.mismatches_among(&*view, &next_rows(&*view, &mut queue.refill_from)?)?;
+        drop(view);
+        self.judge_each(&mismatches, &mut |judge, pace, mismatch| {
+            if let Ok(step) = judge.next_step(mismatch, pace) {
+                queue.push(mismatch.place, step);
+            }
+        })
+    }
+
+    /// Judges queued chunks again, because they may have waited for hours.
     fn start_queued(self: &Arc<Self>, reign: &Reign) -> Result<()> {
         let mut search = self.search.lock();
-        let first = std::iter::from_fn(|| search.queue.pop_first()).take(TRIED_MAX);
-        let places: Vec<FileChunk> = first.map(|queued| queued.place).collect();
+        let places = search.queue.take_batch();
         if places.is_empty() {
             return Ok(());
         }
@@ -150,7 +156,7 @@ impl Coder {
                 pace.start(mismatch.chunk.handle, &load, rate, now);
                 started.push((mismatch.chunk.handle, step, load.targets));
             } else {
-                search.queue.insert(Queued::of(mismatch, step));
+                search.queue.push(mismatch.place, step);
             }
         })?;
         for (handle, step, targets) in started {
@@ -200,15 +206,18 @@ impl Coder {
         }
         let mut pace = self.pace.lock();
         self.context.soft.with(|cluster, view, now| {
-            // A conversion adds space until the old form is deleted.
-            let pause = if are_deletions_stopped(view) {
-                Some(Wait::DeletionsStopped)
-            } else {
-                (!cluster.is_counted() || incarnation::is_restoring(view)?).then_some(Wait::Counting)
-            };
+            let pause = reason_to_pause(cluster, view)?;
             let mut judge = Judge::new(cluster, now, read::settings(view)?.chunk_bytes.raw(), pause);
             mismatches.iter().for_each(|mismatch| each(&mut judge, &mut pace, mismatch));
             Ok(())
         })
     }
+}
+
+fn reason_to_pause(cluster: &Cluster, view: &dyn View) -> Result<Option<Wait>> {
+    // A conversion adds space until the old form is deleted.
+    if are_deletions_stopped(view) {
+        return Ok(Some(Wait::DeletionsStopped));
+    }
+    Ok((!cluster.is_counted() || incarnation::is_restoring(view)?).then_some(Wait::Counting))
 }

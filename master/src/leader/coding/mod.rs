@@ -6,4 +6,5 @@
 pub(crate) mod coder;
 mod judge;
 mod pass;
+mod queue;
 mod wanted;

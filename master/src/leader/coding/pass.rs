@@ -15,7 +15,7 @@ pub(super) const STEP_ROWS: usize = 250;
 pub(super) struct Pass {
     pub(super) begins_at: Moment,
     /// Rules belong to files, and a chunk does not know its files.
-    next_place: Option<FileChunk>,
+    pub(super) next_place: Option<FileChunk>,
     /// The totals come from the table of chunks, so that a shared chunk counts once.
     next_chunk: Option<ChunkHandle>,
     totals: CodingOverview,
@@ -25,14 +25,6 @@ impl Pass {
     pub(super) fn beginning_at(begins_at: Moment) -> Self {
         let (next_place, next_chunk) = (Some(FileChunk::default()), Some(ChunkHandle::default()));
         Self { begins_at, next_place, next_chunk, totals: CodingOverview::default() }
-    }
-
-    pub(super) fn next_rows(&mut self, view: &dyn View) -> Result<Vec<(FileChunk, ChunkHandle)>, Rejected> {
-        let Some(from) = self.next_place else { return Ok(Vec::new()) };
-        let rows = read::chunks_of_files(view, from, STEP_ROWS)?;
-        let last = rows.get(STEP_ROWS - 1);
-        self.next_place = last.map(|((file, index), _)| (*file, ChunkIndex::from_raw(index.raw() + 1)));
-        Ok(rows)
     }
 
     pub(super) fn count_next_chunks(&mut self, view: &dyn View) -> Result<(), Rejected> {
@@ -68,4 +60,16 @@ impl Pass {
             totals
         })
     }
+}
+
+/// Reads the chunks of one step from `cursor` on, and advances it. It is `None` after the last file.
+pub(super) fn next_rows(
+    view: &dyn View,
+    cursor: &mut Option<FileChunk>,
+) -> Result<Vec<(FileChunk, ChunkHandle)>, Rejected> {
+    let Some(from) = *cursor else { return Ok(Vec::new()) };
+    let rows = read::chunks_of_files(view, from, STEP_ROWS)?;
+    *cursor =
+        rows.get(STEP_ROWS - 1).map(|((file, index), _)| (*file, ChunkIndex::from_raw(index.raw() + 1)));
+    Ok(rows)
 }

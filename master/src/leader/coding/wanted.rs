@@ -1,5 +1,6 @@
 //! Reads from the replicated state which chunks should have another form.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use gfs_proto::coding::Code;
@@ -64,7 +65,8 @@ pub(super) fn find_mismatches(
     let (mut rules, mut found) = (CodingRules::default(), Vec::new());
     for (file, rows) in files.iter().zip(by_file()) {
         let rule = rules.of_file(view, file)?;
-        let reader = FileReader { view, file, chunk_bytes, wall };
+        let mut reader =
+            FileReader { view, file, chunk_bytes, wall, dated: 0..0, dated_idle: Duration::ZERO };
         for (&(place, _), chunk) in rows.iter().zip(chunks.by_ref()) {
             let wanted = match (chunk.coded(), rule) {
                 (Some(coded), _) => wanted_of_coded(&chunk, coded.code, rule),
@@ -97,16 +99,19 @@ struct FileReader<'a> {
     file: &'a Entry,
     chunk_bytes: u32,
     wall: UnixMs,
+    /// The indexes for which the last look at later chunks holds, and its result.
+    dated: Range<u32>,
+    dated_idle: Duration,
 }
 
 impl FileReader<'_> {
     fn describe(
-        &self,
+        &mut self,
         index: ChunkIndex,
         chunk: &Chunk,
         rule: CodingRule,
     ) -> Result<ReplicatedChunk, Rejected> {
-        let Self { view, file, chunk_bytes, wall } = *self;
+        let Self { view, file, chunk_bytes, wall, .. } = *self;
         let unmodified = wall.since(file.modified_at);
         let lease_end = chunk.lease.as_ref().map(|lease| lease.expires_at);
         let idle = match lease_end {
@@ -128,18 +133,21 @@ impl FileReader<'_> {
     }
 
     /// A repair or a snapshot erases a lease. In a file that keeps growing, the next chunk with a date stands in for it.
-    fn idle_time_after(&self, index: ChunkIndex) -> Result<Duration, Rejected> {
-        for later in (index.raw()..self.file.chunk_count).skip(1).take(LATER_CHUNKS_MAX) {
-            let handle = read::file_chunk(self.view, self.file.id, ChunkIndex::from_raw(later))?;
-            let chunk = read::chunk(self.view, handle)?;
-            if chunk.coded().is_some() {
-                return Ok(Duration::MAX);
-            }
-            if let Some(lease) = chunk.lease {
-                return Ok(self.wall.since(lease.expires_at));
+    fn idle_time_after(&mut self, index: ChunkIndex) -> Result<Duration, Rejected> {
+        if !self.dated.contains(&index.raw()) {
+            (self.dated, self.dated_idle) = (0..0, Duration::ZERO);
+            for later in (index.raw()..self.file.chunk_count).skip(1).take(LATER_CHUNKS_MAX) {
+                self.dated = index.raw()..later;
+                let handle = read::file_chunk(self.view, self.file.id, ChunkIndex::from_raw(later))?;
+                let chunk = read::chunk(self.view, handle)?;
+                if chunk.coded().is_some() || chunk.lease.is_some() {
+                    self.dated_idle =
+                        chunk.lease.map_or(Duration::MAX, |lease| self.wall.since(lease.expires_at));
+                    break;
+                }
             }
         }
-        Ok(Duration::ZERO)
+        Ok(self.dated_idle)
     }
 }
 
