@@ -24,6 +24,9 @@ pub(crate) async fn command_for_newest_content(
     avoid: &BTreeSet<ServerId>,
 ) -> Result<Option<Command>> {
     let handle = chunk.handle;
+    if chunk.coded().is_some() && awaits_first_reports(context, chunk)? {
+        return Err(Error::GrantPending { handle });
+    }
     if !may_have_other_form(context, chunk)? || is_decision_under_way(context, chunk, avoid)? {
         return Ok(None);
     }
@@ -61,6 +64,24 @@ pub(crate) fn may_have_other_form(context: &Context, chunk: &Chunk) -> Result<bo
         || reported_versions(context, chunk).into_values().any(is_unconfirmed))
 }
 
+/// Whether this master has just started, and may yet hear of replicas that are newer than the chunk's row. The members of a
+/// replicated chunk would tell in the grant, but shards don't know that they were turned back.
+fn awaits_first_reports(context: &Context, chunk: &Chunk) -> Result<bool> {
+    let soft = &context.soft;
+    if soft.servers_had_time_to_report() || !id_skip::was_confirmed_before_skip(&*context.log.view(), chunk)?
+    {
+        return Ok(false);
+    }
+    let (rows, may_register) = (read::servers(&*context.log.view())?, !soft.servers_had_time_to_register());
+    Ok(soft.with(|cluster, _, now| {
+        rows.iter().filter(|row| !row.is_forgotten()).any(|row| {
+            cluster
+                .server(row.server)
+                .map_or(may_register, |known| known.is_alive(now) && !known.has_full_report())
+        })
+    }))
+}
+
 /// Whether the pending grant carries out an operator's decision, and can still succeed.
 fn is_decision_under_way(context: &Context, chunk: &Chunk, avoid: &BTreeSet<ServerId>) -> Result<bool> {
     let is_accepted = read::accepted_replica(&*context.log.view(), chunk.handle)?.is_some();
@@ -85,15 +106,16 @@ pub(crate) async fn survey_chunk(context: &Context, reign: &Reign, chunk: &Chunk
     let is_removed =
         |server| read::server(&*view, server).ok().flatten().is_some_and(|row| row.is_forgotten());
     survey.unanswered.retain(|id| !is_removed(id.server));
-    // A replica that an interrupted grant has decoded, and that nobody has written, is no newer than the shards.
+    // A replica that has adopted an interrupted grant, and that nobody has written, is no newer than the confirmed pieces.
     // Otherwise a single one would replace them all.
-    if let Some(coded) = chunk.coded()
-        && chunk.history.restored_content.is_none_or(|content| content == coded.source)
+    let confirmed = chunk.coded().map_or(chunk.confirmed, |coded| coded.source);
+    if chunk.history.restored_content.is_none_or(|content| content == confirmed)
+        && survey.pieces.iter().all(|piece| piece.id.index.is_none() || piece.content <= confirmed)
     {
         for piece in &mut survey.pieces {
             let is_unwritten = piece.id.index.is_none() && piece.state.serial == 0;
             if is_unwritten && !is_from_lost_period(&*view, chunk, piece.content)? {
-                piece.content = piece.content.min(coded.source);
+                piece.content = piece.content.min(confirmed);
             }
         }
     }

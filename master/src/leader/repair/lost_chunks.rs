@@ -12,7 +12,7 @@ use gfs_proto::size::REPLICATION_MAX;
 
 use crate::cluster::{FENCE, Reign, chunk_health};
 use crate::leader::grants::piece_survey::{PieceId, Survey};
-use crate::leader::grants::restored_forms::{may_have_other_form, survey_chunk};
+use crate::leader::grants::restored_forms::survey_chunk;
 use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::context::Context;
 use crate::leader::shared::interfaces::SoftState;
@@ -101,7 +101,9 @@ async fn watch_chunks_that_have_grown(context: &Context, reign: &Reign) -> Resul
         if read::file_chunk(&*context.log.view(), file.id, index) != Ok(handle) {
             return Ok(());
         }
-        let longest = longest_length(context, reign, &chunk).await?.map(u64::from);
+        // The chunk may have other servers and another form by now.
+        let survey = survey_chunk(context, reign, &chunk).await?;
+        let longest = survey.pieces.iter().map(|piece| u64::from(piece.state.length)).max();
         if longest.is_none_or(|length| Some(u64::from(index.raw()) * chunk_bytes + length) > file.length()) {
             // A locked file refuses this, and can't have grown.
             drop(context.log.propose(Command::ExpectWrites { file: file.id, index, handle }).await?);
@@ -131,20 +133,6 @@ fn chunks_that_change_form(context: &Context) -> Result<Vec<ChunkHandle>> {
         found.extend(chunks.iter().filter(|chunk| chunk.changes_form()).map(|chunk| chunk.handle));
     }
     Ok(found)
-}
-
-/// `None` if no server answers.
-async fn longest_length(context: &Context, reign: &Reign, chunk: &Chunk) -> Result<Option<u32>> {
-    if may_have_other_form(context, chunk)? {
-        return Ok(survey_chunk(context, reign, chunk)
-            .await?
-            .pieces
-            .iter()
-            .map(|piece| piece.state.length)
-            .max());
-    }
-    let replicas = context.servers.inspect_replicas(reign, chunk.handle, &chunk.members).await;
-    Ok(replicas.into_iter().flatten().map(|replica| replica.length).max())
 }
 
 /// `is_untouched`: no client has used the restored files yet.
@@ -261,7 +249,7 @@ fn is_lost(context: &Context, chunk: &Chunk) -> bool {
         // Guard coded_looks_lost: if the form has changed since the backup, no member has the piece that the row names.
         let involves_shards =
             chunk.coded().is_some() || !cluster.shards_of(chunk.handle, &chunk.members).is_empty();
-        if involves_shards && cluster.has_any_piece(chunk) {
+        if (involves_shards && cluster.has_any_piece(chunk)) || cluster.has_version_newer_than_state(chunk) {
             return false;
         }
         chunk_health(chunk, &cluster.known_replicas(chunk, view, now)) == Health::Lost

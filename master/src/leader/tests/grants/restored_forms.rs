@@ -61,6 +61,16 @@ async fn written_replicas_replace_the_shards_of_the_backup() {
     assert_eq!((after.coded(), &after.members), (None, &before.members));
 }
 
+#[tokio::test(start_paused = true)]
+async fn shards_of_the_backup_are_not_named_before_the_reports() {
+    let mut stage = Stage::new(SERVERS);
+    let handle = stage.coded_chunk().await;
+    stage.restore(stage.back_up(), SERVERS - 1);
+    assert_eq!(settle(&stage, handle).await, Err(Error::GrantPending { handle }));
+    stage.register(SERVERS);
+    assert!(settle(&stage, handle).await.unwrap().coded().is_some());
+}
+
 // Guard half_named_shards_win.
 #[tokio::test(start_paused = true)]
 async fn one_shard_with_a_higher_version_outranks_no_replicas() {
