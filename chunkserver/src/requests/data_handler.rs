@@ -20,11 +20,13 @@ pub(crate) struct ReplicaHandler(pub(crate) Arc<Groups>);
 impl ReplicaHandler {
     /// The stored handles of the pieces that may serve a frame with this handle.
     fn pieces_behind(&self, handle: ChunkHandle) -> Vec<ChunkHandle> {
-        let store = &self.0.root.store;
-        if handle.is_shard() || !store.has_shards() {
-            return vec![handle];
+        let owner = self.0.owner_of(handle).filter(|_| !handle.is_shard());
+        let shards = owner.map(|owner| owner.serving_shards(handle)).unwrap_or_default();
+        if shards.is_empty() {
+            vec![handle]
+        } else {
+            shards.into_iter().map(|shard| shard.stored()).collect()
         }
-        store.pieces_of(handle)
     }
 }
 
