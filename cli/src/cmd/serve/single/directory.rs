@@ -6,6 +6,7 @@
 //! invitation[.master]        kept fresh by the master
 //! single.lock s3-address     held while the command runs; where `gfs health` asks
 //! drive-number               its position among several drives; the first has no such file
+//! drive-count                how many drives the store has had, if several
 //! ```
 
 use std::fs::{self, File, TryLockError};
@@ -27,6 +28,7 @@ const TOKEN: &str = "token";
 const GATEWAY_TOKEN: &str = "gateway.token";
 const INVITATION: &str = "invitation";
 const DRIVE_NUMBER: &str = "drive-number";
+const DRIVE_COUNT: &str = "drive-count";
 const LOCK: &str = "single.lock";
 pub(super) const S3_ADDRESS: &str = "s3-address";
 /// The image sets this variable to a symbolic link, through which other commands find the directory.
@@ -80,6 +82,15 @@ impl DataDirectory {
                 .map_err(|error| explain_unwritable(&directory.path, error))?;
         }
         Ok(directory)
+    }
+
+    pub(super) fn raise_drive_count(&self, count: usize) -> Result<()> {
+        if count <= drive_count(&self.path) {
+            return Ok(());
+        }
+        let file = self.path.join(DRIVE_COUNT);
+        replace_file(&file, format!("{count}\n").as_bytes())
+            .with_context(|| format!("can't write {}", file.display()))
     }
 
     /// Whether the path still leads to the directory that was locked.
@@ -182,6 +193,22 @@ pub(super) fn was_used(path: &Path) -> bool {
 
 fn has_chunks(path: &Path) -> bool {
     path.join(CHUNKS).join("identity").exists()
+}
+
+fn drive_count(path: &Path) -> usize {
+    fs::read_to_string(path.join(DRIVE_COUNT)).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(1)
+}
+
+/// Without its last drives, a store would lack redundancy or a quorum, and nothing would name the cause.
+pub(super) fn check_drive_count(path: &Path, given: usize) -> Result<()> {
+    let count = drive_count(path);
+    if given < count {
+        return Err(usage_error(format!(
+            "{} belongs to a store of {count} drives: give all of them, also those that have failed",
+            path.display()
+        )));
+    }
+    Ok(())
 }
 
 /// The position of a drive decides on its ports, and on whether it has a master.

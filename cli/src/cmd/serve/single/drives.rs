@@ -49,6 +49,7 @@ impl Drives {
         for (path, number) in paths.iter().zip(1..) {
             directory::refuse_data_of_others(path)?;
             directory::check_drive_number(path, number)?;
+            directory::check_drive_count(path, paths.len())?;
         }
         refuse_several_clusters(&paths)?;
         let is_new = !paths.iter().any(|path| identity::has_started(&path.join(directory::MASTER)));
@@ -78,6 +79,7 @@ impl Drives {
                 |drive| drive.error,
             ));
         }
+        drives.write_to_each(|directory| directory.raise_drive_count(drives.usable.len()))?;
         Ok(drives)
     }
 
@@ -107,6 +109,8 @@ impl Drives {
             tracing::warn!(
                 "some drives share a file system, and would fail together: give each a disk of its own"
             );
+        } else if self.are_several() && devices.contains(&device_of(Path::new("/"))) {
+            tracing::warn!("one drive is on the root file system: check that its disk is mounted");
         }
         self.directories().for_each(DataDirectory::warn_of_other_files);
     }

@@ -16,6 +16,7 @@ const PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) struct Upkeep {
     fs: Gfs,
+    /// The link of the image points to the first of these drives.
     paths: Vec<PathBuf>,
     chunkservers: Vec<String>,
 }
@@ -30,17 +31,12 @@ impl Upkeep {
     }
 
     /// Runs until it is dropped.
-    pub(super) async fn run(self) {
-        let mut linked = self.paths.first().cloned();
+    pub(super) async fn run(mut self) {
         loop {
             if let Err(error) = self.forget_replaced_servers().await {
-                tracing::debug!(error = message_of(&error), "can't forget a replaced chunkserver yet");
+                tracing::debug!(error = message_of(&error), "can't list the chunkservers");
             }
-            if let Some(path) = self.first_readable_drive().await.filter(|path| linked.as_ref() != Some(path))
-            {
-                directory::point_link_to(&path);
-                linked = Some(path);
-            }
+            self.move_link_off_failed_drives().await;
             tokio::time::sleep(PERIOD).await;
         }
     }
@@ -55,19 +51,23 @@ impl Upkeep {
                 && servers.iter().any(|server| server.alive && server.address == former.address)
             {
                 let server = ServerId::from_raw(former.id);
-                self.fs.admin().forget_server(server, false).await?;
-                tracing::info!(%server, "forgot the chunkserver of a replaced drive");
+                match self.fs.admin().forget_server(server, false).await {
+                    Ok(()) => tracing::info!(%server, "forgot the chunkserver of a replaced drive"),
+                    Err(error) => tracing::debug!(%server, %error, "can't forget a replaced chunkserver yet"),
+                }
             }
         }
         Ok(())
     }
 
-    async fn first_readable_drive(&self) -> Option<PathBuf> {
-        for path in &self.paths {
-            if tokio::fs::read(path.join(S3_ADDRESS)).await.is_ok() {
-                return Some(path.clone());
+    /// Never returns to a drive, because each read of one that hangs takes a thread.
+    async fn move_link_off_failed_drives(&mut self) {
+        while let [linked, next, ..] = &self.paths[..] {
+            if let Ok(Ok(_)) = tokio::time::timeout(PERIOD, tokio::fs::read(linked.join(S3_ADDRESS))).await {
+                return;
             }
+            directory::point_link_to(next);
+            self.paths.remove(0);
         }
-        None
     }
 }

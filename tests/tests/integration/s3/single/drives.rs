@@ -164,6 +164,8 @@ async fn one_drive_grows_to_four_and_recovers_from_two() {
     printed(&machine.single.run(&["set", "-R", "/", "replication=3"]));
     machine.code_now("2+2").await;
     machine.wait_until_rebuilt(3).await;
+    let alone = gfs(&["server"]).arg(machine.drive(1)).output().unwrap();
+    assert!(complaint(&alone).contains("a store of 4 drives"), "{alone:?}");
 
     machine.pull(1);
     machine.pull(2);
