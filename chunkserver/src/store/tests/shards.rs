@@ -139,7 +139,7 @@ fn drained_shard_raises_the_format_of_its_new_disk() {
     assert!(store.copy_batch_off_disk(from, &mut handle(0)).unwrap().remove(0).finish().unwrap());
     store.close().unwrap();
 
-    crate::store::detach(&*files, Path::new(to), &SeededRandom::new(2), || Ok(())).unwrap();
+    detach(&*files, Path::new(to), &SeededRandom::new(2), || Ok(())).unwrap();
     let other = Store::open(&[to.into()], options(), files, &SeededRandom::new(3)).unwrap();
     assert!(has_format_for_shards(&memory, to) && other.has_shards());
     assert!(whole(&other, shard()).unwrap() == pattern(200_000, 1));
