@@ -23,7 +23,7 @@ impl Core {
             None => (at.full_path().ok_or(refused)?.to_owned(), 0),
         };
         let (entry, rev) = self.stat_entry(path, id, max_staleness).await?;
-        Ok(LookupReply { attributes: entry.into(), chunks: Vec::new(), passes: Default::default(), rev })
+        Ok(LookupReply { attributes: entry.into(), chunks: Vec::new(), details: Default::default(), rev })
     }
 
     pub(crate) async fn list_on_old_masters(

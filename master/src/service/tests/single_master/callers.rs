@@ -203,6 +203,7 @@ async fn only_a_members_certificate_gets_tokens_for_shards() {
             base,
             primary,
             writer: false,
+            fresh: false,
         })
         .await;
     alone.propose(confirm(source)).await;
