@@ -8,7 +8,7 @@ use gfs_proto::time::Moment;
 
 use super::{Cluster, NewReplicas};
 use crate::plan::placement::Candidate;
-use crate::plan::shard_placement::{Unplaceable, best_spread, pick_for_shards, racks_survived};
+use crate::plan::shard_placement::{Unplaceable, best_spread, pick_for_shards};
 use crate::state::Chunk;
 
 /// Neighbours for each shard, in one search after the other. A search is widened if its racks are too uneven.
@@ -71,18 +71,6 @@ impl Cluster {
         let replica_racks = u32::try_from(used.len().max(self.racks)).unwrap_or(u32::MAX).min(chunk.goal);
         let wanted = replica_racks.saturating_sub(1).min(racks.unwrap_or(u32::MAX));
         pick_for_shards(&candidates, code, &chunk.members, wanted, chunk.handle.raw())
-    }
-
-    /// How many lost racks a chunk would survive if it were coded now.
-    pub(crate) fn racks_survived_by(
-        &self,
-        code: Code,
-        chunk_bytes: u32,
-        now: Moment,
-    ) -> Result<u32, Unplaceable> {
-        let mut candidates = self.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
-        candidates.retain(|candidate| self.takes_shards(candidate));
-        racks_survived(&candidates, code)
     }
 
     pub(crate) fn rack_of(&self, server: ServerId) -> &str {

@@ -25,7 +25,7 @@ pub(crate) fn best_spread(candidates: &[Candidate], code: Code) -> Spread {
 }
 
 /// How many lost racks the shards survive on these servers.
-pub(crate) fn racks_survived(candidates: &[Candidate], code: Code) -> Result<u32, Unplaceable> {
+fn racks_survived(candidates: &[Candidate], code: Code) -> Result<u32, Unplaceable> {
     if candidates.len() < usize::from(code.shards()) {
         return Err(Unplaceable::TooFewServers { have: candidates.len() });
     }
