@@ -151,7 +151,7 @@ impl Cli {
 pub(crate) enum Command {
     /// Run a whole cluster on this machine, one process per server
     Dev(Dev),
-    /// Serve S3 from one directory: a master, a chunkserver and a gateway together
+    /// Serve S3 from one machine, with one directory or several drives
     Single(Box<Single>),
     /// Ask whether `gfs single` or a gateway can serve objects
     Health(Health),
