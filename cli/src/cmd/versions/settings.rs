@@ -21,6 +21,10 @@ pub(crate) async fn change(fs: &Gfs, path: &str, directory: &Attributes, changes
             Setting::Retention(default) => lock = Some(so_far.with_default(default)),
             Setting::LongestRetention(longest) => lock = Some(so_far.with_longest(longest)),
             Setting::Replication(_)
+            | Setting::Code(_)
+            | Setting::InheritedCode
+            | Setting::After(_)
+            | Setting::Racks(_)
             | Setting::Trash(_)
             | Setting::MaxBytes(_)
             | Setting::MaxEntries(_)
