@@ -361,7 +361,8 @@ impl Server {
         let config = ChunkserverConfig {
             invitation: servers.invitation_for(self.role),
             advertise: Some(format!("{}:{CHUNKSERVER_PORT}", self.name)),
-            rack: format!("rack-{}", self.number % 3),
+            // In three racks, shards would be less safe than replicas, so nothing would be coded.
+            rack: format!("rack-{}", if plan.code.is_some() { self.number } else { self.number % 3 }),
             buffer_bytes: plan.buffer_bytes,
             ..ChunkserverConfig::new(directories, servers.masters())
         };
