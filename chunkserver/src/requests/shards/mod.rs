@@ -3,6 +3,8 @@
 //! - `describe`, `make` and `decode` turn one form of a chunk into the other, outside any grant
 //! - `name` is a member's part in a grant of shards
 //! - `inspect` verifies a stored shard, and tells what it is
+//!
+//! May use: `coded_read`, `grant`.
 
 mod budget;
 mod decode;
