@@ -5,6 +5,8 @@
 //! - `source`: reads the stored bytes of one shard, here or on a sibling
 //! - `shard_reader`: reads the payload of any shard, and decodes it from others if necessary
 //! - `for_client`: serves any range of the chunk
+//!
+//! May use: nothing beside it.
 
 mod for_client;
 mod for_sibling;
