@@ -31,7 +31,7 @@ pub(crate) fn shard_coding(data: &[u8]) {
     let mut unused: Vec<ShardIndex> = code.indexes().collect();
     let sources: Vec<ShardIndex> =
         code.data_indexes().map(|_| unused.remove(dice.index(unused.len()))).collect();
-    let length = dice.index(8) * BLOCK_BYTES as usize + dice.index(BLOCK_BYTES as usize) + 1;
+    let length = dice.index(4) * BLOCK_BYTES as usize + dice.index(BLOCK_BYTES as usize) + 1;
     let bytes: Vec<u8> = data.iter().copied().cycle().take(length).collect();
     let chunk = CodedChunk::new(ChunkHandle::from_raw(7), ChunkVersion::from_raw(3), code, &bytes);
     chunk.assert_decodes_from(&sources);

@@ -73,10 +73,14 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
         children.start_first_masters()?;
         let fs = children.watch_during(setup.log_in()).await?;
         children.start_other_servers()?;
-        children.watch_during(setup.prepare(&fs, &key, &root, &buckets)).await?;
         if drives.are_several() {
-            tokio::spawn(stop.clone().run_until_cancelled_owned(Box::pin(Upkeep::new(fs, &drives).run())));
-        } else {
+            // Before the setup: recovered masters serve no file until the servers of replaced drives are forgotten.
+            tokio::spawn(
+                stop.clone().run_until_cancelled_owned(Box::pin(Upkeep::new(fs.clone(), &drives).run())),
+            );
+        }
+        children.watch_during(setup.prepare(&fs, &key, &root, &buckets)).await?;
+        if !drives.are_several() {
             fs.close().await;
         }
         // S3 must not depend on the web UI, whose port may be taken.

@@ -129,7 +129,7 @@ impl Machine {
 async fn two_of_six_drives_fail_and_are_replaced() {
     let mut machine = Machine::with_object(6).await;
     machine.code_now("4+2").await;
-    printed(&machine.single.run(&["user", "add", "job", "--admin"]));
+    printed(&machine.single.run(&["user", "add", "job", "--uid", "1234", "--gid", "1234"]));
     let key = &json_lines(&machine.single.run(&["key", "create", "--user", "job", "--json"]))[0];
     let key = Login { id: key["key"].as_str().unwrap(), secret: key["secret"].as_str().unwrap() };
 
