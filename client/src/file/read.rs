@@ -9,7 +9,6 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};
 use gfs_transport::outcome::{Watch, record_last_error};
-use gfs_types::id::EntryId;
 use gfs_types::size::{BLOCK_BYTES, ChunkBytes, PAYLOAD_BYTES_MAX};
 use gfs_types::{Error, Result};
 use tokio::io::{AsyncRead, ReadBuf};
@@ -82,22 +81,6 @@ pub(crate) fn split_into_pieces(
     })
 }
 
-/// Like [`split_into_pieces`], but a piece of an erasure-coded chunk also ends with its shard, so that one server has it all.
-fn split_at_shard_borders(
-    core: Arc<Core>,
-    file: EntryId,
-    mut range: std::ops::Range<u64>,
-) -> impl Iterator<Item = Piece> + Send {
-    std::iter::from_fn(move || {
-        let mut piece = split_into_pieces(core.chunk_bytes, range.clone()).next()?;
-        if let Some(border) = core.cache.next_shard_border(file, piece.index, piece.within) {
-            piece.length = piece.length.min(border - piece.within);
-        }
-        range.start += u64::from(piece.length);
-        Some(piece)
-    })
-}
-
 /// Reads a range within the file's known length.
 pub(crate) async fn read_range(
     core: &Arc<Core>,
@@ -125,11 +108,10 @@ fn stream_pieces(
     file: &Arc<FileState>,
     range: std::ops::Range<u64>,
 ) -> BoxStream<'static, Result<Bytes>> {
-    let pieces = split_at_shard_borders(core.clone(), file.id, range);
     let core = core.clone();
     let file = file.clone();
     let window = core.options.window;
-    stream::iter(pieces)
+    stream::iter(split_into_pieces(core.chunk_bytes, range))
         .map(move |piece| {
             let core = core.clone();
             let file = file.clone();

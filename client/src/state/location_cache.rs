@@ -221,10 +221,6 @@ impl Cache {
         self.queue_if_due(Renewal { what: Renewable::Location, file, index, used: now });
         self.inner.lock().locations.find((file, index), now)
     }
-    /// Where the next shard begins after `offset`, if the chunk is known to be erasure-coded.
-    pub(crate) fn next_shard_border(&self, file: EntryId, index: ChunkIndex, offset: u32) -> Option<u32> {
-        self.inner.lock().locations.entries.get(&(file, index))?.1.data_shards.as_ref()?.next_border(offset)
-    }
     pub(crate) fn cache_location_if_confirmed(
         &self,
         file: EntryId,

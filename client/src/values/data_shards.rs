@@ -28,11 +28,6 @@ impl DataShards {
     pub(crate) fn is_holder(&self, server: ServerId) -> bool {
         self.holders.contains(&server)
     }
-
-    /// The first offset after this one at which another shard begins.
-    pub(crate) fn next_border(&self, offset: u32) -> Option<u32> {
-        self.layout.parts(offset..u32::MAX).nth(1).map(|part| part.chunk_offset)
-    }
 }
 
 #[cfg(test)]
@@ -50,6 +45,5 @@ mod tests {
             offsets.map(|at| shards.holder_of(at).map(ServerId::raw)),
             [Some(7), Some(7), Some(5), None]
         );
-        assert_eq!(offsets.map(|at| shards.next_border(at)), [Some(border), Some(border), None, None]);
     }
 }
