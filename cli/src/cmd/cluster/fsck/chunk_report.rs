@@ -175,7 +175,7 @@ pub(super) fn as_json(
 pub(super) struct ReplicaLocation<'a> {
     server: u64,
     address: &'a str,
-    rack: &'a str,
+    pub(super) rack: &'a str,
 }
 
 impl<'a> From<&'a gfs_client::Server> for ReplicaLocation<'a> {

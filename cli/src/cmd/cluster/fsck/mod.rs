@@ -335,7 +335,7 @@ impl Checker<'_> {
                     let members = chunk.replicas.iter().filter(|replica| replica.member);
                     let replicas =
                         members.filter_map(|replica| replica.replica.as_ref()).map(ReplicaLocation::from);
-                    self.report_misplaced(&path, chunk.index, chunk.handle, replicas.collect())?;
+                    self.report_misplaced(&path, chunk.index, chunk.handle, replicas.collect()).await?;
                 }
                 if !healthy {
                     self.recheck_and_report_unhealthy(&path, chunk).await?;
@@ -350,7 +350,7 @@ impl Checker<'_> {
         }
     }
 
-    fn report_misplaced(
+    async fn report_misplaced(
         &mut self,
         path: &str,
         index: u32,
@@ -360,9 +360,12 @@ impl Checker<'_> {
         self.tally.misplaced += 1;
         let position = ChunkPosition { path, index };
         let json = chunk_report::misplaced_as_json(&position, handle, &replicas);
-        self.bar.suspend(|| {
-            self.session.print(&json, || chunk_report::misplaced_as_text(&position, handle, &replicas))
-        })
+        // The code only changes the wording, so a chunk that is gone meanwhile is no error.
+        let pieces = self.pieces_if_any_is_shard(ChunkHandle::from_raw(handle)).await;
+        let is_coded = pieces.ok().flatten().is_some_and(|pieces| pieces.code.is_some());
+        let as_text =
+            if is_coded { shard_report::misplaced_as_text } else { chunk_report::misplaced_as_text };
+        self.bar.suspend(|| self.session.print(&json, || as_text(&position, handle, &replicas)))
     }
 
     /// Checks all files below a directory, one by one. Goes depth first, so that a wide tree needs little memory.
@@ -428,7 +431,7 @@ impl Checker<'_> {
     async fn report_misplaced_of_file(&mut self, path: &str, id: EntryId) -> Result<()> {
         for chunk in self.session.fs.admin().misplaced_chunks(id).await.if_found()?.unwrap_or_default() {
             let replicas = chunk.replicas.iter().map(ReplicaLocation::from).collect();
-            self.report_misplaced(path, chunk.index, chunk.handle.raw(), replicas)?;
+            self.report_misplaced(path, chunk.index, chunk.handle.raw(), replicas).await?;
         }
         Ok(())
     }
@@ -470,8 +473,8 @@ impl Checker<'_> {
             self.without_shards.extend((!pieces.group_has_shards).then_some(group));
             return Ok(None);
         }
-        let is_plain =
-            pieces.chunk.health() == ChunkHealth::BelowGoal && !chunk_report::is_damaged(&pieces.chunk);
+        let is_plain = matches!(pieces.chunk.health(), ChunkHealth::BelowGoal | ChunkHealth::Healthy)
+            && !chunk_report::is_damaged(&pieces.chunk);
         Ok(Some(if is_plain { pieces } else { admin.inspect_pieces(handle).await? }))
     }
 

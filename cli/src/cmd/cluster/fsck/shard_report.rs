@@ -4,7 +4,7 @@ use gfs_client::{CheckedReplica, ChunkHealth, ChunkPieces};
 use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
-use super::chunk_report::{self, ChunkPosition, is_damaged, is_unreadable, whole_members};
+use super::chunk_report::{self, ChunkPosition, ReplicaLocation, is_damaged, is_unreadable, whole_members};
 use super::repair_capacity::Shortage;
 
 /// Whether the masters were restored from a backup, and a piece is from the time after it.
@@ -85,6 +85,25 @@ pub(super) fn as_text(
         accept_command(pieces).map(|command| format!("  if the missing pieces never come back: {command}")),
     );
     lines.join("\n")
+}
+
+pub(super) fn misplaced_as_text(
+    position: &ChunkPosition<'_>,
+    handle: u64,
+    shards: &[ReplicaLocation<'_>],
+) -> String {
+    let mut racks: Vec<&str> = shards.iter().map(|at| at.rack).collect();
+    racks.sort_unstable();
+    let counts: Vec<String> = racks
+        .chunk_by(|one, other| one == other)
+        .map(|same| format!("{} in {}", same.len(), same[0]))
+        .collect();
+    escape_controls(&format!(
+        "{} #{} c{handle}  too many shards in one rack: {}; they move once a rack with fewer has another chunkserver with room",
+        position.path,
+        position.index,
+        counts.join(", ")
+    ))
 }
 
 fn shard_as_text(shard: &CheckedReplica, index: u32) -> String {
