@@ -195,6 +195,9 @@ pub(crate) fn confirm_grant(
         // The grant is already confirmed: the leader repeats the command because it got no answer.
         return Ok(Applied::Confirmed { version });
     };
+    if pending.writer && chunk.coded().is_some() {
+        write_tracking::watch_if_last_of_file(change, &chunk)?;
+    }
     chunk.confirmed = version;
     chunk.members = pending.members;
     chunk.history.coded = chunk.history.pending_coded.take();

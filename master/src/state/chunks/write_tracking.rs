@@ -122,6 +122,24 @@ pub(crate) fn watch_chunk(change: &mut Change<'_>, file: EntryId, index: ChunkIn
     }
 }
 
+/// Watches a chunk that a writer has turned back, if it ends its file. `ExpectWrites` comes one commit later, and masters that
+/// are restored from a backup of that moment would otherwise never learn that the file has grown.
+pub(crate) fn watch_if_last_of_file(change: &mut Change<'_>, chunk: &Chunk) -> Result<(), Rejected> {
+    let file = match read::file_by_id(change.view(), chunk.file) {
+        Ok(file) => file,
+        Err(damaged @ Rejected::Damaged {}) => return Err(damaged),
+        Err(_) => return Ok(()),
+    };
+    if let Some(last) = file.chunk_count.checked_sub(1).map(ChunkIndex::from_raw)
+        && file.check_is_mutable().is_ok()
+        && read::file_chunk(change.view(), file.id, last)? == chunk.handle
+        && index_of_watched(change.view(), chunk)?.is_none()
+    {
+        watch_chunk(change, file.id, last, chunk);
+    }
+    Ok(())
+}
+
 /// Updates the list of watched chunks after a copy has replaced a chunk of a file.
 pub(crate) fn unwatch_old_and_watch_copy(
     change: &mut Change<'_>,

@@ -123,6 +123,16 @@ fn pending_form_can_be_replaced_by_the_confirmed_one() {
 }
 
 #[test]
+fn file_can_grow_as_soon_as_its_last_chunk_is_turned_back() {
+    let mut world = coded();
+    world.run_lines("finish c1 v3/0 300");
+    prepare(&mut world, replicas(&[1, 2], true)).unwrap();
+    confirm(&mut world);
+    world.run_lines("finish c1 v4/1 303");
+    assert_eq!(read::file_by_id(&world.memory, row(&world).file).unwrap().length(), Some(303));
+}
+
+#[test]
 fn forms_wait_for_the_cluster_version() {
     let mut world = replicated(19);
     assert_eq!(prepare(&mut world, shards(2, &[2, 3, 4])), Err(Rejected::TooEarly {}));
