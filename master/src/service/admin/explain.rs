@@ -86,6 +86,7 @@ fn describe_chunk(
     }
     if let Some((problem, step)) = explained.trouble {
         let (repair, text) = describe_step(problem, &step);
+        let text = chunk.coded().and_then(|_| text_for_shards(problem, &step)).map_or(text, str::to_owned);
         (described.problem, described.repair, described.repair_text) =
             (problem_name(problem).into(), repair.into(), text);
     }
@@ -167,6 +168,19 @@ fn describe_step(problem: Problem, step: &RepairStep) -> (&'static str, String) 
         RepairStep::Next => ("next", "Repair is about to begin."),
     };
     (name, text.to_owned())
+}
+
+/// The sentences that differ for a coded chunk.
+fn text_for_shards(problem: Problem, step: &RepairStep) -> Option<&'static str> {
+    match (problem, step) {
+        (Problem::Unhealthy(Health::Away | Health::Lost), RepairStep::NoSource) => Some(
+            "Repair has too few shards to rebuild the others, and deletes none. Bring back the missing chunkservers or their disks.",
+        ),
+        (Problem::Unhealthy(_) | Problem::Draining(_), RepairStep::NoServer) => Some(
+            "Repair waits, because each shard needs a chunkserver of its own. Start or add one, or make room.",
+        ),
+        _ => None,
+    }
 }
 
 fn describe_intake(intake: Intake) -> String {

@@ -195,8 +195,8 @@ impl Summary {
         let mut holders: Vec<&Holder> =
             self.servers.values().filter(|holder| !holder.replicas.is_empty()).collect();
         holders.sort_by_key(|holder| holder.server.obstacle.is_empty());
-        let mut lines =
-            if holders.is_empty() { Vec::new() } else { vec![String::new(), "Replicas:".to_owned()] };
+        let heading = if self.coded > 0 { "Replicas and shards:" } else { "Replicas:" };
+        let mut lines = if holders.is_empty() { Vec::new() } else { vec![String::new(), heading.to_owned()] };
         lines.extend(holders.iter().take(limit).map(|Holder { server, replicas }| {
             let counts: Vec<String> =
                 replicas.iter().map(|(state, count)| format!("{} {state}", show_count(*count))).collect();
@@ -258,6 +258,7 @@ impl Summary {
                 .iter()
                 .any(|replica| replica.server == *id && replica.state() == ReplicaState::Whole);
             let reason = match holder.server.obstacle.as_str() {
+                "" if has_one && !chunk.code.is_empty() => "has a shard already",
                 "" if has_one => "has a replica already",
                 "" if chunk.problem == "misplaced" => "would add no rack, or is slow",
                 "" => "can take one",
