@@ -27,13 +27,14 @@ pub async fn explain_chunks(fs: &Gfs, path: &str) -> Result<Vec<ExplainedChunk>>
     Ok(fs.admin().explain(fs.open(path).await?.id(), 0).await?.chunks)
 }
 
-/// Whether a chunk has each shard whole on a server of its own, and no other piece.
+/// Whether a chunk has each shard whole on a server of its own, and no other piece on a live server.
 pub fn is_fully_coded(chunk: &ExplainedChunk) -> bool {
     let Ok(code) = chunk.code.parse::<Code>() else { return false };
     let whole = || chunk.replicas.iter().filter(|piece| piece.state() == ReplicaState::Whole);
     let indexes: BTreeSet<u32> = whole().filter_map(|piece| piece.shard).collect();
     let servers: BTreeSet<u64> = whole().map(|piece| piece.server).collect();
-    [indexes.len(), servers.len(), chunk.replicas.len()] == [usize::from(code.shards()); 3]
+    let present = chunk.replicas.iter().filter(|piece| piece.state() != ReplicaState::Away);
+    [indexes.len(), servers.len(), present.count()] == [usize::from(code.shards()); 3]
 }
 
 /// Waits until all chunks of a file are coded, and their replicas are deleted.
