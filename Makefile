@@ -283,7 +283,7 @@ disk-errors: setup-tests build
 CODED = --code 2+2
 CODED_MATRIX = $(JEPSEN) matrix $(CODED) --time 16s --workload mixed,cells,retry
 erasure-coding: setup-tests build
-	$(MAKE) sim OPTIONS="$(CODED)"
+	$(MAKE) sim TIME=40s OPTIONS="$(CODED)"
 	for secured in 0 1; do export GFS_SECURED=$$secured; \
 		$(CODED_MATRIX) --nemesis $(subst +last-lost,,$(MIXES)) && \
 		$(CODED_MATRIX) --nemesis $(VOLUME_MIXES) --volumes 2 && \

@@ -66,7 +66,7 @@ fn simulation_with_disk_errors_loses_nothing() {
 
 #[test]
 fn simulation_with_a_code_finds_no_error() {
-    let arguments = ["run", "--json", "--seed", "2", "--time", "12s", "--code", "2+2"];
+    let arguments = ["run", "--json", "--seed", "8", "--time", "15s", "--code", "2+2"];
     let report = report(&Command::new(simulator()).args(arguments).output().unwrap());
     assert_eq!(report["good"], true, "cargo run -p gfs-sim -- {}: {report:#}", arguments.join(" "));
     for change in ["coded", "turned_back"] {
