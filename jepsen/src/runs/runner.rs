@@ -29,7 +29,9 @@ use crate::interfaces::{self, Interfaces};
 use crate::nemesis::{CHUNKSERVERS, FAULTS, Fault, FaultCounts, Nemesis, STRUCK};
 use crate::report::report;
 use crate::runs::converge;
-use crate::workload::{Home, Rounds, STANDING_VOLUMES_MAX, Scene, Spread, Workload, all_workloads};
+use crate::workload::{
+    Home, Rounds, STANDING_VOLUMES_MAX, Scene, Spread, Workload, all_workloads, without_rests,
+};
 
 /// How long the cluster may take to restore everything after the last fault.
 const HEALING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -147,6 +149,9 @@ impl Plan {
         match self.operations {
             // One in ten operations may be refused or have an unknown outcome.
             Some(operations) => operations.saturating_mul(self.clients).saturating_mul(9) / 10,
+            None if self.code.is_some() => {
+                workload.minimum.all_per_second.saturating_mul(without_rests(self.time_ms)) / 1000
+            }
             None => workload.minimum.all_per_second.saturating_mul(self.time_ms) / 1000,
         }
     }

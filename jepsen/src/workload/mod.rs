@@ -70,8 +70,14 @@ pub const STANDING_VOLUMES_MAX: usize = 4;
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// With an erasure code, writers rest in these parts of each cycle. The short rest ends while chunks are being coded.
-const RESTS_MS: [std::ops::Range<u128>; 2] = [2000..7000, 8000..11_000];
-const CYCLE_MS: u128 = 11_000;
+const RESTS_MS: [std::ops::Range<u64>; 2] = [2000..7000, 8000..11_000];
+const CYCLE_MS: u64 = 11_000;
+
+/// The part of a time in which writers work, on average.
+pub(crate) fn without_rests(time_ms: u64) -> u64 {
+    let resting: u64 = RESTS_MS.iter().map(|rest| rest.end - rest.start).sum();
+    time_ms.saturating_mul(CYCLE_MS - resting) / CYCLE_MS
+}
 
 /// A workload and its checker.
 pub struct Workload {
@@ -337,8 +343,8 @@ impl Scene {
 
     /// Waits while writers rest.
     async fn rest(&self) {
-        let is_rest =
-            || RESTS_MS.iter().any(|rest| rest.contains(&(self.recorder.elapsed().as_millis() % CYCLE_MS)));
+        let elapsed_ms = || u64::try_from(self.recorder.elapsed().as_millis()).unwrap_or(0);
+        let is_rest = || RESTS_MS.iter().any(|rest| rest.contains(&(elapsed_ms() % CYCLE_MS)));
         while self.has_rests && self.goes_on() && is_rest() {
             tokio::time::sleep(AGAIN).await;
         }
