@@ -38,7 +38,7 @@ async fn append_repeated_after_coding_lands_once() {
 async fn snapshot_stays_coded_when_its_original_changes() {
     let coded = CodedCluster::start("2+2", 5).await;
     let original = coded.write_coded(FILE, 3 * CHUNK_BYTES).await;
-    // Nothing would code the chunks of this snapshot again.
+    // The snapshot is outside the coded directory, so a chunk that was turned back would stay so.
     printed(&coded.cluster.run_gfs(&["snapshot", FILE, "/snapshot"]).unwrap());
     let reader = coded.cluster.connect().await.unwrap().open(FILE).await.unwrap();
     assert!(reader.read().await.unwrap() == original);
@@ -92,7 +92,7 @@ async fn write_needs_k_shards_and_outdates_the_others() {
     assert!(reader.read().await.unwrap() == bytes);
     holders.iter().for_each(|name| coded.cluster.kill(name).unwrap());
     let hasty = coded.cluster.connect().patience(Duration::from_secs(2)).await.unwrap();
-    hasty.open(FILE).await.unwrap().write_at(0, "lost").await.unwrap_err();
+    hasty.file_by_id(reader.id()).write_at(0, "lost").await.unwrap_err();
 
     coded.cluster.restart(&holders[2]).unwrap();
     overwrite(&coded, &mut bytes, CHUNK_BYTES / 2 - 5).await;
