@@ -87,27 +87,21 @@ async fn shards_of_rolled_back_servers_need_no_decision() {
     let copies: Vec<PathBuf> = names.iter().map(copy).collect();
     coded.cluster.restart_all().unwrap();
     coded.until_coded(PATH).await;
+    let handle = ChunkHandle::from_raw(chunk.handle);
+    let before = coded.fs.admin().inspect_chunk(handle).await.unwrap().confirmed;
 
     coded.kill_holders_of(&chunk, &[0, 1, 2]).await;
     for (name, copy) in names.iter().zip(&copies) {
         coded.cluster.restore_data(name, copy).unwrap();
     }
     coded.cluster.restart_all().unwrap();
-    let admin = coded.fs.admin();
     let is_taken_back = async || {
-        let shards = admin.inspect_chunk(ChunkHandle::from_raw(chunk.handle)).await?.replicas;
-        ensure!(
-            shards.iter().all(|it| it.member && it.inspected.is_some_and(|shard| !shard.partial)),
-            "{shards:?}"
-        );
+        let now = coded.fs.admin().inspect_chunk(handle).await?;
+        let are_whole =
+            now.replicas.iter().all(|it| it.member && it.inspected.is_some_and(|shard| !shard.partial));
+        ensure!(now.confirmed > before && are_whole, "{now:?}");
         Ok(())
     };
-    let has_noticed = async || {
-        let log = coded.cluster.log_of(&coded.cluster.leader().await?);
-        ensure!(log.matches("uses an older copy").count() >= 3);
-        Ok(())
-    };
-    eventually("the leader notices the older copies", TIMEOUT, has_noticed).await.unwrap();
     eventually("all shards are taken back", TIMEOUT, is_taken_back).await.unwrap();
     coded.until_coded(PATH).await;
     coded.assert_content(PATH, &bytes).await;
