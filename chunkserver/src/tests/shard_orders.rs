@@ -145,18 +145,23 @@ impl Leader {
         self.cluster.control(server).await.delete_replica(order).await.unwrap().into_inner().deleted
     }
 
-    /// Reads once, after the server's pieces have had time to be validated.
+    /// Reads as soon as the server's piece is validated.
     async fn read(&self, server: u64, handle: ChunkHandle, version: u64, length: u32) -> Result<Bytes> {
         let range = Range { handle, version: ChunkVersion::from_raw(version), offset: 0, length };
-        let beats = || self.cluster.master.0.lock().beats(server.try_into().unwrap());
-        let before = beats();
-        let read =
-            || self.cluster.links.read(self.cluster.peer(server), &range, ReadOptions::default(), TIMEOUT);
-        if let Ok(reply) = read().await {
-            return Ok(reply.bytes);
+        let deadline = tokio::time::Instant::now() + DEADLINE;
+        loop {
+            match self
+                .cluster
+                .links
+                .read(self.cluster.peer(server), &range, ReadOptions::default(), TIMEOUT)
+                .await
+            {
+                Err(Error::NotValidated { .. }) if tokio::time::Instant::now() < deadline => {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+                answer => return answer.map(|reply| reply.bytes),
+            }
         }
-        until("heartbeats", || beats() > before + 3).await;
-        Ok(read().await?.bytes)
     }
 
     /// Writes over the only chunk file of a server.
@@ -309,7 +314,10 @@ async fn shard_stays_silent_after_its_grant_has_ended() {
     leader.cluster.grant(4, &[1], &[1]).await.unwrap();
     assert!(leader.delete(1, CHUNK.raw(), 4).await);
     for server in [1, 2] {
-        assert!(matches!(leader.read(server, CHUNK, 3, 0).await, Err(Error::NotValidated { .. })));
+        let beats = || leader.cluster.master.0.lock().beats(server);
+        let before = beats();
+        until("further heartbeats are answered", || beats() > before + 2).await;
+        assert!(matches!(leader.cluster.read_once(server as u64, 3).await, Err(Error::NotValidated { .. })));
     }
 }
 
