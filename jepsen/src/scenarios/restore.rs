@@ -148,12 +148,14 @@ async fn round(
     store_again(cluster, &format!("/after-{round}"), dice, files, report).await?;
     check_contents(cluster, files, report).await?;
     tokio::time::sleep(SWEEP).await;
+    check_kept(cluster, &chunks, report)?;
     if code.is_some() {
-        // The sweep has had its time, and the chunks must still be able to change their form.
+        // Pieces of a form that the lost period had given up are orphans. The files must not need them.
+        connect(cluster).await?.admin().release_orphans().await?;
         change_forms(cluster, dice, files).await?;
         check_contents(cluster, files, report).await?;
     }
-    check_kept(cluster, &chunks, report)
+    Ok(())
 }
 
 /// Stores files one by one, so that the first are coded when the last is written.
