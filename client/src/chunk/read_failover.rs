@@ -139,6 +139,8 @@ struct ReadRetries {
     timeout: Duration,
     /// Set if all replicas were damaged in the last round. The read goes on, because a replica may be repaired.
     damage: Option<Error>,
+    /// Set if the last round ended with [`Error::TooFewShards`].
+    shortage: Option<Error>,
 }
 
 /// The next step of a read after all replicas have failed. The error is the last one of that round.
@@ -151,9 +153,16 @@ enum AfterRound {
 
 impl ReadRetries {
     fn new() -> Self {
-        Self { is_first_round: true, timeout: ANSWER_TIMEOUT, damage: None }
+        Self { is_first_round: true, timeout: ANSWER_TIMEOUT, damage: None, shortage: None }
     }
-    fn decide_after(&mut self, round: ReplicaRound, time_left: Duration) -> AfterRound {
+    fn decide_after(&mut self, mut round: ReplicaRound, time_left: Duration) -> AfterRound {
+        // A round that merely ran out of time must not hide the cause. Timeouts are rounded down to milliseconds.
+        if let Some(shortage) = self.shortage.take().filter(|_| time_left <= Duration::from_millis(1)) {
+            round.last_error = shortage;
+        }
+        if let Error::TooFewShards { .. } = round.last_error {
+            self.shortage = Some(round.last_error.clone());
+        }
         if round.all_damaged {
             self.damage = Some(round.last_error.clone());
         } else if !time_left.is_zero() {
@@ -470,6 +479,15 @@ mod tests {
         assert_eq!(after(round(&[DAMAGE], true), Duration::MAX), late, "a member is down");
         assert_eq!(after(silent(), Duration::MAX), late);
         assert_eq!(after(silent(), Duration::ZERO), DAMAGE, "the last round had no time");
+    }
+
+    #[test]
+    fn a_last_round_without_time_keeps_the_lack_of_shards() {
+        let too_few = Error::TooFewShards { handle: HANDLE, readable: 1, needed: 2 };
+        let mut retries = ReadRetries::new();
+        retries.decide_after(round(&[too_few.clone(), Error::unavailable("x")], false), Duration::MAX);
+        let last = retries.decide_after(round(&[Error::unavailable("x")], false), Duration::ZERO);
+        assert_eq!(last, AfterRound::RepeatAfterPause(too_few));
     }
 
     #[test]
