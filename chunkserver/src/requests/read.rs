@@ -37,10 +37,15 @@ impl Chunkserver {
         buffer: &Arc<PushBuffer>,
     ) -> Result<Option<ReadPlan>> {
         fault::try_reach("replica::read_received").await?;
-        if let Some(read) = self.admit_coded_read(request)? {
-            fault::reach("replica::before_read_served").await;
-            return self.finish_coded_read(read, request, buffer).await;
-        }
+        let plan = match self.admit_coded_read(request)? {
+            Some(read) => self.finish_coded_read(read, request, buffer).await?,
+            None => self.plan_replica_read(request).await?,
+        };
+        fault::reach("replica::before_read_served").await;
+        Ok(plan)
+    }
+
+    async fn plan_replica_read(&self, request: &ReadRequest) -> Result<Option<ReadPlan>> {
         let chunk = self.chunk_for_request(request.handle)?;
         let end = self.now().plus(request.timeout);
         // Set to the chunk's version right after its primary has told this server what is committed.
@@ -48,10 +53,7 @@ impl Chunkserver {
         for _ in 0..CHECKS_MAX {
             let check = |state: &mut State| self.check_and_plan_read(&chunk, state, request, asked.take());
             match self.run_read_locked(&chunk, self.is_quick_to_read(request), check)? {
-                ReadStep::Plan(plan) => {
-                    fault::reach("replica::before_read_served").await;
-                    return Ok(plan);
-                }
+                ReadStep::Plan(plan) => return Ok(plan),
                 ReadStep::Ask(primary, version) => {
                     let answer = self.links.ask_committed(&primary, chunk.handle, version, ASK_TIMEOUT).await;
                     let answer = answer.map_err(|error| {

@@ -3,7 +3,7 @@
 //! The root group is always asked first. It refuses a caller whose list of volumes is outdated, so its answer proves that
 //! no volume is left out.
 //!
-//! May use: `access`, `chunkservers`, `cluster_status`, `diagnosis`, `masters_and_backup`, `orphans`, `traces`.
+//! May use: `chunk_checks`, `access`, `chunkservers`, `cluster_status`, `diagnosis`, `masters_and_backup`, `orphans`, `traces`.
 
 mod changes;
 mod chunks;
