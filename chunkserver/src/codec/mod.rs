@@ -5,6 +5,8 @@
 //! [`Coder`] computes their bytes with a library, and these must match the [`Description`].
 //!
 //! A *stripe* is the same range of the payloads of several shards.
+//!
+//! May use: `store`.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod coder;

@@ -1,5 +1,7 @@
 //! What masters, chunkservers and clients share about erasure coding: codes, the ids of shards, and which shard has
 //! which bytes of a chunk. Only chunkservers compute parity.
+//!
+//! May use: `error`, `id`, `units`.
 
 mod code;
 mod layout;
