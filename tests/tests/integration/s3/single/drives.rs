@@ -106,6 +106,12 @@ impl Machine {
             ensure!(servers.len() == self.drives && servers.iter().all(|server| server.alive), "{servers:?}");
             let members = fs.admin().leader().await?.members;
             ensure!(members.len() == masters && members.iter().all(|member| member.voter), "{members:?}");
+            // Until a new master has joined, the lost one is listed at its address.
+            for number in 1..=masters {
+                let identity = std::fs::read(self.drive(number).join("master/identity.json"))?;
+                let identity: serde_json::Value = serde_json::from_slice(&identity)?;
+                ensure!(members.iter().any(|member| identity["member"]["id"] == member.id), "{members:?}");
+            }
             let checked = self.single.run(&["fsck"]);
             ensure!(checked.status.success(), "{checked:?}");
             Ok(())
