@@ -1,6 +1,6 @@
 //! Tests that bring their own faults and checks: bit rot, disk errors, fail points, power cuts and restored masters.
 //!
-//! May use: `check`, `history`, `hosts`, `measure`, `nemesis`, `runs`, `workload`.
+//! May use: `all_files`, `cold_files`, `check`, `history`, `hosts`, `measure`, `nemesis`, `runs`, `workload`.
 
 pub(crate) mod bit_rot;
 pub(crate) mod disk_errors;
