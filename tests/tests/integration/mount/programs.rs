@@ -436,6 +436,10 @@ async fn closed_files_and_new_ones_survive_an_outage() {
     .unwrap();
     let letter = format!("/proc/self/fd/{}/letter", std::os::fd::AsRawFd::as_raw_fd(&opened));
     make_many(&directory, "old");
+    // The letter needs the directory's attributes and names, which the mount caches for a second. Let them expire, so that
+    // these lookups fetch both just before the outage.
+    std::thread::sleep(Duration::from_secs(1));
+    assert!((0..5).all(|number| !directory.join(format!("absent-{number}")).exists()));
     let mut log = File::create(directory.join("log")).unwrap();
     log.write_all(b"before").unwrap();
     let servers = [cluster.names(Role::Master), cluster.names(Role::Chunkserver)].concat();
