@@ -436,31 +436,37 @@ fn successors(s: &State, bug: &str) -> Vec<(Event, State)> {
     all
 }
 
-/// Visits every state with so many grants, and one kind of fault at a time. Returns their number, and the steps to the
-/// first one that breaks a promise.
-pub(crate) fn explore(bug: &str, grants: u8) -> (usize, Option<Vec<String>>) {
-    let calm = Budget { grants, ..Budget::default() };
-    let budgets = [
-        calm,
-        Budget { phantom: true, ..calm },
-        Budget { loss: true, ..calm },
-        Budget { late_order: true, ..calm },
-        Budget { backup: true, ..calm },
-    ];
+/// Two replicas, or the shards that were just made from them.
+fn first_state(is_coded: bool, budget: Budget) -> State {
+    let (version, members) = if is_coded { (2, SHARD_SETS[0]) } else { (1, REPLICA_SETS[0]) };
+    let row = Row { confirmed: Grant { version, members, origin: 1, ..Grant::default() }, pending: None };
+    let mut state = State { row, last_version: version, validated: members, budget, ..State::default() };
+    for place in each(members) {
+        state.pieces[place] = Some(Piece { stored: version, origin: 1, ..Piece::default() });
+    }
+    state
+}
+
+/// Visits every state that so many grants reach from either form, with one kind of fault at a time. Returns their number,
+/// and the steps to the first one that breaks a promise.
+pub(crate) fn explore(bug: &str, grants_max: u8) -> (usize, Option<Vec<String>>) {
+    let budgets = (1..=grants_max).flat_map(|grants| {
+        let calm = Budget { grants, ..Budget::default() };
+        [
+            Budget { phantom: true, ..calm },
+            Budget { loss: true, ..calm },
+            Budget { late_order: true, ..calm },
+            Budget { backup: true, ..calm },
+        ]
+    });
     let mut total = 0;
-    let needs_backup =
-        ["restore", "newer_form", "half_named", "looks_lost"].iter().any(|part| bug.contains(part));
-    for budget in budgets.into_iter().filter(|budget| budget.backup || !needs_backup) {
-        let confirmed = Grant { version: 1, members: REPLICA_SETS[0], origin: 1, ..Grant::default() };
-        let mut first =
-            State { row: Row { confirmed, pending: None }, last_version: 1, budget, ..State::default() };
-        each(confirmed.members)
-            .for_each(|place| first.pieces[place] = Some(Piece { stored: 1, origin: 1, ..Piece::default() }));
+    for first in budgets.flat_map(|budget| [true, false].map(|is_coded| first_state(is_coded, budget))) {
         let (states, counterexample) =
             small::explore(first, |state| successors(state, bug), |state| state.is_bad(bug));
         total += states;
-        if counterexample.is_some() {
-            return (total, counterexample);
+        if let Some(mut steps) = counterexample {
+            steps.insert(0, Event("the chunk begins as", first.row.confirmed.members).to_string());
+            return (total, Some(steps));
         }
     }
     (total, None)
