@@ -52,7 +52,7 @@ impl Chunkserver {
 
     fn replica_from(&self, state: &ReplicaState, first_change: ChangeNumber) -> Replica {
         let validation = ChunkValidation { first_change, ..ChunkValidation::default() };
-        // A power cut erases commit marks. A shard needs none, and has no primary to ask.
+        // A shard holds only committed data, so it counts as committed even if a power cut has erased its mark.
         let is_marked = state.commit_mark.is_some_and(|mark| mark >= state.serial);
         let commit = CommitState::committed_if(is_marked || state.handle.is_shard());
         Replica::from_disk(self.own_id(), state.handle, summary_of(state), commit, validation)

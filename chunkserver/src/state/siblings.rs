@@ -71,7 +71,8 @@ impl Siblings {
 }
 
 impl Chunkserver {
-    /// Where the shards are, for a reader that knows `version`. If no master answers, locations older than `age_max` will do.
+    /// Returns the servers of a chunk's shards. Cached locations are refreshed after `age_max`, or sooner if they predate
+    /// `version`. If no master answers, the cached ones are used anyway.
     pub(crate) async fn locate_shards(
         &self,
         description: &Description,

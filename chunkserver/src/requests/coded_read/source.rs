@@ -17,7 +17,7 @@ use crate::data::read::ReadPart;
 use crate::data::{ExpectedShard, ReadRequest};
 use crate::state::server::Chunkserver;
 
-/// How long a sibling may be silent.
+/// Timeout for an answer from the server that holds another shard.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A shard is on two servers while it is moved.
 const SOURCES_MAX: usize = 2 * SHARDS_MAX as usize;

@@ -134,7 +134,7 @@ fn maintenance_time(args: &ServerMaintenance) -> Duration {
     if args.end { Duration::ZERO } else { args.time }
 }
 
-/// Returns the servers that it has changed.
+/// Returns the affected servers: the named one, or all in the named rack.
 pub(crate) async fn begin_or_end_maintenance(fs: &Gfs, args: &ServerMaintenance) -> Result<Vec<ServerId>> {
     let servers = match args.target().map_err(usage_error)? {
         MaintenanceTarget::Server(server) => vec![ServerId::from_raw(server)],

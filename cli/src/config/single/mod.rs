@@ -151,7 +151,7 @@ fn choose_drives(mut given: Vec<PathBuf>, variables: &mut Variables) -> Result<V
     }
 }
 
-/// If there are more servers than ports, the others take the ports after the last.
+/// Returns `count` addresses. If `ports` is too short, it is continued by counting up from its last port.
 fn server_addresses(host: &str, flag: &str, ports: Vec<u16>, count: usize) -> Result<Vec<ServerAddress>> {
     let following = (ports.last().copied().unwrap_or(u16::MAX)..=u16::MAX).skip(1);
     let ports: Vec<u16> = ports.into_iter().chain(following).take(count).collect();

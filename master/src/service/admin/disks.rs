@@ -123,7 +123,8 @@ fn check_takes_orders(server: ServerId, disk: &Disk) -> Result<()> {
     Err(Error::bad_argument(format!("the disk {} of {server} {what}", escape_controls(&disk.directory))))
 }
 
-/// The counts are those of the last heartbeat. If all are 0, replicas that were stored since may be on this disk.
+/// Chunk counts come from the last heartbeat, and may be stale. A server that reported no chunks at all may have received its
+/// first ones since, so its disks don't count as empty.
 fn is_known_to_be_empty(all: &ServerDisks, disk: &Disk) -> bool {
     disk.chunks == 0 && all.disks.iter().any(|other| other.chunks > 0)
 }

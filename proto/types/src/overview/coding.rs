@@ -1,4 +1,4 @@
-//! Sums and sentences about erasure coding.
+//! Totals and status messages of erasure coding.
 
 use crate::pb::{CodingEstimate, CodingOverview, CodingWait};
 use crate::text::{count_of, show_bytes};

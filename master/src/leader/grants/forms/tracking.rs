@@ -11,7 +11,7 @@ use crate::state::Chunk;
 
 /// A chunk that was turned back rests for at most this long before it is coded again.
 const TURNED_BACK_MEMORY: Duration = Duration::from_secs(600);
-/// With more chunks than this, the earliest ones are forgotten, and may be coded again sooner.
+/// Maximum number of turned-back chunks to remember. The oldest are evicted, and may then be coded again early.
 const TURNED_BACK_MAX: usize = 100_000;
 
 #[derive(Default)]
