@@ -11,6 +11,7 @@ mod hosts;
 mod invariants;
 mod kept_replicas;
 mod leases;
+mod lone_server;
 mod many_seeds;
 mod nemesis;
 mod passing_volumes;
