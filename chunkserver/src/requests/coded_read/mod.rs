@@ -1,6 +1,7 @@
 //! Reads erasure-coded chunks (docs/develop/decisions/0101). A *sibling* is a server with another shard of the chunk.
 //!
 //! Each file uses only the files above it in this list:
+//! - `own_piece`: reads and verifies the pieces of this server
 //! - `for_sibling`: gives the stored bytes of a shard to another chunkserver
 //! - `source`: reads the stored bytes of one shard, here or on a sibling
 //! - `shard_reader`: reads the payload of any shard, and decodes it from others if necessary
@@ -10,6 +11,7 @@
 
 mod for_client;
 mod for_sibling;
+mod own_piece;
 mod shard_reader;
 mod source;
 

@@ -1,26 +1,15 @@
 //! Makes a piece that was written outside any grant one of this server's pieces.
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
-use gfs_proto::net::blocking;
 use gfs_proto::{Error, Result};
 
 use crate::replica::{CommitState, Replica, ReplicaSummary};
 use crate::state::change_journal::Change;
 use crate::state::chunk::summary_of;
 use crate::state::server::Chunkserver;
-use crate::store::{self, PieceMeta, SyncedPiece};
+use crate::store::{PieceMeta, SyncedPiece};
 
 impl Chunkserver {
-    /// Runs a call that waits for the disk of a piece.
-    pub(super) fn call_store<T>(
-        &self,
-        piece: ChunkHandle,
-        call: impl FnOnce() -> store::Result<T>,
-    ) -> Result<T> {
-        self.check_disk_responds(piece)?;
-        self.run_watching_for_disk_hang(piece, || blocking(call)).map_err(|error| self.to_wire_error(&error))
-    }
-
     /// Commits a piece, and reports it. If this server has one with the same handle and version, `replaces` decides
     /// under its lock whether that one is replaced or kept.
     pub(super) fn install_piece(
