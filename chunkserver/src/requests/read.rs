@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::link::Peer;
+use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::{Error, Result, fault, pb};
 
 use crate::data::read::{ReadPart, ReadPlan, StoredChunk, plan_parts_and_read_edges};
@@ -146,6 +147,9 @@ impl Chunkserver {
     /// Plans how the bytes of an answer are sent.
     pub(super) fn plan_parts(&self, request: &ReadRequest) -> Result<Option<Vec<ReadPart>>> {
         let ReadRequest { handle, offset, length, verify, .. } = *request;
+        if handle.is_shard() && self.store.has_wrong_hash(handle) {
+            return Err(Error::Corrupt { handle, block: offset / BLOCK_BYTES });
+        }
         plan_parts_and_read_edges(&StoredChunk { store: &self.store, handle }, offset, length, verify)
             .inspect_err(|error| self.report_if_bad_block(handle, error))
     }

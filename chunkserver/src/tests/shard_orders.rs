@@ -62,6 +62,13 @@ impl Leader {
         leader
     }
 
+    /// Shard 1 has a wrong block with the right checksum, and no server has noticed it.
+    async fn with_wrong_shard() -> Self {
+        let leader = Self::with_coded_chunk().await;
+        leader.overwrite(2, BLOCK, &record_block(9));
+        leader
+    }
+
     async fn orders(&self, server: u64) -> ShardsClient<tonic::transport::Channel> {
         ShardsClient::connect(format!("http://{}", self.cluster.peer(server).address)).await.unwrap()
     }
@@ -217,17 +224,34 @@ async fn late_orders_never_undo_a_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_blocks_with_right_checksums_are_never_stored() {
-    let leader = Leader::with_coded_chunk().await;
-    leader.overwrite(2, BLOCK, &record_block(9));
-    let found = leader.verify(2, 1).await;
-    assert_eq!((found.corrupt, found.corrupt_blocks), (true, 0));
-    assert!(matches!(leader.name(1, 4, true).await, Err(Error::Corrupt { .. })));
+    let leader = Leader::with_wrong_shard().await;
     assert!(matches!(leader.decode(4, 3, &[0, 1]).await, Err(Error::Corrupt { .. })));
+    assert!(!leader.delete(4, CHUNK.raw(), 9).await);
+
+    let leader = Leader::with_wrong_shard().await;
     assert!(matches!(leader.make(4, 1, 3, &[1]).await, Err(Error::Corrupt { .. })));
-    assert!(!leader.verify(4, 1).await.present && !leader.delete(4, CHUNK.raw(), 9).await);
-    // With one more source, the orders do without the wrong one.
+    assert!(!leader.verify(4, 1).await.present);
+    assert!(leader.verify(2, 1).await.corrupt);
+    assert!(matches!(leader.name(1, 4, true).await, Err(Error::Corrupt { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shard_that_spoils_a_decoding_is_flagged_until_repaired() {
+    let leader = Leader::with_wrong_shard().await;
+    let corrupt_blocks = async |index: u32| {
+        let server = u64::from(index) + 1;
+        let order =
+            pb::InspectReplicaRequest { head: Cluster::head(server), handle: stored(index), place: false };
+        leader.cluster.control(server).await.inspect_replica(order).await.unwrap().into_inner().corrupt_blocks
+    };
     leader.decode(4, 3, &[0, 1, 2]).await.unwrap();
+    assert_eq!([corrupt_blocks(0).await, corrupt_blocks(1).await, corrupt_blocks(2).await], [0, 2, 0]);
+    assert!(
+        matches!(leader.decode(1, 3, &[0, 1]).await, Err(Error::Unreadable { .. })),
+        "it supplies no blocks"
+    );
     leader.make(2, 1, 3, &[0, 1, 2]).await.unwrap();
+    assert_eq!(corrupt_blocks(1).await, 0);
     leader.name(1, 4, true).await.unwrap();
 }
 

@@ -2,6 +2,7 @@
 //! and the reader names its description.
 
 use gfs_proto::coding::ShardHandle;
+use gfs_proto::net::blocking;
 use gfs_proto::{Error, Result};
 
 use crate::data::{ExpectedShard, ReadPlan, ReadRequest};
@@ -10,6 +11,8 @@ use crate::state::server::Chunkserver;
 
 impl Chunkserver {
     /// Like [`Self::read_chunk`], for the handle of a shard. Never waits for another server.
+    ///
+    /// An empty read with `verify` asks this server to compare the whole shard with its SHA-256.
     pub(crate) fn read_for_sibling(
         &self,
         request: &ReadRequest,
@@ -18,6 +21,9 @@ impl Chunkserver {
         let handle = request.handle;
         let shard = ShardHandle::from_stored(handle).ok_or(Error::NoSuchChunk { handle })?;
         let chunk = self.chunk_for_request(handle)?;
+        if request.length == 0 && request.reports_damage {
+            blocking(|| self.verify_shard(&*self.shard_description(shard)?, shard.index()))?;
+        }
         self.run_read_locked(&chunk, self.is_quick_to_read(request), |state: &mut State| {
             // Guard one_block_ends_shard: neither bad blocks nor flags are a reason to refuse, as the reader checks each block.
             let stored_length = state.replica(handle)?.summary().end.length;

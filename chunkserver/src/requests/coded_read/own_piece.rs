@@ -24,20 +24,31 @@ impl Chunkserver {
         self.run_watching_for_disk_hang(piece, || blocking(call)).map_err(|error| self.to_wire_error(&error))
     }
 
-    /// Verifies all blocks of a shard on the device, and then its SHA-256.
+    /// Verifies all blocks of a shard on the device, and then its SHA-256. If only that is wrong, the whole payload counts as
+    /// damaged, because nothing tells which blocks are.
     /// Fails with [`Error::Corrupt`] or [`Error::Unreadable`].
     pub(crate) fn verify_shard(&self, description: &Description, index: ShardIndex) -> Result<()> {
-        let handle = ShardHandle::new(description.handle(), index).stored();
+        let shard = ShardHandle::new(description.handle(), index);
+        let handle = shard.stored();
+        // The fault may have passed.
+        self.store.forget_wrong_hash(handle);
         self.check_all_blocks(handle)?;
         let length = self.call_store(handle, || self.store.state(handle))?.length;
         let mut verifier = ShardVerifier::new(description, index);
         for offset in (description.header_bytes()..length).step_by(BLOCK_BYTES as usize) {
             verifier.update(&self.read_own_piece(handle, offset..length.min(offset + BLOCK_BYTES))?);
         }
-        verifier.finish().map_err(|error| {
-            tracing::warn!(%error, "stored shard refused");
-            Error::Corrupt { handle: handle.chunk(), block: 0 }
-        })
+        if verifier.finish().is_ok() {
+            return Ok(());
+        }
+        // A shard with another description may have replaced this one meanwhile.
+        if self.shard_description(shard)?.hash() == description.hash() {
+            tracing::warn!(%shard, "damaged shard found, to be replaced: SHA-256 mismatch");
+            let payload = description.header_bytes() / BLOCK_BYTES..length.div_ceil(BLOCK_BYTES);
+            self.call_store(handle, || self.store.mark_wrong_hash(handle, payload))?;
+            self.report_condition(handle);
+        }
+        Err(Error::Corrupt { handle: shard.chunk(), block: 0 })
     }
 
     /// Verifies a piece on the device, and fails with its first bad block.

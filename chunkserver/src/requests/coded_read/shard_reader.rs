@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use gfs_proto::coding::ShardIndex;
@@ -81,6 +81,17 @@ impl<'a> ShardReader<'a> {
             read => read?,
         };
         Ok(bytes.slice((offset - blocks.start) as usize..(end - blocks.start) as usize))
+    }
+
+    /// Lets each source compare its shard with its SHA-256, so that a wrong one is repaired.
+    pub(crate) async fn verify_sources(&self) {
+        let hash = self.description.hash();
+        let requests: Vec<_> = self
+            .sources
+            .iter()
+            .map(|source| source.request_verification(self.server, hash).boxed())
+            .collect();
+        join_all(requests).await;
     }
 
     /// Asks as few sources as can give the range, and more whenever one fails or is late.

@@ -81,6 +81,14 @@ impl ShardSource {
         Ok(bytes)
     }
 
+    /// Asks the holder to compare the shard with its SHA-256. It reports any damage to the masters itself.
+    pub(super) async fn request_verification(&self, server: &Chunkserver, hash: DescriptionHash) {
+        let expected = ExpectedShard { description: hash, header_crcs: Vec::new() };
+        if let Err(error) = self.read_stored(server, 0..0, &expected, Sending::Verified).await {
+            tracing::debug!(shard = %self.shard, %error, "verification of a shard failed");
+        }
+    }
+
     async fn read_description(&self, server: &Chunkserver, hash: DescriptionHash) -> Result<Description> {
         let expected = ExpectedShard { description: hash, header_crcs: Vec::new() };
         let mut header = self.read_stored(server, 0..BLOCK_BYTES, &expected, Sending::Verified).await?;

@@ -48,8 +48,8 @@ pub(super) struct Transfer<'a> {
     pub(super) pace: Pace<'a>,
 }
 
-/// Makes a piece from `sources`. If it fails its SHA-256, a source has wrong blocks with right checksums. Nothing tells
-/// which one, so each is left out in turn.
+/// Makes a piece from `sources`. If it fails its SHA-256, a source has wrong blocks with right checksums. Its server
+/// may fail to notice that, so each source is left out in turn.
 pub(super) async fn make_despite_one_wrong_source<'a>(
     sources: &[pb::PieceSource],
     make: &(dyn Fn(Vec<pb::PieceSource>) -> BoxFuture<'a, Result<u32>> + Sync),
@@ -82,10 +82,12 @@ impl Transfer<'_> {
             blocking(|| write(&bytes).map(|()| verifier.update(&bytes)))?;
         }
         // Guard crc_proves_shard: wrong blocks can have the right checksums.
-        verifier.finish().map_err(|error| {
-            tracing::warn!(%error, "computed shard refused");
-            Error::Corrupt { handle: self.description.handle(), block: 0 }
-        })
+        let Err(error) = verifier.finish() else { return Ok(()) };
+        tracing::warn!(%error, "computed shard refused");
+        if let Sources::Shards(reader) = &self.sources {
+            reader.verify_sources().await;
+        }
+        Err(Error::Corrupt { handle: self.description.handle(), block: 0 })
     }
 
     async fn read_payload(&self, index: ShardIndex, offset: u32, length: u32) -> Result<Bytes> {

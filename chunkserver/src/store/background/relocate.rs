@@ -150,7 +150,10 @@ impl Relocation {
         self.copy.install(&self.to, &mut state);
         let added = life_cycle::add_to_disk(&self.to, self.chunk.handle, state, bytes, options)?;
         let Some((moved, sequence)) = added else { return Ok(false) };
-        self.to.set_bad_blocks(&moved, &mut moved.state.lock(), self.bad.clone());
+        let mut state = moved.state.lock();
+        self.to.set_bad_blocks(&moved, &mut state, self.bad.clone());
+        self.to.damaged.set_wrong_hash(moved.handle, self.from.damaged.has_wrong_hash(moved.handle));
+        drop(state);
         self.is_used = true;
         self.to.log.wait_durable(sequence)?;
         // Guard relocated_first: the old disk deletes its replica only after the copy on the new disk is durable.

@@ -40,6 +40,8 @@ struct Known {
 #[derive(Default)]
 struct Damage {
     bad: BadBlocks,
+    /// Set for a shard that does not match its SHA-256. Right checksums then don't make its blocks good again.
+    has_wrong_hash: bool,
     /// The round of the next check, and the pause before it; 0 before the first check.
     due: u64,
     pause: u64,
@@ -72,6 +74,18 @@ impl DamagedReplicas {
             return BadBlocks::default();
         }
         self.known.lock().replicas.get(&handle).map(|damage| damage.bad.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn has_wrong_hash(&self, handle: ChunkHandle) -> bool {
+        self.count() > 0
+            && self.known.lock().replicas.get(&handle).is_some_and(|damage| damage.has_wrong_hash)
+    }
+
+    /// Has no effect on a shard without bad blocks.
+    pub(crate) fn set_wrong_hash(&self, handle: ChunkHandle, is_wrong: bool) {
+        if let Some(damage) = self.known.lock().replicas.get_mut(&handle) {
+            damage.has_wrong_hash = is_wrong;
+        }
     }
 
     /// Returns whether this is a change.

@@ -165,7 +165,7 @@ pub(crate) fn read_locked_blocks(
     for block in blocks {
         match read_and_verify(&take_read_snapshot(file.clone(), state, block..block + 1)) {
             Ok(bytes) => {
-                if from == ReadFrom::Device {
+                if from == ReadFrom::Device && !disk.damaged.has_wrong_hash(handle) {
                     bad.remove(block);
                 }
                 all.iter_mut().for_each(|all| all.extend_from_slice(&bytes));

@@ -1,9 +1,11 @@
 //! What the store does only for shards. Otherwise a shard is a replica under a handle of its own, which is never mutated.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
 
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
@@ -54,6 +56,30 @@ impl Store {
         let adopted = state.replica_state(handle);
         drop(state);
         disk.log.wait_durable(sequence).map(|()| adopted)
+    }
+
+    /// Counts these blocks of a shard as corrupt, although they match their checksums.
+    pub(crate) fn mark_wrong_hash(&self, handle: ChunkHandle, blocks: Range<u32>) -> Result<()> {
+        let (disk, chunk) = self.find_on_working_disk(handle)?;
+        let mut state = chunk.state.lock();
+        if !state.removed {
+            disk.set_bad_blocks(
+                &chunk,
+                &mut state,
+                BadBlocks { corrupt: blocks.collect(), ..BadBlocks::default() },
+            );
+            disk.damaged.set_wrong_hash(handle, true);
+        }
+        Ok(())
+    }
+
+    /// Lets the next verification decide which blocks of a shard are bad.
+    pub(crate) fn forget_wrong_hash(&self, handle: ChunkHandle) {
+        self.healthy_disks().for_each(|disk| disk.damaged.set_wrong_hash(handle, false));
+    }
+
+    pub(crate) fn has_wrong_hash(&self, handle: ChunkHandle) -> bool {
+        self.healthy_disks().any(|disk| disk.damaged.has_wrong_hash(handle))
     }
 
     /// Call this before a piece is written to a disk. Older releases refuse a directory that has had a shard.

@@ -126,6 +126,17 @@ fn shard_on_a_full_disk_is_named_and_repaired() {
 }
 
 #[test]
+fn right_checksums_do_not_clear_a_wrong_hash() {
+    let (_memory, files) = memory();
+    let store = open_in(&files, 1).unwrap();
+    put(&store, shard(), 1, &pattern(200_000, 1)).unwrap();
+    store.mark_wrong_hash(shard(), 1..4).unwrap();
+    assert_eq!(store.verify(shard()).unwrap(), [1, 2, 3]);
+    store.forget_wrong_hash(shard());
+    assert!(store.verify(shard()).unwrap().is_empty());
+}
+
+#[test]
 fn drained_shard_raises_the_format_of_its_new_disk() {
     let ((memory, files), disks) = (memory(), ["/a", "/b"]);
     let store =
