@@ -106,6 +106,9 @@ impl Handler for ReplicaHandler {
 
     fn check_disk_responds(&self, handle: ChunkHandle) -> Result<()> {
         let root = &self.0.root;
+        if !root.store.has_hanging_disk() {
+            return Ok(());
+        }
         let checked =
             self.pieces_behind(handle).into_iter().try_for_each(|piece| root.check_disk_responds(piece));
         checked.map_err(|_| Error::MemberFailed { handle, server: root.own_id() })

@@ -53,7 +53,7 @@ impl Store {
 
     /// Whether the disk of a chunk answers. Doesn't wait for the disk.
     pub(crate) fn check_disk_responds(&self, handle: ChunkHandle) -> Result<()> {
-        if !self.inner.any_hangs.load(Ordering::Relaxed) {
+        if !self.has_hanging_disk() {
             return Ok(());
         }
         self.find_disk(handle).map_or(Ok(()), |disk| disk.check_responds())
@@ -62,6 +62,10 @@ impl Store {
     /// Whether a chunk has no replica on a working disk. Doesn't wait for the disk.
     pub(crate) fn is_lost(&self, handle: ChunkHandle) -> bool {
         self.find_disk(handle).is_none_or(|disk| disk.check_not_failed().is_err())
+    }
+
+    pub(crate) fn has_hanging_disk(&self) -> bool {
+        self.inner.any_hangs.load(Ordering::Relaxed)
     }
 
     pub(crate) fn responsive_disk_count(&self) -> usize {

@@ -5,8 +5,9 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use gfs_proto::blocks::BadBlocks;
+use gfs_proto::buffer;
 use gfs_proto::page_cache::is_probably_cached;
 use gfs_proto::size::{BLOCK_BYTES, block_pieces};
 
@@ -47,18 +48,19 @@ enum Failure {
 }
 
 pub(crate) fn read(disk: &Arc<Disk>, chunk: &Arc<Chunk>, offset: u32, length: u32) -> Result<VerifiedRead> {
-    let bytes = read_blocks_of(disk, chunk, offset, length, ReadFrom::Cache)?;
+    let blocks = read_blocks_of(disk, chunk, offset, length, ReadFrom::Cache)?;
     if length == 0 {
-        return Ok(VerifiedRead { data: Bytes::new(), crcs: Vec::new() });
+        return Ok(blocks);
     }
     let start = offset - checksums::start_of(checksums::block_of(offset));
-    let data = Bytes::from(bytes).slice(start as usize..(start + length) as usize);
+    let data = blocks.data.slice(start as usize..(start + length) as usize);
     let mut at = 0;
     let crcs = block_pieces(offset, length)
-        .map(|piece| {
+        .zip(blocks.crcs)
+        .map(|(piece, block_crc)| {
             let piece = &data[at..at + piece as usize];
             at += piece.len();
-            crc32fast::hash(piece)
+            if piece.len() == BLOCK_BYTES as usize { block_crc } else { crc32fast::hash(piece) }
         })
         .collect();
     Ok(VerifiedRead { data, crcs })
@@ -71,12 +73,12 @@ pub(crate) fn read_blocks_of(
     offset: u32,
     length: u32,
     from: ReadFrom,
-) -> Result<Vec<u8>> {
+) -> Result<VerifiedRead> {
     disk.check_not_failed()?;
     let mut state = chunk.state.lock();
     check_range(chunk, &state, offset, length)?;
     if length == 0 {
-        return Ok(Vec::new());
+        return Ok(VerifiedRead { data: Bytes::new(), crcs: Vec::new() });
     }
     let blocks = checksums::blocks_in(offset, length);
     if !disk.damaged.of(chunk.handle).overlaps(blocks.clone()) {
@@ -84,7 +86,7 @@ pub(crate) fn read_blocks_of(
         let snapshot = take_read_snapshot(file, &state, blocks.clone());
         drop(state);
         match read_and_verify(&snapshot) {
-            Ok(bytes) => return Ok(bytes),
+            Ok(bytes) => return Ok(VerifiedRead { data: buffer::freeze(bytes), crcs: snapshot.crcs }),
             Err(Failure::Io(cause)) => Error::busy_if_too_many_files(&cause).map_or(Ok(()), Err)?,
             Err(Failure::Mismatch) => {}
         }
@@ -92,7 +94,9 @@ pub(crate) fn read_blocks_of(
         state = chunk.state.lock();
         check_range(chunk, &state, offset, length)?;
     }
-    read_locked_blocks(disk, chunk, &mut state, blocks, from)
+    let bytes = read_locked_blocks(disk, chunk, &mut state, blocks.clone(), from)?;
+    let crcs = state.meta.content.block_crcs[blocks.start as usize..blocks.end as usize].to_vec();
+    Ok(VerifiedRead { data: bytes.into(), crcs })
 }
 
 /// Whether the blocks of a range can be read without waiting for a lock or the disk. Bytes beyond the end don't count.
@@ -269,8 +273,9 @@ fn take_read_snapshot(file: Option<StoredBytes>, state: &State, blocks: Range<u3
 
 /// Reads bytes from the file, applies the overwrites that only the log has so far, and verifies the result. Needs
 /// no lock of the chunk.
-fn read_and_verify(snapshot: &ReadSnapshot) -> Result<Vec<u8>, Failure> {
-    let mut bytes = vec![0; snapshot.length as usize];
+fn read_and_verify(snapshot: &ReadSnapshot) -> Result<BytesMut, Failure> {
+    let mut bytes = buffer::with_capacity(snapshot.length as usize);
+    bytes.resize(snapshot.length as usize, 0);
     let start = checksums::start_of(snapshot.first_block);
     if let Some(file) = &snapshot.file {
         // If the file is too short, the missing bytes stay zero. Unless a logged overwrite supplies them, the
