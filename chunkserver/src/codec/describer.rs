@@ -19,6 +19,7 @@ pub struct Describer {
     data_hashes: Vec<Context>,
     parity: Vec<ParityShard>,
     parity_block: Vec<u8>,
+    pause: fn(),
 }
 
 struct ParityShard {
@@ -43,7 +44,13 @@ impl Describer {
             data_hashes: vec![Context::new(&SHA256); code.data().into()],
             parity: code.parity_indexes().map(parity_shard).collect(),
             parity_block: vec![0; BLOCK_BYTES as usize],
+            pause: || (),
         })
+    }
+
+    /// Calls `pause` after the work on each block, so that other threads can have the processor.
+    pub fn with_pause(self, pause: fn()) -> Self {
+        Self { pause, ..self }
     }
 
     /// The next range of the chunk for each data shard, of at most `blocks` blocks. Some ranges can be empty.
@@ -70,13 +77,19 @@ impl Describer {
             let crcs = data_crcs(&self.source.content, code, index);
             check_crcs(ShardHandle::new(self.source.handle, index), crcs, self.blocks_done, bytes)?;
         }
-        self.data_hashes.iter_mut().zip(data).for_each(|(hash, bytes)| hash.update(bytes));
+        for (hash, bytes) in self.data_hashes.iter_mut().zip(data) {
+            for block in bytes.chunks(BLOCK_BYTES as usize) {
+                hash.update(block);
+                (self.pause)();
+            }
+        }
         for start in (0..blocks).map(|block| (block * BLOCK_BYTES) as usize) {
             let rest: Vec<&[u8]> = data.iter().map(|bytes| bytes.get(start..).unwrap_or_default()).collect();
             for shard in &mut self.parity {
                 plain::compute_parity(&shard.factors, &rest, &mut self.parity_block);
                 shard.crcs.push(crc32fast::hash(&self.parity_block));
                 shard.hash.update(&self.parity_block);
+                (self.pause)();
             }
         }
         self.blocks_done += blocks;

@@ -49,8 +49,9 @@ impl Chunkserver {
                 limit,
             });
         }
-        let mut describer =
-            Describer::new(Source { handle, version, content }, code).map_err(Error::bad_argument)?;
+        let mut describer = Describer::new(Source { handle, version, content }, code)
+            .map_err(Error::bad_argument)?
+            .with_pause(std::thread::yield_now);
         while let Some(ranges) = describer.next_stripe(step_bytes / BLOCK_BYTES) {
             let read = |range: Range<u32>| self.read_own_piece(handle, range);
             let stripe = ranges.into_iter().map(read).collect::<Result<Vec<_>>>()?;

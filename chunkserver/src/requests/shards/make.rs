@@ -55,7 +55,7 @@ impl Chunkserver {
         append(&description.header(index))?;
         transfer.copy_payload(index, &mut append).await?;
         let synced = self.call_store(handle, || staged.sync())?;
-        self.call_store(handle, || synced.verify(transfer.memory.step_bytes))?;
+        transfer.read_back(handle, &synced, length).await?;
 
         let meta = PieceMeta { version, adopted: version, sealed: true, ..PieceMeta::default() };
         self.install_piece(handle, synced, meta, &|_| check_same_coding().map(|()| true))?;

@@ -8,8 +8,11 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use futures::stream::{StreamExt, TryStreamExt};
 use gfs_proto::coding::{SHARDS_MAX, ShardIndex};
+use gfs_proto::id::ChunkHandle;
 use gfs_proto::link::{self, Peer, ReadOptions};
 use gfs_proto::net::blocking;
+use gfs_proto::size::BLOCK_BYTES;
+use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
 
 use super::budget::Memory;
@@ -17,11 +20,14 @@ use crate::codec::{Coder, Description, ShardVerifier};
 use crate::requests::coded_read::ShardReader;
 use crate::state::repair_throttle::Throttle;
 use crate::state::server::Chunkserver;
+use crate::store::SyncedPiece;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often all replicas are asked, and the pause in between. One that has just joined is not validated yet.
 const ROUNDS_MAX: u32 = 3;
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
+/// Coding reads a new shard back this many times as fast as it has written it.
+const READ_BACK_SPEEDUP: u32 = 2;
 
 pub(super) enum Sources<'a> {
     /// `first` is the position of the replica that has answered last.
@@ -38,6 +44,16 @@ pub(super) struct Pace<'a> {
     pub(super) bytes_per_second: u64,
     /// The length of the new piece.
     pub(super) total_bytes: u32,
+}
+
+impl Pace<'_> {
+    async fn wait_for_turn(&self, bytes: u32, now: Moment) {
+        let delay =
+            self.throttle.reserve_slot_and_get_delay(bytes, self.total_bytes, self.bytes_per_second, now);
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+    }
 }
 
 pub(super) struct Transfer<'a> {
@@ -79,7 +95,15 @@ impl Transfer<'_> {
         let mut reads = reads.buffered(self.memory.stripes).boxed();
         let mut verifier = ShardVerifier::new(self.description, index);
         while let Some(bytes) = reads.try_next().await? {
-            blocking(|| write(&bytes).map(|()| verifier.update(&bytes)))?;
+            blocking(|| {
+                for slice in bytes.chunks(BLOCK_BYTES as usize) {
+                    verifier.update(slice);
+                    if self.is_coding() {
+                        std::thread::yield_now();
+                    }
+                }
+                write(&bytes)
+            })?;
         }
         // Guard crc_proves_shard: wrong blocks can have the right checksums.
         let Err(error) = verifier.finish() else { return Ok(()) };
@@ -90,13 +114,31 @@ impl Transfer<'_> {
         Err(Error::Corrupt { handle: self.description.handle(), block: 0 })
     }
 
-    async fn read_payload(&self, index: ShardIndex, offset: u32, length: u32) -> Result<Bytes> {
-        let Pace { throttle, bytes_per_second, total_bytes } = self.pace;
-        let delay =
-            throttle.reserve_slot_and_get_delay(length, total_bytes, bytes_per_second, self.server.now());
-        if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
+    /// Verifies a new shard on the device.
+    pub(super) async fn read_back(
+        &self,
+        handle: ChunkHandle,
+        piece: &SyncedPiece,
+        length: u32,
+    ) -> Result<()> {
+        let (throttle, step) = (Throttle::default(), self.memory.step_bytes);
+        let pace = Pace { throttle: &throttle, ..self.pace };
+        for offset in (0..length).step_by(step as usize) {
+            if self.is_coding() {
+                pace.wait_for_turn(step / READ_BACK_SPEEDUP, self.server.now()).await;
+            }
+            self.server.call_store(handle, || piece.verify(offset..length.min(offset + step)))?;
         }
+        Ok(())
+    }
+
+    /// Unlike a repair or a write, coding is never urgent, so it gives way to clients.
+    fn is_coding(&self) -> bool {
+        matches!(self.sources, Sources::Replicas { .. })
+    }
+
+    async fn read_payload(&self, index: ShardIndex, offset: u32, length: u32) -> Result<Bytes> {
+        self.pace.wait_for_turn(length, self.server.now()).await;
         let (all, first) = match &self.sources {
             Sources::Shards(reader) => return reader.read(index, offset, length).await,
             Sources::Replicas { all, first } => (*all, first),

@@ -54,6 +54,13 @@ impl Replacement {
         }
     }
 
+    /// Begins to write these bytes of a file to the disk, and doesn't wait for that.
+    pub(crate) fn start_writeback(&self, offset: u32, bytes: usize) {
+        if let Self::File(file) = self {
+            file.file.start_writeback(offset.into(), bytes as u64);
+        }
+    }
+
     /// Makes a file durable. A packed content becomes durable with its record.
     pub(crate) fn sync(&self, disk: &Disk) -> Result<()> {
         match self {

@@ -2,6 +2,7 @@
 //! then appears with one record. So it is never partial, and an older piece with its handle is never emptied first.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use gfs_proto::blocks::BadBlocks;
@@ -96,7 +97,11 @@ impl StagedPiece {
         let crcs: Vec<u32> = data.chunks(BLOCK_BYTES as usize).map(crc32fast::hash).collect();
         match &mut self.target {
             Target::New(_) if data.is_empty() => {}
-            Target::New(replacement) => replacement.write(&self.disk, offset, data)?,
+            Target::New(replacement) => {
+                replacement.write(&self.disk, offset, data)?;
+                // Otherwise the sync would write the whole piece in one burst, and the syncs of clients would wait behind it.
+                replacement.start_writeback(offset, data.len());
+            }
             Target::Damaged { chunk, generation } => {
                 let mut state = chunk.state.lock();
                 check_same_file(chunk, &state, *generation)?;
@@ -131,9 +136,9 @@ impl StagedPiece {
 pub(crate) struct SyncedPiece(StagedPiece);
 
 impl SyncedPiece {
-    /// Reads the piece back from the device, `step_bytes` at a time, which must be whole blocks.
-    pub(crate) fn verify(&self, step_bytes: u32) -> Result<()> {
-        let StagedPiece { disk, handle, length, block_crcs, target, .. } = &self.0;
+    /// Reads whole blocks of the piece back from the device.
+    pub(crate) fn verify(&self, range: Range<u32>) -> Result<()> {
+        let StagedPiece { disk, handle, block_crcs, target, .. } = &self.0;
         let place = match target {
             Target::New(Replacement::File(file)) => Some((file.path.clone(), 0)),
             // Its bytes reach the device with the log record.
@@ -143,14 +148,13 @@ impl SyncedPiece {
         let Some((path, start)) = place else { return Ok(()) };
         let stored = StoredBytes::Device { files: disk.files.clone(), path, start };
         let failed = |error: io::Error| disk.handle_error("reading a new shard", &error);
-        let mut buffer = vec![0; step_bytes as usize];
-        let steps = (0..*length).step_by(buffer.len());
-        for (offset, crcs) in steps.zip(block_crcs.chunks((step_bytes / BLOCK_BYTES) as usize)) {
-            let bytes = &mut buffer[..step_bytes.min(length - offset) as usize];
-            let read = stored.read_at(bytes, offset).map_err(failed)?;
-            if !bytes[..read].chunks(BLOCK_BYTES as usize).map(crc32fast::hash).eq(crcs.iter().copied()) {
+        let mut bytes = vec![0; range.len()];
+        let read = stored.read_at(&mut bytes, range.start).map_err(failed)?;
+        let mut crcs = bytes[..read].chunks(BLOCK_BYTES as usize).map(crc32fast::hash);
+        for block in checksums::blocks_in(range.start, range.end - range.start) {
+            if crcs.next() != Some(block_crcs[block as usize]) {
                 disk.health.count_checksum_error(format!("{handle}: checksum mismatch after writing"), true);
-                return Err(Error::Corrupt { handle: *handle, block: checksums::block_of(offset) });
+                return Err(Error::Corrupt { handle: *handle, block });
             }
         }
         Ok(())

@@ -21,7 +21,7 @@ fn write_piece(store: &Store, piece: ChunkHandle, bytes: &[u8]) -> Result<Synced
 
 fn put(store: &Store, piece: ChunkHandle, at: u64, bytes: &[u8]) -> Result<ReplicaState> {
     let synced = write_piece(store, piece, bytes)?;
-    synced.verify(BLOCK_BYTES)?;
+    synced.verify(0..bytes.len() as u32)?;
     synced.commit(PieceMeta { version: version(at), adopted: version(at), ..PieceMeta::default() })
 }
 
@@ -103,7 +103,7 @@ fn shard_that_the_disk_has_garbled_is_not_kept() {
     let store = open_in(&files, 1).unwrap();
     let synced = write_piece(&store, shard(), &pattern(200_000, 1)).unwrap();
     memory.flip_bit(&chunk_path(&memory), 8 * 199_999);
-    assert_eq!(synced.verify(BLOCK_BYTES), Err(Error::Corrupt { handle: shard(), block: 3 }));
+    assert_eq!(synced.verify(BLOCK_BYTES..200_000), Err(Error::Corrupt { handle: shard(), block: 3 }));
     drop(synced);
     assert_eq!((store.list().len(), chunk_files(&memory)), (0, 0));
 }
