@@ -63,6 +63,7 @@ impl Chunkserver {
             memory: budget.reserve(description.code(), priority).await?,
             sources: Sources::Shards(ShardReader::new(self, description.clone(), &order.sources)),
             pace: Pace { throttle: &self.shared.throttle, bytes_per_second, total_bytes: length },
+            began: self.now(),
         };
         let mut staged = self.call_store(handle, || self.store.stage(handle, length))?;
         // The shard in which a shorter copy ends is read to its end, because only that proves it.

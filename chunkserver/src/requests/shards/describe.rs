@@ -8,7 +8,7 @@ use gfs_proto::net::blocking;
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::{Error, Result, pb};
 
-use super::budget::{Budget, Priority};
+use super::budget::{Budget, GIVE_WAY_FOR, Priority};
 use super::messages::summarize;
 use crate::codec::{Describer, Description, Source};
 use crate::requests::grant::{parse_chunk_handle, parse_version};
@@ -52,7 +52,11 @@ impl Chunkserver {
         let mut describer = Describer::new(Source { handle, version, content }, code)
             .map_err(Error::bad_argument)?
             .with_pause(std::thread::yield_now);
+        let began = self.now();
         while let Some(ranges) = describer.next_stripe(step_bytes / BLOCK_BYTES) {
+            if self.now().since(began) >= GIVE_WAY_FOR {
+                describer = describer.with_pause(|| ());
+            }
             let read = |range: Range<u32>| self.read_own_piece(handle, range);
             let stripe = ranges.into_iter().map(read).collect::<Result<Vec<_>>>()?;
             self.check_unchanged_since(handle, version)?;

@@ -49,7 +49,8 @@ impl Chunkserver {
 
         let memory = budget.reserve(description.code(), Priority::Background).await?;
         let (sources, pace) = self.plan_transfer(&order, &description, budget);
-        let transfer = Transfer { server: self, description: &description, sources, memory, pace };
+        let transfer =
+            Transfer { server: self, description: &description, sources, memory, pace, began: self.now() };
         let mut staged = self.call_store(handle, || self.store.stage(handle, length))?;
         let mut append = |bytes: &[u8]| self.call_store(handle, || staged.append(bytes));
         append(&description.header(index))?;

@@ -15,7 +15,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
 
-use super::budget::Memory;
+use super::budget::{GIVE_WAY_FOR, Memory};
 use crate::codec::{Coder, Description, ShardVerifier};
 use crate::requests::coded_read::ShardReader;
 use crate::state::repair_throttle::Throttle;
@@ -62,6 +62,7 @@ pub(super) struct Transfer<'a> {
     pub(super) sources: Sources<'a>,
     pub(super) memory: Memory<'a>,
     pub(super) pace: Pace<'a>,
+    pub(super) began: Moment,
 }
 
 /// Makes a piece from `sources`. If it fails its SHA-256, a source has wrong blocks with right checksums. Its server
@@ -98,7 +99,7 @@ impl Transfer<'_> {
             blocking(|| {
                 for slice in bytes.chunks(BLOCK_BYTES as usize) {
                     verifier.update(slice);
-                    if self.is_coding() {
+                    if self.is_giving_way() {
                         std::thread::yield_now();
                     }
                 }
@@ -124,7 +125,7 @@ impl Transfer<'_> {
         let (throttle, step) = (Throttle::default(), self.memory.step_bytes);
         let pace = Pace { throttle: &throttle, ..self.pace };
         for offset in (0..length).step_by(step as usize) {
-            if self.is_coding() {
+            if self.is_giving_way() {
                 pace.wait_for_turn(step / READ_BACK_SPEEDUP, self.server.now()).await;
             }
             self.server.call_store(handle, || piece.verify(offset..length.min(offset + step)))?;
@@ -132,9 +133,8 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// Unlike a repair or a write, coding is never urgent, so it gives way to clients.
-    fn is_coding(&self) -> bool {
-        matches!(self.sources, Sources::Replicas { .. })
+    fn is_giving_way(&self) -> bool {
+        matches!(self.sources, Sources::Replicas { .. }) && self.server.now().since(self.began) < GIVE_WAY_FOR
     }
 
     async fn read_payload(&self, index: ShardIndex, offset: u32, length: u32) -> Result<Bytes> {

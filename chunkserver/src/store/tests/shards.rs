@@ -137,6 +137,15 @@ fn right_checksums_do_not_clear_a_wrong_hash() {
 }
 
 #[test]
+fn piece_goes_to_the_disk_while_it_is_written() {
+    let (memory, files) = memory();
+    let store = open_in(&files, 1).unwrap();
+    let before = memory.writeback_ranges().len();
+    write_piece(&store, shard(), &pattern(200_000, 1)).unwrap();
+    assert_eq!(memory.writeback_ranges().len(), before + 2);
+}
+
+#[test]
 fn drained_shard_raises_the_format_of_its_new_disk() {
     let ((memory, files), disks) = (memory(), ["/a", "/b"]);
     let store =
