@@ -31,11 +31,19 @@ pub(crate) struct StagedPiece {
 
 enum Target {
     New(Replacement),
-    /// The disk has no room for a second file, so the bad blocks of this shard are overwritten where they are.
+    /// No disk has room for a second file, so the bad blocks of this shard are overwritten where they are.
     Damaged {
         chunk: Arc<Chunk>,
         generation: u64,
     },
+}
+
+impl Target {
+    fn in_place(old: &Arc<Chunk>, length: u32) -> Option<Self> {
+        let state = old.state.lock();
+        let fits = old.handle.is_shard() && state.created && state.length() == length;
+        fits.then(|| Self::Damaged { chunk: old.clone(), generation: state.meta.generation })
+    }
 }
 
 /// What a piece has beside its bytes.
@@ -48,31 +56,34 @@ pub(crate) struct PieceMeta {
 }
 
 impl Store {
-    /// Begins a piece of this length, on the disk of the piece that it replaces, if there is one.
+    /// Begins a piece of this length. It goes to the disk of the piece that it replaces, unless that disk is full.
     pub(crate) fn stage(&self, handle: ChunkHandle, length: u32) -> Result<StagedPiece> {
-        let old = self.find_on_working_disk(handle).ok();
-        let disk = match &old {
-            Some((disk, _)) => *disk,
-            None => self.disk_for_new_replica()?,
+        let create_on_any_disk = || {
+            let disk = self.disk_for_new_replica()?;
+            self.create_target(disk, handle, length).map(|target| (disk, target))
         };
+        let (disk, target) = match self.find_on_working_disk(handle) {
+            Ok((disk, old)) => match self.create_target(disk, handle, length) {
+                Err(full @ Error::DiskFull { .. }) => create_on_any_disk()
+                    .ok()
+                    .or_else(|| Some((disk, Target::in_place(&old, length)?)))
+                    .ok_or(full)?,
+                created => (disk, created?),
+            },
+            Err(_) => create_on_any_disk()?,
+        };
+        let (store, disk) = (self.clone(), disk.clone());
+        Ok(StagedPiece { store, disk, handle, length, block_crcs: Vec::new(), target, is_installed: false })
+    }
+
+    fn create_target(&self, disk: &Arc<Disk>, handle: ChunkHandle, length: u32) -> Result<Target> {
         disk.check_responds()?;
         let limit = disk.options.chunk_bytes_max.raw();
         if length > limit {
             return Err(Error::OutOfRange { handle, offset: 0, length: length.into(), end: limit.into() });
         }
         self.raise_format_if_shard(disk, handle)?;
-        let target = match (Replacement::create(disk, handle, length), old) {
-            (Err(full @ Error::DiskFull { .. }), Some((_, chunk))) if handle.is_shard() => {
-                let state = chunk.state.lock();
-                if !state.created || state.length() != length {
-                    return Err(full);
-                }
-                Target::Damaged { chunk: chunk.clone(), generation: state.meta.generation }
-            }
-            (created, _) => Target::New(created?),
-        };
-        let (store, disk) = (self.clone(), disk.clone());
-        Ok(StagedPiece { store, disk, handle, length, block_crcs: Vec::new(), target, is_installed: false })
+        Replacement::create(disk, handle, length).map(Target::New)
     }
 }
 
@@ -182,24 +193,37 @@ impl SyncedPiece {
         let options = replacement.append_options();
         let bytes = content.encoded_bytes() + SMALL_RECORD_BYTES + options.data.len();
         let meta = Meta { version, adopted, commit_mark: Some(content.serial), content, ..Meta::default() };
-        let Ok((old_disk, chunk)) = store.find_on_working_disk(handle) else {
-            let mut state = State { meta, ..State::default() };
-            replacement.install(disk, &mut state);
-            let added = life_cycle::add_to_disk(disk, handle, state, bytes, options)?;
-            let (chunk, sequence) = added.ok_or(Error::AdoptionOvertaken { handle })?;
-            *is_installed = true;
-            return disk.log.wait_durable(sequence).map(|()| chunk.replica_state());
-        };
-        let mut permit = disk.log.reserve(bytes)?;
-        let state = chunk.state.lock();
-        if state.removed || !Arc::ptr_eq(old_disk, disk) {
-            return Err(Error::AdoptionOvertaken { handle });
+        let old = store.find_on_working_disk(handle).ok();
+        if let Some((old_disk, chunk)) = &old {
+            let mut permit = disk.log.reserve(bytes)?;
+            let state = chunk.state.lock();
+            if state.removed {
+                return Err(Error::AdoptionOvertaken { handle });
+            }
+            if state.meta.version > version {
+                return Err(Error::VersionMismatch { handle, asked: version, here: state.meta.version });
+            }
+            if Arc::ptr_eq(old_disk, disk) {
+                *is_installed = true;
+                return life_cycle::replace_content(disk, chunk, state, &mut permit, meta, Some(replacement));
+            }
         }
-        if state.meta.version > version {
-            return Err(Error::VersionMismatch { handle, asked: version, here: state.meta.version });
-        }
+        let mut state = State { meta, ..State::default() };
+        replacement.install(disk, &mut state);
+        let added = life_cycle::add_to_disk(disk, handle, state, bytes, options)?;
+        let (chunk, sequence) = added.ok_or(Error::AdoptionOvertaken { handle })?;
         *is_installed = true;
-        life_cycle::replace_content(disk, &chunk, state, &mut permit, meta, Some(replacement))
+        disk.log.wait_durable(sequence)?;
+        // After a crash or a disk failure at this point, the next start keeps the better of the two pieces.
+        if let Some((old_disk, old)) = old
+            && let Err(error) = life_cycle::delete(old_disk, &old, version)
+            && old_disk.check_not_failed().is_ok()
+            && old_disk.has_chunk(handle)
+        {
+            // Lookups could find either piece.
+            return life_cycle::delete(disk, &chunk, version).and(Err(error));
+        }
+        Ok(chunk.replica_state())
     }
 }
 

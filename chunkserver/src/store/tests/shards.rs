@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
+use gfs_memory_files::{Fault, FileOperation};
 use gfs_proto::coding::{ShardHandle, ShardIndex};
+use rustix::io::Errno;
 
 use super::*;
 
@@ -143,6 +145,41 @@ fn piece_goes_to_the_disk_while_it_is_written() {
     let before = memory.writeback_ranges().len();
     write_piece(&store, shard(), &pattern(200_000, 1)).unwrap();
     assert_eq!(memory.writeback_ranges().len(), before + 2);
+}
+
+#[test]
+fn replacement_leaves_a_full_disk_and_survives_any_crash() {
+    let replace_and_crash = |changes: &u64| {
+        let ((memory, files), disks) = (memory(), ["/a", "/b"]);
+        let open = |seed| {
+            Store::open(&disks.map(PathBuf::from), options(), files.clone(), &SeededRandom::new(seed))
+                .unwrap()
+        };
+        let count_pieces = |store: &Store| store.disks().iter().map(|disk| disk.chunks).sum::<u64>();
+        let store = open(1);
+        put(&store, handle(1), 1, &pattern(200_000, 1)).unwrap();
+        let full = store.disk_of(handle(1)).unwrap();
+        memory.inject(
+            Fault::new(&[FileOperation::Create], Errno::NOSPC).in_paths(&format!("{}/chunks", disks[full])),
+        );
+        memory.die_after(*changes);
+        let is_done = put(&store, handle(1), 2, &pattern(200_000, 2)).is_ok();
+        let has_survived = is_done && !memory.is_dead();
+        if has_survived {
+            assert_eq!((store.disk_of(handle(1)), count_pieces(&store)), (Some(1 - full), 1));
+        }
+        memory.die_after(0);
+        drop(store);
+        memory.end_faults();
+        memory.cut_power(&SeededRandom::new(*changes));
+
+        let store = open(2);
+        let at = store.state(handle(1)).unwrap().version.raw();
+        assert!(count_pieces(&store) == 1 && (at == 2 || !is_done), "{changes} changes");
+        assert!(whole(&store, handle(1)).unwrap() == pattern(200_000, at));
+        has_survived
+    };
+    assert!((0..100).find(replace_and_crash) > Some(3));
 }
 
 #[test]
