@@ -14,6 +14,7 @@ use gfs_proto::{Error, Result, pb};
 use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
 use crate::store::Deletions;
+use crate::store::{piece_kind, piece_name};
 
 /// How long the deletions on other disks wait for a slow disk before the order is answered. The leader waits longer.
 const SLOW_DISK_WAIT: Duration = Duration::from_secs(1);
@@ -109,7 +110,7 @@ impl Chunkserver {
                 state.mark_removed();
                 self.record_change(handle, Change::Removed);
                 self.failures.lock().remove(&handle);
-                tracing::debug!(%handle, %version_max, "replica deleted");
+                tracing::debug!(handle = %piece_name(handle), %version_max, "{} deleted", piece_kind(handle));
             }
             Ok(deleted)
         })

@@ -287,7 +287,7 @@ impl Chunkserver {
     pub(crate) fn log_deleted_count(&self) {
         let replicas = self.deleted_count.swap(0, Ordering::Relaxed);
         if replicas > 0 {
-            tracing::info!(replicas, "replicas deleted");
+            tracing::info!(replicas, "replicas or shards deleted");
         }
     }
 
@@ -348,7 +348,7 @@ impl Chunkserver {
         }
         let own = self.store.lost_replicas().filter(|handle| self.owns(handle.raw()));
         let lost = own.inspect(|handle| self.record_change(*handle, Change::Removed)).count();
-        tracing::warn!(lost, "dropped the chunks of a failed disk: the masters make new replicas");
+        tracing::warn!(lost, "dropped the chunks of a failed disk: the masters replace them");
         self.request_heartbeat();
     }
 }
