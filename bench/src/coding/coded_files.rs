@@ -1,9 +1,11 @@
 //! Measures what the code 4+2 costs clients: latency while chunks are coded, reads, and the first write to a coded chunk.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use gfs_chunkserver::BUFFER_BYTES_DEFAULT;
 use gfs_client::fs::{Changes, Coding, Gfs};
 use gfs_proto::coding::Code;
 use gfs_tests::{Cluster, Role, Shape, explain_chunks, set_code};
@@ -11,7 +13,7 @@ use gfs_tests::{Cluster, Role, Shape, explain_chunks, set_code};
 use super::{CODING_TIMEOUT, beside, wait_until_replicas_are_deleted};
 use crate::table::{Round, Table};
 use crate::timing::{Calls, in_turns, median, rate};
-use crate::{Arguments, announce_round, baselines};
+use crate::{Arguments, announce_round, baselines, machine};
 
 const REPLICATED: &str = "/replicated";
 const WRITTEN_FILE_BYTES: usize = 8 << 20;
@@ -39,8 +41,10 @@ pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
         let (directory, path) = (format!("/cold-{round}"), format!("/cold-{round}/file"));
         fs.create_dir(directory.as_str()).await?;
         fs.upload(path.as_str(), &content[..]).await?;
+        let memory_before = reset_peak_memory(&cluster)?;
         set_code(&fs, &directory, code).await?;
         let took = compare_latencies(&fs, &path, &load, table).await?;
+        compare_memory(&memory_before, table)?;
         coding_rates.push(1e3 * baselines::gigabytes(file_bytes, took));
         // Chunks that are written below must not be coded again during a measurement.
         fs.change(directory.as_str(), Changes::new().coding(Coding::new(code).after(6 * CODING_TIMEOUT)))
@@ -65,6 +69,27 @@ pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
         }
     }
     table.note(format!("Under load the cluster coded {:.0} MB/s.", median(&coding_rates)));
+    Ok(())
+}
+
+/// Returns the present memory of each chunkserver, by process id.
+fn reset_peak_memory(cluster: &Cluster) -> Result<BTreeMap<u32, u64>> {
+    let mut memory = BTreeMap::new();
+    for name in cluster.names(Role::Chunkserver) {
+        let process = cluster.process_id(&name).context("a chunkserver is not running")?;
+        std::fs::write(format!("/proc/{process}/clear_refs"), "5")?;
+        memory.insert(process, machine::peak_memory_of(process)?);
+    }
+    Ok(memory)
+}
+
+fn compare_memory(before: &BTreeMap<u32, u64>, table: &mut Table) -> Result<()> {
+    let mut growth = 0;
+    for (process, bytes) in before {
+        growth = machine::peak_memory_of(*process)?.saturating_sub(*bytes).max(growth);
+    }
+    let round = beside(growth as f64 / 1e6, BUFFER_BYTES_DEFAULT as f64 / 1e6);
+    table.add("peak growth of a chunkserver's memory while coding".to_owned(), "MB", "--buffer", round);
     Ok(())
 }
 

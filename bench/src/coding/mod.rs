@@ -1,6 +1,6 @@
 //! Measures erasure coding, on clusters that it starts itself.
 //!
-//! May use: `baselines`, `large_objects`, `rivals`, `s3`, `table`, `timing`.
+//! May use: `baselines`, `large_objects`, `machine`, `rivals`, `s3`, `table`, `timing`.
 
 mod coded_files;
 mod encoder;
