@@ -13,8 +13,7 @@ use gfs_proto::{Error, Result, pb};
 
 use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
-use crate::store::Deletions;
-use crate::store::{piece_kind, piece_name};
+use crate::store::{Deletions, piece_kind, piece_name};
 
 /// How long the deletions on other disks wait for a slow disk before the order is answered. The leader waits longer.
 const SLOW_DISK_WAIT: Duration = Duration::from_secs(1);

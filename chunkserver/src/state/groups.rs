@@ -10,8 +10,7 @@ use tokio::sync::watch;
 
 use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
-use crate::store::Relocation;
-use crate::store::{piece_kind, piece_name};
+use crate::store::{Relocation, piece_kind, piece_name};
 
 /// A volume that this server has stored.
 #[derive(Debug)]

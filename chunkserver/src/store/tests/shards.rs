@@ -160,7 +160,7 @@ fn replacement_leaves_a_full_disk_and_survives_any_crash() {
         put(&store, handle(1), 1, &pattern(200_000, 1)).unwrap();
         let full = store.disk_of(handle(1)).unwrap();
         memory.inject(
-            Fault::new(&[FileOperation::Create], Errno::NOSPC).in_paths(&format!("{}/chunks", disks[full])),
+            Fault::new(&[FileOperation::Open], Errno::NOSPC).in_paths(&format!("{}/chunks", disks[full])),
         );
         memory.die_after(*changes);
         let is_done = put(&store, handle(1), 2, &pattern(200_000, 2)).is_ok();
