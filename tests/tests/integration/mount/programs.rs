@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +14,7 @@ use gfs_tests::{
     Cluster, Mounted, Need, Prerequisite, Role, Shape, TIMEOUT, Tree, eventually, gfs_binary, require,
     test_name,
 };
+use rustix::fs::{Mode, OFlags};
 use rustix::process::Signal;
 
 use crate::complaint;
@@ -421,31 +423,43 @@ async fn content(cluster: &Cluster, path: &str) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closed_files_and_new_ones_survive_an_outage() {
+    check_files_survive_an_outage(|directory| {
+        let letter = File::create(directory.join("letter")).unwrap();
+        move || letter
+    })
+    .await;
+}
+
+/// A create needs the directory's attributes and names, which the mount caches for less than a second.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a timing claim; make bench runs it"]
+async fn timing_file_is_created_in_the_first_second_of_an_outage() {
+    check_files_survive_an_outage(|directory| {
+        // A path from the mount point would need the masters, once the kernel has forgotten the root's attributes.
+        let opened = rustix::fs::open(directory, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).unwrap();
+        // Let the caches expire, so that these lookups fill them just before the outage.
+        std::thread::sleep(Duration::from_secs(1));
+        assert!((0..5).all(|number| !directory.join(format!("absent-{number}")).exists()));
+        move || File::create(format!("/proc/self/fd/{}/letter", opened.as_raw_fd())).unwrap()
+    })
+    .await;
+}
+
+/// Writes and closes the new file `letter` during an outage. `prepare_letter` runs before the outage, and its result during it.
+async fn check_files_survive_an_outage<Open: FnOnce() -> File>(prepare_letter: impl FnOnce(&Path) -> Open) {
     require!(Need::Fuse);
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let flags = [&["--fast-close"], &LIMIT[..]].concat();
     let mounted = Mounted::new(&cluster, "mount", &flags).unwrap();
     let directory = mounted.point().join("d");
     fs::create_dir(&directory).unwrap();
-    // A path from the mount point would need the masters, once the kernel has forgotten the root's attributes.
-    let opened = rustix::fs::open(
-        &directory,
-        rustix::fs::OFlags::PATH | rustix::fs::OFlags::CLOEXEC,
-        rustix::fs::Mode::empty(),
-    )
-    .unwrap();
-    let letter = format!("/proc/self/fd/{}/letter", std::os::fd::AsRawFd::as_raw_fd(&opened));
     make_many(&directory, "old");
-    // The letter needs the directory's attributes and names, which the mount caches for a second. Let them expire, so that
-    // these lookups fetch both just before the outage.
-    std::thread::sleep(Duration::from_secs(1));
-    assert!((0..5).all(|number| !directory.join(format!("absent-{number}")).exists()));
+    let open_letter = prepare_letter(&directory);
     let mut log = File::create(directory.join("log")).unwrap();
     log.write_all(b"before").unwrap();
     let servers = [cluster.names(Role::Master), cluster.names(Role::Chunkserver)].concat();
     servers.iter().for_each(|server| cluster.pause(server).unwrap());
-    fs::write(letter, "important").unwrap();
-    drop(opened);
+    open_letter().write_all(b"important").unwrap();
     std::thread::sleep(OUTAGE);
     servers.iter().for_each(|server| cluster.resume(server).unwrap());
     cluster.wait_until_up().await.unwrap();
