@@ -1,8 +1,10 @@
 # The one list of commands. `make demo` and `make test` work on a fresh clone.
 CARGO ?= cargo
+# For rustc's allocator: our large crates take gigabytes. It is not exported, because it would change what benchmarks compare.
+HUGE_PAGES = MALLOC_CONF=thp:always
 # --locked takes the versions from Cargo.lock. Programs are named by --bin, not by their package: cargo would choose the
 # features of dependencies for that package alone. People and tests use one profile (Cargo.toml).
-BUILD = $(CARGO) build --locked --release
+BUILD = $(HUGE_PAGES) $(CARGO) build --locked --release
 RUN = $(CARGO) run --locked --release --quiet --bin
 UNIT_TESTS = $(CARGO) test --locked --release --lib
 TARGET = $(or $(CARGO_TARGET_DIR),target)
@@ -194,6 +196,9 @@ lint = if command -v $(1) >/dev/null; then $(1) $(2); else tests/prerequisites/s
 SCRIPTS = .ci/run .ci/rustc .ci/setup tests/run tests/release-check tests/runner/one-test tests/runner/results.sh
 SCRIPTS += tests/prerequisites/skip tests/releases/build tests/s3_clients/ceph deploy/check-install deploy/run-tour docs/site/build
 SCRIPTS += hadoop/build hadoop/install hadoop/run
+# What `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses clippy's results instead of checking our crates again.
+AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver"
+AS_CLIPPY += CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 # The cheapest checks come first.
 verify:
 	@.ci/setup lints
@@ -204,8 +209,8 @@ verify:
 	RUSTC_WRAPPER=$(CURDIR)/.ci/rustc $(UNIT_TESTS) --quiet --package gfs-style
 	@python/run lint
 	@.ci/rocksdb
-	$(CARGO) clippy --locked --release --workspace --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --release --workspace --no-deps
+	$(HUGE_PAGES) $(CARGO) clippy --locked --release --workspace --all-targets -- -D warnings
+	$(AS_CLIPPY) RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --release --workspace --no-deps
 
 # Not part of `make verify`: its result changes without a commit.
 audit:
