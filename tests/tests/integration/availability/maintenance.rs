@@ -26,7 +26,7 @@ fn record(number: usize) -> String {
 /// The content of a file: every ninth has two chunks.
 fn content(number: usize) -> Vec<u8> {
     let length = if number % 9 == 8 { 1_100_000 } else { 10_000 };
-    number.to_le_bytes().into_iter().cycle().take(length).collect()
+    number.to_le_bytes().repeat(length / size_of::<usize>())
 }
 
 async fn check_file(client: &Gfs, number: usize) {
