@@ -75,7 +75,7 @@ fn pattern(length: usize, seed: u64) -> Bytes {
     let random = SeededRandom::new(seed);
     let mut bytes = Vec::with_capacity(length + 8);
     while bytes.len() < length {
-        bytes.extend(random.bits64().to_le_bytes());
+        bytes.extend_from_slice(&random.bits64().to_le_bytes());
     }
     bytes.truncate(length);
     bytes.into()
