@@ -185,10 +185,13 @@ impl Cluster {
         })
     }
 
+    fn strays_of(&self, handle: ChunkHandle) -> impl Iterator<Item = ServerId> {
+        let from = self.strays.range((handle, ServerId::default())..);
+        from.take_while(move |(other, _)| *other == handle).map(|(_, id)| *id)
+    }
+
     fn possible_holders(&self, handle: ChunkHandle, members: &[ServerId]) -> Vec<ServerId> {
-        let strays =
-            self.strays.range((handle, ServerId::default())..).take_while(|(other, _)| *other == handle);
-        let mut holders: Vec<ServerId> = members.iter().copied().chain(strays.map(|(_, id)| *id)).collect();
+        let mut holders: Vec<ServerId> = members.iter().copied().chain(self.strays_of(handle)).collect();
         holders.sort_unstable();
         holders.dedup();
         holders
@@ -418,7 +421,7 @@ impl Cluster {
         let confirmed = chunk.map_or(&[][..], |chunk| &chunk.members);
         let held: Vec<_> =
             self.replicas_with(handle, confirmed).map(|(id, _, replica)| (id, replica)).collect();
-        let shards = self.shards_of(handle, confirmed);
+        let shards = self.shards_by_row(handle, chunk);
         self.strays
             .extract_if((handle, ServerId::default())..=(handle, ServerId::from_raw(u64::MAX)), |_| true)
             .for_each(drop);

@@ -339,18 +339,11 @@ impl Cluster {
         now: Moment,
     ) {
         self.note_strays(handle, chunk, held, shards);
-        let has_strays =
-            self.strays.range((handle, ServerId::default())..).next().is_some_and(|next| next.0 == handle);
-        if has_strays {
+        if self.strays_of(handle).next().is_some() {
             return self.update_chunk(handle, chunk, now);
         }
-        let form = chunk.and_then(Chunk::coded);
-        for &(index, server) in form.map_or(&[][..], |form| &form.shards) {
-            if shards.iter().all(|shard| shard.index != index) {
-                shards.extend(self.reported_shard(handle, index, server));
-            }
-        }
-        for member in chunk.filter(|_| form.is_none()).map_or(&[][..], |chunk| &chunk.members) {
+        self.add_named_shards(chunk, shards);
+        for member in chunk.filter(|chunk| chunk.coded().is_none()).map_or(&[][..], |chunk| &chunk.members) {
             if held.iter().all(|(id, _)| id != member) {
                 let replica = self.servers.get(member).and_then(|server| server.replicas.get(handle));
                 held.extend(replica.map(|replica| (*member, replica)));

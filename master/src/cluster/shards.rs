@@ -108,7 +108,31 @@ impl Cluster {
         shards
     }
 
-    pub(super) fn reported_shard(
+    /// Like [`Self::shards_of`], with one lookup for each shard instead of one for each member and index. `chunk` must be what
+    /// the state says now: the strays lead only to the shards that this row does not name.
+    pub(super) fn shards_by_row(&self, handle: ChunkHandle, chunk: Option<&Chunk>) -> Vec<ReportedShard> {
+        if !self.has_seen_shards() {
+            return Vec::new();
+        }
+        let is_unexamined = |id: &ServerId| self.servers.get(id).is_some_and(|server| server.is_unexamined);
+        let members = chunk.into_iter().flat_map(|chunk| &chunk.members);
+        let unexamined: Vec<ServerId> = members.copied().filter(is_unexamined).collect();
+        let mut shards = self.shards_of(handle, &unexamined);
+        self.add_named_shards(chunk, &mut shards);
+        shards
+    }
+
+    /// Adds the reported shards that the row names, unless `shards` has them.
+    pub(super) fn add_named_shards(&self, chunk: Option<&Chunk>, shards: &mut Vec<ReportedShard>) {
+        let Some((chunk, form)) = chunk.zip(chunk.and_then(Chunk::coded)) else { return };
+        for &(index, server) in &form.shards {
+            if shards.iter().all(|shard| shard.place() != (index, server)) {
+                shards.extend(self.reported_shard(chunk.handle, index, server));
+            }
+        }
+    }
+
+    fn reported_shard(
         &self,
         handle: ChunkHandle,
         index: ShardIndex,
@@ -204,8 +228,9 @@ impl Cluster {
             .map_or(0, |form| equivalent_copies(form.code, &shards.iter().map(live).collect::<Vec<_>>()))
     }
 
+    /// `chunk` must be what the state says now.
     pub(crate) fn shard_census(&self, chunk: &Chunk, form: &CodedForm, now: Moment) -> ShardCensus {
-        self.sort_shards(chunk, form, &self.shards_of(chunk.handle, &chunk.members), now)
+        self.sort_shards(chunk, form, &self.shards_by_row(chunk.handle, Some(chunk)), now)
     }
 
     fn sort_shards(

@@ -296,6 +296,7 @@ impl Cluster {
             goal: copies_goal(chunk),
             in_maintenance: match chunk.coded() {
                 None => self.count_replicas_in_maintenance(chunk, now),
+                Some(_) if self.servers_in_maintenance().is_empty() => 0,
                 Some(_) => {
                     let is_maintained = |server: ServerId| self.servers_in_maintenance().contains(&server);
                     self.copies_after_return(chunk, census, &is_maintained).saturating_sub(live)

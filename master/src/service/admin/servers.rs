@@ -211,17 +211,18 @@ impl AffectedChunks {
         enough: u32,
         now: Moment,
     ) {
-        if !chunk.members.iter().any(|server| stopped.contains(server)) {
+        let members = chunk.members.iter().filter(|server| stopped.contains(*server));
+        let stopped_members = members.clone().count();
+        if stopped_members == 0 {
             return;
         }
         let before = cluster.usable_copies(chunk, &BTreeSet::new(), now);
-        let after = if !self.one_at_a_time {
+        let after = if !self.one_at_a_time && stopped_members > 1 {
             cluster.usable_copies(chunk, stopped, now)
         } else if before > copies_goal(chunk).min(enough) {
             // One server has at most one copy.
             return;
         } else {
-            let members = chunk.members.iter().filter(|server| stopped.contains(*server));
             members
                 .map(|server| cluster.usable_copies(chunk, &BTreeSet::from([*server]), now))
                 .min()

@@ -265,3 +265,14 @@ async fn good_blocks_of_a_left_out_shard_save_the_chunk() {
     coded.report(6, 5, None, None);
     assert_eq!((coded.health(), coded.plan().as_str()), ((0, Health::Away), "make 0 on s1 from 4"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn member_whose_index_changes_keeps_its_old_shard_as_a_spare() {
+    let coded = Coded::new(6).await;
+    coded.name([2, 1, 3, 4, 5, 6]);
+    coded.pass(2).await;
+    assert!(coded.denied(1).contains(&stored_handle(coded.handle, ShardIndex::new(0))));
+    coded.report(2, 0, None, None);
+    coded.pass(2).await;
+    assert_eq!(coded.plan(), "take back [(0, s1)]");
+}
