@@ -4,12 +4,20 @@
 
 use std::time::Duration;
 
+use gfs_proto::coding::Code;
+
 /// Repair goes on at this pace however busy the leader is, once all chunks are counted.
 const STARTS_MIN: usize = 4;
 /// More would hold up lookups even if they all fit into the step.
 const STARTS_MAX: usize = 128;
 /// If a timer is later than this, calls wait as long.
 const LATE: Duration = Duration::from_millis(5);
+
+/// As how many starts the repair of a coded chunk counts. Each member gets an order and sends a report, and the limits above
+/// are for three members.
+pub(crate) fn starts_for(code: Code) -> usize {
+    usize::from(code.shards()).div_ceil(3)
+}
 
 #[derive(Debug)]
 pub(crate) struct RepairPace(usize);

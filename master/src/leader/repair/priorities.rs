@@ -51,7 +51,7 @@ pub(crate) struct RepairPlanner<'a> {
     /// Number of replicas that a write needs.
     min_replicas: u32,
     jobs: Vec<(ChunkHandle, RepairJob)>,
-    jobs_max: usize,
+    starts_left: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,12 +97,12 @@ impl<'a> RepairPlanner<'a> {
             bytes_per_second,
             min_replicas,
             jobs: Vec::new(),
-            jobs_max: usize::MAX,
+            starts_left: usize::MAX,
         })
     }
 
     fn is_full(&self) -> bool {
-        self.traffic.free_slots() == 0 || self.jobs.len() >= self.jobs_max
+        self.traffic.free_slots() == 0 || self.starts_left == 0
     }
 
     /// Plans a repair of a chunk, unless the servers that it needs are busy with other copies.
@@ -174,7 +174,7 @@ impl<'a> RepairPlanner<'a> {
             bytes: self.cluster.chunk_length(&chunk).into(),
         };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
-        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, shards: None, began: self.now })
+        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, shards: None, starts: 1, began: self.now })
     }
 
     pub(super) fn can_start_copy(&self, server: ServerId, direction: Direction) -> bool {
@@ -190,6 +190,7 @@ impl<'a> RepairPlanner<'a> {
     pub(super) fn add_job(&mut self, handle: ChunkHandle, job: RepairJob) {
         let part = if job.purpose == RepairPurpose::Balance { BALANCE_PART } else { 1 };
         self.traffic.start_copy(&job.copy, self.bytes_per_second / part, self.now);
+        self.starts_left = self.starts_left.saturating_sub(job.starts);
         self.jobs.push((handle, job));
     }
 }
@@ -411,6 +412,7 @@ impl RepairPlanner<'_> {
                     leaves: BTreeSet::new(),
                     avoid_as_primary: None,
                     shards: None,
+                    starts: 1,
                     began: self.now,
                 },
             );
@@ -508,18 +510,18 @@ impl Repairer {
             failures(backoffs, handle).filter(|_| can_be_joined && !cluster.has_repairable_blocks(handle))
         };
         // In a small cluster, the limit of repairs per server already protects the leader.
-        let jobs_max = match (cluster.is_crowded(), cluster.is_counted()) {
+        let starts_max = match (cluster.is_crowded(), cluster.is_counted()) {
             (false, _) => usize::MAX,
             (true, true) => pace.starts_per_step(),
             (true, false) => pace.starts_while_counting(),
         };
-        let limit = jobs_max.saturating_mul(LOOKED_AT_PER_START).min(repair::LOOKED_AT_MAX);
+        let limit = starts_max.saturating_mul(LOOKED_AT_PER_START).min(repair::LOOKED_AT_MAX);
         let weak =
             next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, limit, repair_failures);
         let mut slowly_written = cluster.take_slowly_written_chunks();
         let cluster = &*cluster;
         let mut planner = RepairPlanner::new(cluster, view, now, wall, traffic)?;
-        planner.jobs_max = jobs_max;
+        planner.starts_left = starts_max;
         // Chunks without a current replica come first: servers that are no longer members may still have the
         // whole content.
         for handle in next_unreadable_chunks(cluster, searched) {
@@ -531,6 +533,7 @@ impl Repairer {
                     leaves: BTreeSet::new(),
                     avoid_as_primary: None,
                     shards: None,
+                    starts: 1,
                     began: now,
                 };
                 planner.add_job(handle, job);
@@ -542,7 +545,7 @@ impl Repairer {
         });
         planner.plan_missing_replicas(weak, most_urgent_running(under_way, now), backoffs);
         // All further jobs take a replica away from a server.
-        if are_deletions_stopped(view) || planner.jobs.len() >= planner.jobs_max {
+        if are_deletions_stopped(view) || planner.starts_left == 0 {
             return Ok(planner.jobs);
         }
         let is_eligible = |handle: ChunkHandle| failures(backoffs, handle).is_some();

@@ -109,6 +109,8 @@ pub(crate) struct RepairJob {
     pub(crate) avoid_as_primary: Option<ServerId>,
     /// What the repair does if the chunk is coded.
     pub(crate) shards: Option<ShardChange>,
+    /// As how many starts it counts in the [`RepairPace`].
+    pub(crate) starts: usize,
     pub(crate) began: Moment,
 }
 
@@ -202,7 +204,7 @@ impl Repairer {
         Ok(())
     }
 
-    /// Returns how many repairs it has started.
+    /// Returns the sum of their [`RepairJob::starts`].
     pub(crate) fn start_due_repairs(self: &Arc<Self>, reign: &Reign) -> Result<usize> {
         let soft = &self.context.soft;
         if !soft.with(|cluster, view, now| soft.is_ready_for_repair(cluster, view, now)) {
@@ -210,7 +212,7 @@ impl Repairer {
         }
         self.repairs.lock().finished.log_if_due(self.context.clock.moment());
         let jobs = self.plan_and_reserve_repairs()?;
-        let started = jobs.len();
+        let started: usize = jobs.iter().map(|(_, job)| job.starts).sum();
         for (handle, job) in jobs {
             let repairer = self.clone();
             let reign = reign.clone();

@@ -14,6 +14,7 @@ use crate::cluster::{ReportedShard, Server, ShardCensus, stored_handle};
 use crate::leader::grants::forms::ShardChange;
 use crate::plan::copy_limits::{Direction, PlannedCopy};
 use crate::plan::placement::{Candidate, Urgency, pick_servers};
+use crate::plan::repair_pace::starts_for;
 use crate::plan::shard_placement::in_emptiest_racks;
 use crate::state::{Chunk, CodedForm};
 
@@ -39,7 +40,8 @@ impl<'a> ShardPlanner<'a> {
     pub(super) fn choose_job(&self, wanted: &RepairRequest) -> Result<RepairJob, PlanOutcome> {
         let cluster = self.planner.cluster;
         let live = || self.census.live.iter();
-        let mut candidates = self.free_servers(wanted.joins);
+        let in_rack = |rack: &str| live().filter(|shard| cluster.rack_of(shard.server) == rack).count();
+        let mut in_fullest_rack = None;
         let index = if wanted.purpose.stage().is_some() {
             let shares_server =
                 |shard: &&ReportedShard| live().filter(|it| it.server == shard.server).count() > 1;
@@ -49,12 +51,15 @@ impl<'a> ShardPlanner<'a> {
         {
             Some(shard.index)
         } else {
-            let in_rack = |rack: &str| live().filter(|shard| cluster.rack_of(shard.server) == rack).count();
             let crowded = live().map(|shard| (in_rack(cluster.rack_of(shard.server)), shard.index)).max();
-            candidates.retain(|it| crowded.is_some_and(|(most, _)| in_rack(&it.rack) + 1 < most));
+            in_fullest_rack = crowded.map(|(most, _)| most);
             crowded.map(|(_, index)| index)
         };
         let index = index.ok_or(PlanOutcome::Impossible)?;
+        // Most chunks of a step wait for a sender, and the search for a receiver costs far more than this check.
+        self.free_senders(index)?;
+        let mut candidates = self.free_servers(wanted.joins);
+        candidates.retain(|it| in_fullest_rack.is_none_or(|most| in_rack(&it.rack) + 1 < most));
         let server = self.pick_server(index, &candidates)?;
         let job = self.job_to_make(wanted.purpose, index, server)?;
         Ok(RepairJob { leaves: wanted.leaves.clone(), ..job })
@@ -149,12 +154,7 @@ impl<'a> ShardPlanner<'a> {
     }
 
     /// A whole shard of the same index is copied. Otherwise k servers send theirs.
-    fn job_to_make(
-        &self,
-        purpose: RepairPurpose,
-        index: ShardIndex,
-        server: ServerId,
-    ) -> Result<RepairJob, PlanOutcome> {
+    fn free_senders(&self, index: ShardIndex) -> Result<Vec<ServerId>, PlanOutcome> {
         let live = || self.census.live.iter();
         let senders: Vec<ServerId> = match live().find(|shard| shard.index == index && !shard.report.damaged)
         {
@@ -164,9 +164,19 @@ impl<'a> ShardPlanner<'a> {
                 others.map(|(_, sender)| sender).take(self.form.code.data().into()).collect()
             }
         };
-        let (from, also_from) = senders.split_first().ok_or(PlanOutcome::Impossible)?;
         let can_send = |sender: &ServerId| self.planner.can_start_copy(*sender, Direction::Out);
-        if !senders.iter().all(can_send) || !self.planner.can_start_copy(server, Direction::In) {
+        if senders.iter().all(can_send) { Ok(senders) } else { Err(PlanOutcome::Later) }
+    }
+
+    fn job_to_make(
+        &self,
+        purpose: RepairPurpose,
+        index: ShardIndex,
+        server: ServerId,
+    ) -> Result<RepairJob, PlanOutcome> {
+        let senders = self.free_senders(index)?;
+        let (from, also_from) = senders.split_first().ok_or(PlanOutcome::Impossible)?;
+        if !self.planner.can_start_copy(server, Direction::In) {
             return Err(PlanOutcome::Later);
         }
         let bytes = Layout::new(self.form.code, self.form.length).shard_bytes().into();
@@ -184,7 +194,7 @@ impl<'a> ShardPlanner<'a> {
         if self.planner.cluster.is_restored(self.chunk.handle) {
             return Err(PlanOutcome::Impossible);
         }
-        let (leaves, began) = (BTreeSet::new(), self.planner.now);
-        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary: None, shards: Some(change), began })
+        let (leaves, starts, began) = (BTreeSet::new(), starts_for(self.form.code), self.planner.now);
+        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary: None, shards: Some(change), starts, began })
     }
 }

@@ -276,3 +276,10 @@ async fn member_whose_index_changes_keeps_its_old_shard_as_a_spare() {
     coded.pass(2).await;
     assert_eq!(coded.plan(), "take back [(0, s1)]");
 }
+
+#[tokio::test(start_paused = true)]
+async fn repair_among_six_members_counts_twice_in_the_pace() {
+    let coded = Coded::new(6).await;
+    coded.report(3, 2, None, None);
+    assert_eq!(coded.stage.duties().repairer.start_due_repairs(&coded.stage.reign).unwrap(), 2);
+}
