@@ -21,8 +21,12 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn knows_shards(&self, id: ServerId) -> bool {
+        self.servers.get(&id).is_some_and(|server| server.knows_shards)
+    }
+
     pub(crate) fn takes_shards(&self, candidate: &Candidate) -> bool {
-        !candidate.failing && self.servers.get(&candidate.server).is_some_and(|server| server.knows_shards)
+        !candidate.failing && self.knows_shards(candidate.server)
     }
 
     /// Servers near a chunk's members that can take shards. The members may be among them.

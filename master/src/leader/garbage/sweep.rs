@@ -249,7 +249,8 @@ impl Sweeper {
                 cluster.record_deletion_outcome(server, answer.is_ok(), now);
                 let outcomes = rest.iter().zip(answer.iter().flatten());
                 for (&GarbageReplica { handle, version }, _) in outcomes.filter(|(_, deleted)| **deleted) {
-                    tracing::debug!(%handle, %server, %version, "garbage deleted");
+                    let shard = handle.shard_index().map(u32::from);
+                    tracing::debug!(handle = %handle.chunk(), shard, %server, %version, "garbage deleted");
                     cluster.record_deleted_replica(server, handle, version);
                     step.deleted += 1;
                 }

@@ -77,7 +77,12 @@ impl FinishedCounts {
     fn log_if_due(&mut self, now: Moment) {
         let Self { repaired, moved, trimmed, logged } = *self;
         if repaired + moved + trimmed > 0 && now.since(logged) >= LOG_PERIOD {
-            tracing::info!(repaired, moved, trimmed, "chunks got new replicas, or lost surplus ones");
+            tracing::info!(
+                repaired,
+                moved,
+                trimmed,
+                "chunks got new replicas or shards, or lost surplus ones"
+            );
             *self = Self { logged: now, ..Self::default() };
         }
     }
@@ -254,7 +259,7 @@ impl Repairer {
             }
             tokio::time::sleep(REFILL_PAUSE).await;
         }
-        Err(Error::unavailable("a replica still has bad blocks"))
+        Err(Error::unavailable("a replica or shard still has bad blocks"))
     }
 
     /// Guard clone_without_grant: a new replica becomes a member only by joining a grant.

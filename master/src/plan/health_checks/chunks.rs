@@ -47,6 +47,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
     };
     let chunks = |count| count_of(count, "chunk");
     let nor_shards = if faults.may_be_coded { ", nor enough shards" } else { "" };
+    let pieces = if faults.may_be_coded { "replicas or shards" } else { "replicas" };
     let may_come_back = may_data_come_back(overview, facts);
     let bring_back = match disks::any_may_hide_data(overview, facts) {
         true => "Mend the failed disks, and start the silent chunkservers if there are any.",
@@ -93,7 +94,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
         chunks(faults.away),
         verb(faults.away, "has", "have")
     );
-    let advice = format!("{bring_back} This names the files, and the servers that have their replicas:");
+    let advice = format!("{bring_back} This names the files, and the servers that have their {pieces}:");
     add(faults.away, Finding::new(Light::ChunksUnreadable, Color::Red, text).advise(advice, "gfs fsck"));
 
     let text = format!(
@@ -115,8 +116,9 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
     let misplaced = facts.details.chunks_misplaced;
     let text =
         format!("{} {} in fewer racks than possible.", chunks(misplaced), verb(misplaced, "is", "are"));
-    let advice =
-        "The leader moves replicas. If the number does not fall, add space in the racks that lack it:";
+    let advice = format!(
+        "The leader moves {pieces}. If the number does not fall, add space in the racks that lack it:"
+    );
     add(misplaced, Finding::new(Light::ChunksMisplaced, Color::Yellow, text).advise(advice, "gfs df"));
 }
 

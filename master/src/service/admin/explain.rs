@@ -85,7 +85,8 @@ fn describe_chunk(
         described.replicas.push(replica);
     }
     if let Some((problem, step)) = explained.trouble {
-        let (repair, text) = describe_step(problem, &step);
+        let piece = if chunk.coded().is_some() { "shard" } else { "replica" };
+        let (repair, text) = describe_step(problem, &step, piece);
         let text = chunk.coded().and_then(|_| text_for_shards(problem, &step)).map_or(text, str::to_owned);
         (described.problem, described.repair, described.repair_text) =
             (problem_name(problem).into(), repair.into(), text);
@@ -106,8 +107,11 @@ fn problem_name(problem: Problem) -> &'static str {
 }
 
 /// The name of a step, and its sentence.
-fn describe_step(problem: Problem, step: &RepairStep) -> (&'static str, String) {
+fn describe_step(problem: Problem, step: &RepairStep, piece: &str) -> (&'static str, String) {
     let (name, text) = match step {
+        RepairStep::Running(copy) if !copy.also_from.is_empty() => {
+            ("running", "Repair is rebuilding a shard from the others.")
+        }
         RepairStep::Running(copy) if !copy.to.is_empty() => {
             let to: Vec<String> = copy.to.iter().map(ToString::to_string).collect();
             return ("running", format!("Repair is copying from {} to {}.", copy.from, to.join(" and ")));
@@ -117,7 +121,7 @@ fn describe_step(problem: Problem, step: &RepairStep) -> (&'static str, String) 
             return (
                 "delayed",
                 format!(
-                    "Repair begins in {left}, unless the missing replica comes back first (`gfs cluster set --lost-after`)."
+                    "Repair begins in {left}, unless the missing {piece} comes back first (`gfs cluster set --lost-after`)."
                 ),
             );
         }
@@ -179,6 +183,11 @@ fn text_for_shards(problem: Problem, step: &RepairStep) -> Option<&'static str> 
         (Problem::Unhealthy(_) | Problem::Draining(_), RepairStep::NoServer) => Some(
             "Repair waits, because each shard needs a chunkserver of its own. Start or add one, or make room.",
         ),
+        (Problem::Misplaced(_), RepairStep::NoServer) => {
+            Some("The move waits for a further chunkserver with room in a rack that has fewer shards.")
+        }
+        (_, RepairStep::Granting) => Some("Repair waits a moment: the chunk is getting a new version."),
+        (_, RepairStep::Behind) => Some("Repair waits for chunks that are at greater risk."),
         _ => None,
     }
 }

@@ -278,7 +278,7 @@ impl Service {
             return Ok(());
         }
         Err(Error::bad_argument(format!(
-            "{id} may have the last replica of {last} chunks or more, which `gfs fsck` names: bring it back, or give them up (--give-up)"
+            "{id} may have the last replica or a needed shard of {last} chunks or more, which `gfs fsck` names: bring it back, or give them up (--give-up)"
         )))
     }
 }
