@@ -25,7 +25,7 @@ pub(super) struct ChunksOnBadDisks {
     repairable: BTreeMap<ChunkHandle, Moment>,
     /// Chunks with a member whose disk is being emptied, and since when.
     leaving: BTreeMap<ChunkHandle, Moment>,
-    /// Chunks with a block that no live member can supply.
+    /// Chunks with a block that no live member can supply or decode.
     with_gaps: BTreeSet<ChunkHandle>,
 }
 
@@ -165,6 +165,10 @@ impl Cluster {
 
     /// Whether the other blocks of a chunk with gaps lack a replica, or have to leave a disk. They wait while a gap may close.
     pub(crate) fn has_to_copy_around_gaps(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> bool {
+        if let Some(form) = chunk.coded() {
+            let live = self.shard_census(chunk, form, now).live;
+            return live.iter().any(|shard| !shard.report.damaged && self.has_to_leave(shard));
+        }
         let mut replicas = self.known_replicas(chunk, view, now);
         replicas.retain(KnownReplica::may_have_blocks);
         let servers: Vec<ServerId> = replicas.iter().map(|replica| replica.server).collect();

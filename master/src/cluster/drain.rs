@@ -7,7 +7,7 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 
-use super::Cluster;
+use super::{Cluster, ReportedShard};
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 
@@ -36,6 +36,8 @@ pub(crate) struct Drain {
     pub(crate) since: Moment,
     /// Chunks that have the server as a member. The set is incomplete until every chunk was examined.
     pub(crate) chunks: BTreeSet<ChunkHandle>,
+    /// Unreadable coded chunks for which the server has nothing that other servers lack.
+    handed_over: BTreeSet<ChunkHandle>,
     /// Whether every chunk was examined.
     is_counted: bool,
 }
@@ -55,7 +57,10 @@ impl PlannedServers {
     }
 
     pub(super) fn forget_chunks(&mut self) {
-        self.drains.values_mut().for_each(|drain| drain.chunks.clear());
+        for drain in self.drains.values_mut() {
+            drain.chunks.clear();
+            drain.handed_over.clear();
+        }
         self.restart_count();
     }
 
@@ -90,7 +95,12 @@ impl Cluster {
         drains.retain(|server, _| drained.contains(server));
         let known = drains.len();
         for server in drained {
-            drains.entry(server).or_insert(Drain { since: now, chunks: BTreeSet::new(), is_counted: false });
+            drains.entry(server).or_insert(Drain {
+                since: now,
+                chunks: BTreeSet::new(),
+                handed_over: BTreeSet::new(),
+                is_counted: false,
+            });
         }
         if drains.len() > known {
             self.plans.restart_count();
@@ -109,6 +119,16 @@ impl Cluster {
                 drain.chunks.insert(handle);
             } else {
                 drain.chunks.remove(&handle);
+            }
+            drain.handed_over.remove(&handle);
+        }
+    }
+
+    /// The sweep deletes no shard of a chunk with gaps, so a drain must not wait for that. `live` has the shards that count.
+    pub(super) fn note_handed_over_shards(&mut self, handle: ChunkHandle, live: &[ReportedShard]) {
+        for (id, drain) in &mut self.plans.drains {
+            if self.servers.get(id).is_some_and(|server| server.has_only_copies_of(handle, live)) {
+                drain.handed_over.insert(handle);
             }
         }
     }
@@ -163,7 +183,10 @@ impl Cluster {
         let last_copies = self.servers.get(&server).map_or(0, |server| {
             let held = &server.replicas;
             let is_last_copy = |handle: ChunkHandle| {
-                !drain.chunks.contains(&handle) && unreadable.contains(handle) && held.has_piece_of(handle)
+                !drain.chunks.contains(&handle)
+                    && unreadable.contains(handle)
+                    && !drain.handed_over.contains(&handle)
+                    && held.has_piece_of(handle)
             };
             match held.len() < unreadable.len() {
                 true => estimate_matches(held.handles().map(ChunkHandle::chunk), held.len(), is_last_copy),
@@ -176,6 +199,9 @@ impl Cluster {
     /// What blocks a server's drain; `None` if one of the first chunks that it has to hand over can move now.
     pub(crate) fn drain_obstacle(&self, server: ServerId, chunk_bytes: u32, now: Moment) -> Option<String> {
         let drain = self.plans.drains.get(&server).filter(|drain| !drain.chunks.is_empty())?;
+        if drain.chunks.iter().take(LOOKED_AT_MAX).all(|handle| self.is_shard_stuck(server, *handle)) {
+            return Some("the missing shards of the unreadable files that `gfs fsck` names, or the permanent deletion of these files".to_owned());
+        }
         let takers = self.servers_that_take_replicas(chunk_bytes, now);
         let can_move = |handle: &ChunkHandle| self.any_can_take_replica(*handle, u32::MAX, &takers);
         if drain.chunks.iter().take(LOOKED_AT_MAX).any(can_move) {

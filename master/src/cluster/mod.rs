@@ -22,6 +22,7 @@ mod replica_health;
 mod scan;
 mod server;
 mod server_table;
+mod shard_drain;
 mod shard_health;
 mod shard_placement;
 mod shards;
@@ -58,6 +59,7 @@ pub(crate) use replica_health::{KnownReplica, chunk_health};
 pub(crate) use server::{
     DiskSpace, EarlierReports, Registration, Report, ReportPart, ReportedReplica, Server,
 };
+pub(crate) use shard_drain::RackCheck;
 pub(crate) use shards::{ReportedShard, ShardCensus, copies_goal, servers_goal};
 pub(crate) use slow_servers::Pace;
 

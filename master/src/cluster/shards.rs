@@ -280,7 +280,8 @@ impl Cluster {
         let is_live = |shard: &&ReportedShard| shard.is_current(chunk) && self.is_alive(shard.server, now);
         let is_leaving = shards.iter().filter(|shard| shard.report.leaving).any(|shard| is_live(&shard));
         let whole = shards.iter().filter(is_live).filter(|shard| !shard.report.damaged).count();
-        let (mut is_misplaced, mut is_repairable) = (false, false);
+        let (mut is_misplaced, mut is_repairable, mut has_gaps) = (false, false, false);
+        self.update_drain_membership(chunk.handle, Some(chunk));
         if whole == usize::from(form.code.shards()) && whole == chunk.members.len() {
             is_misplaced = self.racks > 1 && self.is_in_too_few_racks(chunk, form.code);
             self.update_replica_count(
@@ -298,10 +299,17 @@ impl Cluster {
                     0 => self.copies_in_shards(chunk, &census.sources()) > 0,
                     _ => whole < census.live.len(),
                 };
+            // A silent server may still close the gaps, and a grant would leave its shard out.
+            has_gaps = live == 0
+                && census.live.len() >= usize::from(form.code.data())
+                && census.away.is_empty()
+                && !self.is_restored(chunk.handle);
+            if has_gaps {
+                self.note_handed_over_shards(chunk.handle, &census.live);
+            }
             self.update_replica_count(chunk.handle, Some(chunk), live, &census, now);
         }
-        self.on_bad_disks.set(chunk.handle, DiskTrouble { is_repairable, is_leaving, has_gaps: false }, now);
-        self.update_drain_membership(chunk.handle, Some(chunk));
+        self.on_bad_disks.set(chunk.handle, DiskTrouble { is_repairable, is_leaving, has_gaps }, now);
         self.set_misplaced(chunk.handle, is_misplaced.then_some(chunk), now);
     }
 

@@ -46,8 +46,9 @@ impl<'a> ShardPlanner<'a> {
             let shares_server =
                 |shard: &&ReportedShard| live().filter(|it| it.server == shard.server).count() > 1;
             self.missing_index().or(live().find(shares_server).map(|shard| shard.index))
-        } else if let Some(shard) =
-            live().find(|it| wanted.leaves.contains(&it.server) || self.has_to_leave(it))
+        } else if let Some(shard) = live()
+            .filter(|it| wanted.leaves.contains(&it.server) || cluster.has_to_leave(it))
+            .min_by_key(|it| it.report.damaged)
         {
             Some(shard.index)
         } else {
@@ -97,17 +98,13 @@ impl<'a> ShardPlanner<'a> {
         let places: Vec<_> = due.chain(self.census.spare.iter().copied()).collect();
         let turn = (failures as usize / 2).checked_rem(places.len()).ok_or(PlanOutcome::Later)?;
         let (index, holder) = places[turn];
-        let leaves = self.census.live.iter().any(|shard| shard.index == index && self.has_to_leave(shard));
+        let leaves = self.census.live.iter().any(|shard| shard.index == index && cluster.has_to_leave(shard));
         let other = (tries_another_way || leaves).then(|| {
             let mut others = self.free_servers(None);
             others.retain(|other| other.server != holder);
             self.pick_server(index, &others).ok()
         });
         self.job_to_make(RepairPurpose::Blocks, index, other.flatten().unwrap_or(holder))
-    }
-
-    fn has_to_leave(&self, shard: &ReportedShard) -> bool {
-        shard.report.leaving || self.planner.cluster.is_draining(shard.server)
     }
 
     /// The missing shard that is least likely to come back. Those on servers in maintenance are not replaced.

@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_proto::coding::{Code, ShardHandle, ShardIndex};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::path::FilePath;
 use gfs_proto::{Error, Result, pb};
 
 use super::{Mood, Servers, Stage};
 use crate::leader::shared::interfaces::{Reply, ServerAddress, ShardOrders};
+use crate::state::schema::coding_rule::CodingRule;
+use crate::state::{Address, Changes, Command, Condition};
 
 /// The length of each coded chunk. Server 1 gives the same one for its replicas.
 const CODED_LENGTH: u32 = 10;
@@ -23,6 +26,10 @@ pub(super) struct StoredShard {
 }
 
 impl Servers {
+    pub(in crate::leader) fn set_full(&self, servers: &[u64]) {
+        *self.full.lock() = servers.iter().copied().collect();
+    }
+
     pub(in crate::leader) fn corrupt_shard(&self, handle: ChunkHandle, index: u32, server: u64) {
         self.shards.lock().get_mut(&(handle.raw(), index, server)).unwrap().is_corrupt = true;
     }
@@ -157,6 +164,14 @@ impl ShardOrders for Servers {
 }
 
 impl Stage {
+    /// Gives the root directory a code, or `none`.
+    pub(in crate::leader) fn set_code(&self, code: &str, racks: Option<u32>) {
+        let rule = CodingRule { code: code.parse().ok(), after_ms: 0, racks };
+        let changes = Changes { coding: Some(Some(rule)), ..Changes::default() };
+        let at = Address::from(FilePath::parse("/").unwrap());
+        self.propose(Command::Change { at, condition: Condition::default(), changes }).unwrap();
+    }
+
     /// Codes a chunk with two parity shards. The first server gets shard 0.
     pub(in crate::leader) async fn code(&self, handle: ChunkHandle, servers: &[u64]) -> Result<()> {
         let code = Code::new(u32::try_from(servers.len()).unwrap() - 2, 2).unwrap();

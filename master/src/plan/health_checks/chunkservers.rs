@@ -142,7 +142,7 @@ fn stuck_drain(server: &ChunkserverOverview, details: &ServerDetails) -> Option<
     (!details.drain_waits_for.is_empty()).then(|| {
         let (name, left) = (name_of(server.id), count_of(server.chunks_left.unwrap_or_default(), "chunk"));
         let text = format!("The drain of {name} has {left} left, and waits for {}.", details.drain_waits_for);
-        let advice = "Start or add a chunkserver with room, or end the drain:";
+        let advice = "Provide what it waits for, or end the drain:";
         Finding::new(Light::DrainStuck, Color::Yellow, text)
             .advise(advice, format!("gfs server drain {name} --cancel"))
     })

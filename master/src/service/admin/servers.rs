@@ -8,7 +8,7 @@ use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
-use crate::cluster::{Cluster, DrainProgress, SILENCE, copies_goal, servers_goal};
+use crate::cluster::{Cluster, DrainProgress, RackCheck, SILENCE, copies_goal, servers_goal};
 use crate::leader::busy_error;
 use crate::plan::drain_space::FreeSpace;
 use crate::service::{Answer, Service};
@@ -303,7 +303,7 @@ impl Service {
         row.ok_or_else(|| Error::NotFound { what: format!("chunkserver {server}") })
     }
 
-    /// Refuses to drain a server if the other servers have no room for its replicas.
+    /// Refuses to drain a server if the other servers have no room for its replicas, or too few racks for its shards.
     pub(super) async fn check_room_for_drain(&self, server: ServerId) -> Result<()> {
         let (others, size, excess, mut free_space) = self.soft.with(|cluster, view, now| {
             let Some(known) = cluster.server(server).filter(|known| known.is_alive(now)) else {
@@ -323,6 +323,7 @@ impl Service {
         let mut drained: BTreeSet<_> =
             self.soft.with(|cluster, _, _| cluster.drains().keys().copied().collect());
         drained.insert(server);
+        let mut racks = self.soft.with(|cluster, _, now| RackCheck::new(cluster, server, now));
         // Chunks that there is no time for count only in the totals. The drain tells if one of them finds no room.
         let rest = self
             .visit_chunks_on(&drained, ChunkHandle::default(), Some(DRAIN_CHECK_TIME), |cluster, chunk, _| {
@@ -330,6 +331,7 @@ impl Service {
                     wanted = servers_goal(chunk) as usize;
                     pieces = if chunk.coded().is_some() { "shards" } else { "replicas" };
                 }
+                racks.add(cluster, chunk);
                 // Replicas on other servers that are being drained also need room.
                 let leaving = chunk.members.iter().filter(|at| **at == server || cluster.is_draining(**at));
                 let bytes = leaving.clone().next().map_or(0, |_| cluster.piece_length(chunk));
@@ -354,7 +356,7 @@ impl Service {
                 "{server} has {mib} MiB more than fits on the other chunkservers; servers of this size to add: {count}"
             )));
         }
-        Ok(())
+        racks.check_accepted(&self.node.view())
     }
 
     /// Calls `visit` for the confirmed chunks of some servers, and perhaps others. Works in steps, so that heartbeats don't

@@ -5,7 +5,7 @@ use gfs_proto::coding::{Code, DescriptionHash, ShardIndex};
 use gfs_proto::id::Epoch;
 use gfs_proto::time::UnixMs;
 
-use crate::cluster::{DrainProgress, Report, chunk_health, stored_handle};
+use crate::cluster::{DrainProgress, RackCheck, Report, chunk_health, stored_handle};
 use crate::leader::tests::*;
 use crate::plan::health::Health;
 use crate::state::{CodedForm, Form};
@@ -20,8 +20,6 @@ struct Coded {
 impl Coded {
     async fn new(servers: u64) -> Self {
         let stage = Stage::new(servers);
-        (1..=servers)
-            .for_each(|raw| stage.soft.with(|cluster, _, _| cluster.set_knows_shards(server(raw), true)));
         let handle = stage.leased_chunk().await;
         stage.parts.grants.run_or_await_grant(&stage.reign, handle, GrantOptions::read_only()).await.unwrap();
         let coded = Self { source: stage.chunk(handle).version, stage, handle };
@@ -282,4 +280,40 @@ async fn repair_among_six_members_counts_twice_in_the_pace() {
     let coded = Coded::new(6).await;
     coded.report(3, 2, None, None);
     assert_eq!(coded.stage.duties().repairer.start_due_repairs(&coded.stage.reign).unwrap(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_moves_the_whole_shards_of_a_chunk_with_a_lost_block() {
+    let coded = Coded::new(7).await;
+    let left = |raw| coded.stage.soft.with(|cluster, _, now| cluster.drain_progress(server(raw), now));
+    let obstacle = |raw| coded.stage.soft.with(|cluster, _, now| cluster.drain_obstacle(server(raw), 1, now));
+    (0..3).for_each(|index| coded.damage(index, 1));
+    [1, 4].into_iter().for_each(|raw| coded.drain(raw));
+    coded.pass(3).await;
+    assert_eq!((coded.plan().as_str(), obstacle(4)), ("make 3 on s7 from 1", None));
+    coded.name([1, 2, 3, 7, 5, 6]);
+    (0..3).for_each(|index| coded.damage(index, 1));
+    assert_eq!((coded.plan().as_str(), left(4)), ("", Some(DrainProgress::Left(0))));
+    assert!(obstacle(1).unwrap().contains("gfs fsck"), "a damaged shard can't be copied");
+    coded.report(7, 3, None, None);
+    assert_eq!(left(4), Some(DrainProgress::Left(1)), "the original is needed again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_that_costs_a_rack_has_to_be_accepted() {
+    let Coded { stage, handle, .. } = Coded::new(7).await;
+    (1..).zip(["a", "a", "b", "b", "c", "c", "a"]).for_each(|(raw, rack)| stage.set_rack(raw, rack));
+    let chunk = stage.chunk(handle);
+    let check = |raw| {
+        stage.soft.with(|cluster, view, now| {
+            let mut racks = RackCheck::new(cluster, server(raw), now);
+            racks.add(cluster, &chunk);
+            racks.check_accepted(view)
+        })
+    };
+    stage.set_code("4+2", Some(1));
+    check(1).unwrap();
+    assert!(check(5).unwrap_err().to_string().contains("racks=0"));
+    stage.set_code("4+2", Some(0));
+    check(5).unwrap();
 }
