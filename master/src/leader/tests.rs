@@ -1,6 +1,7 @@
 //! Tests of the grant driver: which orders it sends, in which order, and when it waits.
 
 mod address_probe;
+mod conversions;
 pub(crate) mod files;
 pub(crate) mod grants;
 mod reign;
