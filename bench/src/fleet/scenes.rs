@@ -36,6 +36,10 @@ impl Fleet {
         let memory = self.memory_mib(&leader)?;
         let piece = if self.layout.code.is_some() { "shard" } else { "replica" };
         self.wait_until_masters_rest().await?;
+        // The leader searches for cold chunks only if a directory has a code.
+        if let Some(code) = self.layout.code {
+            self.time_command(&["set", "/files", &format!("code={code}")])?;
+        }
         Ok(format!(
             "all masters restarted: all serve after {serving:.1?}, counted after {counted:.1?}; \
              the leader needed {used:.1?} of a core, {cost:.2} µs a {piece}, and {memory} MiB"
