@@ -168,7 +168,7 @@ impl Stage {
     pub(in crate::leader) fn set_code(&self, code: &str, racks: Option<u32>) {
         let rule = CodingRule { code: code.parse().ok(), after_ms: 0, racks };
         let changes = Changes { coding: Some(Some(rule)), ..Changes::default() };
-        let at = Address::from(FilePath::parse("/").unwrap());
+        let at = Address::from(&FilePath::parse("/").unwrap());
         self.propose(Command::Change { at, condition: Condition::default(), changes }).unwrap();
     }
 
