@@ -100,7 +100,7 @@ pub(super) fn faults_of_garbage(replicas: &[pb::ExaminedReplica], answers: &Answ
         let values: Vec<_> =
             answers.iter().map(|(master, answer)| (*master, answer.garbage.get(at))).collect();
         difference(&values, || {
-            describe_row(Table::Chunk, &format::chunk_key(ChunkHandle::from_raw(replica.handle)))
+            describe_row(Table::Chunk, &format::chunk_key(ChunkHandle::from_raw(replica.handle).chunk()))
         })
     });
     differences.take(DIFFERENCES_MAX).collect()
