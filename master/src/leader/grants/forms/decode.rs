@@ -100,8 +100,7 @@ impl Targets<'_> {
     fn pick_next(&mut self, cluster: &mut Cluster, now: Moment) -> Result<Vec<ServerId>> {
         let missing = (self.wanted.goal as usize).saturating_sub(self.decoded.len());
         let mut candidates = cluster.nearby_candidates(self.wanted, &self.tried, now);
-        candidates
-            .retain(|candidate| cluster.server(candidate.server).is_some_and(|server| server.knows_shards));
+        candidates.retain(|candidate| cluster.knows_shards(candidate.server));
         let racks: Vec<&str> =
             self.decoded.iter().filter_map(|id| Some(cluster.server(*id)?.rack.as_str())).collect();
         let mut picked = pick_servers(&candidates, &racks, missing, Urgency::Now, self.wanted.salt);

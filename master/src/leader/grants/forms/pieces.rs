@@ -52,11 +52,7 @@ impl PieceOrders<'_> {
     /// Lets one member describe the shards of its replica. Returns their form, and the whole description.
     pub(super) async fn describe(self, code: Code) -> Result<(CodedForm, Bytes)> {
         let Chunk { handle, confirmed, .. } = *self.chunk;
-        let knows_shards = |id: &ServerId| {
-            self.context
-                .soft
-                .with(|cluster, _, _| cluster.server(*id).is_some_and(|server| server.knows_shards))
-        };
+        let knows_shards = |id: &ServerId| self.context.soft.with(|cluster, _, _| cluster.knows_shards(*id));
         let members = self.chunk.members.iter().copied().filter(knows_shards);
         // The version is part of the choice, so that a later attempt may ask another member.
         let server =
