@@ -178,6 +178,9 @@ pub(crate) struct Df {
     /// Instead, name the directories whose quotas have refused a change within an hour, and are nearly used up
     #[arg(long)]
     pub(crate) quotas: bool,
+    /// Show only the totals of erasure coding, which the JSON otherwise lacks
+    #[arg(long, conflicts_with = "quotas")]
+    pub(crate) coding: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

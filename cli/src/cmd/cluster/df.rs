@@ -17,6 +17,12 @@ pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
         let print = |path: &String| session.print(&json!({"path": path}), || escape_controls(path));
         return session.fs.admin().full_quotas().await?.iter().try_for_each(print);
     }
+    if args.coding {
+        let coding = session.fs.admin().overview().await?.coding;
+        return session.print(&json!({"coding": coding.as_ref().map(coding_totals::as_json)}), || {
+            coding.as_ref().map_or_else(|| "erasure coding: not in use".to_owned(), coding_totals::as_text)
+        });
+    }
     let details = session.fs.admin().partial_cluster_details().await?;
     let servers = &details.status.servers;
     let widths = ColumnWidths::fitting(servers.iter().map(|server| (server.id, server.address.as_str())));

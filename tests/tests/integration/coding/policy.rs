@@ -15,6 +15,7 @@ async fn estimate_comes_true_once_nothing_makes_chunks_wait() {
     fs.write("/archive/note", "x").await.unwrap();
     fs.write("/other", bytes.clone()).await.unwrap();
     assert_eq!(fs.admin().overview().await.unwrap().coding, None);
+    run_once(&cluster, "df --coding", &["not in use"]);
     let estimate =
         &json_lines(&cluster.run_gfs(&["fsck", "--code", "2+2", "/archive", "--json"]).unwrap())[0];
     let figures = ["codable_chunks", "short_chunks", "saved_bytes"].map(|name| estimate[name].as_u64());
@@ -37,6 +38,8 @@ async fn estimate_comes_true_once_nothing_makes_chunks_wait() {
     run_once(&cluster, "set /archive/year", &["2+2 after=0s, from a directory above"]);
     until_printed(&cluster, "df", &["in 4 coded chunks", "1 chunk: Too short"]).await;
     assert_eq!(fs.admin().overview().await.unwrap().coding.unwrap().saved_bytes(), 3 << 20);
+    let totals = &json_lines(&cluster.run_gfs(&["df", "--coding", "--json"]).unwrap())[0];
+    assert_eq!(totals["coding"]["saved_bytes"], estimate["saved_bytes"]);
     run_once(&cluster, "explain /archive/year/film", &["2+2 shards 0:s", "4 of 4 chunks coded"]);
     assert!(fs.read("/archive/year/film").await.unwrap() == bytes);
 }
