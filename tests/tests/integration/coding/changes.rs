@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use gfs_client::fs::{Appending, DefaultRetention, ErrorKind, ObjectLock, RetentionMode};
-use gfs_tests::{Cluster, Shape, TIMEOUT, eventually, explain_chunks, gfs_has_faults, set_code};
+use gfs_tests::{Cluster, Shape, TIMEOUT, eventually, set_code};
 
-use super::{CHUNK_BYTES, COLD, CodedCluster, random_bytes};
+use super::paused::{PausedConversion, Step, at_each_step};
+use super::{CHUNK_BYTES, COLD, CodedCluster, FILE, random_bytes};
 use crate::printed;
-
-const FILE: &str = "/cold/file";
 
 async fn overwrite(coded: &CodedCluster, expected: &mut [u8], offset: usize) {
     let text = "overwritten";
@@ -103,66 +102,40 @@ async fn write_needs_k_shards_and_outdates_the_others() {
     coded.assert_content(FILE, &bytes).await;
 }
 
-/// Waits until the leader pauses at a fail point. Then kills two servers that have a replica, if possible beside a shard.
-async fn kill_two_holders_at(coded: &mut CodedCluster, point: &str) {
-    let leader = coded.cluster.process_id("master-1").unwrap();
-    let counts = coded.cluster.directory().join(format!("fail-points.{leader}"));
+/// Kills two servers that have a replica, if possible beside a shard.
+async fn kill_two_holders(paused: &mut PausedConversion) {
+    let progress = paused.counts("grant::");
     let find_victims = async || {
-        let counts = std::fs::read_to_string(&counts)?;
-        ensure!(counts.lines().any(|line| line.starts_with(point) && line.ends_with(" 1")), "{counts}");
-        let pieces = explain_chunks(&coded.fs, FILE).await?.remove(0).replicas;
+        let pieces = paused.coded.fs.admin().explain(paused.file, 0).await?.chunks.remove(0).replicas;
         let mut victims: Vec<u64> =
             pieces.iter().filter(|piece| piece.shard.is_none()).map(|piece| piece.server).collect();
         ensure!(victims.len() == 3, "{pieces:?}");
         victims.sort_by_key(|server| pieces.iter().filter(|piece| piece.server == *server).count());
         Ok(victims.split_off(1))
     };
-    let victims = eventually(&format!("the leader is at {point}"), TIMEOUT, find_victims).await.unwrap();
-    for server in coded.cluster.status().await.unwrap().servers.iter().filter(|it| victims.contains(&it.id)) {
-        let name = coded.cluster.name_at(&server.address).unwrap();
-        coded.cluster.kill(&name).unwrap();
+    let victims = eventually("three replicas are reported", TIMEOUT, find_victims).await.unwrap();
+    let servers = paused.coded.cluster.status().await.unwrap().servers;
+    assert_eq!(paused.counts("grant::"), progress, "the leader has left the step");
+    for server in servers.iter().filter(|server| victims.contains(&server.id)) {
+        let name = paused.coded.cluster.name_at(&server.address).unwrap();
+        paused.coded.cluster.kill(&name).unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs fail points; make faults runs it"]
 async fn two_servers_are_lost_at_each_step_of_a_conversion() {
-    assert!(gfs_has_faults().unwrap(), "only a fail point can stop the leader at a step");
-    let coding = ["grant::described", "grant::shards_made", "grant::shards_named", "leader::before_delete"];
-    let decoding =
-        ["grant::decoded", "grant::prepared", "grant::stored", "grant::reconciled", "grant::confirmed"];
-    for point in coding.into_iter().chain(decoding) {
-        eprintln!("losing two servers at {point}");
-        let mut cluster = Cluster::prepare(Shape { chunkservers: 5, ..Shape::default() }).unwrap();
-        let armed = cluster.directory().join("fail-points");
-        cluster.set_variables_of("master-1", &[("GFS_FAILPOINTS_FILE", armed.to_str().unwrap())]).unwrap();
-        cluster.restart_all().unwrap();
-        cluster.wait_until_up().await.unwrap();
-        let mut coded = CodedCluster { fs: cluster.connect().await.unwrap(), cluster };
-        let arm = async || {
-            std::fs::write(&armed, format!("{point}=sleep(3000)*1")).unwrap();
-            // The leader reads the file every 20 ms.
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        };
-        let mut bytes = random_bytes(CHUNK_BYTES, 1);
-        coded.fs.create_dir(COLD).await.unwrap();
-        coded.fs.upload(FILE, &bytes[..]).await.unwrap();
-        if coding.contains(&point) {
-            arm().await;
-            set_code(&coded.fs, COLD, "2+2".parse().unwrap()).await.unwrap();
-            kill_two_holders_at(&mut coded, point).await;
-        } else {
-            set_code(&coded.fs, COLD, "2+2".parse().unwrap()).await.unwrap();
-            coded.until_coded(FILE).await;
-            arm().await;
-            let file = coded.fs.open(FILE).await.unwrap();
-            tokio::join!(file.write_at(0, "first"), kill_two_holders_at(&mut coded, point)).0.unwrap();
-            bytes[..5].copy_from_slice(b"first");
-        }
-        coded.assert_content(FILE, &bytes).await;
-        overwrite(&coded, &mut bytes, 100).await;
+    at_each_step(async |step: Step| {
+        let mut paused = PausedConversion::start(Shape::default(), "/", step).await;
+        kill_two_holders(&mut paused).await;
+        paused.resume().await;
+        let PausedConversion { coded, bytes, .. } = &mut paused;
+        coded.assert_content(FILE, bytes).await;
+        overwrite(coded, bytes, 100).await;
         coded.cluster.restart_all().unwrap();
+        set_code(&coded.fs, COLD, "2+2".parse().unwrap()).await.unwrap();
         coded.until_coded(FILE).await;
-        coded.assert_content(FILE, &bytes).await;
-    }
+        coded.assert_content(FILE, bytes).await;
+    })
+    .await;
 }

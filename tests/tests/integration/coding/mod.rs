@@ -1,6 +1,7 @@
 //! Erasure coding, and the set-up that its tests share.
 
 mod changes;
+mod paused;
 mod policy;
 mod reads;
 mod repair;
@@ -22,6 +23,7 @@ use rand::{Rng, SeedableRng};
 
 /// The directory that has the code.
 const COLD: &str = "/cold";
+const FILE: &str = "/cold/file";
 /// The size of a chunk in [`Shape::default`]. With less than half of it, 2+2 may save no space.
 const CHUNK_BYTES: usize = 1 << 20;
 

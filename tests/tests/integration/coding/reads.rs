@@ -5,9 +5,7 @@ use std::time::Duration;
 use gfs_proto::id::ChunkIndex;
 use gfs_tests::{Cluster, Release, Role, Shape, require};
 
-use super::{CHUNK_BYTES, CodedCluster};
-
-const FILE: &str = "/cold/file";
+use super::{CHUNK_BYTES, COLD, CodedCluster, FILE};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_members_decode_in_a_secured_cluster() {
@@ -30,6 +28,28 @@ async fn restarted_members_decode_in_a_secured_cluster() {
     let error = hasty.read(FILE).await.unwrap_err().to_string();
     assert!(error.contains("only 1 of its shards can be read, and 2 are needed"), "{error}");
     coded.cluster.restart(&holders[2]).unwrap();
+    coded.assert_content(FILE, &bytes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarted_members_decode_for_a_secured_volume() {
+    let shape = Shape { chunkservers: 4, closed: true, ..Shape::default() };
+    let mut cluster = Cluster::start(shape).await.unwrap();
+    cluster.add_volume(COLD, 1).await.unwrap();
+    let mut coded = CodedCluster::on(cluster, "2+2").await;
+    let mut bytes = coded.write_coded(FILE, CHUNK_BYTES - 12_345).await;
+    let chunk = coded.chunks(FILE).await.remove(0);
+    let holders = futures::future::join_all((0..4).map(|shard| coded.holder(&chunk, shard))).await;
+    // Guard shard_of_root: after a restart, only a full report tells the volume's master of a shard.
+    for name in &holders[2..] {
+        coded.cluster.restart_cleanly(name).await.unwrap();
+    }
+    coded.cluster.wait_for_all_groups().await.unwrap();
+    holders[..2].iter().for_each(|name| coded.cluster.kill(name).unwrap());
+    coded.assert_content(FILE, &bytes).await;
+
+    coded.fs.open(FILE).await.unwrap().append("more").await.unwrap();
+    bytes.extend(b"more");
     coded.assert_content(FILE, &bytes).await;
 }
 
