@@ -195,3 +195,23 @@ async fn coded_copy_replaces_a_chunk_only_if_no_piece_is_left() {
     }
     assert_eq!(settle(&stage, copy).await.unwrap().coded().unwrap().servers(), [5, 6, 7].map(server));
 }
+
+// Guard coded_looks_lost.
+#[tokio::test(start_paused = true)]
+async fn copy_replaces_no_chunk_that_was_coded_after_the_backup() {
+    let mut stage = Stage::new(SERVERS);
+    let old = stage.leased_chunk().await;
+    let backup = stage.back_up();
+    stage.code(old, &[4, 5, 6, 7]).await.unwrap();
+    stage.drop_replicas_on(ALL);
+    let copy = stage.add_chunk(1);
+    stage.parts.leases.lease_chunk(&stage.reign, copy, None).await.unwrap();
+    stage.servers.copy_for(copy, 1, stage.file);
+    for (lost, expected) in [(&[][..], old), (ALL, copy)] {
+        stage.drop_shards_on(lost);
+        stage.restore(backup.clone(), SERVERS);
+        stage.soft.with(|cluster, view, now| cluster.refresh_chunk(old, view, now));
+        replace_lost_chunks(&stage.parts.context, &stage.reign).await.unwrap();
+        assert_eq!(first_chunk(&stage), expected);
+    }
+}
