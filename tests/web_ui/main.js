@@ -2,6 +2,7 @@
 
 const { Browser } = require("./browser");
 const { clickThrough } = require("./actions");
+const { codeFiles } = require("./coding");
 const { logInAsTeam, logInWithRootKey } = require("./logins");
 const { shootReadme } = require("./readme");
 const { measureMemory } = require("./memory");
@@ -13,6 +14,7 @@ const PARTS = {
   secured: (browser) => clickThrough(browser, { secured: true }),
   logins: logInAsTeam,
   single: logInWithRootKey,
+  coding: codeFiles,
   memory: measureMemory,
   readme: shootReadme,
 };
