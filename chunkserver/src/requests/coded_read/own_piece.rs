@@ -30,15 +30,20 @@ impl Chunkserver {
     pub(crate) fn verify_shard(&self, description: &Description, index: ShardIndex) -> Result<()> {
         let shard = ShardHandle::new(description.handle(), index);
         let handle = shard.stored();
-        // The fault may have passed.
-        self.store.forget_wrong_hash(handle);
-        self.check_all_blocks(handle)?;
+        let was_wrong = self.store.has_wrong_hash(handle);
+        if !was_wrong {
+            self.check_all_blocks(handle)?;
+        }
         let length = self.call_store(handle, || self.store.state(handle))?.length;
         let mut verifier = ShardVerifier::new(description, index);
         for offset in (description.header_bytes()..length).step_by(BLOCK_BYTES as usize) {
             verifier.update(&self.read_own_piece(handle, offset..length.min(offset + BLOCK_BYTES))?);
         }
         if verifier.finish().is_ok() {
+            if was_wrong {
+                self.store.forget_wrong_hash(handle);
+                self.check_all_blocks(handle)?;
+            }
             return Ok(());
         }
         // A shard with another description may have replaced this one meanwhile.
