@@ -99,9 +99,9 @@ impl Guard {
             return Err(refuse("Open the link that `gfs ui` or `gfs dev` has printed."));
         }
         let has_cookie = self.has_cookie(request);
-        if let Some(code) =
-            Fields::of_query(&request.uri).find("code").filter(|_| request.method == Method::GET)
-        {
+        // On other paths `code` can be a field of a form, such as the erasure code.
+        let is_home = request.method == Method::GET && path.is_empty();
+        if let Some(code) = Fields::of_query(&request.uri).find("code").filter(|_| is_home) {
             return Err(self.enter(request, code, has_cookie));
         }
         if !has_cookie {

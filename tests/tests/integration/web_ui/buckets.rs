@@ -14,6 +14,8 @@ async fn web_ui_sets_a_bucket_and_restores_a_version() {
     fs.create_dir("/site").changes(Changes::new().owner(1501)).await.unwrap();
     let ann = Person::with_token(&cluster, "ann", &["--uid", "1501"]);
     let typed = "versions=on&public=read&expire=30d";
+    let preview = ui.get(&format!("preview?do=set&path=/site&{typed}&code=none")).body;
+    assert!(preview.contains("code=none") && preview.contains("Anybody who reaches"), "{preview}");
     assert!(ui.act("do=set&path=/site", typed).unwrap_err().contains("Read the warning"));
     ui.act("do=set&path=/site", &format!("{typed}&accepted=on")).unwrap();
     let bucket = &json_of(&cluster, &["set", "/site"])["bucket"];
