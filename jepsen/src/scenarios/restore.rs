@@ -40,6 +40,8 @@ const SWEEP: Duration = Duration::from_secs(15);
 /// The beginning of the paths of files that change their form, and the time between two of them.
 const CODED: &str = "/coded";
 const STAGGER: Duration = Duration::from_millis(200);
+/// In a pack, contents begin at multiples of this.
+const PACK_ALIGN_BYTES: usize = 4096;
 
 /// Results of all rounds.
 #[derive(Debug, Default)]
@@ -70,6 +72,7 @@ impl fmt::Display for RestoreReport {
 
 /// Files by path, with their content.
 type Files = BTreeMap<String, Bytes>;
+type Chunks = BTreeMap<ChunkHandle, Bytes>;
 
 /// Runs this many rounds; `progress` gets a line for each.
 ///
@@ -237,13 +240,15 @@ async fn store_again(
     Ok(())
 }
 
-/// The chunks of some files.
-async fn chunks_of(cluster: &Cluster, files: &Files) -> Result<Vec<ChunkHandle>> {
+/// The chunks of some files, with their content.
+async fn chunks_of(cluster: &Cluster, files: &Files) -> Result<Chunks> {
     let client = connect(cluster).await?;
-    let mut chunks = Vec::new();
-    for path in files.keys() {
+    let mut chunks = Chunks::new();
+    for (path, content) in files {
         let file = client.open(path).await?;
-        chunks.extend(client.admin().chunks(&file).await?.into_iter().map(|chunk| chunk.handle));
+        let handles = client.admin().chunks(&file).await?.into_iter().map(|chunk| chunk.handle);
+        let parts = content.chunks(client.chunk_bytes().raw() as usize);
+        chunks.extend(handles.zip(parts.map(|part| content.slice_ref(part))));
     }
     Ok(chunks)
 }
@@ -272,9 +277,9 @@ async fn check_contents(cluster: &Cluster, files: &Files, report: &mut RestoreRe
 
 /// Checks that the chunkservers still have the chunks that were stored after the masters were copied. The
 /// restored masters don't know these chunks.
-fn check_kept(cluster: &Cluster, chunks: &[ChunkHandle], report: &mut RestoreReport) -> Result<()> {
+fn check_kept(cluster: &Cluster, chunks: &Chunks, report: &mut RestoreReport) -> Result<()> {
     ensure!(!chunks.is_empty(), "no chunks were stored after the masters were copied");
-    for handle in chunks {
+    for (handle, content) in chunks {
         let mut found = false;
         for server in cluster.names(Role::Chunkserver) {
             for piece in handle.pieces() {
@@ -282,6 +287,7 @@ fn check_kept(cluster: &Cluster, chunks: &[ChunkHandle], report: &mut RestoreRep
                     .context("can't read a chunkserver's directory")?
                     .is_some();
             }
+            found = found || is_in_pack(cluster, &server, content)?;
         }
         if !found {
             report
@@ -290,4 +296,12 @@ fn check_kept(cluster: &Cluster, chunks: &[ChunkHandle], report: &mut RestoreRep
         }
     }
     Ok(())
+}
+
+/// Whether a server has this content in a pack, where small replicas are. A deleted one becomes a hole.
+fn is_in_pack(cluster: &Cluster, server: &str, content: &[u8]) -> Result<bool> {
+    let packs = std::fs::read_dir(cluster.data_of(server).join("packs")).context("can't list the packs")?;
+    // The server may remove a pack meanwhile.
+    let mut packs = packs.filter_map(|entry| std::fs::read(entry.ok()?.path()).ok());
+    Ok(packs.any(|pack| (0..pack.len()).step_by(PACK_ALIGN_BYTES).any(|at| pack[at..].starts_with(content))))
 }
