@@ -1,5 +1,6 @@
 //! Writes the history while the test runs.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -30,6 +31,8 @@ struct Shared {
     /// Held while one line is written, so that lines are ordered by time.
     file: Mutex<Lines>,
     next_process: AtomicU64,
+    /// Number of acknowledged operations of each part.
+    acknowledged: Mutex<BTreeMap<Option<&'static str>, u64>>,
     /// Pause of a process after each operation.
     think: Duration,
     /// Each operation holds a read lock, see [`Recorder::quiet`].
@@ -64,6 +67,7 @@ impl Recorder {
             clock,
             file: Mutex::new(Lines { file: BufWriter::new(File::create_new(path)?), last_ns: 0, count: 0 }),
             next_process: AtomicU64::new(0),
+            acknowledged: Mutex::default(),
             think,
             turn: RwLock::default(),
         };
@@ -72,6 +76,7 @@ impl Recorder {
 
     /// A recorder that writes to the same history, for one part of the workload `mixed`.
     pub(crate) fn part(&self, part: &'static str) -> Self {
+        self.shared.acknowledged.lock().entry(Some(part)).or_default();
         Self { shared: self.shared.clone(), part: Some(part) }
     }
 
@@ -90,6 +95,16 @@ impl Recorder {
 
     pub(crate) fn event_count(&self) -> u64 {
         self.shared.file.lock().count
+    }
+
+    /// The number of acknowledged operations of the part that has the fewest.
+    pub(crate) fn fewest_acknowledged(&self) -> u64 {
+        self.shared.acknowledged.lock().values().copied().min().unwrap_or(0)
+    }
+
+    /// Lets [`Recorder::fewest_acknowledged`] count from now on.
+    pub(crate) fn reset_acknowledged(&self) {
+        self.shared.acknowledged.lock().values_mut().for_each(|count| *count = 0);
     }
 
     pub(crate) fn finish(&self) -> Result<()> {
@@ -174,6 +189,9 @@ impl Process<'_> {
         let outcome = operation.await;
         let returned = outcome.clone();
         self.recorder.write(|at_ns| Event::<C, R>::Return { process, at_ns, outcome: returned })?;
+        if matches!(outcome, Outcome::Ok { .. }) {
+            *self.recorder.shared.acknowledged.lock().entry(self.recorder.part).or_default() += 1;
+        }
         if matches!(outcome, Outcome::Info { .. }) {
             // The operation of unknown outcome stays open, so the process needs a new number.
             self.number = self.recorder.next_number();

@@ -158,6 +158,14 @@ const WHOLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two faults.
 const QUIET_MS: std::ops::Range<u64> = 500..4000;
 
+/// How the next fault is chosen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Draw {
+    Any,
+    /// No fault comes again before all others have come.
+    EachInTurn,
+}
+
 /// Causes the faults of a run.
 pub(crate) struct Nemesis<'a> {
     pub(crate) cluster: &'a mut Cluster,
@@ -184,12 +192,19 @@ pub(crate) struct Nemesis<'a> {
 impl Nemesis<'_> {
     /// Causes one fault after the other until this future is dropped. Then [`Nemesis::heal`] repairs the
     /// damage of the last fault.
-    pub(crate) async fn strike_repeatedly(&mut self, faults: &[&Fault]) -> Result<()> {
+    pub(crate) async fn strike_repeatedly(&mut self, faults: &[&Fault], draw: Draw) -> Result<()> {
+        let mut candidates: Vec<&Fault> = Vec::new();
         loop {
             self.wait(QUIET_MS).await;
-            let Some(fault) = faults.choose(&mut self.dice) else {
+            if candidates.is_empty() {
+                candidates = faults.to_vec();
+            }
+            let Some(fault) = candidates.choose(&mut self.dice).copied() else {
                 return std::future::pending().await;
             };
+            if draw == Draw::EachInTurn {
+                candidates.retain(|other| other.name != fault.name);
+            }
             // The report and the load check look for the lines `begin NAME` and `end NAME`.
             self.recorder.nemesis(&format!("begin {}", fault.name))?;
             self.fault_counts.begin(fault.name);

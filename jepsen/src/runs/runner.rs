@@ -26,7 +26,7 @@ use crate::hosts::injected_faults::Inside;
 use crate::hosts::{Needs, Site};
 use crate::interfaces::holders::Holders;
 use crate::interfaces::{self, Interfaces};
-use crate::nemesis::{CHUNKSERVERS, FAULTS, Fault, FaultCounts, Nemesis, STRUCK};
+use crate::nemesis::{CHUNKSERVERS, Draw, FAULTS, Fault, FaultCounts, Nemesis, STRUCK};
 use crate::report::report;
 use crate::runs::converge;
 use crate::workload::{
@@ -42,9 +42,12 @@ const CLIENTS_TIMEOUT: Duration = Duration::from_secs(60);
 const STRIKE_TIMEOUT: Duration = Duration::from_secs(70);
 /// If the first fault takes effect after the planned time, clients continue for this long.
 const LATE_STRIKE_TIME: Duration = Duration::from_secs(2);
-/// How long [`run_at_least`] may prolong a run, and in which steps.
+/// How long a run waits for more load, and in which steps.
 const OVERTIME_MAX: Duration = Duration::from_secs(60);
 const OVERTIME_STEP: Duration = Duration::from_millis(100);
+/// With a code, writers rest in most seconds. So a run goes on until each workload has had this many operations
+/// acknowledged per client, while faults could happen.
+const CODED_LOAD_PER_CLIENT: u64 = 4;
 
 /// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.
 pub(crate) const DISK_BYTES: u64 = 3 << 30;
@@ -309,7 +312,10 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
         unusable: None,
     };
     let mut outcome = match plan.code {
-        None => drive(plan, events_min, &faults, site, &scene, &mut nemesis).await,
+        None => match drive(plan, events_min, &faults, site, &scene, &mut nemesis).await {
+            Ok(()) => read_back(plan, &scene, &mut nemesis).await,
+            aborted => aborted,
+        },
         Some(code) => drive_with_code(plan, code, events_min, &faults, site, &scene, &mut nemesis).await,
     };
     let mut end = Verdict::new();
@@ -408,7 +414,7 @@ fn check_leases(cluster: &Cluster, wrote: bool, verdict: &mut Verdict) -> Result
     Ok(())
 }
 
-/// Like [`drive`], with an erasure code and [`ColdFiles`].
+/// Like [`drive`] and [`read_back`], with an erasure code and [`ColdFiles`].
 async fn drive_with_code(
     plan: &Plan,
     code: Code,
@@ -433,6 +439,7 @@ async fn drive_with_code(
     let checked = match worked {
         Ok(driven) => {
             driven?;
+            read_back(plan, scene, nemesis).await?;
             cold.check().await
         }
         Err(violation) => Err(violation),
@@ -441,6 +448,7 @@ async fn drive_with_code(
     Ok(())
 }
 
+/// Runs clients and faults, and ends both.
 async fn drive(
     plan: &Plan,
     events_min: u64,
@@ -454,17 +462,24 @@ async fn drive(
     for number in 0..plan.clients {
         clients.spawn_on(spread.client(scene, number), &site.clients());
     }
+    let recorder = &scene.recorder;
+    let (mut load_min, mut draw) = (0, Draw::Any);
+    if plan.code.is_some() {
+        // An early fault and the rests together could keep a workload from ever starting.
+        wait_for_load(|| recorder.fewest_acknowledged() >= plan.clients).await;
+        recorder.reset_acknowledged();
+        load_min = plan.clients.saturating_mul(CODED_LOAD_PER_CLIENT);
+        draw = Draw::EachInTurn;
+    }
     let struck = nemesis.fault_counts.struck.clone();
     let enough = async {
         time_is_over(Duration::from_millis(plan.time_ms), &struck, !faults.is_empty()).await;
-        let overtime = Instant::now();
-        while scene.recorder.event_count() < events_min && overtime.elapsed() < OVERTIME_MAX {
-            tokio::time::sleep(OVERTIME_STEP).await;
-        }
+        wait_for_load(|| recorder.event_count() >= events_min && recorder.fewest_acknowledged() >= load_min)
+            .await;
     };
     // If a fault is active when the clients end, healing repairs the damage.
     let faults_ended = tokio::select! {
-        faults_ended = nemesis.strike_repeatedly(faults) => faults_ended,
+        faults_ended = nemesis.strike_repeatedly(faults, draw) => faults_ended,
         ended = all_end(&mut clients) => ended,
         () = enough => Ok(()),
     };
@@ -473,7 +488,19 @@ async fn drive(
     faults_ended?;
     tokio::time::timeout(CLIENTS_TIMEOUT, all_end(&mut clients))
         .await
-        .context("a client did not end in time")??;
+        .context("a client did not end in time")?
+}
+
+/// Waits for a limited time. The checkers judge whether the load was enough.
+async fn wait_for_load(is_enough: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !is_enough() && started.elapsed() < OVERTIME_MAX {
+        tokio::time::sleep(OVERTIME_STEP).await;
+    }
+}
+
+/// Waits until the cluster has repaired everything, and lets the workloads read their files.
+async fn read_back(plan: &Plan, scene: &Arc<Scene>, nemesis: &mut Nemesis<'_>) -> Result<()> {
     let started = Instant::now();
     wait_until_whole(nemesis.cluster).await?;
     if !nemesis.corruptions.is_empty() {
@@ -481,7 +508,7 @@ async fn drive(
         wait_until_whole(nemesis.cluster).await?;
     }
     scene.recorder.nemesis(&format!("all replicas restored after {} ms", started.elapsed().as_millis()))?;
-    spread.finish(scene).await
+    plan.spread()?.finish(scene).await
 }
 
 /// Waits for the planned time. If a fault is expected and none has had an effect yet, waits a little longer.

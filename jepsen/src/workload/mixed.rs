@@ -28,13 +28,8 @@ pub(super) const WORKLOAD: Workload = Workload {
     },
     client: |scene, number| -> BoxFuture<'static, Result<()>> { client(&scene, number) },
     finish: |scene| {
-        async move {
-            for part in parts() {
-                (part.finish)(scene.part(part.name)).await?;
-            }
-            Ok(())
-        }
-        .boxed_local()
+        let reads: Vec<_> = parts().map(|part| (part.finish)(scene.part(part.name))).collect();
+        try_join_all(reads).map_ok(drop).boxed_local()
     },
     check,
     tune: |shape| parts().for_each(|part| (part.tune)(shape)),
