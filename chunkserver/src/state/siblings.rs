@@ -29,6 +29,14 @@ const MASTER_LIFE: Duration = Duration::from_secs(60);
 const LOCATIONS_MAX: usize = 2048;
 /// A sibling that was silent or slow is asked last for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
+/// A sibling is late after this many times the average latency, within the next two limits. With a fixed time, all reads on
+/// a saturated network would be hedged, which multiplies the load.
+const LATE_FACTOR: u32 = 4;
+/// Far above a disk's seek, because decoding reads k times as much.
+const HEDGE_AFTER_MIN: Duration = Duration::from_millis(200);
+const HEDGE_AFTER_MAX: Duration = Duration::from_secs(5);
+/// The average latency follows about this many of the last reads.
+const AVERAGED_READS: u32 = 8;
 
 /// Each lock is held for single operations only.
 #[derive(Default)]
@@ -36,6 +44,7 @@ pub(crate) struct Siblings {
     masters: Mutex<BTreeMap<String, AnsweringMaster>>,
     locations: Mutex<BTreeMap<DescriptionHash, (Moment, Arc<pb::LocateShardsReply>)>>,
     avoided_until: Mutex<BTreeMap<ServerId, Moment>>,
+    average_latency: Mutex<Duration>,
 }
 
 #[derive(Clone)]
@@ -57,6 +66,16 @@ impl Siblings {
         let mut masters = self.masters.lock();
         masters.retain(|_, master| now.since(master.answered) < MASTER_LIFE);
         masters.insert(address.to_owned(), AnsweringMaster { client, is_leader, answered: now });
+    }
+
+    pub(crate) fn record_latency(&self, took: Duration) {
+        let mut average = self.average_latency.lock();
+        *average = (*average * (AVERAGED_READS - 1) + took.min(HEDGE_AFTER_MAX)) / AVERAGED_READS;
+    }
+
+    /// If no sibling answers for this long, further ones are asked.
+    pub(crate) fn hedge_after(&self) -> Duration {
+        (*self.average_latency.lock() * LATE_FACTOR).clamp(HEDGE_AFTER_MIN, HEDGE_AFTER_MAX)
     }
 
     pub(crate) fn avoid(&self, server: ServerId, now: Moment) {
@@ -118,5 +137,19 @@ impl Chunkserver {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hedges_wait_longer_only_while_reads_are_slow() {
+        let (siblings, slow) = (Siblings::default(), Duration::from_secs(1));
+        (0..3).for_each(|_| siblings.record_latency(slow));
+        assert!(siblings.hedge_after() > slow);
+        (0..20).for_each(|_| siblings.record_latency(Duration::from_millis(1)));
+        assert_eq!(siblings.hedge_after(), HEDGE_AFTER_MIN);
     }
 }

@@ -18,9 +18,6 @@ use crate::codec::{Coder, Description};
 use crate::data::PushBuffer;
 use crate::state::server::Chunkserver;
 
-/// If no source answers for this long, further ones are asked. It is far above a disk's seek, because decoding reads k times
-/// as much.
-const HEDGE_AFTER: Duration = Duration::from_millis(200);
 /// How long a client's read waits for the memory to decode. The client then asks another member.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -123,7 +120,7 @@ impl<'a> ShardReader<'a> {
                 requests.push(self.ask(at, range.clone()));
                 timely.push(at);
             }
-            match tokio::time::timeout(HEDGE_AFTER, requests.next()).await {
+            match tokio::time::timeout(self.server.siblings.hedge_after(), requests.next()).await {
                 Ok(Some((at, answer))) => {
                     timely.retain(|other| *other != at);
                     late.retain(|other| *other != at);

@@ -137,9 +137,12 @@ impl ShardSource {
             ..pb::ReadMeta::default()
         };
         let range = link::Range { handle, version, offset, length };
+        let began = server.now();
         let read = Box::pin(self.links.read_shard(&self.holder, &range, meta, ANSWER_TIMEOUT)).await;
         if let Err(Error::Unavailable { .. }) = read {
             server.siblings.avoid(self.holder.server, server.now());
+        } else if read.is_ok() && sending == Sending::FromFile {
+            server.siblings.record_latency(server.now().since(began));
         }
         read
     }
