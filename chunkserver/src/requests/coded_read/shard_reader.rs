@@ -173,9 +173,16 @@ impl<'a> ShardReader<'a> {
         let (indexes, sources): (Vec<ShardIndex>, Vec<&[u8]>) =
             stripe.read.iter().map(|(index, bytes)| (*index, &bytes[..])).unzip();
         let mut bytes = buffer::with_capacity(range.len());
-        bytes.resize(range.len(), 0);
-        Coder::new(self.description.code(), &indexes, &[target])?.compute(&sources, &mut [&mut bytes[..]])?;
-        self.description.check_blocks(target, range.start / BLOCK_BYTES, &bytes)?;
+        let coder = Coder::new(self.description.code(), &indexes, &[target])?;
+        // One block at a time, so that it stays in the processor's cache until it is checked.
+        for block in range.start / BLOCK_BYTES..range.end.div_ceil(BLOCK_BYTES) {
+            let done = bytes.len();
+            let rest: Vec<&[u8]> =
+                sources.iter().map(|source| source.get(done..).unwrap_or_default()).collect();
+            bytes.resize(range.len().min(done + BLOCK_BYTES as usize), 0);
+            coder.compute(&rest, &mut [&mut bytes[done..]])?;
+            self.description.check_blocks(target, block, &bytes[done..])?;
+        }
         metrics::counter!("gfs_decoded_bytes_total").increment(bytes.len() as u64);
         Ok(buffer::freeze(bytes))
     }
