@@ -8,7 +8,7 @@ use bytes::Bytes;
 use gfs_chunkserver::BUFFER_BYTES_DEFAULT;
 use gfs_client::fs::{Changes, Coding, Gfs};
 use gfs_proto::coding::Code;
-use gfs_tests::{Cluster, Role, Shape, explain_chunks, set_code};
+use gfs_tests::{Cluster, Role, Shape, explain_chunks, is_fully_coded, set_code};
 
 use super::{CODING_TIMEOUT, beside, wait_until_replicas_are_deleted};
 use crate::table::{Round, Table};
@@ -22,6 +22,8 @@ const PIECE_BYTES: usize = 4096;
 const SLICE: Duration = Duration::from_millis(500);
 /// This many reads, and as many writes, begin in each slice.
 const CALLS_PER_SLICE: u32 = 100;
+/// The disk may still be discarding the blocks of deleted replicas, which would spoil the latency without coding.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 const READS_PER_ROUND: usize = 5;
 const FIRST_WRITE_GOAL_MS: f64 = 1500.0;
 
@@ -112,7 +114,7 @@ async fn small_calls(fs: &Gfs, read_file_bytes: usize) -> Result<[Calls; 2]> {
     Ok([reads, writes])
 }
 
-/// Runs the load until a file is coded, and then for as long without coding. Returns how long the coding took.
+/// Runs the load until a file has only shards, and then for as long without coding. Returns how long the coding took.
 async fn compare_latencies(fs: &Gfs, path: &str, load: &[Calls; 2], table: &mut Table) -> Result<Duration> {
     let run_slice = async |times: &mut [Vec<Duration>; 2]| {
         let slices = load.iter().map(|calls| calls.start_evenly(CALLS_PER_SLICE, SLICE));
@@ -123,12 +125,12 @@ async fn compare_latencies(fs: &Gfs, path: &str, load: &[Calls; 2], table: &mut 
     };
     let (mut coding, mut idle) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
     let started = Instant::now();
-    while explain_chunks(fs, path).await?.iter().any(|chunk| chunk.code.is_empty()) {
+    while !explain_chunks(fs, path).await?.iter().all(is_fully_coded) {
         ensure!(started.elapsed() < CODING_TIMEOUT, "{path} is not coded in time");
         run_slice(&mut coding).await?;
     }
     let took = started.elapsed();
-    wait_until_replicas_are_deleted(fs, path).await?;
+    tokio::time::sleep(SETTLE_TIME).await;
     while idle[0].len() < coding[0].len() {
         run_slice(&mut idle).await?;
     }

@@ -13,6 +13,8 @@ use crate::table::Table;
 use crate::{baselines, run_command};
 
 const SHARD_BYTES: usize = 1 << 20;
+/// Both encoders get buffers that begin at a cache line.
+const ALIGNMENT: usize = 64;
 const TURN: Duration = Duration::from_millis(200);
 const TURNS_PER_ROUND: usize = 3;
 
@@ -25,22 +27,30 @@ pub(super) fn run(rounds: usize, table: &mut Table) -> Result<()> {
     }
     let code = Code::new(4, 2)?;
     let coder = Coder::encoder(code)?;
-    let data = baselines::noise(usize::from(code.data()) * SHARD_BYTES);
-    let mut parity = vec![1; usize::from(code.parity()) * SHARD_BYTES];
+    let mut data = baselines::noise(usize::from(code.data()) * SHARD_BYTES + ALIGNMENT);
+    let mut parity = vec![1; usize::from(code.parity()) * SHARD_BYTES + ALIGNMENT];
+    let (data, parity) = (&*aligned(&mut data), aligned(&mut parity));
     let directory = tempfile::tempdir()?;
-    std::fs::write(directory.path().join("data"), &data)?;
+    std::fs::write(directory.path().join("data"), data)?;
     let mut isal = Command::new("python3");
     isal.current_dir(&directory).args(["-c", include_str!("isal.py")]);
     isal.args([code.data().to_string(), code.parity().to_string(), TURN.as_secs_f64().to_string()]);
     isal.args(["data", "parity"]);
     for _ in 0..rounds * TURNS_PER_ROUND {
         let theirs = String::from_utf8(run_command(&mut isal)?)?.trim().parse()?;
-        let ours = encode_for_a_turn(&coder, &data, &mut parity)?;
-        ensure!(parity == std::fs::read(directory.path().join("parity"))?, "ISA-L computes other parity");
+        let ours = encode_for_a_turn(&coder, data, parity)?;
+        let expected = std::fs::read(directory.path().join("parity"))?;
+        ensure!(parity[..] == expected[..], "ISA-L computes other parity");
         table.add(format!("encode {code}, one core"), "GB/s", "ISA-L; the goal is 0.8", beside(ours, theirs));
     }
     table.note(format!("The encoder used {}, and its parity equals that of ISA-L.", coder.instruction_set()));
     Ok(())
+}
+
+/// Leaves out [`ALIGNMENT`] bytes in all.
+fn aligned(buffer: &mut [u8]) -> &mut [u8] {
+    let (start, length) = (buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT, buffer.len() - ALIGNMENT);
+    &mut buffer[start..start + length]
 }
 
 /// Returns the GB of data a second.
