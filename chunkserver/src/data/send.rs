@@ -213,7 +213,7 @@ impl AnswerWriter {
         let end = range.offset + u64::from(range.length);
         let mut at = range.offset;
         if let Some(descriptor) = range.file.descriptor() {
-            self.read_ahead(handle, descriptor, range.offset, end);
+            self.read_ahead(handle, descriptor, range);
             at += self.writer.try_send_file(descriptor, at, end - at)?;
         }
         while at < end {
@@ -235,7 +235,8 @@ impl AnswerWriter {
 
     /// Asks the kernel to load the range of this read and, if the reader is sequential, the range after it.
     /// Each byte is requested only once, because the call costs time even for cached data.
-    fn read_ahead(&mut self, handle: ChunkHandle, file: BorrowedFd<'_>, offset: u64, end: u64) {
+    fn read_ahead(&mut self, handle: ChunkHandle, file: BorrowedFd<'_>, range: &FileRange) {
+        let (offset, end) = (range.offset, range.offset + u64::from(range.length));
         let near = |ahead: &&mut ReadAheadPosition| {
             // Requests of one reader may arrive slightly out of order.
             offset <= ahead.end + AHEAD_BYTES / 2 && offset + AHEAD_BYTES / 2 >= ahead.end
@@ -248,7 +249,8 @@ impl AnswerWriter {
                 }
                 let from = ahead.prefetched_to.max(offset);
                 ahead.prefetched_to = ahead.end + AHEAD_BYTES;
-                (from, ahead.prefetched_to)
+                // Bytes past the end never count as cached.
+                (from, ahead.prefetched_to.min(range.file.len().unwrap_or(u64::MAX)))
             }
             None => {
                 if self.ahead.len() >= STREAMS_MAX {
