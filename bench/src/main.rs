@@ -95,6 +95,9 @@ struct Arguments {
     /// Measures objects only with these numbers of clients. Choose from 1, 4 and 32.
     #[arg(long, value_delimiter = ',', conflicts_with = "beside")]
     object_clients: Vec<usize>,
+    /// The repair rate in MB/s for the workload `coding`. Each server writes shards at a tenth of it.
+    #[arg(long)]
+    repair_rate_mb: Option<u32>,
     /// Prints JSON instead of a table.
     #[arg(long)]
     json: bool,

@@ -32,6 +32,9 @@ pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
     let mut cluster =
         Cluster::start(Shape { masters: 1, chunkservers: code.shards().into(), ..arguments.shape() }).await?;
     let fs = cluster.connect().await?;
+    if let Some(megabytes) = arguments.repair_rate_mb {
+        fs.admin().set_repair_rate(u64::from(megabytes) * 1_000_000).await?;
+    }
     let chunk_bytes = arguments.chunk_mib << 20;
     let file_bytes = (arguments.mib << 20).next_multiple_of(chunk_bytes);
     let content = baselines::noise(usize::try_from(file_bytes)?);
