@@ -57,7 +57,7 @@ Check a release
   make across-features  random steps in many features at once, with restores, against a model (ten seeds from SEED on)
   make disk-errors      every file operation of real servers fails or hangs for a while, with 1 and 3 replicas; needs cc
   make erasure-coding   the simulation, faults, disk errors, damage, restores and random steps, on files with the code 2+2
-  make faults           triggers every fail point under load; wrong clocks and slow disks (40 minutes)
+  make faults           triggers every fail point under load; wrong clocks and slow disks (an hour)
   make bugs             shows that the workloads find five deliberate bugs; needs root and /dev/fuse
   make fuzz             the decoders under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)
   make sim              simulates a whole cluster per seed (SEEDS=0..40 TIME=20s); make sim-faults: with fail points
