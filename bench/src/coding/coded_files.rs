@@ -22,7 +22,7 @@ const PIECE_BYTES: usize = 4096;
 const SLICE: Duration = Duration::from_millis(500);
 /// This many reads, and as many writes, begin in each slice.
 const CALLS_PER_SLICE: u32 = 100;
-/// The disk may still be discarding the blocks of deleted replicas, which would spoil the latency without coding.
+/// The disk may still be discarding the blocks of deleted replicas, which would distort the baseline latency.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 const READS_PER_ROUND: usize = 5;
 const FIRST_WRITE_GOAL_MS: f64 = 1500.0;

@@ -249,7 +249,7 @@ impl AnswerWriter {
                 }
                 let from = ahead.prefetched_to.max(offset);
                 ahead.prefetched_to = ahead.end + AHEAD_BYTES;
-                // Bytes past the end never count as cached.
+                // Stop at the end of the file: a longer range looks uncached, and causes a needless `fadvise`.
                 (from, ahead.prefetched_to.min(range.file.len().unwrap_or(u64::MAX)))
             }
             None => {

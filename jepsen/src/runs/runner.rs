@@ -42,7 +42,7 @@ const CLIENTS_TIMEOUT: Duration = Duration::from_secs(60);
 const STRIKE_TIMEOUT: Duration = Duration::from_secs(70);
 /// If the first fault takes effect after the planned time, clients continue for this long.
 const LATE_STRIKE_TIME: Duration = Duration::from_secs(2);
-/// How long a run waits for more load, and in which steps.
+/// How long a run may be extended to get enough operations, and the polling interval.
 const OVERTIME_MAX: Duration = Duration::from_secs(60);
 const OVERTIME_STEP: Duration = Duration::from_millis(100);
 /// With a code, writers rest in most seconds. So a run goes on until each workload has had this many operations
@@ -491,7 +491,7 @@ async fn drive(
         .context("a client did not end in time")?
 }
 
-/// Waits for a limited time. The checkers judge whether the load was enough.
+/// Waits until `is_enough`, for at most `OVERTIME_MAX`. After a timeout, the checkers judge the load.
 async fn wait_for_load(is_enough: impl Fn() -> bool) {
     let started = Instant::now();
     while !is_enough() && started.elapsed() < OVERTIME_MAX {

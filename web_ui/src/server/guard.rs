@@ -99,7 +99,7 @@ impl Guard {
             return Err(refuse("Open the link that `gfs ui` or `gfs dev` has printed."));
         }
         let has_cookie = self.has_cookie(request);
-        // On other paths `code` can be a field of a form, such as the erasure code.
+        // Only the home page takes a login code. Elsewhere, the parameter `code` is an erasure code.
         let is_home = request.method == Method::GET && path.is_empty();
         if let Some(code) = Fields::of_query(&request.uri).find("code").filter(|_| is_home) {
             return Err(self.enter(request, code, has_cookie));

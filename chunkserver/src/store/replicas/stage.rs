@@ -110,7 +110,7 @@ impl StagedPiece {
             Target::New(_) if data.is_empty() => {}
             Target::New(replacement) => {
                 replacement.write(&self.disk, offset, data)?;
-                // Otherwise the sync would write the whole piece in one burst, and the syncs of clients would wait behind it.
+                // Start writing now: one large burst at the final sync would delay the clients' syncs.
                 replacement.start_writeback(offset, data.len());
             }
             Target::Damaged { chunk, generation } => {
@@ -223,7 +223,7 @@ impl SyncedPiece {
             && old_disk.check_not_failed().is_ok()
             && old_disk.has_chunk(handle)
         {
-            // Lookups could find either piece.
+            // The old piece can't be deleted. Remove the new one, so that only one disk has this handle.
             return life_cycle::delete(disk, &chunk, version).and(Err(error));
         }
         Ok(chunk.replica_state())
