@@ -16,6 +16,8 @@ use crate::values::attributes::Attributes;
 
 /// How often one call starts again in another group. It is Linux's limit for the symbolic links in a path.
 pub(super) const DETOURS_MAX: u32 = 40;
+/// How long a change that was sent to a volume still waits for its answer once the volume is removed.
+const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether a call may be abandoned and made again in another group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -136,16 +138,20 @@ pub(super) fn unless_removed<T>(
     if core.group.is_root() {
         return Either::Left(call);
     }
-    let call = Box::pin(call);
+    let mut call = Box::pin(call);
     Either::Right(Box::pin(async move {
         let before = core.sessions.changes_begun();
         tokio::select! {
             biased;
-            answer = call => return answer,
+            answer = &mut call => return answer,
             () = core.volumes.until_removed(core.group) => {}
         }
         // Guard repeated_elsewhere: only the volume's session could tell whether the change was made.
         if effect == Effect::Changes && core.sessions.changes_begun() != before {
+            // The volume's masters usually run on for some minutes.
+            if let Ok(answer) = tokio::time::timeout(LAST_ANSWER_TIMEOUT, call).await {
+                return answer;
+            }
             mark_in_doubt();
             let volume =
                 core.volumes.find(core.group).map(|volume| volume.path.to_string()).unwrap_or_default();

@@ -379,6 +379,28 @@ async fn connections_follow_volumes_that_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn change_waits_for_the_answer_of_a_removed_volume() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    cluster.add_volume("/volume", 1).await.unwrap();
+    let (fs, admin) = (cluster.connect().await.unwrap(), cluster.connect().await.unwrap().admin());
+    // Opens a session with the volume, so that the next change is sent at once.
+    fs.change("/volume", Changes::new().mode(0o755)).await.unwrap();
+    admin.remove_volume("/volume", false).await.unwrap();
+
+    cluster.pause_group("/volume").unwrap();
+    let resume_after_the_news = async {
+        assert!(fs.volumes().await.unwrap().is_empty());
+        // Lets the change see the new list before any answer.
+        tokio::task::yield_now().await;
+        cluster.resume_group("/volume").unwrap();
+    };
+    let (created, ()) =
+        futures::future::join(fs.create_dir("/volume").into_future(), resume_after_the_news).await;
+    assert_eq!(created.unwrap().volume(), 0);
+    cluster.retire_volume("/volume").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn waiting_call_finds_a_volume_at_its_new_address() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let master = cluster.add_volume("/volume", 1).await.unwrap().remove(0);
