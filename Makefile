@@ -277,7 +277,7 @@ acceptance: setup-tests build
 	@tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
 
 across-features: setup-tests
-	@SEED=$(SEED) CODE=$(CODE) tests/run ignored long_run_across_features
+	@SEED=$(SEED) CODE=$(CODE) OPEN=$(OPEN) tests/run ignored long_run_across_features
 
 # Each kind of file operation with each error, on all servers at once, while they run and while they start.
 disk-errors: setup-tests build
@@ -297,6 +297,7 @@ erasure-coding: setup-tests build
 		$(JEPSEN) rot $(CODED) --all-replicas && \
 		$(JEPSEN) restore $(CODED) || exit; done
 	$(MAKE) across-features CODE=2+2
+	$(MAKE) across-features CODE=2+2 OPEN=1
 
 # Builds programs with fail points (docs/develop/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen

@@ -6,7 +6,7 @@ use gfs_tests::wait_until_coded;
 use rand::Rng;
 
 use super::buckets;
-use super::world::{VOLUME, World, unless_refused};
+use super::world::{VOLUME, World};
 
 /// A private file of several chunks, in a directory with versions.
 pub(super) struct Archive {
@@ -95,7 +95,7 @@ impl Archive {
     pub(super) async fn check(&self, world: &World) -> Result<()> {
         let path = &self.path;
         ensure!(world.admin.read(path).await? == self.content, "{path} has wrong bytes");
-        ensure!(unless_refused(world.stranger.read(path).await)?.is_none(), "a stranger reads {path}");
+        world.check_private(path).await?;
         if let Some((copy, content)) = &self.snapshot {
             ensure!(world.ann.read(copy).await? == *content, "{copy} has changed");
         }

@@ -5,7 +5,7 @@ use gfs_client::fs::{Changes, VersionId, Versioning};
 use rand::Rng;
 use rand::seq::SliceRandom;
 
-use super::world::{World, unless_refused};
+use super::world::World;
 
 pub(super) fn ask(world: &World, request: &str, flags: &[&str]) -> Result<()> {
     let answer = world.gateway.ask(&world.key, request, flags);
@@ -74,6 +74,5 @@ pub(super) async fn empty_private_prefix(world: &mut World) -> Result<()> {
     world.ann.change(&prefix, Changes::new().mode(0o700)).await?;
     ask(world, &format!("DELETE {object}"), &[])?;
     ask(world, &format!("PUT {object}"), &["--data-binary", "second"])?;
-    ensure!(unless_refused(world.stranger.read(&object).await)?.is_none(), "a stranger reads {object}");
-    Ok(())
+    world.check_private(&object).await
 }

@@ -5,7 +5,7 @@ use gfs_client::fs::{Changes, Log, Records};
 use gfs_tests::TIMEOUT;
 use rand::Rng;
 
-use super::world::{World, unless_refused};
+use super::world::World;
 
 pub(super) struct SharedLog {
     directory: String,
@@ -66,8 +66,7 @@ impl SharedLog {
             _ => {}
         }
         self.append(world).await?;
-        ensure!(unless_refused(world.stranger.read(&path).await)?.is_none(), "a stranger reads {path}");
-        Ok(())
+        world.check_private(&path).await
     }
 
     async fn append(&mut self, world: &mut World) -> Result<()> {

@@ -59,8 +59,8 @@ impl Model {
 }
 
 /// Runs rounds of steps. Each ends with the loss of a group of masters.
-async fn run(seed: u64, rounds: u32, steps: u32, code: Option<Code>) {
-    let mut world = World::start(seed, code).await;
+async fn run(seed: u64, rounds: u32, steps: u32, code: Option<Code>, is_secured: bool) {
+    let mut world = World::start(seed, code, is_secured).await;
     let outcome: Result<()> = async {
         let mut model = Model::create(&mut world).await.context("at the start")?;
         for round in 0..rounds {
@@ -94,22 +94,23 @@ async fn run(seed: u64, rounds: u32, steps: u32, code: Option<Code>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_of_undo_and_restore_hold() {
-    Box::pin(run(1, 2, 200, None)).await;
+    Box::pin(run(1, 2, 200, None, true)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn coded_files_keep_the_rules_of_undo_and_restore() {
-    Box::pin(run(1, 2, 60, Some("2+2".parse().unwrap()))).await;
+    Box::pin(run(1, 2, 60, Some("2+2".parse().unwrap()), true)).await;
 }
 
-/// `SEED` names the first of ten seeds, and `CODE` an erasure code for all files.
+/// `SEED` names the first of ten seeds, and `CODE` an erasure code for all files. With `OPEN=1` the cluster is unsecured.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes for each seed; make across-features runs it"]
 async fn long_run_across_features() {
     let first = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(2);
     let code = std::env::var("CODE").ok().filter(|text| !text.is_empty()).map(|text| text.parse().unwrap());
+    let is_secured = !std::env::var("OPEN").is_ok_and(|text| text == "1");
     for seed in first..first + 10 {
-        Box::pin(run(seed, 4, 400, code)).await;
+        Box::pin(run(seed, 4, 400, code, is_secured)).await;
         eprintln!("seed {seed} passed");
     }
 }

@@ -84,7 +84,8 @@ async fn replace_master(world: &mut World, group: &str, backup: Option<&String>)
         let backup = if group == VOLUME { format!("{backup}.volume-1") } else { backup.clone() };
         let address = world.cluster.address_of(&name).context("no address")?;
         let invitation = world.cluster.invitation_file(Role::Master).display().to_string();
-        let invited = if group == VOLUME { &["--invited", &invitation][..] } else { &[] };
+        let needs_invitation = group == VOLUME && world.cluster.token_file().is_some();
+        let invited = if needs_invitation { &["--invited", &invitation][..] } else { &[] };
         world.operate(&[&["restore", &backup, "--data", &data, "--listen", &address], invited].concat());
     } else {
         world.cluster.kill_group(group)?;

@@ -142,8 +142,7 @@ impl Tree {
             world.ann.create_dir(&private).await?;
         }
         world.ann.undelete(&home).await?;
-        ensure!(unless_refused(world.stranger.read(&file).await)?.is_none(), "a stranger reads {file}");
-        Ok(())
+        world.check_private(&file).await
     }
 
     async fn expire_directory(&mut self, world: &mut World) -> Result<()> {
@@ -374,6 +373,7 @@ impl Directory {
     }
 
     async fn check_access(&self, world: &World, has_versions: bool) -> Result<()> {
+        let Some(stranger) = &world.stranger else { return Ok(()) };
         for (id, file) in &self.files {
             let is_current = self.has_a_name(*id);
             if self.is_public && file.is_public && (is_current || !file.is_closed_by_successor) {
@@ -382,16 +382,13 @@ impl Directory {
             for name in &file.names {
                 let path = self.path_of(name);
                 if self.names.get(name) == Some(id) {
-                    ensure!(
-                        unless_refused(world.stranger.read(&path).await)?.is_none(),
-                        "a stranger reads {path}"
-                    );
+                    world.check_private(&path).await?;
                 } else if has_versions
                     && let Some(version) =
-                        unless_refused(world.stranger.file_version(&path, VersionId::File(*id)).await)?
+                        unless_refused(stranger.file_version(&path, VersionId::File(*id)).await)?
                             .and_then(|it| it.file)
                 {
-                    let read = async { world.stranger.file_from_attributes(&version)?.read().await };
+                    let read = async { stranger.file_from_attributes(&version)?.read().await };
                     ensure!(
                         unless_refused(read.await)?.is_none(),
                         "a stranger reads the old version {file:?} of {path}"

@@ -1,6 +1,6 @@
-//! The secured cluster, its users, and the record of the steps.
+//! The cluster, its users, and the record of the steps.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use gfs_client::fs::{Changes, ErrorKind, Gfs};
 use gfs_proto::coding::Code;
 use gfs_tests::{Cluster, Shape, set_code, wait_until_coded};
@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::s3::keys::{Gateway, Key};
-use crate::security::authentication::{Person, closed, operate};
+use crate::security::authentication::{Person, operate};
 
 pub(super) const VOLUME: &str = "/volume";
 const CHUNK_BYTES: usize = 256 << 10;
@@ -27,7 +27,8 @@ pub(super) struct World {
     /// Owns all directories.
     pub(super) ann: Gfs,
     pub(super) ben: Gfs,
-    pub(super) stranger: Gfs,
+    /// An unsecured cluster refuses nobody, so it has none.
+    pub(super) stranger: Option<Gfs>,
     pub(super) cluster: Cluster,
     pub(super) dice: SmallRng,
     pub(super) chunk_bytes: usize,
@@ -37,12 +38,12 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) async fn start(seed: u64, code: Option<Code>) -> Self {
+    pub(super) async fn start(seed: u64, code: Option<Code>, is_secured: bool) -> Self {
         let chunk_bytes = if code.is_some() { CODED_CHUNK_BYTES } else { CHUNK_BYTES };
-        let chunkservers = code.map_or(closed().chunkservers, |code| code.shards().into());
-        let mut cluster = Cluster::start(Shape { chunk_bytes: chunk_bytes as u64, chunkservers, ..closed() })
-            .await
-            .unwrap();
+        let chunkservers = code.map_or(Shape::default().chunkservers, |code| code.shards().into());
+        let shape =
+            Shape { chunk_bytes: chunk_bytes as u64, chunkservers, closed: is_secured, ..Shape::default() };
+        let mut cluster = Cluster::start(shape).await.unwrap();
         cluster.add_volume(VOLUME, 1).await.unwrap();
         let admin = cluster.connect().await.unwrap();
         if let Some(code) = code {
@@ -51,6 +52,9 @@ impl World {
             }
         }
         let connect = async |name, uid: u32, gid: u32| {
+            if !is_secured {
+                return cluster.connect().await.unwrap();
+            }
             let person =
                 Person::with_token(&cluster, name, &["--uid", &uid.to_string(), "--gid", &gid.to_string()]);
             cluster.connect().token_file(person.token_file()).await.unwrap()
@@ -58,12 +62,12 @@ impl World {
         Self {
             ann: connect("ann", ANN, TEAM).await,
             ben: connect("ben", 1002, TEAM).await,
-            stranger: connect("stranger", 1003, 1003).await,
+            stranger: if is_secured { Some(connect("stranger", 1003, 1003).await) } else { None },
             admin,
             chunk_bytes,
             has_code: code.is_some(),
             gateway: Gateway::start(&cluster).await,
-            key: Key::new(&cluster, &["--user", "ann"]),
+            key: Key::new(&cluster, if is_secured { &["--user", "ann"] } else { &[] }),
             cluster,
             dice: SmallRng::seed_from_u64(seed),
             steps: Vec::new(),
@@ -75,6 +79,13 @@ impl World {
     pub(super) async fn wait_until_coded(&self, path: &str) -> Result<()> {
         if self.has_code {
             wait_until_coded(&self.admin, path).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn check_private(&self, path: &str) -> Result<()> {
+        if let Some(stranger) = &self.stranger {
+            ensure!(unless_refused(stranger.read(path).await)?.is_none(), "a stranger reads {path}");
         }
         Ok(())
     }
