@@ -304,6 +304,8 @@ impl<Kind: Copy + PartialEq> Block<Kind> {
         Some(at)
     }
 
+    /// Inlined, so that a search computes the place and the mask of the column only once.
+    #[inline(always)]
     fn after(&self, (row, handle): (usize, u64)) -> Option<(usize, u64)> {
         (row + 1 < self.len()).then(|| (row + 1, handle + 1 + self.cell(GAPS, row + 1)))
     }

@@ -21,6 +21,8 @@ use crate::state::{Chunk, Rejected};
 const STEP_CHUNKS: usize = 2048;
 /// While servers wait to be examined, a step has this many rows for each. It has to seek in the replicas of all of them.
 const STEP_CHUNKS_PER_SERVER: usize = 10;
+/// The numbers of rows are for chunks with this many replicas. A step takes fewer rows that have more shards.
+const USUAL_MEMBERS: usize = 3;
 /// Number of replicas in one step, to within a factor of two.
 const STEP_REPLICAS: usize = 2 * STEP_CHUNKS;
 /// The same for a few servers among many, where each replica needs lookups of its row and of the other replicas.
@@ -63,6 +65,8 @@ pub(super) struct Scan {
     width: u64,
     waits_since: Option<Moment>,
     slow_at: ChunkHandle,
+    /// Number of rows in the next step of the slow scan.
+    slow_rows: usize,
     /// The next step reuses the memory of these rows.
     rows: ChunkRows,
 }
@@ -79,6 +83,7 @@ impl Default for Scan {
             width: u64::MAX,
             waits_since: None,
             slow_at: at.handle,
+            slow_rows: SLOW_STEP_CHUNKS,
             rows: ChunkRows::default(),
         }
     }
@@ -281,12 +286,24 @@ impl Cluster {
         if !self.scan.is_idle() && (self.waits_for_reports(now) || self.scan_next_chunks(view, now)) {
             return;
         }
-        let Ok(page) = read::chunks(view, self.scan.slow_at, SLOW_STEP_CHUNKS) else { return };
+        let Ok(page) = read::chunks(view, self.scan.slow_at, self.scan.slow_rows) else { return };
+        self.scan.slow_rows = self.rows_per_step(SLOW_STEP_CHUNKS, &page.items);
         page.items.iter().for_each(|chunk| self.examine_row(chunk, view, now));
         self.scan.slow_at = after_page(&page).unwrap_or_default();
         if !page.more {
             self.lowest_goal.end_scan();
         }
+    }
+
+    /// How many rows take as long as `usual` rows with replicas, judged by the rows of the last step. Heartbeats wait for a step
+    /// on the threads that also run Raft, so a long one causes an election.
+    fn rows_per_step(&self, usual: usize, last_rows: &[Chunk]) -> usize {
+        if self.shard_indexes <= USUAL_MEMBERS {
+            return usual;
+        }
+        let cost = |chunk: &Chunk| chunk.coded().map_or(0, |_| chunk.members.len()).max(USUAL_MEMBERS);
+        let mean = last_rows.iter().map(cost).sum::<usize>().checked_div(last_rows.len());
+        usual * USUAL_MEMBERS / mean.unwrap_or(self.shard_indexes)
     }
 
     /// False if there was nothing to do, or the state could not be read.
@@ -342,7 +359,9 @@ impl Cluster {
         if self.strays_of(handle).next().is_some() {
             return self.update_chunk(handle, chunk, now);
         }
-        self.add_named_shards(chunk, shards);
+        if chunk.and_then(Chunk::coded).is_some_and(|form| shards.len() < form.shards.len()) {
+            self.add_named_shards(chunk, shards);
+        }
         for member in chunk.filter(|chunk| chunk.coded().is_none()).map_or(&[][..], |chunk| &chunk.members) {
             if held.iter().all(|(id, _)| id != member) {
                 let replica = self.servers.get(member).and_then(|server| server.replicas.get(handle));
@@ -369,6 +388,7 @@ impl Cluster {
                 .map(ChunkHandle::from_raw)
         };
         let held_max = rows * (self.shard_indexes + 1).max(4);
+        let rows = self.rows_per_step(rows, buffer.as_slice());
         let mut window = Window {
             from,
             until: if has_all_rows { buffer.read_page(view, from, rows)? } else { guess() },

@@ -160,6 +160,7 @@ pub(crate) struct Server {
     pub(crate) address: String,
     /// The server's rack; servers without a rack share the empty name.
     pub(crate) rack: String,
+    rack_hash: u32,
     /// The epoch of the server's last registration at this master.
     pub(crate) epoch: Epoch,
     /// When the server first registered in its present epoch.
@@ -228,10 +229,30 @@ enum FullReport {
     Done,
 }
 
+fn hash_of_rack(name: &str) -> u32 {
+    name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()))
+}
+
+/// A rack that is quick to compare: the hashes tell most names apart. The scan compares all pairs of a chunk's shards.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct RackKey<'a> {
+    hash: u32,
+    name: &'a str,
+}
+
 impl Server {
     pub(super) fn new(registration: Registration, now: Moment) -> Self {
         let Registration { address, rack, epoch } = registration;
-        Self { address, rack, epoch, registered: now, last_heard: now, was_alive: true, ..Self::default() }
+        Self {
+            address,
+            rack_hash: hash_of_rack(&rack),
+            rack,
+            epoch,
+            registered: now,
+            last_heard: now,
+            was_alive: true,
+            ..Self::default()
+        }
     }
 
     /// Records a registration, which may begin a new epoch. Keeps the known replicas until the new epoch's full report
@@ -241,6 +262,7 @@ impl Server {
             self.reach = Reachability::Unproven;
         }
         self.address = registration.address;
+        self.rack_hash = hash_of_rack(&registration.rack);
         self.rack = registration.rack;
         self.last_heard = now;
         self.suspect = false;
@@ -274,6 +296,10 @@ impl Server {
         let reports = std::mem::take(&mut self.reports);
         self.register(registration, now);
         self.reports = ReportProgress { continued_from: Some(earlier.epoch), is_behind: true, ..reports };
+    }
+
+    pub(super) fn rack_key(&self) -> RackKey<'_> {
+        RackKey { hash: self.rack_hash, name: &self.rack }
     }
 
     /// Whether the server has sent a message recently.

@@ -316,8 +316,13 @@ impl Cluster {
     /// Whether a more even spread would survive more lost racks. A chunk that survives none also counts if the racks only lack
     /// servers for that, so that a drain does not end this safety unnoticed.
     fn is_in_too_few_racks(&self, chunk: &Chunk, code: Code) -> bool {
-        let survived =
-            Spread::of(chunk.members.iter().map(|server| self.rack_of(*server))).survived_losses(code);
+        let racks =
+            chunk.members.iter().map(|id| self.servers.get(id).map(Server::rack_key).unwrap_or_default());
+        let survived = Spread::of(racks).survived_losses(code);
+        // No spread survives more.
+        if survived >= u32::from(code.parity()) {
+            return false;
+        }
         let has_enough_racks = self.racks * usize::from(code.parity()) >= usize::from(code.shards());
         survived < self.rack_capacity.best_for(code).survived_losses(code).max(has_enough_racks.into())
     }

@@ -46,10 +46,14 @@ impl Cluster {
         if !self.is_mass_silence() {
             self.update_racks(now);
         }
-        for handle in self.next_chunks_to_recheck() {
-            self.refresh_chunk(handle, view, now);
+        // A look at a coded chunk searches every index of its unexamined members, and the scan's next step follows without a
+        // pause. Heartbeats would be late, so that still more chunks had to be counted again.
+        if !(self.has_seen_shards() && self.is_taking_many_reports(now)) {
+            for handle in self.next_chunks_to_recheck() {
+                self.refresh_chunk(handle, view, now);
+            }
+            self.scan_slowly(view, now);
         }
-        self.scan_slowly(view, now);
         self.counted.forget_ended_leases(read::clock(view).unwrap_or_default());
         if now.since(self.last_halving) >= RECENT_HALVING {
             self.last_halving = now;

@@ -6,15 +6,16 @@ use crate::cluster::HeartbeatHead;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gfs_proto::coding::{Code, DescriptionHash};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, Epoch, ServerId, Term};
 use gfs_proto::random::{Random, SeededRandom};
 use gfs_proto::time::Moment;
 
 use super::{
     Cluster, DELETION_BACKLOG_LONG, DELETION_BACKLOG_MAX, DENIED_MAX, DeletionBacklog, DiskSpace,
-    HeartbeatRefusal, Registration, Report, ReportPart, ReportedReplica, SILENCE, Server,
+    HeartbeatRefusal, Registration, Report, ReportPart, ReportedReplica, SILENCE, Server, stored_handle,
 };
-use crate::state::{Chunk, MemoryState, PendingGrant};
+use crate::state::{Chunk, CodedForm, MemoryState, PendingGrant};
 
 const EPOCH: u64 = 1;
 
@@ -641,9 +642,13 @@ fn many_rows() -> (MemoryState, Vec<Chunk>) {
         .filter(|raw| raw % 7 > 0)
         .map(|raw| Chunk { handle: handle(raw), members: on(raw), ..chunk() })
         .collect();
+    (state_with(&chunks), chunks)
+}
+
+fn state_with(chunks: &[Chunk]) -> MemoryState {
     let mut state = MemoryState::default();
     let mut rows = crate::state::schema::table::Overlay::new(&state);
-    for chunk in &chunks {
+    for chunk in chunks {
         rows.put(
             crate::state::schema::table::Table::Chunk,
             chunk.handle.raw().to_be_bytes().to_vec(),
@@ -652,7 +657,7 @@ fn many_rows() -> (MemoryState, Vec<Chunk>) {
     }
     let writes = rows.into_writes();
     state.write(writes);
-    (state, chunks)
+    state
 }
 
 /// Two batches. Chunk 700 has no row, chunk 701 is stale or on a server that is no member, and chunk 702 is missing.
@@ -768,4 +773,52 @@ fn scan_of_a_lost_server_counts_the_other_members() {
     run_without(&mut cluster, &rows.0, 2, 500..4000);
     let live = [20_037, 20_038, 20_039].map(|raw| cluster.weak_chunks().get(handle(raw)).map(|it| it.live));
     assert_eq!(live, [None, Some(2), Some(1)]);
+}
+
+/// Sixty servers that wait for the scan. The first six have reported the shards of 4+2, which the first `coded` chunks have.
+fn unexamined_crowd(chunks: u64, coded: u64) -> (Cluster, MemoryState) {
+    let (code, members) = (Code::new(4, 2).unwrap(), ids(&[1, 2, 3, 4, 5, 6]));
+    let form = CodedForm {
+        code,
+        length: 4 << 20,
+        source: ChunkVersion::from_raw(4),
+        description: DescriptionHash::from_bytes([1; 32]),
+        shards: code.indexes().zip(members.iter().copied()).collect(),
+    };
+    let row = |raw: u64| {
+        let mut row = Chunk { handle: handle(raw), members: members.clone(), ..chunk() };
+        row.history.coded = (raw <= coded).then(|| Box::new(form.clone()));
+        row
+    };
+    let (mut cluster, state) = (Cluster::default(), state_with(&(1..=chunks).map(row).collect::<Vec<_>>()));
+    (1..=60).for_each(|server| register(&mut cluster, server, EPOCH));
+    let mut indexes = code.indexes();
+    for server in (1..=60).map(ServerId::from_raw) {
+        let index = indexes.next();
+        let own = (1..=coded).filter(|_| index.is_some());
+        let shards: Vec<_> = own.map(|raw| (stored_handle(handle(raw), index).raw(), held(5))).collect();
+        assert!(cluster.add_report(server, &report(1, Some((true, true)), &shards, &[]), &state, at(0)));
+    }
+    (cluster, state)
+}
+
+#[test]
+fn scan_takes_fewer_rows_only_where_they_have_shards() {
+    let steps = |coded: u64| {
+        let (mut cluster, state) = unexamined_crowd(7000, coded);
+        let steps = (0..100).take_while(|_| cluster.scan_if_due(&state, at(0))).count();
+        assert_eq!(cluster.weak_chunks().len() as u64, 7000 - coded);
+        steps
+    };
+    assert_eq!([0, 10, 7000].map(steps), [4, 4, 7]);
+}
+
+#[test]
+fn tick_examines_nothing_while_many_shards_await_the_scan() {
+    let (mut cluster, state) = unexamined_crowd(10, 10);
+    cluster.recheck_weak_from = Some(handle(0));
+    cluster.tick(&state, at(0));
+    assert!(denied(&mut cluster, 1).is_none() && cluster.recheck_weak_from.is_some());
+    run_without(&mut cluster, &state, 0, 0..500);
+    assert!(denied(&mut cluster, 1) == Some(vec![]) && cluster.is_counted());
 }
