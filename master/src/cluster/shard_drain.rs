@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gfs_proto::coding::Code;
 use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
 use gfs_proto::text::count_of;
 use gfs_proto::time::Moment;
@@ -20,6 +21,8 @@ const FILES_MAX: usize = 10_000;
 pub(crate) struct RackCheck {
     server: ServerId,
     capacity_after: Spread,
+    /// How many lost racks each code can survive with that capacity.
+    survived_after: BTreeMap<Code, u32>,
     /// How many lost racks each of these files would still survive.
     weakened: BTreeMap<EntryId, u32>,
 }
@@ -36,6 +39,7 @@ impl RackCheck {
         Self {
             server,
             capacity_after: Spread::capacity(racks.into_values().collect()),
+            survived_after: BTreeMap::new(),
             weakened: BTreeMap::new(),
         }
     }
@@ -44,7 +48,8 @@ impl RackCheck {
         let Some(form) = chunk.coded().filter(|_| chunk.members.contains(&self.server)) else { return };
         let before =
             Spread::of(form.shards.iter().map(|(_, id)| cluster.rack_of(*id))).survived_losses(form.code);
-        let after = self.capacity_after.best_for(form.code).survived_losses(form.code);
+        let best = || self.capacity_after.best_for(form.code).survived_losses(form.code);
+        let after = *self.survived_after.entry(form.code).or_insert_with(best);
         // As in coding, shards need not survive more than replicas would.
         if after < before.min(chunk.goal.saturating_sub(1)) && self.weakened.len() < FILES_MAX {
             self.weakened.insert(chunk.file, after);

@@ -15,7 +15,7 @@ const LATE: Duration = Duration::from_millis(5);
 
 /// As how many starts the repair of a coded chunk counts. Each member gets an order and sends a report, and the limits above
 /// are for three members.
-pub(crate) fn starts_for(code: Code) -> usize {
+pub(crate) fn repair_weight(code: Code) -> usize {
     usize::from(code.shards()).div_ceil(3)
 }
 

@@ -150,10 +150,7 @@ impl Copies {
     pub(crate) fn needs_copy(&self, chunk: &Chunk, file: EntryId) -> Result<bool> {
         // Guard backup_has_snapshot: a chunk that was ever shared is copied, too. A backup may still have the snapshot, which
         // would show the new writes after a restore. A chunk with a lost block is the exception, because it can't be copied.
-        let has_gaps = || {
-            chunk.coded().is_none()
-                && self.context.soft.with(|cluster, _, _| cluster.chunks_with_gaps().contains(&chunk.handle))
-        };
+        let has_gaps = || self.context.soft.with(|cluster, _, _| cluster.has_gaps_in_replicas(chunk));
         Ok(is_shared(&*self.context.log.view(), chunk, file)? || (chunk.history.was_shared && !has_gaps()))
     }
 

@@ -174,7 +174,7 @@ impl<'a> RepairPlanner<'a> {
             bytes: self.cluster.chunk_length(&chunk).into(),
         };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
-        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, shards: None, starts: 1, began: self.now })
+        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, shards: None, weight: 1, began: self.now })
     }
 
     pub(super) fn can_start_copy(&self, server: ServerId, direction: Direction) -> bool {
@@ -190,7 +190,7 @@ impl<'a> RepairPlanner<'a> {
     pub(super) fn add_job(&mut self, handle: ChunkHandle, job: RepairJob) {
         let part = if job.purpose == RepairPurpose::Balance { BALANCE_PART } else { 1 };
         self.traffic.start_copy(&job.copy, self.bytes_per_second / part, self.now);
-        self.starts_left = self.starts_left.saturating_sub(job.starts);
+        self.starts_left = self.starts_left.saturating_sub(job.weight);
         self.jobs.push((handle, job));
     }
 }
@@ -412,7 +412,7 @@ impl RepairPlanner<'_> {
                     leaves: BTreeSet::new(),
                     avoid_as_primary: None,
                     shards: None,
-                    starts: 1,
+                    weight: 1,
                     began: self.now,
                 },
             );
@@ -533,7 +533,7 @@ impl Repairer {
                     leaves: BTreeSet::new(),
                     avoid_as_primary: None,
                     shards: None,
-                    starts: 1,
+                    weight: 1,
                     began: now,
                 };
                 planner.add_job(handle, job);

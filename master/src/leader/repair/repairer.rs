@@ -115,7 +115,7 @@ pub(crate) struct RepairJob {
     /// What the repair does if the chunk is coded.
     pub(crate) shards: Option<ShardChange>,
     /// As how many starts it counts in the [`RepairPace`].
-    pub(crate) starts: usize,
+    pub(crate) weight: usize,
     pub(crate) began: Moment,
 }
 
@@ -217,7 +217,7 @@ impl Repairer {
         }
         self.repairs.lock().finished.log_if_due(self.context.clock.moment());
         let jobs = self.plan_and_reserve_repairs()?;
-        let started: usize = jobs.iter().map(|(_, job)| job.starts).sum();
+        let started: usize = jobs.iter().map(|(_, job)| job.weight).sum();
         for (handle, job) in jobs {
             let repairer = self.clone();
             let reign = reign.clone();

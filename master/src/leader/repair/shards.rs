@@ -14,7 +14,7 @@ use crate::cluster::{ReportedShard, Server, ShardCensus, stored_handle};
 use crate::leader::grants::forms::ShardChange;
 use crate::plan::copy_limits::{Direction, PlannedCopy};
 use crate::plan::placement::{Candidate, Urgency, pick_servers};
-use crate::plan::repair_pace::starts_for;
+use crate::plan::repair_pace::repair_weight;
 use crate::plan::shard_placement::in_emptiest_racks;
 use crate::state::{Chunk, CodedForm};
 
@@ -58,11 +58,11 @@ impl<'a> ShardPlanner<'a> {
         };
         let index = index.ok_or(PlanOutcome::Impossible)?;
         // Most chunks of a step wait for a sender, and the search for a receiver costs far more than this check.
-        self.free_senders(index)?;
+        let senders = self.free_senders(index)?;
         let mut candidates = self.free_servers(wanted.joins);
         candidates.retain(|it| in_fullest_rack.is_none_or(|most| in_rack(&it.rack) + 1 < most));
         let server = self.pick_server(index, &candidates)?;
-        let job = self.job_to_make(wanted.purpose, index, server)?;
+        let job = self.job_to_make(wanted.purpose, index, &senders, server)?;
         Ok(RepairJob { leaves: wanted.leaves.clone(), ..job })
     }
 
@@ -84,7 +84,8 @@ impl<'a> ShardPlanner<'a> {
         if let Some(&(index, holder)) = self.census.damaged_spare.first().filter(|_| !is_readable) {
             let (make, take_back) = (self.census.damaged_spare.clone(), self.census.spare.clone());
             let shards = Some(ShardChange { make, take_back });
-            return Ok(RepairJob { shards, ..self.job_to_make(RepairPurpose::Blocks, index, holder)? });
+            let job = self.job_to_make(RepairPurpose::Blocks, index, &self.free_senders(index)?, holder)?;
+            return Ok(RepairJob { shards, ..job });
         }
         let is_due = |shard: &&ReportedShard| {
             cluster.is_block_repair_due(
@@ -98,13 +99,14 @@ impl<'a> ShardPlanner<'a> {
         let places: Vec<_> = due.chain(self.census.spare.iter().copied()).collect();
         let turn = (failures as usize / 2).checked_rem(places.len()).ok_or(PlanOutcome::Later)?;
         let (index, holder) = places[turn];
+        let senders = self.free_senders(index)?;
         let leaves = self.census.live.iter().any(|shard| shard.index == index && cluster.has_to_leave(shard));
         let other = (tries_another_way || leaves).then(|| {
             let mut others = self.free_servers(None);
             others.retain(|other| other.server != holder);
             self.pick_server(index, &others).ok()
         });
-        self.job_to_make(RepairPurpose::Blocks, index, other.flatten().unwrap_or(holder))
+        self.job_to_make(RepairPurpose::Blocks, index, &senders, other.flatten().unwrap_or(holder))
     }
 
     /// The missing shard that is least likely to come back. Those on servers in maintenance are not replaced.
@@ -169,9 +171,9 @@ impl<'a> ShardPlanner<'a> {
         &self,
         purpose: RepairPurpose,
         index: ShardIndex,
+        senders: &[ServerId],
         server: ServerId,
     ) -> Result<RepairJob, PlanOutcome> {
-        let senders = self.free_senders(index)?;
         let (from, also_from) = senders.split_first().ok_or(PlanOutcome::Impossible)?;
         if !self.planner.can_start_copy(server, Direction::In) {
             return Err(PlanOutcome::Later);
@@ -191,7 +193,7 @@ impl<'a> ShardPlanner<'a> {
         if self.planner.cluster.is_restored(self.chunk.handle) {
             return Err(PlanOutcome::Impossible);
         }
-        let (leaves, starts, began) = (BTreeSet::new(), starts_for(self.form.code), self.planner.now);
-        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary: None, shards: Some(change), starts, began })
+        let (leaves, weight, began) = (BTreeSet::new(), repair_weight(self.form.code), self.planner.now);
+        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary: None, shards: Some(change), weight, began })
     }
 }
