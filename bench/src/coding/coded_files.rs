@@ -48,7 +48,7 @@ pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
         fs.upload(path.as_str(), &content[..]).await?;
         let memory_before = reset_peak_memory(&cluster)?;
         set_code(&fs, &directory, code).await?;
-        let took = compare_latencies(&fs, &path, &load, table).await?;
+        let took = compare_latencies(&cluster, &fs, &path, &load, table).await?;
         compare_memory(&memory_before, table)?;
         coding_rates.push(1e3 * baselines::gigabytes(file_bytes, took));
         // Chunks that are written below must not be coded again during a measurement.
@@ -117,8 +117,29 @@ async fn small_calls(fs: &Gfs, read_file_bytes: usize) -> Result<[Calls; 2]> {
     Ok([reads, writes])
 }
 
-/// Runs the load until a file has only shards, and then for as long without coding. Returns how long the coding took.
-async fn compare_latencies(fs: &Gfs, path: &str, load: &[Calls; 2], table: &mut Table) -> Result<Duration> {
+/// Whether a chunkserver still has a deleted file open.
+fn is_freeing_space(cluster: &Cluster) -> Result<bool> {
+    for name in cluster.names(Role::Chunkserver) {
+        let process = cluster.process_id(&name).context("a chunkserver is not running")?;
+        for descriptor in std::fs::read_dir(format!("/proc/{process}/fd"))?.flatten() {
+            let path = std::fs::read_link(descriptor.path()).unwrap_or_default().display().to_string();
+            if path.contains("/chunks/") && path.ends_with("(deleted)") {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Runs the load until a file has only shards and its replicas are freed, and then for as long without coding. Returns how
+/// long the coding took.
+async fn compare_latencies(
+    cluster: &Cluster,
+    fs: &Gfs,
+    path: &str,
+    load: &[Calls; 2],
+    table: &mut Table,
+) -> Result<Duration> {
     let run_slice = async |times: &mut [Vec<Duration>; 2]| {
         let slices = load.iter().map(|calls| calls.start_evenly(CALLS_PER_SLICE, SLICE));
         for (all, slice) in times.iter_mut().zip(futures::future::try_join_all(slices).await?) {
@@ -128,7 +149,7 @@ async fn compare_latencies(fs: &Gfs, path: &str, load: &[Calls; 2], table: &mut 
     };
     let (mut coding, mut idle) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
     let started = Instant::now();
-    while !explain_chunks(fs, path).await?.iter().all(is_fully_coded) {
+    while !explain_chunks(fs, path).await?.iter().all(is_fully_coded) || is_freeing_space(cluster)? {
         ensure!(started.elapsed() < CODING_TIMEOUT, "{path} is not coded in time");
         run_slice(&mut coding).await?;
     }

@@ -423,6 +423,7 @@ fn start_disk(
         tables: Mutex::new(recovered.tables),
         table_bytes: AtomicU64::new(table_bytes),
         renewing: Mutex::default(),
+        free_queue: Mutex::default(),
         generation: AtomicU64::new(recovered.generation),
         // One set of open files per disk: if opening a file on one disk hangs, the other disks go on.
         open_files: OpenFiles::new(directory.files, open_files),

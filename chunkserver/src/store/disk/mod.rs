@@ -7,6 +7,7 @@ pub(crate) mod chunk_table;
 pub(crate) mod damage;
 pub(crate) mod early_sync;
 pub(crate) mod free_space;
+pub(crate) mod gradual_free;
 pub(crate) mod hanging;
 pub(crate) mod health;
 pub(crate) mod idle_chunk;

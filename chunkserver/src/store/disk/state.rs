@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use super::chunk::{Chunk, State, StoredBytes};
 use super::damage::DamagedReplicas;
 use super::free_space::Reservation;
+use super::gradual_free::FreeQueue;
 use super::health::Health;
 use super::open_files::OpenFiles;
 use super::pack::Packs;
@@ -82,6 +83,7 @@ pub(crate) struct Disk {
     pub(crate) tables: Mutex<Tables>,
     pub(crate) generation: AtomicU64,
     pub(crate) open_files: OpenFiles,
+    pub(crate) free_queue: FreeQueue,
     pub(crate) packs: Packs,
     pub(crate) shared_files: SharedFiles,
     /// Whether the disk has the format that allows shards.

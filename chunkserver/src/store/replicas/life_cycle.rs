@@ -84,6 +84,8 @@ pub(crate) fn add_to_disk(
 pub(crate) struct OldFileCleanup {
     sequence: u64,
     old: Option<Storage>,
+    /// The length of the old file, if its space may be freed gradually.
+    gradual_bytes: Option<u32>,
     waiters: Vec<Completion>,
 }
 
@@ -117,7 +119,7 @@ pub(super) fn replace_content(
     let sequence = disk.log_record(chunk, &mut state, permit, &record, options);
     let summary = state.replica_state(chunk.handle);
     drop(state);
-    OldFileCleanup { sequence, old, waiters }.finish(disk, chunk.handle)?;
+    OldFileCleanup { sequence, old, gradual_bytes: None, waiters }.finish(disk, chunk.handle)?;
     Ok(summary)
 }
 
@@ -126,7 +128,10 @@ impl OldFileCleanup {
         self.waiters.iter().for_each(|waiter| waiter.finish(Err(Error::AdoptionOvertaken { handle })));
         disk.log.wait_durable(self.sequence)?;
         fault::at("store::emptied::before_file");
-        disk.free_storage(self.old)
+        match (self.old, self.gradual_bytes) {
+            (Some(Storage::File(path)), Some(length)) => disk.remove_gradually(&path, length),
+            (old, _) => disk.free_storage(old),
+        }
     }
 }
 
@@ -258,5 +263,6 @@ pub(crate) fn log_deletion(
     let sequence = disk.log_record(chunk, &mut state, &mut permit, &record, options);
     // Remove the chunk from the list while it is locked, so that no lookup finds a chunk that is being removed.
     disk.chunks.write().remove(handle);
-    Ok(Some(OldFileCleanup { sequence, old, waiters }))
+    let gradual_bytes = disk.may_free_gradually(&state).then(|| state.length());
+    Ok(Some(OldFileCleanup { sequence, old, gradual_bytes, waiters }))
 }

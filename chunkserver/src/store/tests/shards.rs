@@ -1,6 +1,7 @@
 //! Pieces that are made outside a grant, and what the store does only for shards.
 
 use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
 
 use gfs_memory_files::{Fault, FileOperation};
 use gfs_proto::coding::{ShardHandle, ShardIndex};
@@ -218,5 +219,33 @@ fn scrubber_reaches_parity_although_the_server_restarts() {
         store.scrub_disk(0, now, Duration::from_secs(1000)).unwrap();
         store.look_after_disk(0, now).unwrap();
         assert_eq!(store.state(shard()).unwrap().corrupt, life == 3);
+    }
+}
+
+#[test]
+fn only_files_that_nobody_can_read_are_freed_in_steps() {
+    let bytes = vec![1; 5 << 20];
+    for case in ["unused", "no shards", "sent", "being read", "linked", "shared files"] {
+        let (memory, files) = memory();
+        let options = Options { chunk_bytes_max: ChunkBytes::DEFAULT, ..options() };
+        let store = Store::open(&[directory()], options, files.clone(), &SeededRandom::new(1)).unwrap();
+        put(&store, handle(1), 1, &bytes).unwrap();
+        let (disk, path) = (&store.inner.disks[0], chunk_path(&memory));
+        disk.has_shards.store(case != "no shards", SeqCst);
+        disk.shared_files.may_exist.store(case == "shared files", SeqCst);
+        let _reader = (case == "being read").then(|| disk.open_file(&path, files::Open::Existing).unwrap());
+        match case {
+            "sent" => drop(store.file_range(handle(1), 0, BLOCK_BYTES).unwrap()),
+            "linked" => files.link(&path, Path::new("/disk/backup")).unwrap(),
+            _ => {}
+        }
+        let observer = files.open(&path, files::Open::Existing).unwrap();
+        assert!(store.delete(handle(1), version(1)).unwrap());
+        assert_eq!(chunk_files(&memory), 0);
+        for _ in (0..6000).take_while(|_| !disk.free_queue.lock().is_empty()) {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let expected = vec![u8::from(case != "unused"); bytes.len()];
+        assert!(files::read_all(&*observer).unwrap() == expected, "{case}");
     }
 }
