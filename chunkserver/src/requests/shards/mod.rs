@@ -9,6 +9,7 @@
 mod budget;
 mod decode;
 mod describe;
+mod give_way;
 mod grpc_service;
 mod inspect;
 mod install;
