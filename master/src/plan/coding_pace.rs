@@ -18,6 +18,13 @@ const AHEAD: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// Maximum number of chunks whose failures are remembered. A forgotten one is only tried sooner.
 const REMEMBERED_MAX: usize = 16_384;
+/// A conversion is overdue once it is beyond all three limits. They leave time for the pauses that servers make for clients.
+const OVERDUE_AFTER_MIN: Duration = Duration::from_secs(3);
+const OVERDUE_BELOW_BYTES_PER_SECOND: u64 = 250_000;
+const OVERDUE_PLANNED_FACTOR: u32 = 4;
+/// The servers of an overdue conversion are overloaded. They rest this many times as long as it was overdue, up to the limit.
+const REST_FACTOR: u32 = 8;
+const REST_MAX: Duration = Duration::from_secs(20);
 
 /// The work that one conversion makes.
 #[derive(Debug, Default)]
@@ -29,15 +36,21 @@ pub(crate) struct Load {
 
 #[derive(Debug, Default)]
 pub(crate) struct CodingPace {
-    running: BTreeMap<ChunkHandle, BTreeSet<ServerId>>,
+    running: BTreeMap<ChunkHandle, Conversion>,
     servers: BTreeMap<ServerId, ServerLoad>,
     backoffs: BTreeMap<ChunkHandle, Backoff>,
 }
 
 #[derive(Debug, Default)]
+struct Conversion {
+    servers: BTreeSet<ServerId>,
+    due: Moment,
+}
+
+#[derive(Debug, Default)]
 struct ServerLoad {
     conversions: usize,
-    /// When the server will have written what it was given, at the allowed rate.
+    /// When the server will have written what it was given at the allowed rate, and has rested.
     busy_until: Moment,
 }
 
@@ -61,20 +74,29 @@ impl CodingPace {
 
     pub(crate) fn start(&mut self, handle: ChunkHandle, load: &Load, repair_rate: u64, now: Moment) {
         let micros = load.bytes_per_target.saturating_mul(RATE_DIVISOR * 1_000_000) / repair_rate.max(1);
+        let planned = Duration::from_micros(micros);
         let servers: BTreeSet<ServerId> = load.sources.iter().chain(&load.targets).copied().collect();
         for id in &servers {
             let server = self.servers.entry(*id).or_default();
             server.conversions += 1;
             if load.targets.contains(id) {
-                server.busy_until = server.busy_until.max(now).plus(Duration::from_micros(micros));
+                server.busy_until = server.busy_until.max(now).plus(planned);
             }
         }
-        self.running.insert(handle, servers);
+        let allowed = Duration::from_secs(load.bytes_per_target / OVERDUE_BELOW_BYTES_PER_SECOND)
+            .max(planned.saturating_mul(OVERDUE_PLANNED_FACTOR))
+            .max(OVERDUE_AFTER_MIN);
+        self.running.insert(handle, Conversion { servers, due: now.plus(allowed) });
     }
 
     pub(crate) fn finish(&mut self, handle: ChunkHandle, outcome: Result<(), String>, now: Moment) {
-        for id in self.running.remove(&handle).unwrap_or_default() {
-            self.servers.entry(id).and_modify(|server| server.conversions -= 1);
+        let Conversion { servers, due } = self.running.remove(&handle).unwrap_or_default();
+        let rest = now.since(due).saturating_mul(REST_FACTOR).min(REST_MAX);
+        for id in servers {
+            self.servers.entry(id).and_modify(|server| {
+                server.conversions -= 1;
+                server.busy_until = server.busy_until.max(now.plus(rest));
+            });
         }
         if let Err(error) = outcome {
             if self.backoffs.len() >= REMEMBERED_MAX {
@@ -131,7 +153,26 @@ mod tests {
         }
         assert!(pace.is_busy(server, at_ms(60_000)));
         pace.finish(ChunkHandle::from_raw(1), Ok(()), at_ms(60_000));
-        assert!(!pace.is_busy(server, at_ms(60_000)));
+        assert!(!pace.is_busy(server, at_ms(60_000).plus(REST_MAX)));
+    }
+
+    #[test]
+    fn servers_rest_after_an_overdue_conversion() {
+        let rest_seconds = |bytes_per_target: u64, repair_rate: u64, took_ms: u64| {
+            let (mut pace, handle) = (CodingPace::default(), ChunkHandle::from_raw(1));
+            let [source, target, other] = [1, 2, 3].map(ServerId::from_raw);
+            let load = Load { sources: vec![source], targets: vec![target], bytes_per_target };
+            pace.start(handle, &load, repair_rate, at_ms(0));
+            pace.finish(handle, Ok(()), at_ms(took_ms));
+            [source, target, other].map(|server| {
+                (0..100_u64).filter(|second| pace.is_busy(server, at_ms(took_ms + second * 1000))).count()
+            })
+        };
+        assert_eq!(rest_seconds(500_000, 100_000_000, 3000), [0, 0, 0]);
+        assert_eq!(rest_seconds(500_000, 100_000_000, 4000), [8, 8, 0]);
+        assert_eq!(rest_seconds(500_000, 100_000_000, 14_000), [20, 20, 0]);
+        assert_eq!(rest_seconds(500_000, 1_000_000, 14_000), [0, 0, 0], "the repair rate is low");
+        assert_eq!(rest_seconds(16 << 20, 100_000_000, 60_000), [0, 0, 0], "the servers gave way to clients");
     }
 
     #[test]
