@@ -29,14 +29,17 @@ const MASTER_LIFE: Duration = Duration::from_secs(60);
 const LOCATIONS_MAX: usize = 2048;
 /// A sibling that was silent or slow is asked last for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
-/// A sibling is late after this many times the average latency, within the next two limits. With a fixed time, all reads on
-/// a saturated network would be hedged, which multiplies the load.
+/// A sibling is late after this many times the average latency.
 const LATE_FACTOR: u32 = 4;
 /// Far above a disk's seek, because decoding reads k times as much.
 const HEDGE_AFTER_MIN: Duration = Duration::from_millis(200);
-const HEDGE_AFTER_MAX: Duration = Duration::from_secs(5);
 /// The average latency follows about this many of the last reads.
 const AVERAGED_READS: u32 = 8;
+/// If no hedge has beaten an answer that took this long, the links count as saturated. Hedges would then multiply the load.
+const SLOW_ANSWER: Duration = Duration::from_millis(500);
+const SATURATED_FOR: Duration = Duration::from_secs(20);
+/// A silent sibling fails sooner, but one whose disk hangs may still send keepalives.
+const HEDGE_AFTER_IF_SATURATED: Duration = Duration::from_secs(10);
 
 /// Each lock is held for single operations only.
 #[derive(Default)]
@@ -44,7 +47,16 @@ pub(crate) struct Siblings {
     masters: Mutex<BTreeMap<String, AnsweringMaster>>,
     locations: Mutex<BTreeMap<DescriptionHash, (Moment, Arc<pb::LocateShardsReply>)>>,
     avoided_until: Mutex<BTreeMap<ServerId, Moment>>,
+    /// Without the slow answers.
     average_latency: Mutex<Duration>,
+    saturation: Mutex<Option<Saturation>>,
+}
+
+#[derive(Clone, Copy)]
+struct Saturation {
+    until: Moment,
+    /// This sibling can't extend the time, because it may be the only slow one.
+    last_slow: ServerId,
 }
 
 #[derive(Clone)]
@@ -68,14 +80,25 @@ impl Siblings {
         masters.insert(address.to_owned(), AnsweringMaster { client, is_leader, answered: now });
     }
 
-    pub(crate) fn record_latency(&self, took: Duration) {
-        let mut average = self.average_latency.lock();
-        *average = (*average * (AVERAGED_READS - 1) + took.min(HEDGE_AFTER_MAX)) / AVERAGED_READS;
+    pub(crate) fn record_latency(&self, sibling: ServerId, took: Duration, now: Moment) {
+        if took < SLOW_ANSWER {
+            let mut average = self.average_latency.lock();
+            *average = (*average * (AVERAGED_READS - 1) + took) / AVERAGED_READS;
+            return;
+        }
+        let asked_at = now.minus(took);
+        let mut saturation = self.saturation.lock();
+        if saturation.is_none_or(|known| known.until <= asked_at || known.last_slow != sibling) {
+            *saturation = Some(Saturation { until: now.plus(SATURATED_FOR), last_slow: sibling });
+        }
     }
 
     /// If no sibling answers for this long, further ones are asked.
-    pub(crate) fn hedge_after(&self) -> Duration {
-        (*self.average_latency.lock() * LATE_FACTOR).clamp(HEDGE_AFTER_MIN, HEDGE_AFTER_MAX)
+    pub(crate) fn hedge_after(&self, now: Moment) -> Duration {
+        if self.saturation.lock().is_some_and(|known| now < known.until) {
+            return HEDGE_AFTER_IF_SATURATED;
+        }
+        (*self.average_latency.lock() * LATE_FACTOR).max(HEDGE_AFTER_MIN)
     }
 
     pub(crate) fn avoid(&self, server: ServerId, now: Moment) {
@@ -144,12 +167,38 @@ impl Chunkserver {
 mod tests {
     use super::*;
 
+    const QUICK: Duration = Duration::from_millis(1);
+
+    fn at(seconds: u64) -> Moment {
+        Moment::from_start(Duration::from_secs(seconds))
+    }
+
     #[test]
     fn hedges_wait_longer_only_while_reads_are_slow() {
-        let (siblings, slow) = (Siblings::default(), Duration::from_secs(1));
-        (0..3).for_each(|_| siblings.record_latency(slow));
-        assert!(siblings.hedge_after() > slow);
-        (0..20).for_each(|_| siblings.record_latency(Duration::from_millis(1)));
-        assert_eq!(siblings.hedge_after(), HEDGE_AFTER_MIN);
+        let (siblings, slow) = (Siblings::default(), Duration::from_millis(400));
+        (0..3).for_each(|_| siblings.record_latency(ServerId::from_raw(1), slow, at(1)));
+        assert!(siblings.hedge_after(at(1)) > slow);
+        (0..20).for_each(|_| siblings.record_latency(ServerId::from_raw(1), QUICK, at(1)));
+        assert_eq!(siblings.hedge_after(at(1)), HEDGE_AFTER_MIN);
+    }
+
+    #[test]
+    fn reads_on_saturated_links_are_not_hedged() {
+        let (siblings, slow) = (Siblings::default(), Duration::from_secs(6));
+        for round in 1..=10 {
+            let sibling = ServerId::from_raw(1 + round % 2);
+            siblings.record_latency(sibling, slow, at(10 * round));
+            // Short reads still pass quickly.
+            (0..20).for_each(|_| siblings.record_latency(sibling, QUICK, at(10 * round)));
+            assert!(siblings.hedge_after(at(10 * round + 9)) > slow);
+        }
+        assert_eq!(siblings.hedge_after(at(100).plus(SATURATED_FOR)), HEDGE_AFTER_MIN);
+    }
+
+    #[test]
+    fn one_slow_sibling_cannot_keep_hedging_off() {
+        let (siblings, slow) = (Siblings::default(), Duration::from_secs(2));
+        (2..=23).for_each(|second| siblings.record_latency(ServerId::from_raw(1), slow, at(second)));
+        assert_eq!(siblings.hedge_after(at(23)), HEDGE_AFTER_MIN);
     }
 }

@@ -120,7 +120,8 @@ impl<'a> ShardReader<'a> {
                 requests.push(self.ask(at, range.clone()));
                 timely.push(at);
             }
-            match tokio::time::timeout(self.server.siblings.hedge_after(), requests.next()).await {
+            let hedge_after = self.server.siblings.hedge_after(self.server.now());
+            match tokio::time::timeout(hedge_after, requests.next()).await {
                 Ok(Some((at, answer))) => {
                     timely.retain(|other| *other != at);
                     late.retain(|other| *other != at);

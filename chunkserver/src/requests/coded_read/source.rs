@@ -142,7 +142,7 @@ impl ShardSource {
         if let Err(Error::Unavailable { .. }) = read {
             server.siblings.avoid(self.holder.server, server.now());
         } else if read.is_ok() && sending == Sending::FromFile {
-            server.siblings.record_latency(server.now().since(began));
+            server.siblings.record_latency(self.holder.server, server.now().since(began), server.now());
         }
         read
     }
