@@ -9,7 +9,7 @@ use gfs_proto::time::Moment;
 
 use super::{Cluster, ReportedShard};
 use crate::state::lookup::read;
-use crate::state::{Chunk, View};
+use crate::state::{Chunk, Server, View};
 
 /// Maximum number of chunks of a drained server that are examined to learn what the drain waits for.
 const LOOKED_AT_MAX: usize = 1000;
@@ -25,7 +25,7 @@ const SHARDS_LOST_AFTER: Duration = Duration::from_secs(15 * 60);
 pub(super) struct PlannedServers {
     drains: BTreeMap<ServerId, Drain>,
     maintained: BTreeSet<ServerId>,
-    /// The servers that are drained or were removed. Repair does not wait for their shards.
+    /// The servers that are drained, or were removed or replaced. Repair does not wait for their shards.
     given_up: BTreeSet<ServerId>,
     pub(super) shards_lost_after: Duration,
 }
@@ -83,8 +83,9 @@ impl Cluster {
             self.plans.maintained = maintained;
             self.recheck_weak_from = Some(ChunkHandle::default());
         }
-        let given_up: BTreeSet<ServerId> =
-            rows.iter().filter(|row| row.plans.drains || row.is_forgotten()).map(|row| row.server).collect();
+        let mut given_up = self.replaced_servers(&rows, now);
+        given_up
+            .extend(rows.iter().filter(|row| row.plans.drains || row.is_forgotten()).map(|row| row.server));
         if given_up != self.plans.given_up && self.has_seen_shards() {
             self.recheck_weak_from = Some(ChunkHandle::default());
         }
@@ -106,6 +107,15 @@ impl Cluster {
             self.plans.restart_count();
             self.scan.add_all_rows();
         }
+    }
+
+    /// The silent servers at whose address another one runs, as after the replacement of a disk.
+    fn replaced_servers(&self, rows: &[Server], now: Moment) -> BTreeSet<ServerId> {
+        let (live, mut silent): (Vec<_>, Vec<_>) =
+            rows.iter().partition(|row| self.is_alive(row.server, now));
+        let taken: BTreeSet<&str> = live.iter().map(|row| row.address.as_str()).collect();
+        silent.retain(|row| taken.contains(row.address.as_str()));
+        silent.iter().map(|row| row.server).collect()
     }
 
     /// Notes which drained servers are members of this chunk or of its pending grant.

@@ -75,6 +75,24 @@ async fn repaired_shards_alone_give_the_content() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn repair_does_not_wait_for_a_server_whose_disk_was_replaced() {
+    let mut coded = CodedCluster::start("2+2", 4).await;
+    let bytes = coded.write_coded(PATH, CHUNK_BYTES).await;
+    let chunk = coded.chunks(PATH).await.remove(0);
+    let name = coded.kill_holders_of(&chunk, &[0]).await.remove(0);
+    std::fs::remove_dir_all(coded.cluster.data_of(&name)).unwrap();
+    coded.cluster.restart_all().unwrap();
+    let is_repaired = async || {
+        let now = explain_chunks(&coded.fs, PATH).await?.remove(0);
+        ensure!(now.replicas.len() == 5 && now.problem.is_empty(), "{now:?}");
+        Ok(())
+    };
+    eventually("the new server has the shard", TIMEOUT, is_repaired).await.unwrap();
+    coded.kill_holders_of(&chunk, &[1, 2]).await;
+    coded.assert_content(PATH, &bytes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn shards_of_rolled_back_servers_need_no_decision() {
     // Guard flag_ends_shard: three of four shards are in older copies of their directories.
     let mut coded = CodedCluster::start("2+2", 4).await;
