@@ -97,7 +97,9 @@ impl<'a> Judge<'a> {
                 targets: sources,
                 sources: Vec::new(),
             },
-            (Step::Revoke | Step::Code(_), _) => Load::default(),
+            // A revocation copies nothing, but leaves out a member that fails to answer. Without a limit, one broken
+            // connection would cost a replica of many chunks at once.
+            (Step::Revoke | Step::Code(_), _) => Load { sources, ..Load::default() },
         })
     }
 
@@ -133,5 +135,38 @@ impl<'a> Judge<'a> {
         };
         let kind = PlacementKind { code, accepted_racks, racks_of_replicas: racks.len(), goal: chunk.goal };
         self.placements.entry(kind).or_insert_with(place).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
+
+    use super::*;
+
+    #[test]
+    fn server_takes_part_in_two_revocations_at_a_time() {
+        let (cluster, now, mut pace) = (Cluster::default(), Moment::default(), CodingPace::default());
+        let judge = Judge::new(&cluster, now, 1 << 20, None);
+        let (file, version) = (EntryId::from_raw(1), ChunkVersion::from_raw(1));
+        let started = [(1, [1, 2]), (2, [1, 3]), (3, [1, 4]), (4, [2, 4])].map(|(handle, members)| {
+            let chunk = Chunk {
+                handle: ChunkHandle::from_raw(handle),
+                file,
+                goal: 2,
+                references: 1,
+                version,
+                confirmed: version,
+                members: members.map(ServerId::from_raw).to_vec(),
+                pending: None,
+                lease: None,
+                history: Default::default(),
+            };
+            let mismatch = Mismatch { place: (file, ChunkIndex::default()), chunk, wanted: Wanted::Replicas };
+            let Some(load) = judge.choose_servers(&mismatch, Step::Revoke, &pace) else { return false };
+            pace.start(mismatch.chunk.handle, &load, 1, now);
+            true
+        });
+        assert_eq!(started, [true, true, false, true]);
     }
 }
