@@ -248,9 +248,6 @@ impl<H: Handler> DataPlane<H> {
         peer: &Arc<PeerState>,
         slot: OwnedSemaphorePermit,
     ) -> io::Result<()> {
-        if !peer.is_member || matches!(frame.head.kind, Kind::Apply | Kind::Draft) {
-            self.handler.note_client_request();
-        }
         match frame.head.kind {
             Kind::Push => self.receive_and_forward_push(frame, reader, peer, slot).await?,
             Kind::Write | Kind::Append | Kind::Apply | Kind::Draft => {

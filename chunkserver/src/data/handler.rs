@@ -25,9 +25,6 @@ pub(crate) trait Handler: Send + Sync + 'static {
 
     fn gate(&self) -> &Gate;
 
-    /// Tells background work that this server has clients. Never blocks.
-    fn note_client_request(&self);
-
     /// Checks that a chunkserver is a member of a chunk's grant of this version. Never blocks.
     fn check_member(&self, server: Uuid, handle: ChunkHandle, version: ChunkVersion) -> Result<()>;
 

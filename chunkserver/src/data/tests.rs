@@ -159,7 +159,6 @@ impl Handler for Fake {
         }
         Ok(())
     }
-    fn note_client_request(&self) {}
     fn schedule_verification(&self, _: ChunkHandle) {}
 }
 

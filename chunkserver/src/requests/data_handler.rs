@@ -39,11 +39,6 @@ impl Handler for ReplicaHandler {
         &self.0.root.gate
     }
 
-    fn note_client_request(&self) {
-        let root = &self.0.root;
-        *root.shared.last_client_request.lock() = Some(root.now());
-    }
-
     fn check_member(&self, server: Uuid, handle: ChunkHandle, version: ChunkVersion) -> Result<()> {
         let chunk = self.0.for_frame(handle)?.find_chunk(handle);
         chunk.ok_or(Error::NoSuchChunk { handle })?.check_member(server, version)

@@ -70,8 +70,6 @@ pub(crate) struct Shared {
     /// The running calls that may wait for a disk.
     pub(crate) disk_waits: DiskHangDetector,
     pub(crate) traffic: gfs_proto::monitor::TrafficCounters,
-    /// When the last request of a client arrived, directly or through a primary.
-    pub(crate) last_client_request: Mutex<Option<Moment>>,
     /// Number of times that the data directories got new stamps: ids by which the masters recognise an older copy
     /// of a directory (`masters/stamp_renewal.rs`).
     pub(crate) stamp_count: AtomicU64,

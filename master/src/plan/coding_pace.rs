@@ -18,7 +18,7 @@ const AHEAD: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// Maximum number of chunks whose failures are remembered. A forgotten one is only tried sooner.
 const REMEMBERED_MAX: usize = 16_384;
-/// A conversion is overdue once it is beyond all three limits. They leave time for the pauses that servers make for clients.
+/// A conversion is overdue once it is beyond all three limits.
 const OVERDUE_AFTER_MIN: Duration = Duration::from_secs(3);
 const OVERDUE_BELOW_BYTES_PER_SECOND: u64 = 250_000;
 const OVERDUE_PLANNED_FACTOR: u32 = 4;
@@ -172,7 +172,7 @@ mod tests {
         assert_eq!(rest_seconds(500_000, 100_000_000, 4000), [8, 8, 0]);
         assert_eq!(rest_seconds(500_000, 100_000_000, 14_000), [20, 20, 0]);
         assert_eq!(rest_seconds(500_000, 1_000_000, 14_000), [0, 0, 0], "the repair rate is low");
-        assert_eq!(rest_seconds(16 << 20, 100_000_000, 60_000), [0, 0, 0], "the servers gave way to clients");
+        assert_eq!(rest_seconds(16 << 20, 100_000_000, 60_000), [0, 0, 0], "a large shard may take longer");
     }
 
     #[test]

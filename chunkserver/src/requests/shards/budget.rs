@@ -20,8 +20,8 @@ const STRIPES_MAX: usize = 4;
 const STEP_BLOCKS_MAX: u32 = 16;
 /// How long an order waits for other orders to end, and then for room in the buffer.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Coding yields the processor after each block. After this time an order stops that, to end before its timeout.
-pub(super) const YIELD_FOR: Duration = Duration::from_secs(RECONCILE_TIMEOUT.as_secs() / 4);
+/// Coding is never urgent, so it gives way to clients. After this time an order stops that, to end before its timeout.
+pub(super) const GIVE_WAY_FOR: Duration = Duration::from_secs(RECONCILE_TIMEOUT.as_secs() / 4);
 
 #[derive(Debug)]
 pub(super) struct Budget {

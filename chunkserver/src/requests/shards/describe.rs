@@ -2,14 +2,13 @@
 
 use std::ops::Range;
 
-use gfs_proto::coding::{CODED_REQUESTS_MAX, Code, Layout};
+use gfs_proto::coding::{CODED_REQUESTS_MAX, Code};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::net::blocking;
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::{Error, Result, pb};
 
-use super::budget::{Budget, Priority, YIELD_FOR};
-use super::give_way::Pass;
+use super::budget::{Budget, GIVE_WAY_FOR, Priority};
 use super::messages::summarize;
 use crate::codec::{Describer, Description, Source};
 use crate::requests::grant::{parse_chunk_handle, parse_version};
@@ -25,8 +24,7 @@ impl Chunkserver {
         let (handle, version) = (parse_chunk_handle(order.handle)?, parse_version(order.version)?);
         let code = Code::new(order.data_shards, order.parity_shards)?;
         let memory = budget.reserve(code, Priority::Background).await?;
-        let description =
-            Box::pin(self.compute_description(handle, version, code, memory.step_bytes)).await?;
+        let description = blocking(|| self.compute_description(handle, version, code, memory.step_bytes))?;
         Ok(pb::DescribeChunkReply {
             summary: Some(summarize(&description)),
             description: description.encoded().clone(),
@@ -34,14 +32,14 @@ impl Chunkserver {
     }
 
     /// Locks the replica only for moments, so a writer never waits for this. It makes this call fail instead.
-    async fn compute_description(
+    fn compute_description(
         &self,
         handle: ChunkHandle,
         version: ChunkVersion,
         code: Code,
         step_bytes: u32,
     ) -> Result<Description> {
-        blocking(|| self.check_unchanged_since(handle, version))?;
+        self.check_unchanged_since(handle, version)?;
         let content = self.call_store(handle, || self.store.content(handle))?;
         if content.requests.len() > CODED_REQUESTS_MAX {
             let (size, limit) = (content.requests.len() as u64, CODED_REQUESTS_MAX as u64);
@@ -51,24 +49,18 @@ impl Chunkserver {
                 limit,
             });
         }
-        let began = self.now();
-        let mut pass = Pass::new(Layout::new(code, content.length).shard_bytes(), began);
         let mut describer = Describer::new(Source { handle, version, content }, code)
             .map_err(Error::bad_argument)?
             .with_pause(std::thread::yield_now);
-        while let Some(step) = pass.next_range(self).await {
-            if self.now().since(began) >= YIELD_FOR {
+        let began = self.now();
+        while let Some(ranges) = describer.next_stripe(step_bytes / BLOCK_BYTES) {
+            if self.now().since(began) >= GIVE_WAY_FOR {
                 describer = describer.with_pause(|| ());
             }
-            let add_stripe = |offset: u32| -> Result<()> {
-                let blocks = step_bytes.min(step.end - offset) / BLOCK_BYTES;
-                let ranges = describer.next_stripe(blocks).unwrap_or_default();
-                let read = |range: Range<u32>| self.read_own_piece(handle, range);
-                let stripe = ranges.into_iter().map(read).collect::<Result<Vec<_>>>()?;
-                self.check_unchanged_since(handle, version)?;
-                Ok(describer.add_stripe(&stripe.iter().map(|bytes| &bytes[..]).collect::<Vec<_>>())?)
-            };
-            blocking(|| step.clone().step_by(step_bytes as usize).try_for_each(add_stripe))?;
+            let read = |range: Range<u32>| self.read_own_piece(handle, range);
+            let stripe = ranges.into_iter().map(read).collect::<Result<Vec<_>>>()?;
+            self.check_unchanged_since(handle, version)?;
+            describer.add_stripe(&stripe.iter().map(|bytes| &bytes[..]).collect::<Vec<_>>())?;
         }
         Ok(describer.finish()?)
     }

@@ -9,7 +9,6 @@
 mod budget;
 mod decode;
 mod describe;
-mod give_way;
 mod grpc_service;
 mod inspect;
 mod install;

@@ -15,8 +15,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
 
-use super::budget::{Memory, YIELD_FOR};
-use super::give_way::{PAUSES_BEGIN_WITHIN, Pass};
+use super::budget::{GIVE_WAY_FOR, Memory};
 use crate::codec::{Coder, Description, ShardVerifier};
 use crate::requests::coded_read::ShardReader;
 use crate::state::repair_throttle::Throttle;
@@ -91,25 +90,21 @@ impl Transfer<'_> {
         index: ShardIndex,
         write: &mut (dyn FnMut(&[u8]) -> Result<()> + Send),
     ) -> Result<()> {
-        let length = self.description.layout().payload_length(index);
+        let (length, step) = (self.description.layout().payload_length(index), self.memory.step_bytes);
+        let offsets = futures::stream::iter((0..length).step_by(step as usize));
+        let reads = offsets.map(|offset| self.read_payload(index, offset, step.min(length - offset)));
+        let mut reads = reads.buffered(self.memory.stripes).boxed();
         let mut verifier = ShardVerifier::new(self.description, index);
-        let mut verify_and_write = |bytes: &[u8]| {
-            for slice in bytes.chunks(BLOCK_BYTES as usize) {
-                verifier.update(slice);
-                if self.is_giving_way() {
-                    std::thread::yield_now();
+        while let Some(bytes) = reads.try_next().await? {
+            blocking(|| {
+                for slice in bytes.chunks(BLOCK_BYTES as usize) {
+                    verifier.update(slice);
+                    if self.is_giving_way() {
+                        std::thread::yield_now();
+                    }
                 }
-            }
-            write(bytes)
-        };
-        let (mut pass, step) = (self.begin_pass(length), self.memory.step_bytes);
-        while let Some(Range { start, end }) = pass.next_range(self.server).await {
-            let offsets = futures::stream::iter((start..end).step_by(step as usize));
-            let reads = offsets.map(|offset| self.read_payload(index, offset, step.min(end - offset)));
-            let mut reads = reads.buffered(self.memory.stripes).boxed();
-            while let Some(bytes) = reads.try_next().await? {
-                blocking(|| verify_and_write(&bytes[..]))?;
-            }
+                write(&bytes)
+            })?;
         }
         // Guard crc_proves_shard: wrong blocks can have the right checksums.
         let Err(error) = verifier.finish() else { return Ok(()) };
@@ -129,31 +124,17 @@ impl Transfer<'_> {
     ) -> Result<()> {
         let (throttle, step) = (Throttle::default(), self.memory.step_bytes);
         let pace = Pace { throttle: &throttle, ..self.pace };
-        let mut pass = self.begin_pass(length);
-        while let Some(Range { start, end }) = pass.next_range(self.server).await {
-            for offset in (start..end).step_by(step as usize) {
-                let bytes = step.min(end - offset);
-                if self.is_giving_way() {
-                    pace.wait_for_turn(bytes / READ_BACK_SPEEDUP, self.server.now()).await;
-                }
-                self.server.call_store(handle, || piece.verify(offset..offset + bytes))?;
+        for offset in (0..length).step_by(step as usize) {
+            if self.is_giving_way() {
+                pace.wait_for_turn(step / READ_BACK_SPEEDUP, self.server.now()).await;
             }
+            self.server.call_store(handle, || piece.verify(offset..length.min(offset + step)))?;
         }
         Ok(())
     }
 
-    /// Only coding pauses for clients, and only if its order has enough time left.
-    fn begin_pass(&self, length: u32) -> Pass {
-        let now = self.server.now();
-        if matches!(self.sources, Sources::Replicas { .. }) && now.since(self.began) < PAUSES_BEGIN_WITHIN {
-            Pass::new(length, now).with_rate(self.pace.bytes_per_second)
-        } else {
-            Pass::in_one_step(length, now)
-        }
-    }
-
     fn is_giving_way(&self) -> bool {
-        matches!(self.sources, Sources::Replicas { .. }) && self.server.now().since(self.began) < YIELD_FOR
+        matches!(self.sources, Sources::Replicas { .. }) && self.server.now().since(self.began) < GIVE_WAY_FOR
     }
 
     async fn read_payload(&self, index: ShardIndex, offset: u32, length: u32) -> Result<Bytes> {
