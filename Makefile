@@ -297,7 +297,7 @@ erasure-coding: setup-tests build
 		$(JEPSEN) rot $(CODED) --all-replicas && \
 		$(JEPSEN) restore $(CODED) || exit; done
 	$(MAKE) across-features CODE=2+2
-	$(MAKE) across-features CODE=2+2 OPEN=1
+	$(MAKE) across-features CODE=2+2 OPEN=1 SEED=7
 
 # Builds programs with fail points (docs/develop/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen

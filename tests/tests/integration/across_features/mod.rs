@@ -102,14 +102,16 @@ async fn coded_files_keep_the_rules_of_undo_and_restore() {
     Box::pin(run(1, 2, 60, Some("2+2".parse().unwrap()), true)).await;
 }
 
-/// `SEED` names the first of ten seeds, and `CODE` an erasure code for all files. With `OPEN=1` the cluster is unsecured.
+/// `SEED` names the first seed, and `CODE` an erasure code for all files. With `OPEN=1` the cluster is unsecured.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes for each seed; make across-features runs it"]
 async fn long_run_across_features() {
     let first = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(2);
     let code = std::env::var("CODE").ok().filter(|text| !text.is_empty()).map(|text| text.parse().unwrap());
     let is_secured = !std::env::var("OPEN").is_ok_and(|text| text == "1");
-    for seed in first..first + 10 {
+    // A seed with a code waits eight minutes for conversions, and a test has an hour.
+    let seeds = if code.is_some() { 5 } else { 10 };
+    for seed in first..first + seeds {
         Box::pin(run(seed, 4, 400, code, is_secured)).await;
         eprintln!("seed {seed} passed");
     }
