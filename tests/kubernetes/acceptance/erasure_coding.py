@@ -3,7 +3,7 @@
 import pytest
 
 from frame import Namespace, Release, stays, until
-from frame.care import VALUES, check_stored, chunkservers, expect_event, settle, store
+from frame.care import VALUES, check_stored, chunkservers, expect_event, settle, status, store
 
 CHUNKS = 8
 
@@ -24,8 +24,10 @@ def check_coded(release: Release) -> None:
 
     def has_only_shards() -> bool:
         *chunks, _totals = release.json("explain", "/stored")
+        # `gfs explain` still lists what a forgotten server has reported.
+        known = {server["server"] for server in status(release)["chunkservers"]}
         for chunk in chunks:
-            pieces = chunk["replicas"]
+            pieces = [piece for piece in chunk["replicas"] if piece["server"] in known]
             whole = {piece["shard"] for piece in pieces if piece["state"] == "whole"}
             assert (whole, len(pieces)) == ({0, 1, 2, 3}, 4), chunk
         return len(chunks) == CHUNKS
