@@ -29,13 +29,13 @@ const MASTER_LIFE: Duration = Duration::from_secs(60);
 const LOCATIONS_MAX: usize = 2048;
 /// A sibling that was silent or slow is asked last for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
-/// A sibling is late after this many times the average latency.
+/// A read from a sibling is hedged after this many times the average latency.
 const LATE_FACTOR: u32 = 4;
 /// Far above a disk's seek, because decoding reads k times as much.
 const HEDGE_AFTER_MIN: Duration = Duration::from_millis(200);
 /// The average latency follows about this many of the last reads.
 const AVERAGED_READS: u32 = 8;
-/// If no hedge has beaten an answer that took this long, the links count as saturated. Hedges would then multiply the load.
+/// An answer that takes this long marks the links as saturated. Hedged reads would then multiply the load.
 const SLOW_ANSWER: Duration = Duration::from_millis(500);
 const SATURATED_FOR: Duration = Duration::from_secs(20);
 /// A silent sibling fails sooner, but one whose disk hangs may still send keepalives.
@@ -47,7 +47,7 @@ pub(crate) struct Siblings {
     masters: Mutex<BTreeMap<String, AnsweringMaster>>,
     locations: Mutex<BTreeMap<DescriptionHash, (Moment, Arc<pb::LocateShardsReply>)>>,
     avoided_until: Mutex<BTreeMap<ServerId, Moment>>,
-    /// Without the slow answers.
+    /// The moving average of the answers that were faster than `SLOW_ANSWER`.
     average_latency: Mutex<Duration>,
     saturation: Mutex<Option<Saturation>>,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Siblings {
 #[derive(Clone, Copy)]
 struct Saturation {
     until: Moment,
-    /// This sibling can't extend the time, because it may be the only slow one.
+    /// Further slow answers of this sibling don't extend `until`, because it may be the only slow one.
     last_slow: ServerId,
 }
 

@@ -148,7 +148,7 @@ pub(super) fn unless_removed<T>(
         }
         // Guard repeated_elsewhere: only the volume's session could tell whether the change was made.
         if effect == Effect::Changes && core.sessions.changes_begun() != before {
-            // The volume's masters usually run on for some minutes.
+            // The masters of a removed volume usually keep running for some minutes, so the answer may still come.
             if let Ok(answer) = tokio::time::timeout(LAST_ANSWER_TIMEOUT, call).await {
                 return answer;
             }

@@ -21,7 +21,7 @@ use crate::state::{Chunk, Rejected};
 const STEP_CHUNKS: usize = 2048;
 /// While servers wait to be examined, a step has this many rows for each. It has to seek in the replicas of all of them.
 const STEP_CHUNKS_PER_SERVER: usize = 10;
-/// The numbers of rows are for chunks with this many replicas. A step takes fewer rows that have more shards.
+/// The step sizes assume this many replicas per chunk. Steps over chunks with more shards are shortened in proportion.
 const USUAL_MEMBERS: usize = 3;
 /// Number of replicas in one step, to within a factor of two.
 const STEP_REPLICAS: usize = 2 * STEP_CHUNKS;

@@ -319,7 +319,7 @@ impl Cluster {
         let racks =
             chunk.members.iter().map(|id| self.servers.get(id).map(Server::rack_key).unwrap_or_default());
         let survived = Spread::of(racks).survived_losses(code);
-        // No spread survives more.
+        // No placement survives more lost racks than the code has parity shards.
         if survived >= u32::from(code.parity()) {
             return false;
         }

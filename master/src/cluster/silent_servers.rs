@@ -46,8 +46,8 @@ impl Cluster {
         if !self.is_mass_silence() {
             self.update_racks(now);
         }
-        // A look at a coded chunk searches every index of its unexamined members, and the scan's next step follows without a
-        // pause. Heartbeats would be late, so that still more chunks had to be counted again.
+        // Skip this work while many reports of shards wait for the scan. Examining a coded chunk is slow then, and would delay
+        // heartbeats until live servers count as silent.
         if !(self.has_seen_shards() && self.is_taking_many_reports(now)) {
             for handle in self.next_chunks_to_recheck() {
                 self.refresh_chunk(handle, view, now);

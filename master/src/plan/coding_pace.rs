@@ -50,7 +50,7 @@ struct Conversion {
 #[derive(Debug, Default)]
 struct ServerLoad {
     conversions: usize,
-    /// When the server will have written what it was given at the allowed rate, and has rested.
+    /// The end of the server's assigned writes at the allowed rate, or of its backoff after an overdue conversion.
     busy_until: Moment,
 }
 

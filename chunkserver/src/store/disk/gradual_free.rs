@@ -26,7 +26,7 @@ const PAUSE_FACTOR: u32 = 19;
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Limits the space that waits to be freed. Further files are freed at once.
 const FILES_MAX: usize = 8;
-/// Files are freed at once unless the disk has room for this many of their size.
+/// A file is freed at once if the disk's free space is less than this many times the file's length.
 const ROOM_FILES_MIN: u64 = 4 * FILES_MAX as u64;
 
 #[derive(Clone)]
@@ -35,11 +35,11 @@ pub(crate) struct DeletedFile {
     length: u32,
 }
 
-/// A thread works on the first file, and ends when the queue is empty.
+/// The deleted files whose space is not yet free. One thread frees them in order, and exits when the queue is empty.
 pub(crate) type FreeQueue = Mutex<VecDeque<DeletedFile>>;
 
 impl Disk {
-    /// Whether the file of a locked piece that is being deleted may go to [`Self::remove_gradually`].
+    /// Whether [`Self::remove_gradually`] is safe and useful for this piece's file. The caller holds the piece's lock.
     pub(crate) fn may_free_gradually(&self, state: &State) -> bool {
         // Guard sent_and_overwritten: a socket may still hold pages of the file, also through another name of it.
         let may_be_sent =
