@@ -101,7 +101,7 @@ hadoop:
 	@hadoop/build
 
 demo: setup
-	$(BUILD) --bin gfs --bin demo
+	$(BUILD) --config .ci/demo.toml --bin gfs --bin demo
 	@GFS_BIN=$(TARGET)/release/gfs $(TARGET)/release/demo
 
 # DESTDIR is for packages: the files go below it.
