@@ -165,7 +165,7 @@ impl TreeChange<'_> {
         }
         if self.unsearched.len() + self.last.len() > WAITING_MAX {
             return Err(usage_error(format!(
-                "more than {WAITING_MAX} directories are closed to you, or would be: change the tree in parts"
+                "more than {WAITING_MAX} directories are inaccessible to you, or would be: change the tree in parts"
             )));
         }
         Ok(())

@@ -123,14 +123,14 @@ impl OperatorDecisions {
         };
         if is_recoverable {
             return refuse(format!(
-                "{handle} has enough pieces of its newest content: repair needs no decision"
+                "{handle} has enough replicas or shards of its newest content: repair needs no decision"
             ));
         }
         if let Some(other) =
             survey.unanswered.iter().map(|id| id.server).find(|other| !given_up.contains(other))
         {
             return refuse(format!(
-                "{other} may have a piece of {handle}, but does not answer or can't read it: \
+                "{other} may have a replica or shard of {handle}, but does not answer or can't read it: \
                  bring it back, or, if it is lost for good, add --given-up {other}"
             ));
         }

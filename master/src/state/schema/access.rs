@@ -303,7 +303,7 @@ impl From<AccessRefusal> for Rejected {
 impl std::fmt::Display for AccessChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Prepare { is_closed: true, .. } => f.write_str("make the keys of a closed cluster"),
+            Self::Prepare { is_closed: true, .. } => f.write_str("make the keys of a secured cluster"),
             Self::Prepare { servers, .. } => {
                 write!(f, "prepare the closing, with {} chunkservers", servers.len())
             }
@@ -314,9 +314,9 @@ impl std::fmt::Display for AccessChange {
             Self::SetClosed { .. } => f.write_str("close the cluster"),
             Self::SetPlainData { is_plain: true } => f.write_str("let clients send data without TLS"),
             Self::SetPlainData { .. } => f.write_str("let clients send data only over TLS"),
-            Self::RaisePassEpoch { by } => write!(f, "raise the epoch of passes by {by}"),
-            Self::AddAuthority { .. } => f.write_str("add a new authority"),
-            Self::DropOldAuthority { .. } => f.write_str("drop the old authority"),
+            Self::RaisePassEpoch { by } => write!(f, "raise the epoch of chunk access tokens by {by}"),
+            Self::AddAuthority { .. } => f.write_str("add a new CA"),
+            Self::DropOldAuthority { .. } => f.write_str("drop the old CA"),
             Self::PutUser { user, .. } => {
                 write!(
                     f,
@@ -335,7 +335,7 @@ impl std::fmt::Display for AccessChange {
             Self::Invite { .. } => f.write_str("invite chunkservers"),
             Self::NoteKey { uuid, key, .. } => write!(f, "note the key {key:?} of the chunkserver {uuid}"),
             Self::Revoke { uuid } => write!(f, "revoke the keys of the chunkserver {uuid}"),
-            Self::ConfirmAuthority { authority, .. } => write!(f, "confirm the authority {authority:?}"),
+            Self::ConfirmAuthority { authority, .. } => write!(f, "confirm the CA {authority:?}"),
             Self::EndInvitations {} => f.write_str("end all invitations"),
         }
     }

@@ -44,7 +44,7 @@ pub(super) fn as_json(
 fn describe_health(pieces: &ChunkPieces, shortage: Option<Shortage>) -> String {
     let chunk = &pieces.chunk;
     if chunk.health() == ChunkHealth::Away && has_newer_piece(pieces) {
-        return "away: it has changed since the masters' backup, and waits for enough pieces of its newest content".to_owned();
+        return "away: it has changed since the masters' backup, and waits for enough replicas or shards of its newest content".to_owned();
     }
     let Some(code) = pieces.code else { return chunk_report::describe_health(chunk, shortage) };
     let (whole, needed, all) = (whole_members(chunk).count(), code.data(), code.shards());
@@ -82,7 +82,8 @@ pub(super) fn as_text(
         None => chunk_report::replica_as_text(piece),
     }));
     lines.extend(
-        accept_command(pieces).map(|command| format!("  if the missing pieces never come back: {command}")),
+        accept_command(pieces)
+            .map(|command| format!("  if the missing replicas or shards never come back: {command}")),
     );
     lines.join("\n")
 }

@@ -82,7 +82,7 @@ impl fmt::Display for Command {
                 "prepare a revocation of {handle} after {expected_version} to {members:?}, \
                  base {base:?}, some of them older, primary {primary}"
             ),
-            Self::RaiseLevel { level } => write!(f, "allow commands of level {level}"),
+            Self::RaiseLevel { level } => write!(f, "allow commands of cluster version {level}"),
             Self::SetMinReplicas { replicas } => write!(f, "allow writes with {replicas} replicas"),
             Self::ExtendLeases { leases, expires_at } => {
                 write!(f, "extend {} leases until {expires_at}", leases.len())
@@ -159,7 +159,7 @@ impl fmt::Display for Command {
                 write!(f, "claim {directory} for {client}, with {ids} ids")
             }
             Self::Unclaim { client, directories } => {
-                write!(f, "end the claims of {client} on {directories:?}")
+                write!(f, "end the delegations of {client} on {directories:?}")
             }
             Self::Add { at, entry, length, handle, members, .. } => {
                 write!(f, "add {at} as {entry} with {length} bytes in {handle} on {members:?}")
