@@ -46,8 +46,26 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Rows of tests/runner/release-checks.txt. The others need Debian, an idle machine or clones of other projects.
-        check: [audit, demo, secured, random, sim, sim-faults, model, fuzz, jepsen, faults, bugs, releases, install]
+        # Rows of tests/runner/release-checks.txt. The job above covers `verify` and `tests`. The others need Debian,
+        # Chromium, an idle machine or clones of other projects.
+        check:
+          - audit
+          - demo
+          - secured
+          - random
+          - sim
+          - sim-faults
+          - model
+          - fuzz
+          - hadoop
+          - jepsen
+          - features
+          - disk-errors
+          - coding
+          - faults
+          - bugs
+          - releases
+          - install
     steps:
       - uses: actions/checkout@v4
         with:
