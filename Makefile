@@ -163,22 +163,22 @@ releases: setup
 # The programs come from PyPI, crates.io and conda-forge, and are kept in target/s3_clients. Building those in Rust takes minutes, once.
 CLIENTS ?= $(DOORS)
 test-s3-clients: setup-tests build
-	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/s3_clients/run $(CLIENTS)
+	@GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/s3_clients/run $(CLIENTS)
 
 test-s3-ceph: setup-tests build
-	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/s3_clients/ceph
+	@GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/s3_clients/ceph
 
 # Spark, Iceberg and HDFS come from PyPI and conda-forge, and are kept in target/hadoop.
 test-hadoop: build hadoop
-	@GFS_BIN=$(abspath $(TARGET))/release/gfs hadoop/run test
+	@GFS_BIN="$(abspath $(TARGET))/release/gfs" hadoop/run test
 
 bench-hadoop: build hadoop
-	@GFS_BIN=$(abspath $(TARGET))/release/gfs hadoop/run bench
+	@GFS_BIN="$(abspath $(TARGET))/release/gfs" hadoop/run bench
 
 # tests/web_ui/run describes the parts. The screenshots go to target/page.
 test-ui: setup
 	$(BUILD) --bin gfs --example page_fixtures
-	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/web_ui/run $(PARTS)
+	@GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/web_ui/run $(PARTS)
 
 # Kubernetes comes from conda-forge and Debian, and is kept in target/kubernetes. tests/kubernetes/run can also leave a cluster running.
 # The upgrade test begins with the last release that has a lower cluster version, or with the program in GFS_OLD_BIN.
@@ -189,7 +189,7 @@ kubernetes: build build-kube
 
 # The programs come from crates.io, and are kept in target/judges.
 posix: setup-tests build
-	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/posix/run
+	@GFS_BIN="$(abspath $(TARGET))/release/gfs" tests/posix/run
 
 # $(call lint,PROGRAM,ARGUMENTS) runs a program that .ci/setup may have been unable to install.
 lint = if command -v $(1) >/dev/null; then $(1) $(2); else tests/prerequisites/skip $(1) "needs the program $(1)"; fi
@@ -206,7 +206,7 @@ verify:
 	@$(call lint,actionlint,.github/workflows/*.yml)
 	@$(call lint,shellcheck,--external-sources --source-path=SCRIPTDIR $(SCRIPTS))
 	@$(call lint,cargo-deny,--log-level error check licenses bans sources)
-	RUSTC_WRAPPER=$(CURDIR)/.ci/rustc $(UNIT_TESTS) --quiet --package gfs-style
+	RUSTC_WRAPPER="$(CURDIR)/.ci/rustc" $(UNIT_TESTS) --quiet --package gfs-style
 	@python/run lint
 	@.ci/rocksdb
 	$(HUGE_PAGES) $(CARGO) clippy --locked --release --workspace --all-targets -- -D warnings
