@@ -23,15 +23,27 @@ use super::shared::interfaces::{ClientRequest, CommandOutcome, Log, SoftState};
 use crate::cluster::{DiskSpace, Registration, Reign, Report, ReportPart, ReportedReplica};
 use crate::raft::ChangedChunks;
 use crate::state::lookup::read;
-use crate::state::{self, Applied, Chunk, Command, MemoryState, Proposal, Rejected, View};
+use crate::state::{self, Applied, Chunk, Command, MemoryState, Proposal, Rejected, Row, Table, View};
 pub(super) use servers::{Mood, Servers};
 
 /// The invariants are checked after each of the first 100 commands, then after every hundredth.
 const CHECKED_ALWAYS: u64 = 100;
 
+/// The state at one log index. It is only copied if a command is applied while this view exists.
+struct SharedState(Arc<MemoryState>);
+
+impl View for SharedState {
+    fn get(&self, table: Table, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.get(table, key)
+    }
+    fn scan(&self, table: Table, from: &[u8], until: &[u8], limit: usize) -> Vec<Row> {
+        self.0.scan(table, from, until, limit)
+    }
+}
+
 /// A log in one process: a command is applied at once, or after a set delay.
 pub(super) struct PlainLog {
-    state: Mutex<(MemoryState, u64)>,
+    state: Mutex<(Arc<MemoryState>, u64)>,
     /// The delay until a command is applied; never locked across an await.
     delay: Mutex<Duration>,
     /// The date of the leader's commands.
@@ -66,11 +78,11 @@ impl PlainLog {
         let mut state = self.state.lock();
         state.1 += 1;
         let index = LogIndex::from_raw(state.1);
-        let outcome = state::apply(&state.0, index, proposal);
-        state.0.write(outcome.writes.clone());
+        let outcome = state::apply(&*state.0, index, proposal);
+        Arc::make_mut(&mut state.0).write(outcome.writes.clone());
         // The check reads the whole state, so it must be rare once the state is large.
         if state.1 < CHECKED_ALWAYS || state.1.is_multiple_of(CHECKED_ALWAYS) {
-            state::invariant::check(&state.0).unwrap();
+            state::invariant::check(&*state.0).unwrap();
         }
         // There may be no receiver.
         drop(self.touched.send(ChangedChunks::Chunks(
@@ -111,7 +123,7 @@ impl Log for PlainLog {
         gfs_proto::Error::NotUpgraded { what: format!("version {version}") }
     }
     fn view(&self) -> Box<dyn View + '_> {
-        Box::new(self.state.lock().0.clone())
+        Box::new(SharedState(self.state.lock().0.clone()))
     }
     fn subscribe_to_changed_chunks(&self) -> broadcast::Receiver<ChangedChunks> {
         self.touched.subscribe()

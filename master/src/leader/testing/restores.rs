@@ -7,12 +7,12 @@ use crate::state::{Command, MemoryState};
 
 impl Stage {
     pub(in crate::leader) fn back_up(&self) -> MemoryState {
-        self.log.state.lock().0.clone()
+        MemoryState::clone(&self.log.state.lock().0)
     }
 
     /// Starts a new leader on a backup. Servers 1 to `count` report their shards and replicas.
     pub(in crate::leader) fn restore(&mut self, backup: MemoryState, count: u64) {
-        self.log.state.lock().0 = backup;
+        self.log.state.lock().0 = backup.into();
         self.propose(Command::SkipIds {}).unwrap();
         self.fail_over(count);
         self.report_stored_shards();
