@@ -1,7 +1,7 @@
 //! A small model of directory delegations (docs/develop/protocol.md): a client that holds a delegation, another client that
 //! wants to use the same name there, changing leaders, and a clock of a few ticks. No two clients may make the same name.
 
-use crate::small;
+use crate::small::{self, Timed};
 
 /// How long an answer keeps a delegation valid.
 const VALID: u8 = 2;
@@ -54,12 +54,12 @@ fn answer(sent: u8, wanted: bool) -> u16 {
     1 << (sent * 2 + u8::from(wanted))
 }
 
-fn successors(s: &State, bug: &str) -> Vec<(String, State)> {
+fn successors(s: &State, bug: &str) -> Vec<(Timed<String>, State)> {
     let mut all = Vec::new();
     let mut go = |name: String, change: &dyn Fn(&mut State)| {
         let mut t = *s;
         change(&mut t);
-        all.push((format!("{:>2}: {name}", s.now), t));
+        all.push((Timed { now: s.now, name }, t));
     };
     let length = if bug == "slow_clock" { VALID + 1 } else { VALID };
     let is_valid = s.holds && s.now < s.ends;

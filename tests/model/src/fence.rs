@@ -2,7 +2,7 @@
 //! when a leader may conclude that a fence has run out. Heartbeats and answers may arrive late, twice, in any
 //! order, or never. The main model's step `FenceRunsOut` relies on the result.
 
-use crate::small;
+use crate::small::{self, Timed};
 
 const FENCE: u8 = 3;
 const END: u8 = 7;
@@ -88,7 +88,7 @@ fn each(messages: u64) -> impl Iterator<Item = (u8, u8, bool)> {
         .filter(move |&(s, e, f)| messages & message(s, e, f) != 0)
 }
 
-fn successors(s: &State, bug: &str) -> Vec<(String, State)> {
+fn successors(s: &State, bug: &str) -> Vec<(Timed<String>, State)> {
     let leaves = bug.starts_with(LEAVING);
     let (end, epochs) = if leaves { (LEAVING_END, LEAVING_EPOCHS) } else { (END, 3) };
     let mut all = Vec::new();
@@ -97,7 +97,7 @@ fn successors(s: &State, bug: &str) -> Vec<(String, State)> {
         change(&mut t);
         t.heartbeats |= message(t.now, t.epoch, false);
         t.said |= t.knows_exclusion;
-        all.push((format!("{:>2}: {name}", s.now), t));
+        all.push((Timed { now: s.now, name }, t));
     };
     let length = if bug == "slow_clock" { FENCE + 1 } else { FENCE };
     let lapse = |t: &mut State| {

@@ -6,7 +6,7 @@
 //!
 //! Left out: ranges and shared locks, several chunkservers, and heartbeats that are under way, which `fence.rs` has.
 
-use crate::small;
+use crate::small::{self, Timed};
 
 /// How long an answer of the leader lets a host hand its lock to programs.
 const VALID: u8 = 2;
@@ -93,15 +93,15 @@ struct State {
 struct Steps<'a> {
     from: &'a State,
     bug: &'a str,
-    all: Vec<(String, State)>,
+    all: Vec<(Timed<&'static str>, State)>,
 }
 
 impl Steps<'_> {
-    fn add(&mut self, is_possible: bool, name: &str, change: impl FnOnce(&mut State)) {
+    fn add(&mut self, is_possible: bool, name: &'static str, change: impl FnOnce(&mut State)) {
         if is_possible {
             let mut to = *self.from;
             change(&mut to);
-            self.all.push((format!("{:>2}: {name}", self.from.now), to));
+            self.all.push((Timed { now: self.from.now, name }, to));
         }
     }
 
@@ -234,7 +234,7 @@ fn land(t: &mut State) {
     (t.sending, t.landed, t.broken) = (false, true, t.owner == Owner::Next);
 }
 
-fn successors(from: &State, bug: &str) -> Vec<(String, State)> {
+fn successors(from: &State, bug: &str) -> Vec<(Timed<&'static str>, State)> {
     let mut steps = Steps { from, bug, all: Vec::new() };
     steps.add(from.now < END, "a tick", |t| t.now += 1);
     steps.of_first_host();

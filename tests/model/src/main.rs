@@ -87,6 +87,46 @@ fn check(c: &Config, limit: usize) -> bool {
     bad.is_none()
 }
 
+/// The scenario that is searched first for each of these bugs. This only saves time: the others follow.
+const LIKELY_SCENARIOS: &[(&str, u64)] = &[
+    (
+        "two-requests",
+        bug::no_fence_wait | bug::version_reuse | bug::primary_survives_restart | bug::gap_applied,
+    ),
+    (
+        "reboots",
+        bug::no_reconcile
+            | bug::server_fence_only
+            | bug::validate_ignores_pending
+            | bug::old_version_applied
+            | bug::unfenced_primary_reads
+            | bug::fence_before_prepare
+            | bug::older_forgotten
+            | bug::older_by_version,
+    ),
+    (
+        "older-two",
+        bug::adopt_twice
+            | bug::ids_not_content
+            | bug::no_term_wait
+            | bug::clone_without_grant
+            | bug::told_before_forgotten,
+    ),
+    ("snapshot", bug::snapshot_under_lease | bug::copy_without_bump),
+    (
+        "draft",
+        bug::adopt_in_place
+            | bug::draft_published_early
+            | bug::draft_published_late
+            | bug::open_draft_swept
+            | bug::draft_unsynced
+            | bug::draft_repeated,
+    ),
+    ("truncation", bug::cut_before_store | bug::cut_with_some_left_out | bug::cut_with_readers_kept),
+    ("snapshot-older", bug::bump_keeps_readers | bug::former_member_keeps_readers),
+    ("moved-disk", bug::moved_while_used),
+];
+
 /// Looks for a seeded bug in small scenarios: first among few states of each scenario, then among more.
 fn hunt(&(name, flags, text): &(&str, u64, &str), limit: usize, show: bool) -> bool {
     let started = Instant::now();
@@ -96,7 +136,7 @@ fn hunt(&(name, flags, text): &(&str, u64, &str), limit: usize, show: bool) -> b
     let seal = Config { seal: true, ..config("seal", 0b111, 2, 2) };
     let older = Config { max_version: 2, ..OLDER_TWO };
     let reboots = Config { name: "reboots", quiet: true, deaths: 1, ..older };
-    let grounds = [
+    let mut grounds = [
         config("joiner", 0b011, 3, 1),
         config("three-members", 0b111, 3, 1),
         config("two-requests", 0b111, 2, 2),
@@ -110,6 +150,8 @@ fn hunt(&(name, flags, text): &(&str, u64, &str), limit: usize, show: bool) -> b
         SNAPSHOT_OLDER,
         MOVED_DISK,
     ];
+    let likely = LIKELY_SCENARIOS.iter().find(|(_, bugs)| bugs & flags != 0).map(|(scenario, _)| *scenario);
+    grounds.sort_by_key(|ground| Some(ground.name) != likely);
     for limit in [30_000, 1_000_000, 6_000_000, limit] {
         for ground in grounds {
             if let Some((what, lines)) = explore(&Config { flags, ..ground }, limit, true).bad {
