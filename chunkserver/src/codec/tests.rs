@@ -74,10 +74,11 @@ fn coder_uses_vector_instructions() {
 
 #[test]
 fn any_k_shards_give_all_others_at_odd_lengths() {
+    let bytes = noise(11 * BLOCK);
     for code in ["2+1", "2+2", "4+2", "5+3"].map(code) {
         for length in [1, BLOCK - 1, BLOCK, 4 * BLOCK + 1, 10 * BLOCK, 11 * BLOCK - 33] {
-            let chunk = CodedChunk::new(HANDLE, VERSION, code, &noise(length));
-            assert!(chunk.payloads[..code.data().into()].concat() == noise(length));
+            let chunk = CodedChunk::new(HANDLE, VERSION, code, &bytes[..length]);
+            assert!(chunk.payloads[..code.data().into()].concat() == bytes[..length]);
             for set in (0..1_u32 << code.shards()).filter(|set| set.count_ones() == u32::from(code.data())) {
                 let sources: Vec<_> = code.indexes().filter(|index| set >> index.raw() & 1 == 1).collect();
                 chunk.assert_decodes_from(&sources);

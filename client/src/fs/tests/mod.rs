@@ -23,7 +23,9 @@ async fn start() -> (Fake, Gfs) {
 
 /// Test data that shows whether all bytes are at the right offset.
 fn pattern(length: usize) -> Vec<u8> {
-    (0..length).map(|at| u8::try_from((at / 251 + at % 251) % 256).unwrap()).collect()
+    let ascending: Vec<u8> = (0..=u8::MAX).cycle().take(512).collect();
+    let rows: Vec<&[u8]> = ascending.windows(251).take(256).cycle().take(length.div_ceil(251)).collect();
+    rows.concat()[..length].to_vec()
 }
 
 #[tokio::test(start_paused = true)]
