@@ -245,6 +245,7 @@ fn only_files_that_nobody_can_read_are_freed_in_steps() {
         for _ in (0..6000).take_while(|_| !disk.free_queue.lock().is_empty()) {
             std::thread::sleep(Duration::from_millis(10));
         }
+        assert!(disk.free_queue.lock().is_empty(), "{case}");
         let expected = vec![u8::from(case != "unused"); bytes.len()];
         assert!(files::read_all(&*observer).unwrap() == expected, "{case}");
     }
