@@ -13,7 +13,7 @@ PREFIX ?= /usr/local
 export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 
 .PHONY: help setup setup-tests build build-kube python demo install optimised package check-package check-install docs
-.PHONY: test test-all test-secured test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
+.PHONY: test test-all test-secured test-in-volume test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
 .PHONY: hadoop test-hadoop bench-hadoop bench-page bench-render
 .PHONY: across-features erasure-coding model fuzz fuzz-corpus sim sim-faults doors page proof
@@ -39,9 +39,10 @@ Check a change
   make mutants          finds changes to FILES, or to the lines since BASE (main~1), that no test notices; needs Python
 
 Check a release
-  make release-check    all of the checks below on one commit, with a table at the end; resumes (CHECKS="NAME.." for some)
+  make release-check    the long checks on one commit, with a table at the end; resumes (CHECKS="NAME.." for some)
   make audit            security advisories of the dependencies; needs the network
   make test-secured     the integration tests on secured clusters
+  make test-in-volume   the Python tests inside a metadata volume
   make test-random      the masters' random tests with a fresh seed (SEED=N repeats one)
   make test-releases    builds every earlier release, and upgrades from it
   make test-s3-clients  real S3 clients; needs Python, iproute2 and micromamba (CLIENTS=NAME for one; OPEN=1: unsecured)
@@ -140,6 +141,9 @@ test-all: setup-tests
 
 test-secured: setup-tests
 	@GFS_SECURED=1 tests/run integration
+
+test-in-volume: setup-tests
+	@GFS_IN_VOLUME=1 python/run test
 
 # `make test` repeats the same cases.
 test-random: setup
@@ -347,6 +351,8 @@ bench-long: setup-tests build
 	$(RUN) gfs-bench -- fleet idle --servers 342 --chunks 992000 --files 735000
 	$(RUN) gfs-bench -- fleet snapshot commands --servers 12 --chunks 1000000
 	$(RUN) gfs-bench -- fleet idle outage --real --servers 64 --chunks 56000 --pause 4
+	$(RUN) gfs-bench -- fleet --code 4+2 --chunks 1000000
+	$(RUN) gfs-bench -- sync-memory
 	$(RUN) gfs-bench -- counts
 	$(JEPSEN) repair
 	$(JEPSEN) repair --lost 2 --chunks 1000
