@@ -157,11 +157,10 @@ fn read_entries(
     let failed = |error| Error::failed(path, "reading a table", &error);
     let file = files.open(path, Open::Existing).map_err(failed)?;
     let (mut at, mut buffer) = (TABLE_HEADER_BYTES as u64, Vec::new());
+    let mut block = vec![0; WRITE_BYTES];
     loop {
-        let kept = buffer.len();
-        buffer.resize(kept + WRITE_BYTES, 0);
-        let read = file.read_at(&mut buffer[kept..], at).map_err(failed)?;
-        buffer.truncate(kept + read);
+        let read = file.read_at(&mut block, at).map_err(failed)?;
+        buffer.extend_from_slice(&block[..read]);
         at += read as u64;
         let mut rest = &buffer[..];
         while count > 0 && TableEntry::is_complete(rest) {

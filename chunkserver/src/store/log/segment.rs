@@ -223,7 +223,7 @@ impl Replay {
         let end = from + u64::from(place.length);
         if segment != place.segment || from < start || end > start + self.window.len() as u64 {
             let bytes = WINDOW_BYTES.max(u64::from(place.length));
-            self.window.resize(usize::try_from(bytes).unwrap_or(usize::MAX), 0);
+            self.window = vec![0; usize::try_from(bytes).unwrap_or(usize::MAX)];
             let read = self.segments[place.segment as usize].file.read_at(&mut self.window, from)?;
             self.window.truncate(read);
             self.window_at = (place.segment, from);
