@@ -7,7 +7,6 @@ mod availability;
 mod chunkservers;
 mod cli;
 mod coding;
-mod disk_commands;
 mod files;
 mod monitoring;
 mod mount;

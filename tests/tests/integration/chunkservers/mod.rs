@@ -4,6 +4,7 @@ pub(crate) mod bad_blocks;
 pub(crate) mod balance;
 pub(crate) mod bit_rot;
 pub(crate) mod copied_directories;
+pub(crate) mod disk_commands;
 pub(crate) mod disks;
 pub(crate) mod drains;
 pub(crate) mod fsck;
