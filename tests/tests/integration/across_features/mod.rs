@@ -58,13 +58,21 @@ impl Model {
     }
 }
 
+struct Plan {
+    seed: u64,
+    rounds: u32,
+    steps_per_round: u32,
+    code: Option<Code>,
+    is_secured: bool,
+}
+
 /// Runs rounds of steps. Each ends with the loss of a group of masters.
-async fn run(seed: u64, rounds: u32, steps: u32, code: Option<Code>, is_secured: bool) {
+async fn run(Plan { seed, rounds, steps_per_round, code, is_secured }: Plan) {
     let mut world = World::start(seed, code, is_secured).await;
     let outcome: Result<()> = async {
         let mut model = Model::create(&mut world).await.context("at the start")?;
         for round in 0..rounds {
-            for _ in 0..steps {
+            for _ in 0..steps_per_round {
                 Box::pin(model.step(&mut world)).await?;
             }
             Box::pin(restores::lose_and_restore(&mut world, &mut model, round)).await?;
@@ -94,12 +102,13 @@ async fn run(seed: u64, rounds: u32, steps: u32, code: Option<Code>, is_secured:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_of_undo_and_restore_hold() {
-    Box::pin(run(1, 2, 200, None, true)).await;
+    Box::pin(run(Plan { seed: 1, rounds: 2, steps_per_round: 200, code: None, is_secured: true })).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn coded_files_keep_the_rules_of_undo_and_restore() {
-    Box::pin(run(1, 2, 60, Some("2+2".parse().unwrap()), true)).await;
+    let code = Some("2+2".parse().unwrap());
+    Box::pin(run(Plan { seed: 1, rounds: 2, steps_per_round: 60, code, is_secured: true })).await;
 }
 
 /// `SEED` names the first seed, and `CODE` an erasure code for all files. With `OPEN=1` the cluster is unsecured.
@@ -112,7 +121,7 @@ async fn long_run_across_features() {
     // A seed with a code waits eight minutes for conversions, and a test has an hour.
     let seeds = if code.is_some() { 5 } else { 10 };
     for seed in first..first + seeds {
-        Box::pin(run(seed, 4, 400, code, is_secured)).await;
+        Box::pin(run(Plan { seed, rounds: 4, steps_per_round: 400, code, is_secured })).await;
         eprintln!("seed {seed} passed");
     }
 }
