@@ -237,7 +237,7 @@ async fn files_that_cannot_be_opened_for_a_while_are_not_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_that_an_earlier_release_gave_up_count_again() {
-    let release = Release::previous();
+    let release = Release::with_cluster_version(15);
     require!(release);
     let old = release.program().unwrap();
     let shape = Shape { log: Some("info"), closed: false, ..Shape::default() };

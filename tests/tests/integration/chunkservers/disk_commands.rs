@@ -289,8 +289,9 @@ async fn only_administrators_give_orders_and_these_are_audited() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn older_servers_are_listed_and_ask_for_an_upgrade() {
-    require!(Release::previous());
-    let old = Release::previous().program().unwrap();
+    let release = Release::with_cluster_version(15);
+    require!(release);
+    let old = release.program().unwrap();
     let shape = Shape { chunkservers: 1, ..Shape::default() };
     let mut cluster = Cluster::start_with_program(shape, old.path()).await.unwrap();
     let disk = cluster.data_of(SERVER).display().to_string();

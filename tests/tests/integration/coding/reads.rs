@@ -87,8 +87,9 @@ async fn comparing_replicas_finds_damaged_parity() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_client_reads_and_appends_to_a_coded_file() {
-    require!(Release::previous());
-    let old = Release::previous().program().unwrap();
+    let release = Release::with_cluster_version(15);
+    require!(release);
+    let old = release.program().unwrap();
     let mut coded = CodedCluster::start("2+2", 4).await;
     let bytes = coded.write_coded(FILE, 2 * CHUNK_BYTES - 100_000).await;
     let holder = coded.holder(&coded.chunks(FILE).await[1], 0).await;
