@@ -3,7 +3,6 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::ensure;
 use gfs_client::fs::{ErrorKind, Gfs};
@@ -14,6 +13,7 @@ use rand::{Rng, SeedableRng};
 
 use super::bit_rot::{chunk_file, flip};
 use super::chunks_of;
+use crate::monitoring::slow_requests::FrozenDisk;
 use crate::{chunkserver_at, complaint, run_once, until_printed};
 
 const BLOCK: usize = 65_536;
@@ -328,7 +328,7 @@ async fn a_thousand_corruptions_of_all_replicas_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_on_a_hanging_disk_count_as_unavailable() {
-    require!(Need::Disks);
+    require!(Need::Disks, Need::Program("fsfreeze"));
     let shape = Shape { chunkservers: 2, disk_bytes: Some(2 << 30), ..Shape::default() };
     let mut cluster = Cluster::start(shape).await.unwrap();
     cluster.expect_error("disk does not answer");
@@ -340,7 +340,7 @@ async fn replicas_on_a_hanging_disk_count_as_unavailable() {
     until_printed(&cluster, &question, &[]).await;
 
     // Nobody but the scrubber uses the disk.
-    let frozen = Frozen::new(cluster.disk_of("chunkserver-1").unwrap());
+    let frozen = FrozenDisk::of(&cluster, "chunkserver-1");
     let is_refused = async || {
         ensure!(!cluster.run_gfs(&question.split(' ').collect::<Vec<_>>())?.status.success(), "not yet");
         Ok(())
@@ -350,20 +350,4 @@ async fn replicas_on_a_hanging_disk_count_as_unavailable() {
     drop(frozen);
     until_printed(&cluster, "fsck", &[]).await;
     run_once(&cluster, &question, &[]);
-}
-
-/// A filesystem whose writes hang until this is dropped.
-struct Frozen(PathBuf);
-
-impl Frozen {
-    fn new(disk: PathBuf) -> Self {
-        assert!(Command::new("fsfreeze").arg("--freeze").arg(&disk).status().unwrap().success());
-        Self(disk)
-    }
-}
-
-impl Drop for Frozen {
-    fn drop(&mut self) {
-        drop(Command::new("fsfreeze").arg("--unfreeze").arg(&self.0).status());
-    }
 }

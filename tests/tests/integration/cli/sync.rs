@@ -7,10 +7,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::LazyLock;
 
 use anyhow::ensure;
 use gfs_tests::{
-    Cluster, Need, Shape, TIMEOUT, eventually, gfs_binary, output_within, require, workspace, write_noise,
+    Cluster, Need, Prerequisite, Shape, TIMEOUT, eventually, gfs_binary, output_within, require, workspace,
+    write_noise,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -81,8 +83,10 @@ fn describe(top: &Path) -> Vec<String> {
 }
 
 fn set_random_attributes(path: &Path, random: &mut StdRng) {
+    // Asked once, so that the skip is recorded once.
+    static IS_ROOT: LazyLock<bool> = LazyLock::new(|| Need::Root.is_met());
     let owner = random.random_range(1000..1003);
-    if rustix::process::geteuid().is_root() {
+    if *IS_ROOT {
         lchown(path, Some(owner), Some(owner + 1)).unwrap();
     }
     let modes =

@@ -138,10 +138,10 @@ async fn slow_disk_is_named_behind_each_interface() {
 }
 
 /// Writes to a server's own disk hang until this is dropped.
-struct FrozenDisk(PathBuf);
+pub(crate) struct FrozenDisk(PathBuf);
 
 impl FrozenDisk {
-    fn of(cluster: &Cluster, name: &str) -> Self {
+    pub(crate) fn of(cluster: &Cluster, name: &str) -> Self {
         let disk = Self(cluster.disk_of(name).unwrap());
         assert!(Command::new("fsfreeze").arg("--freeze").arg(&disk.0).status().unwrap().success());
         disk
