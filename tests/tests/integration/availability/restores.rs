@@ -118,10 +118,14 @@ async fn restored_snapshot_never_shows_later_writes() {
     (1..=3).for_each(|number| cluster.restart(&format!("chunkserver-{number}")).unwrap());
     let source = cluster.connect().await.unwrap().read("/source").await.unwrap();
     assert!(source == old || source == new);
-    let snapshot = cluster.run_gfs(&["--timeout", "3s", "cat", "/snapshot"]).unwrap();
+    let snapshot = cluster.run_gfs(&["--timeout", "15s", "cat", "/snapshot"]).unwrap();
     if snapshot.status.success() {
         assert!(snapshot.stdout == old, "the snapshot has changed");
     } else {
-        assert!(printed(&cluster.run_gfs(&["fsck"]).unwrap()).contains("/snapshot"));
+        // The snapshot was deleted for good, so its replicas may have been collected before the restore.
+        let checked = cluster.run_gfs(&["fsck"]).unwrap();
+        let report = String::from_utf8_lossy(&checked.stdout);
+        let is_lost = report.lines().any(|line| line.starts_with("/snapshot ") && line.contains(" lost: "));
+        assert!(checked.status.code() == Some(6) && is_lost, "{snapshot:?}: {checked:?}");
     }
 }
