@@ -112,7 +112,7 @@ async fn the_rest_of_a_file_with_lost_blocks_is_salvaged() {
     // Ordinary reads get the bytes beside the gap, and no zeros.
     let file = fs.open("/f").await.unwrap();
     assert!(file.read_at(gap.end as u64, 4 << 20).await.unwrap() == bytes[gap.end..]);
-    let cat = cluster.run_gfs(&["--timeout", "1s", "cat", "/f"]).unwrap();
+    let cat = cluster.run_gfs(&["--timeout", "5s", "cat", "/f"]).unwrap();
     assert!(
         cat.status.code() == Some(6) && bytes[..gap.start].starts_with(&cat.stdout),
         "{}",

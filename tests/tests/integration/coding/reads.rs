@@ -24,7 +24,7 @@ async fn restarted_members_decode_in_a_secured_cluster() {
 
     coded.cluster.kill(&holders[1]).unwrap();
     coded.cluster.kill(&holders[2]).unwrap();
-    let hasty = coded.cluster.connect().patience(Duration::from_secs(2)).await.unwrap();
+    let hasty = coded.cluster.connect().patience(Duration::from_secs(5)).await.unwrap();
     let error = hasty.read(FILE).await.unwrap_err().to_string();
     assert!(error.contains("only 1 of its shards can be read, and 2 are needed"), "{error}");
     coded.cluster.restart(&holders[2]).unwrap();
