@@ -10,6 +10,7 @@ use gfs_tests::{
     Cluster, Role, Shape, TIMEOUT, Tree, digest_of, digest_of_file, eventually, free_address, gfs_binary,
     write_noise,
 };
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use tempfile::TempDir;
 
 use crate::chunkservers::copied_directories::{chunkserver, refusal};
@@ -141,7 +142,7 @@ async fn put_reports_entries_that_cannot_be_stored() {
     let here = own.path();
     let tree = here.join("tree");
     std::fs::create_dir_all(tree.join("below")).unwrap();
-    std::os::unix::net::UnixListener::bind(tree.join("a-socket")).unwrap();
+    mknodat(CWD, tree.join("a-socket"), FileType::Socket, Mode::RUSR, 0).unwrap();
     std::os::unix::fs::symlink("below", tree.join("b-link")).unwrap();
     std::fs::write(tree.join("c-file"), "c").unwrap();
     std::fs::write(tree.join("below/file"), "below").unwrap();
