@@ -3,8 +3,7 @@
 
 pub(super) mod files;
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, ClientId, ClusterId, EntryId, LogIndex, RequestId, ServerId, Uuid,
@@ -23,16 +22,6 @@ use crate::state::{
 pub(super) const TRASH_MS: u64 = 1000;
 /// How long a session lives in tests, in milliseconds.
 pub(super) const SESSION_MS: u64 = 400;
-
-/// How many states of each log index `CHECKED_OPENINGS` keeps. A test has only a few different openings.
-const OPENINGS_MAX: usize = 4;
-/// `CHECKED_OPENINGS` keeps no later states, because they can be large.
-const OPENING_INDEX_MAX: u64 = 100;
-
-thread_local! {
-    /// Valid states by log index. The cases of a random test begin with the same commands, all at the date 0.
-    static CHECKED_OPENINGS: RefCell<BTreeMap<u64, Vec<MemoryState>>> = const { RefCell::new(BTreeMap::new()) };
-}
 
 /// Settings for random tests. The tests are the same in every run, unless `PROPTEST_RNG_SEED` or
 /// `PROPTEST_CASES` is set. The output of a failed test names both.
@@ -75,23 +64,12 @@ pub(in crate::state) struct World {
     pub(super) last_build: Option<Proposal>,
     /// All proposals so far, as they are in the log.
     pub(super) log: Vec<Vec<u8>>,
-    /// The last log index at which the invariants are known to hold.
-    checked_index: u64,
-    defers_checks: bool,
 }
 
 impl World {
     /// An empty state.
     pub(super) fn empty() -> Self {
-        Self {
-            memory: MemoryState::default(),
-            index: 0,
-            now: 0,
-            last_build: None,
-            log: Vec::new(),
-            checked_index: 0,
-            defers_checks: false,
-        }
+        Self { memory: MemoryState::default(), index: 0, now: 0, last_build: None, log: Vec::new() }
     }
     /// A cluster with chunkservers s1 to s4, at log index 5.
     pub(in crate::state) fn with_servers() -> Self {
@@ -128,42 +106,13 @@ impl World {
             );
             assert!(outcome.touched.is_empty());
         }
-        let clock_before = read::clock(&self.memory).unwrap();
         self.memory.write(outcome.writes.clone());
-        // Most refused commands only advance the clock, and a valid state stays valid as time passes.
-        let is_still_valid = self.checked_index + 1 == self.index
-            && outcome.writes.iter().all(|(table, key, _)| table == Table::System && matches!(key, [0x02]))
-            && read::clock(&self.memory).unwrap() >= clock_before;
-        if is_still_valid {
-            self.checked_index = self.index;
-        } else if !self.defers_checks {
-            self.check_invariants(proposal);
+        if let Err(broken) = invariant::check(&self.memory) {
+            panic!("after {proposal}: {broken}");
         }
         let reply = outcome.clone().into_reply();
         assert_eq!(Reply::decode(&reply.encode()), Ok(reply), "decoding gave another value");
         outcome
-    }
-
-    fn check_invariants(&mut self, proposal: &Proposal) {
-        let is_opening = proposal.now.raw() == 0 && self.index <= OPENING_INDEX_MAX;
-        CHECKED_OPENINGS.with_borrow_mut(|openings| {
-            let checked = openings.entry(self.index).or_default();
-            if !checked.contains(&self.memory) {
-                assert_eq!(invariant::check(&self.memory), Ok(()), "after {proposal}");
-                if is_opening && checked.len() < OPENINGS_MAX {
-                    checked.push(self.memory.clone());
-                }
-            }
-        });
-        self.checked_index = self.index;
-    }
-
-    /// Adds many similar rows, and checks the invariants at the end: a check after each would take quadratic time.
-    pub(super) fn add_in_bulk(&mut self, add: impl FnOnce(&mut Self)) {
-        self.defers_checks = true;
-        add(self);
-        self.defers_checks = false;
-        assert_eq!(invariant::check(&self.memory), Ok(()));
     }
 
     /// Runs lines that must not be refused. A semicolon ends a line, too.

@@ -122,13 +122,11 @@ fn reads_for_a_copied_file_are_few_at_any_depth() {
     const FILES: usize = 100;
     let (mut world, deep) = (world(), format!("/a{}", "/d".repeat(20)));
     world.run_lines(&format!("mkdir -p {deep}"));
-    world.add_in_bulk(|world| {
-        for number in 0..FILES {
-            world.run_lines(&format!("create {deep}/{number}"));
-            let handle = add_leased_chunk(world, &format!("{deep}/{number}")).unwrap();
-            revoke(world, &handle);
-        }
-    });
+    for number in 0..FILES {
+        world.run_lines(&format!("create {deep}/{number}"));
+        let handle = add_leased_chunk(&mut world, &format!("{deep}/{number}")).unwrap();
+        revoke(&mut world, &handle);
+    }
     let step = begin(&mut world);
     // The cut, and the directories.
     (0..=20).for_each(|_| world.run_lines(&step));
@@ -143,11 +141,9 @@ fn reads_for_a_copied_file_are_few_at_any_depth() {
 /// Makes the list of watched chunks longer than one step of the search.
 fn lease_a_page_elsewhere(world: &mut World) {
     world.run_lines("create /busy");
-    world.add_in_bulk(|world| {
-        for _ in 0..=WATCHED_PAGE_ROWS {
-            add_leased_chunk(world, "/busy").unwrap();
-        }
-    });
+    for _ in 0..=WATCHED_PAGE_ROWS {
+        add_leased_chunk(world, "/busy").unwrap();
+    }
 }
 
 fn is_cut(world: &World) -> bool {
