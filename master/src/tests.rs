@@ -84,8 +84,9 @@ async fn stop_leader_and_expect_successor(gap_max: Duration) {
     let (second, third) = (start(joining()).await, start(joining()).await);
     let mut masters = vec![first, second, third];
     let waiting = async {
-        let votes = |master: &Master| master.node.membership().iter().filter(|member| member.voter).count();
-        while !masters.iter().all(|master| votes(master) == 3) || !masters.iter().any(leads) {
+        // During a membership change, an election also needs a majority of the former two voters.
+        let votes = |master: &Master| masters.iter().all(|other| other.node.is_voter(master.node.id()));
+        while !masters.iter().all(votes) || !masters.iter().any(leads) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
