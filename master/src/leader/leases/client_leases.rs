@@ -148,7 +148,15 @@ impl Leases {
             }
             Ok(leased)
         };
-        wait_for_grant(handle, finding).await
+        match wait_for_grant(handle, finding).await {
+            // A truncation has removed the chunk meanwhile. Clients take this error as final, so make them ask again.
+            Err(Error::NoSuchChunk { handle: gone })
+                if !chunk_at(&*self.context.log, position).is_ok_and(|present| present.handle == gone) =>
+            {
+                Err(Error::GrantPending { handle })
+            }
+            leased => leased,
+        }
     }
 
     /// Checks that a client may get a lease on this file: it must not be deleted, nor blocked for a snapshot,

@@ -1,7 +1,7 @@
 //! Tests of truncation: no reader gets the old content after the file has changed, and a late repeat of a
 //! request removes no new data.
 
-use gfs_proto::id::{ClientId, RequestId};
+use gfs_proto::id::{ChunkIndex, ClientId, RequestId};
 
 use crate::leader::ClientRequest;
 use crate::leader::Truncation;
@@ -47,6 +47,23 @@ async fn lease_is_revoked_before_the_file_is_truncated() {
         stage.parts.truncations.truncate_file(&stage.reign, wish(&stage, client, (1, 0))).await.unwrap();
     assert!(matches!(repeated.1, Ok(Applied::Truncated { .. })));
     assert_eq!(length(&stage).0, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn writer_asks_again_if_its_chunk_is_truncated_away_during_the_grant() {
+    let (stage, _, client) = written().await;
+    let handle = stage.add_chunk(1);
+    let position = ChunkPosition { file: stage.file, index: ChunkIndex::from_raw(1) };
+    let ask = || stage.parts.leases.unshare_and_lease_chunk(&stage.reign, position, handle, None);
+    let mut waiting = Box::pin(ask());
+    assert!(futures::poll!(&mut waiting).is_pending());
+
+    let truncating = stage.parts.truncations.truncate_file(&stage.reign, wish(&stage, client, (1, 0)));
+    let (truncated, _) = stage.during(truncating).await;
+    assert!(matches!(truncated.unwrap().1, Ok(Applied::Truncated { .. })));
+    assert_eq!(waiting.await, Err(Error::GrantPending { handle }));
+    // This answer makes the client add the chunk again.
+    assert!(matches!(ask().await, Err(Error::NotFound { .. })));
 }
 
 #[tokio::test(start_paused = true)]
