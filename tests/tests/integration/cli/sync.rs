@@ -83,7 +83,7 @@ fn describe(top: &Path) -> Vec<String> {
 }
 
 fn set_random_attributes(path: &Path, random: &mut StdRng) {
-    // Asked once, so that the skip is recorded once.
+    // Without root, each call of `is_met` records a skip, so call it only once.
     static IS_ROOT: LazyLock<bool> = LazyLock::new(|| Need::Root.is_met());
     let owner = random.random_range(1000..1003);
     if *IS_ROOT {
