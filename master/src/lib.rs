@@ -314,7 +314,7 @@ async fn serve_until(
     let handing_over = async {
         tokio::select! {
             () = stop.cancelled() => {
-                node.hand_over_to_best_voter().await;
+                node.hand_over_before_stop().await;
                 ending.cancel();
             }
             () = ending.cancelled() => {}

@@ -62,17 +62,22 @@ fn leads(master: &Master) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_leader_serves_until_another_leads() {
-    stop_leader_and_expect_successor(TIMEOUT).await;
+    stop_leader_and_expect_successor(Duration::ZERO, TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopping_leader_waits_for_a_successor_whose_disk_stalls() {
+    stop_leader_and_expect_successor(Duration::from_secs(2), TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a timing claim; make bench runs it"]
 async fn timing_successor_leads_within_a_second_of_a_stop() {
-    stop_leader_and_expect_successor(Duration::from_secs(1)).await;
+    stop_leader_and_expect_successor(Duration::ZERO, Duration::from_secs(1)).await;
 }
 
-/// `gap_max` counts from the moment at which the old leader stops serving.
-async fn stop_leader_and_expect_successor(gap_max: Duration) {
+/// The followers' disks stall for `stall` at the stop. `gap_max` counts from the moment at which the old leader stops serving.
+async fn stop_leader_and_expect_successor(stall: Duration, gap_max: Duration) {
     let first = start(StartMode::Bootstrap(BootstrapConfig {
         chunk_bytes: ChunkBytes::DEFAULT,
         replication: 3,
@@ -95,6 +100,13 @@ async fn stop_leader_and_expect_successor(gap_max: Duration) {
     // Keep a silent connection open, which delays the shutdown.
     let _silent = TcpStream::connect(&ends.address).await.unwrap();
     let term = ends.node.leadership().borrow().term;
+    for follower in masters.iter().map(|master| master.node.clone()).filter(|_| !stall.is_zero()) {
+        follower.slow_down(stall);
+        tokio::spawn(async move {
+            tokio::time::sleep(stall / 2).await;
+            follower.slow_down(Duration::ZERO);
+        });
+    }
     ends.stop.cancel();
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !masters.iter().any(leads) {

@@ -13,11 +13,10 @@ use rustix::fs::{Timespec, Timestamps, UTIME_NOW};
 use tokio::sync::watch;
 
 use super::Leadership;
+use super::hand_over::HAND_OVER_TIMEOUT;
 use super::membership::{Members, PROMOTE_LAG_MAX, answering_members, list_members, replication_lags};
-use super::node::HAND_OVER_TIMEOUT;
 use super::reports::hanging_disks::DiskCondition;
 use super::storage::activity::DiskActivity;
-use super::storage::types::Raft;
 
 /// Waits are counted in ticks, not by a clock: a process that was paused has not waited for its disk.
 const TICK: Duration = Duration::from_secs(1);
@@ -30,7 +29,6 @@ const HANG_MEMORY_TICKS: u32 = 60;
 const DOUBTFUL_WAIT_S: u32 = 2;
 
 pub(super) struct DiskWatch {
-    pub(super) raft: Raft,
     pub(super) members: Arc<Members>,
     pub(super) leadership: watch::Receiver<Leadership>,
     /// The log's writer and the state machine.
@@ -134,10 +132,8 @@ impl DiskWatch {
             .map(|(id, lag)| Candidate { id, lag, disk: self.members.network.disk_of(id) })
             .collect();
         let Some(successor) = choose_successor(&candidates, voters.len()) else { return };
-        let trigger = self.raft.trigger();
-        if let Ok(Ok(())) =
-            tokio::time::timeout(HAND_OVER_TIMEOUT, trigger.transfer_leader(successor.raw())).await
-        {
+        let transfer = self.members.start_hand_over(successor);
+        if let Ok(Ok(())) = tokio::time::timeout(HAND_OVER_TIMEOUT, transfer).await {
             tracing::warn!(to = %successor.name(), "handing over leadership: this master's disk hangs");
         }
     }

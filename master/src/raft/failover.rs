@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use gfs_proto::id::MasterId;
@@ -24,6 +25,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Timers;
+use super::cancel_safe::cancel_safe;
 use super::storage::log::SharedLog;
 use super::storage::types::{LogId, Membership, Raft, Vote, is_leader};
 use super::transport::message::GoneReply;
@@ -145,6 +147,19 @@ impl Succession {
         GoneReply::new(is_gone, self.last_log_id())
     }
 
+    /// Whether the other voters that answer within `time_limit` are a majority. They need no disk to answer.
+    pub(super) async fn others_can_elect(&self, time_limit: Duration) -> bool {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let (membership, vote) = (metrics.membership_config.membership(), metrics.vote);
+        let answers = membership.voter_ids().filter(|voter| *voter != metrics.id).map(|voter| async move {
+            let connection = self.clients.new_connection(voter, membership.get_node(&voter)?);
+            let reply = timeout(time_limit, connection.ask_if_gone(vote)).await.ok()?.ok()?;
+            Some((voter, reply.last_log_id()))
+        });
+        let running = join_all(answers).await.into_iter().flatten().collect();
+        choose_successor(&running, membership).is_some()
+    }
+
     /// `None` while this voter's disk hangs, so that another voter becomes the successor.
     fn last_log_id(&self) -> Option<LogId> {
         self.log.upgrade()?.last_log_id().filter(|_| !self.clients.0.disks.own().hangs())
@@ -243,7 +258,9 @@ impl Succession {
                 let mut connection = self.clients.shared_connection(successor, node);
                 connection.transfer_leader(request, RPCOption::new(time_limit)).await.is_ok()
             }
-            None => self.raft.handle_transfer_leader(request).await.is_ok(),
+            None => cancel_safe(&self.raft, |raft| async move { raft.handle_transfer_leader(request).await })
+                .await
+                .is_ok(),
         };
         if !was_sent {
             tracing::debug!(successor = %name(successor), "could not start the election: it starts after the usual time");

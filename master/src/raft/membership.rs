@@ -13,11 +13,13 @@ use openraft::{ChangeMembers, Instant as _};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::cancel_safe::cancel_safe;
 use super::catch_up::CatchUp;
+use super::hand_over::handing_over_error;
 use super::node::{not_leading_error, propose, stopped_error};
 use super::reports::apply_backlogs::BACKLOG_MIN;
 use super::reports::clock::GroupClock;
-use super::storage::types::{MasterNode, Metrics, Raft, StoredMembership, TypeConfig, is_leader};
+use super::storage::types::{MasterNode, Metrics, Raft, StoredMembership, TypeConfig, Vote, is_leader};
 use super::transport::network::Network;
 use super::{Member, StartMode};
 use crate::state::{Applied, Command, Proposal};
@@ -47,6 +49,8 @@ pub(super) struct Members {
     /// Held during a membership change: two concurrent changes could result in a membership that neither
     /// caller asked for.
     changing: Mutex<()>,
+    /// The vote with which this master last began to hand over. Only another vote ends a hand-over.
+    handed_over_vote: parking_lot::Mutex<Option<Vote>>,
     /// Whether a leader has sent a message since the last run of `Members::check_and_repair_membership`.
     has_new_message: AtomicBool,
     /// Whether a leader has ever sent a message to this process.
@@ -174,6 +178,7 @@ impl Members {
             own_address,
             start_mode,
             changing: Mutex::new(()),
+            handed_over_vote: parking_lot::Mutex::default(),
             has_new_message: AtomicBool::new(false),
             has_followed: AtomicBool::new(false),
             removed_before_start: CancellationToken::new(),
@@ -186,9 +191,32 @@ impl Members {
         self.raft.metrics().borrow_watched().clone()
     }
 
+    /// Asks openraft to hand over the leadership, without waiting for it.
+    pub(super) async fn start_hand_over(&self, successor: MasterId) -> Result<()> {
+        let vote = self.metrics().vote;
+        cancel_safe(&self.raft, |raft| async move { raft.trigger().transfer_leader(successor.raw()).await })
+            .await
+            .map_err(Error::unavailable)?;
+        *self.handed_over_vote.lock() = Some(vote);
+        Ok(())
+    }
+
+    /// Fails unless this master sends heartbeats. Without them, the silence of a member means nothing.
+    pub(super) fn check_sends_heartbeats(&self, metrics: &Metrics) -> Result<()> {
+        if !is_leader(metrics) {
+            return Err(Error::NotLeader { leader: None });
+        }
+        if *self.handed_over_vote.lock() == Some(metrics.vote) {
+            return Err(handing_over_error());
+        }
+        Ok(())
+    }
+
     async fn change_membership(&self, change: ChangeMembers<u64, MasterNode>, retain: bool) -> Result<()> {
         let _changing = self.changing.lock().await;
-        match tokio::time::timeout(CHANGE_TIMEOUT, self.raft.change_membership(change, retain)).await {
+        let changed =
+            cancel_safe(&self.raft, |raft| async move { raft.change_membership(change, retain).await });
+        match tokio::time::timeout(CHANGE_TIMEOUT, changed).await {
             Ok(changed) => changed.map(drop).map_err(convert_write_error),
             Err(_) => Err(Error::unavailable("the change of the group of masters was not committed in time")),
         }

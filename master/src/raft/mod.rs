@@ -11,11 +11,13 @@
 //! May use: `audit`, `identity`, `new_keys`, `startup`, `state`.
 
 mod admin;
+mod cancel_safe;
 mod catch_up;
 mod disk_watch;
 mod failover;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod hand_over;
 mod id_skip;
 mod membership;
 mod moved_masters;

@@ -15,7 +15,9 @@ use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, 
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::cancel_safe::cancel_safe;
 use super::failover::Succession;
+use super::hand_over::handing_over_error;
 use super::membership::{self, Members, convert_write_error};
 use super::reports::clock::GroupClock;
 use super::reports::cluster_version::{self, VersionReport, VersionReports};
@@ -44,8 +46,6 @@ const _: () = assert!(2 * PROPOSAL_BYTES_MAX < MESSAGE_BYTES_MAX);
 pub(super) const PROPOSALS_MAX: usize = 8192;
 /// Timeout of a proposal. After a timeout, the proposal may or may not be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stopping leader waits for another master to take over.
-pub(super) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running member of the master group. Clones refer to the same node.
@@ -133,7 +133,7 @@ pub(super) fn not_leading_error(forward: &ForwardToLeader<TypeConfig>) -> Error 
         ForwardReason::NotLeader => {
             Error::NotLeader { leader: forward.leader_node.as_ref().map(|node| node.address.clone()) }
         }
-        ForwardReason::LeadershipTransfer => Error::unavailable("leadership is being handed over"),
+        ForwardReason::LeadershipTransfer => handing_over_error(),
         ForwardReason::LeaseExpired => Error::unavailable("the leader has no quorum now"),
     }
 }
@@ -156,7 +156,8 @@ pub(super) async fn propose(
     }
     fault::try_reach("raft::propose::before").await?;
     let is_established = is_established_leader(&raft.metrics().borrow_watched());
-    let write = raft.client_write(EncodedProposal(bytes.into()));
+    let write =
+        cancel_safe(raft, |raft| async move { raft.client_write(EncodedProposal(bytes.into())).await });
     let written = tokio::time::timeout(PROPOSE_TIMEOUT, write)
         .await
         .map_err(|_| Error::unavailable("the command was not committed in time: its outcome is unknown"))?;
@@ -490,12 +491,6 @@ impl Node {
         self.inner.members.add_learner(id, address, shadow).await
     }
 
-    /// Asks this leader to hand over to another voter, without waiting. [`Node::leadership`] shows the result.
-    pub async fn request_leadership_transfer(&self, id: MasterId) -> Result<()> {
-        self.check_leading()?;
-        self.inner.raft.trigger().transfer_leader(id.raw()).await.map_err(Error::unavailable)
-    }
-
     /// Fails with [`Error::NotLeader`] unless this node believes that it leads.
     pub(super) fn check_leading(&self) -> Result<()> {
         let Leadership { leader, leading, .. } = self.inner.leadership.borrow().clone();
@@ -505,7 +500,7 @@ impl Node {
     /// Requests a checkpoint outside of the schedule.
     #[cfg(test)]
     pub(super) async fn request_checkpoint(&self) -> Result<()> {
-        self.inner.raft.trigger().snapshot().await.map_err(Error::unavailable)
+        super::cancel_safe::trigger_checkpoint(&self.inner.raft).await
     }
 
     /// The gRPC service for the other masters' Raft messages.
@@ -532,25 +527,6 @@ impl Node {
         self.stop_without_hand_over().await;
     }
 
-    /// Asks the voter that lags least to take over, so that the other masters don't have to wait for an
-    /// election timeout. A voter whose disk hangs can't, and one that lacks reports comes last.
-    pub(crate) async fn hand_over_to_best_voter(&self) {
-        let mut leadership = self.leadership();
-        let voters: Vec<MasterId> =
-            self.membership().into_iter().filter(|member| member.voter).map(|member| member.id).collect();
-        let can_lead = |id: &MasterId| voters.contains(id) && self.disk_hangs_for(*id).is_none();
-        let lags = self.replication_lags().into_iter().filter(|(id, _)| can_lead(id));
-        let Some((nearest, _)) = lags.min_by_key(|(id, lag)| (self.lacks_reports(*id), *lag)) else { return };
-        if let Err(error) = self.request_leadership_transfer(nearest).await {
-            tracing::debug!(%error, "could not hand over leadership");
-            return;
-        }
-        let deposed = leadership.wait_for(|leadership| !leadership.leading);
-        if tokio::time::timeout(HAND_OVER_TIMEOUT, deposed).await.is_err() {
-            tracing::info!(to = %nearest.name(), "no master took over leadership in time");
-        }
-    }
-
     /// Sets what this master reports to the leader.
     pub(crate) fn set_examined_replicas(&self, count: u64) {
         self.inner.network.examined.record(self.id(), count, self.inner.clock.moment());
@@ -564,7 +540,9 @@ impl Node {
 
     pub(super) async fn stop_without_hand_over(&self) {
         self.inner.stop.cancel();
-        if let Err(error) = self.inner.raft.shutdown().await {
+        // In a task of its own, because a shutdown is never safe to cancel: see `cancel_safe`.
+        let raft = self.inner.raft.clone();
+        if let Err(error) = tokio::spawn(async move { raft.shutdown().await }).await.flatten() {
             tracing::warn!(%error, "raft did not stop cleanly");
         }
         let closed = async {

@@ -10,6 +10,7 @@ use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::{LinearizerOption, ReadPolicy};
 
 use super::ReadIndex;
+use super::cancel_safe::cancel_safe;
 use super::node::{Node, not_leading_error, stopped_error};
 use super::reports::cluster_version::VersionReport;
 use super::transport::confirmation::{ROUTINE_AGE_MAX, Recency};
@@ -131,10 +132,12 @@ impl Node {
                     Recency::Now
                 };
                 // Don't use `LeaseRead`: openraft's lease reads are unsafe if a follower restarts quickly.
-                let confirmed = raft.get_read_linearizer(match recency {
+                let policy = match recency {
                     Recency::Now => ReadPolicy::ReadIndex.into(),
                     Recency::Routine => LinearizerOption::new(Some(ROUTINE_AGE_MAX), true),
-                });
+                };
+                let confirmed =
+                    cancel_safe(&raft, |raft| async move { raft.get_read_linearizer(policy).await });
                 let confirmed =
                     tokio::time::timeout(READ_TIMEOUT, confirmed).await.map_err(|_| no_quorum_error())?;
                 let confirmed = confirmed.map_err(|error| match error {

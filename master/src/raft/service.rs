@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::HEARTBEAT_DEFAULT;
+use super::cancel_safe::cancel_safe;
 use super::failover::Succession;
 use super::membership::Members;
 use super::node::NodeInner;
@@ -106,7 +107,7 @@ impl RaftService {
         let vote = append.vote;
         let previous = append.prev_log_id;
         let is_heartbeat = append.entries.is_empty();
-        let mut appending = std::pin::pin!(self.raft.append_entries(append));
+        let mut appending = cancel_safe(&self.raft, |raft| async move { raft.append_entries(append).await });
         if is_heartbeat {
             tokio::select! {
                 biased;
@@ -174,7 +175,9 @@ impl pb::raft_server::Raft for RaftService {
         let message = request.into_inner();
         let vote = self.decode_checked::<VoteBody>(&message)?.into_request().map_err(malformed_status)?;
         fault::try_reach("raft::rpc::vote_received").await?;
-        let response = self.raft.vote(vote).await.map_err(stopped_status)?;
+        let response = cancel_safe(&self.raft, |raft| async move { raft.vote(vote).await })
+            .await
+            .map_err(stopped_status)?;
         fault::try_reach("raft::rpc::before_vote_reply").await?;
         Ok(self.encode_reply(message.source, &VoteReply::from(response)))
     }
@@ -182,7 +185,9 @@ impl pb::raft_server::Raft for RaftService {
     async fn pre_vote(&self, request: Request<pb::RaftMessage>) -> Result<Response<pb::RaftMessage>, Status> {
         let message = request.into_inner();
         let vote = self.decode_checked::<VoteBody>(&message)?.into_request().map_err(malformed_status)?;
-        let response = self.raft.pre_vote(vote).await.map_err(stopped_status)?;
+        let response = cancel_safe(&self.raft, |raft| async move { raft.pre_vote(vote).await })
+            .await
+            .map_err(stopped_status)?;
         Ok(self.encode_reply(message.source, &VoteReply::from(response)))
     }
 
@@ -193,7 +198,10 @@ impl pb::raft_server::Raft for RaftService {
         let message = request.into_inner();
         let transfer =
             self.decode_checked::<TransferBody>(&message)?.into_request().map_err(malformed_status)?;
-        let response = self.raft.handle_transfer_leader(transfer).await.map_err(stopped_status)?;
+        let response =
+            cancel_safe(&self.raft, |raft| async move { raft.handle_transfer_leader(transfer).await })
+                .await
+                .map_err(stopped_status)?;
         Ok(self.encode_reply(message.source, &TransferReply::from(response)))
     }
 
@@ -232,7 +240,10 @@ impl pb::raft_server::Raft for RaftService {
         let snapshot = CheckpointReceiver::new(dir).receive(&mut stream, meta.clone()).await?;
         self.prepare_install(&snapshot).await?;
         let snapshot = openraft::storage::Snapshot { meta, snapshot };
-        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped_status)?;
+        let response =
+            cancel_safe(&self.raft, |raft| async move { raft.install_full_snapshot(vote, snapshot).await })
+                .await
+                .map_err(stopped_status)?;
         fault::try_reach("raft::rpc::before_install_reply").await?;
         Ok(self.encode_reply(start.source, &SnapshotReply::from(response)))
     }

@@ -18,6 +18,7 @@ use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::cancel_safe::cancel_safe;
 use super::catch_up::CatchUp;
 use super::disk_watch::DiskWatch;
 use super::failover::Succession;
@@ -313,7 +314,6 @@ async fn start_raft(
     ));
     tokio::spawn(disk_space::watch_own_disk(Arc::new(disk), stop.clone()));
     let watch = DiskWatch {
-        raft: raft.clone(),
         members: members.clone(),
         leadership: leadership.clone(),
         stores: activities,
@@ -359,7 +359,8 @@ async fn make_cluster(
     environment: &Environment,
 ) -> Result<()> {
     let node = MasterNode { address: config.address.clone(), shadow: false };
-    match inner.raft.initialize(BTreeMap::from([(inner.id.raw(), node)])).await {
+    let members = BTreeMap::from([(inner.id.raw(), node)]);
+    match cancel_safe(&inner.raft, |raft| async move { raft.initialize(members).await }).await {
         // `NotAllowed` means that an earlier start has initialised openraft already.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
         Err(error) => return Err(Error::internal(error)),

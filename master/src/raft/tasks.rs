@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Leadership;
+use super::cancel_safe::{trigger_checkpoint, trigger_purge};
 use super::catch_up::CatchUp;
 use super::membership::{CHECK_PERIOD, Members, MembershipObservations};
 use super::reports::disk_space::FreeSpace;
@@ -142,11 +143,11 @@ pub(super) async fn limit_log_size(
         let is_urgent = log.purge_index_if_too_large(2 * bytes_max).is_some();
         network.stop_sending_up_to(covered.filter(|_| is_urgent).unwrap_or_default());
         if let Some(last) = covered {
-            raft.trigger().purge_log(last).await.map_err(gfs_proto::Error::unavailable)
+            trigger_purge(raft, last).await
         } else if excess.is_none() {
             catch_up.prepare_for_absent_members().await
         } else {
-            raft.trigger().snapshot().await.map_err(gfs_proto::Error::unavailable)
+            trigger_checkpoint(raft).await
         }
     };
     every("shorten", SHORTEN_PERIOD, stop, tick).await;

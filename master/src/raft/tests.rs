@@ -1,6 +1,7 @@
 //! Tests of the whole module: openraft's own suite, crashes at every write, groups over loopback.
 
 mod bit_flips;
+mod cancelled_calls;
 mod catch_up;
 mod clocks;
 mod confirmations;
@@ -8,6 +9,7 @@ mod crash;
 pub(super) mod fault;
 mod full_disks;
 mod group;
+mod hand_over;
 pub(super) mod hooks;
 mod large_snapshot;
 mod openraft_suite;

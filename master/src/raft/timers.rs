@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Timers;
+use super::cancel_safe::cancel_safe;
 use super::storage::types::{Raft, is_leader};
 
 /// When this master last accepted a message of a leader, by the clock that openraft uses.
@@ -46,7 +47,11 @@ pub(super) async fn drive_timers(
     let check = move || async move {
         let leads = is_leader(&raft.metrics().borrow_watched());
         raft.runtime_config().tick(!leads && may_have_to_elect(contact.silence(), timers));
-        if leads { raft.trigger().heartbeat().await } else { Ok(()) }
+        if leads {
+            cancel_safe(raft, |raft| async move { raft.trigger().heartbeat().await }).await
+        } else {
+            Ok(())
+        }
     };
     every("timers", timers.heartbeat, stop, check).await;
 }

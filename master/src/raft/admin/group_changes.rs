@@ -8,10 +8,10 @@ use gfs_proto::id::MasterId;
 use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::{Error, Result};
 
+use crate::raft::hand_over::HAND_OVER_TIMEOUT;
 use crate::raft::membership::{
     Members, PROMOTE_LAG_MAX, last_voter_error, list_members, replication_lags, times_since_answer,
 };
-use crate::raft::node::HAND_OVER_TIMEOUT;
 use crate::raft::storage::types::Metrics;
 use crate::raft::{Leadership, Member, Node};
 use crate::state::Master;
@@ -100,11 +100,12 @@ impl Members {
 
     /// Waits until all members have answered, or for [`ANSWER_TIMEOUT`]. Only answers during this call count: a change
     /// that relies on a member that has just died could cost the group its quorum.
-    async fn wait_for_member_answers(&self) -> (GroupHealth, Metrics) {
+    async fn wait_for_member_answers(&self) -> Result<(GroupHealth, Metrics)> {
         let mut waited = Duration::ZERO;
         let mut answering = BTreeSet::new();
         loop {
             let metrics = self.metrics();
+            self.check_sends_heartbeats(&metrics)?;
             answering.insert(MasterId::from_raw(metrics.id));
             let new = times_since_answer(&metrics).into_iter().filter(|(_, silence)| *silence < waited);
             answering.extend(new.map(|(id, _)| id));
@@ -112,7 +113,7 @@ impl Members {
             if waited >= ANSWER_TIMEOUT || members.iter().all(|member| answering.contains(&member.id)) {
                 let ids = members.iter().map(|member| member.id);
                 let hanging = ids.filter(|id| self.network.disk_of(*id).hangs()).collect();
-                return (GroupHealth { members, answering, hanging }, metrics);
+                return Ok((GroupHealth { members, answering, hanging }, metrics));
             }
             tokio::time::sleep(POLL_PERIOD).await;
             waited += POLL_PERIOD;
@@ -121,7 +122,7 @@ impl Members {
 
     /// Gives a member a vote. `known` is the member's row in the replicated state.
     pub(crate) async fn promote_if_caught_up(&self, id: MasterId, known: Option<Master>) -> Result<()> {
-        let (group, metrics) = self.wait_for_member_answers().await;
+        let (group, metrics) = self.wait_for_member_answers().await?;
         let (Some(member), Some(known)) = (group.member(id), known) else { return Err(not_found(id)) };
         if member.voter {
             return Ok(());
@@ -136,7 +137,7 @@ impl Members {
     /// Refuses to remove a member if the group would lose its quorum. Returns false if the member was removed
     /// already. `known` is true if the replicated state has a record of `id`, which removed members keep.
     pub(crate) async fn check_removal(&self, id: MasterId, known: bool) -> Result<bool> {
-        let (group, _) = self.wait_for_member_answers().await;
+        let (group, _) = self.wait_for_member_answers().await?;
         match group.member(id) {
             Some(_) => group.check_removal(id).map(|()| true),
             // An earlier request removed the member, but its answer was lost.
@@ -147,7 +148,7 @@ impl Members {
 
     /// Refuses to hand over to a master that can't lead.
     pub(crate) async fn check_successor(&self, id: MasterId) -> Result<()> {
-        let (group, metrics) = self.wait_for_member_answers().await;
+        let (group, metrics) = self.wait_for_member_answers().await?;
         match group.member(id) {
             None => Err(not_found(id)),
             Some(member) if !member.voter => Err(Error::bad_argument(format!(

@@ -1,6 +1,6 @@
 //! What operators do with the group of masters: change its members, back it up, and found it anew.
 //!
-//! May use: `membership`, `new_volume`, `node`, `reports`, `start`, `storage`, `transport`.
+//! May use: `hand_over`, `membership`, `new_volume`, `node`, `reports`, `start`, `storage`, `transport`.
 
 pub(crate) mod backup;
 mod examine;

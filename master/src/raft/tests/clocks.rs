@@ -8,6 +8,7 @@ use gfs_proto::time::{Clock, Moment, SystemClock, UnixMs};
 
 use super::ask;
 use super::group::{bootstrap, start, start_with, until, voters};
+use super::operator::make_leader;
 
 /// Clocks that differ by less than this count as equal.
 const NEAR: Duration = Duration::from_secs(600);
@@ -35,7 +36,8 @@ async fn leader_with_a_wrong_clock_uses_common_time() {
     let first = start(bootstrap()).await;
     let second = start(first.joining(false)).await;
     let third = start_with(&wrong, first.joining(false)).await;
-    let (first, second, third) = (first.node, second.node, third.node);
+    let group = [first, second, third];
+    let [first, second, third] = group.each_ref().map(|running| running.node.clone());
     until("all three vote", || voters(&first) == 3).await;
     // Let the master with the wrong clock report first.
     for follower in [&third, &second] {
@@ -49,7 +51,7 @@ async fn leader_with_a_wrong_clock_uses_common_time() {
         lags.len() == 2 && lags.iter().all(|(_, lag)| *lag == 0)
     })
     .await;
-    first.request_leadership_transfer(third.id()).await.unwrap();
+    make_leader(&group, third.id()).await;
     until("the third leads", || third.leadership().borrow().leading).await;
     assert!(is_right(third.date().await), "the new leader did not keep the masters' common time");
     for follower in [&first, &second] {

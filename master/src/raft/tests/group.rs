@@ -19,6 +19,7 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
+use super::operator::make_leader;
 use crate::identity::{DataDir, MemberIdentity};
 use crate::raft::membership::CHECK_PERIOD;
 use crate::raft::reports::apply_backlogs::BACKLOG_MIN;
@@ -413,7 +414,7 @@ async fn leader_hands_over_on_request_and_on_shutdown() {
             && group[lead].node.replication_lags().len() == 2
     })
     .await;
-    group[lead].node.request_leadership_transfer(group[next].id()).await.unwrap();
+    make_leader(&group, group[next].id()).await;
     until("the chosen master leads", || group[next].node.leadership().borrow().leading).await;
     make(&group, "transferred").await;
     let gone = group.remove(leader(&group).await);

@@ -31,7 +31,7 @@ impl Node {
     }
 
     /// Makes each sync of the log take this long.
-    pub(super) fn slow_down(&self, sync_takes: Duration) {
+    pub(crate) fn slow_down(&self, sync_takes: Duration) {
         *self.inner.log.upgrade().unwrap().sync_takes.lock() = sync_takes;
     }
 

@@ -34,6 +34,11 @@ async fn ask_leader(
     tokio::time::timeout(TIMEOUT, asking).await.unwrap()
 }
 
+/// Repeats the request until `id` leads, because another voter may win an election.
+pub(super) async fn make_leader(group: &[Running], id: MasterId) {
+    ask_leader(group, async |node| node.transfer_leadership_to(id).await.map(drop)).await.unwrap();
+}
+
 async fn remove(group: &[Running], id: MasterId) -> gfs_proto::Result<()> {
     ask_leader(group, async |node| node.remove(id).await).await
 }
@@ -91,9 +96,9 @@ async fn operator_chooses_the_leader() {
     let next = group[(leader(&group).await + 1) % 3].id();
     let leads =
         || group.iter().any(|running| running.id() == next && running.node.leadership().borrow().leading);
-    ask_leader(&group, async |node| node.transfer_leadership_to(next).await.map(drop)).await.unwrap();
+    make_leader(&group, next).await;
     until("the chosen master leads", leads).await;
-    ask_leader(&group, async |node| node.transfer_leadership_to(next).await.map(drop)).await.unwrap();
+    make_leader(&group, next).await;
     assert!(leads());
 }
 

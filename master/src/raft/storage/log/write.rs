@@ -184,7 +184,10 @@ impl Batch {
         fault::try_at("raft::log::before_sync")?;
         if self.commands > 0 {
             #[cfg(test)]
-            std::thread::sleep(*shared.sync_takes.lock());
+            {
+                let delay = *shared.sync_takes.lock();
+                std::thread::sleep(delay);
+            }
             shared.db.flush_wal(true).map_err(io::Error::other)?;
         }
         fault::try_at("raft::log::before_callback")?;
