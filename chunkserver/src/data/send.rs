@@ -24,7 +24,6 @@ use super::read::{FileRange, ReadPart, ReadPlan};
 use super::request::ReadRequest;
 use super::signs_of_life::{self, RequestTracker};
 use crate::disk_calls::AdaptiveDiskCalls;
-use crate::store::piece_name;
 
 /// A connection whose peer reads nothing for this long is closed, since its answers hold memory.
 const STALL_MAX: Duration = Duration::from_secs(20);
@@ -172,7 +171,7 @@ impl AnswerWriter {
                     {
                         // Part of the frame was already sent, so only closing the connection tells the peer
                         // of the error.
-                        tracing::warn!(handle = %piece_name(frame.head.handle), %error, "chunk file can't be sent");
+                        tracing::warn!(handle = %frame.head.handle, %error, "chunk file can't be sent");
                         handler.schedule_verification(frame.head.handle);
                     }
                     sent?;

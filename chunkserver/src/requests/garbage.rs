@@ -13,7 +13,7 @@ use gfs_proto::{Error, Result, pb};
 
 use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
-use crate::store::{Deletions, piece_kind, piece_name};
+use crate::store::{Deletions, piece_kind};
 
 /// How long the deletions on other disks wait for a slow disk before the order is answered. The leader waits longer.
 const SLOW_DISK_WAIT: Duration = Duration::from_secs(1);
@@ -109,7 +109,7 @@ impl Chunkserver {
                 state.mark_removed();
                 self.record_change(handle, Change::Removed);
                 self.failures.lock().remove(&handle);
-                tracing::debug!(handle = %piece_name(handle), %version_max, "{} deleted", piece_kind(handle));
+                tracing::debug!(%handle, %version_max, "{} deleted", piece_kind(handle));
             }
             Ok(deleted)
         })

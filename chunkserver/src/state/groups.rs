@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
-use crate::store::{Relocation, piece_kind, piece_name};
+use crate::store::{Relocation, piece_kind};
 
 /// A volume that this server has stored.
 #[derive(Debug)]
@@ -153,7 +153,7 @@ impl Groups {
         // Locked, so that nobody reads or changes the replica while it switches disks.
         let moved = owner.chunk_for_request(handle)?.with_state(|_| copied.finish());
         let moved = moved.map_err(|error| root.to_wire_error(&error))?;
-        tracing::debug!(handle = %piece_name(handle), moved, "{} copied to another disk", piece_kind(handle));
+        tracing::debug!(%handle, moved, "{} copied to another disk", piece_kind(handle));
         // The masters may know it as leaving.
         owner.record_change(handle, Change::Changed);
         Ok(length)

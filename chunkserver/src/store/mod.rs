@@ -54,7 +54,7 @@ pub use types::content::{
 };
 pub use types::error::{Error, Result};
 pub use types::options::Options;
-pub(crate) use types::piece_name::{piece_kind, piece_name};
+pub(crate) use types::piece_kind::piece_kind;
 pub(crate) use types::request_ids::FIRST_RESERVED_CLIENT;
 pub use types::request_ids::Lineage;
 pub use types::request_ids::{Outcome, RequestStatus, Requests};

@@ -15,6 +15,15 @@ pub use trace::{TraceId, Traceparent};
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($raw:ty), $letter:literal) => {
+        id!($(#[$doc])* $name($raw));
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, concat!($letter, "{}"), self.0)
+            }
+        }
+    };
+    ($(#[$doc:meta])* $name:ident($raw:ty)) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
         #[serde(transparent)]
@@ -30,11 +39,6 @@ macro_rules! id {
                 self.0
             }
         }
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!($letter, "{}"), self.0)
-            }
-        }
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 fmt::Display::fmt(self, f)
@@ -45,7 +49,7 @@ macro_rules! id {
 
 id!(
     /// Identifies a chunk; never reused (GFS §2.3).
-    ChunkHandle(u64), "c"
+    ChunkHandle(u64)
 );
 id!(
     /// Counts the grants of one chunk. A replica with a lower version is stale (GFS §4.5).

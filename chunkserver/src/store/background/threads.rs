@@ -159,6 +159,13 @@ fn do_job(disk: &Arc<Disk>, job: Job) {
             }
             disk.work.early_syncs.lock().end_sync();
         }
+        Job::EarlySyncStaged(file) => {
+            // The file remembers a failure, so the piece's final sync fails too.
+            if let Err(error) = file.sync_data() {
+                drop(disk.fail("syncing a chunk", &error));
+            }
+            disk.work.early_syncs.lock().end_sync();
+        }
         Job::WriteBack(chunk) => {
             chunk.write_back_queued.store(false, Ordering::SeqCst);
             if let Err(error) = disk.write_back_durable_overlays(&chunk, &mut chunk.state.lock()) {

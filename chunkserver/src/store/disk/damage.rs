@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::chunk::{Chunk, State};
 use super::state::Disk;
-use crate::store::{ReplicaState, piece_kind, piece_name};
+use crate::store::{ReplicaState, piece_kind};
 
 /// The longest pause between two checks of a bad block, in rounds. Each attempt can take a disk seconds.
 const PAUSE_ROUNDS_MAX: u64 = 16;
@@ -156,7 +156,7 @@ impl Disk {
         let is_flagged = !bad.corrupt.is_empty() || (state.meta.corrupt && !bad.is_empty());
         let is_whole = bad.is_empty();
         if self.damaged.set(chunk.handle, bad) && is_whole {
-            tracing::info!(handle = %piece_name(chunk.handle), disk = %self.name(), "{} is whole again", piece_kind(chunk.handle));
+            tracing::info!(handle = %chunk.handle, disk = %self.name(), "{} is whole again", piece_kind(chunk.handle));
         }
         if std::mem::replace(&mut state.meta.corrupt, is_flagged) != is_flagged {
             self.unlogged_marks.lock().insert(chunk.handle, chunk.clone());

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use super::chunk::Chunk;
 use super::early_sync::EarlySyncs;
+use crate::store::files::File;
 
 /// How long a commit mark may wait before it is written, so that one write includes many marks.
 pub(crate) const LAZY_PERIOD: Duration = Duration::from_secs(1);
@@ -19,6 +20,8 @@ pub(crate) enum Job {
     Sync(Arc<Chunk>),
     /// Syncs the file of a stream, although nothing waits for that yet. At most one per disk is queued.
     EarlySync(Arc<Chunk>),
+    /// Like `EarlySync`, for the file of a staged piece, which belongs to no chunk yet.
+    EarlySyncStaged(Arc<dyn File>),
     /// Writes a chunk's logged overwrites to its file. There is at most one job per logged overwrite, so the size
     /// of the log limits the number of these jobs.
     WriteBack(Arc<Chunk>),
@@ -54,6 +57,9 @@ impl WorkQueue {
     }
     pub(crate) fn queue_early_sync(&self, chunk: Arc<Chunk>) {
         self.push(Job::EarlySync(chunk));
+    }
+    pub(crate) fn queue_early_sync_staged(&self, file: Arc<dyn File>) {
+        self.push(Job::EarlySyncStaged(file));
     }
     pub(crate) fn queue_write_back(&self, chunk: Arc<Chunk>) {
         // The worker clears the flag before it looks at the chunk's logged overwrites. So an overwrite is either

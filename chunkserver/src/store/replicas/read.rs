@@ -17,7 +17,6 @@ use crate::store::disk::state::Disk;
 use crate::store::files::File;
 use crate::store::formats::checksums;
 use crate::store::types::error::{Error, Result};
-use crate::store::types::piece_name::piece_name;
 
 #[derive(Clone, Debug)]
 pub struct VerifiedRead {
@@ -196,15 +195,15 @@ fn record_failure(disk: &Disk, chunk: &Chunk, block: u32, failure: &Failure, bad
     let handle = chunk.handle;
     match failure {
         Failure::Mismatch => {
-            let (name, is_first) = (piece_name(handle), bad.corrupt.is_empty());
+            let is_first = bad.corrupt.is_empty();
             bad.unreadable.remove(block);
             if bad.corrupt.insert(block) {
                 disk.health
-                    .count_checksum_error(format!("{name}: checksum mismatch in block {block}"), is_first);
+                    .count_checksum_error(format!("{handle}: checksum mismatch in block {block}"), is_first);
             }
             if is_first {
                 let source = if handle.is_shard() { "other shards" } else { "another replica" };
-                tracing::warn!(handle = %name, block, disk = %disk.name(), "damaged block found, to be replaced from {source}: checksum mismatch");
+                tracing::warn!(%handle, block, disk = %disk.name(), "damaged block found, to be replaced from {source}: checksum mismatch");
             }
             Error::Corrupt { handle, block }
         }
@@ -220,7 +219,7 @@ fn record_failure(disk: &Disk, chunk: &Chunk, block: u32, failure: &Failure, bad
 }
 
 fn count_read_error(disk: &Disk, chunk: &Chunk, cause: &io::Error, is_first: bool) {
-    let handle = piece_name(chunk.handle);
+    let handle = chunk.handle;
     if disk.health.count_io_error(&format!("reading {handle}"), cause) && is_first {
         tracing::warn!(%handle, disk = %disk.name(), error = %cause, "read failed: trying again later");
     }

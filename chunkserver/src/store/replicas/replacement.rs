@@ -8,6 +8,7 @@ use bytes::Bytes;
 use gfs_proto::id::ChunkHandle;
 
 use crate::store::disk::chunk::{LentBlocks, State};
+use crate::store::disk::early_sync::EarlySync;
 use crate::store::disk::free_space::Reservation;
 use crate::store::disk::pack::Occupant;
 use crate::store::disk::state::Disk;
@@ -58,6 +59,15 @@ impl Replacement {
     pub(crate) fn start_writeback(&self, offset: u32, bytes: usize) {
         if let Self::File(file) = self {
             file.file.start_writeback(offset.into(), bytes as u64);
+        }
+    }
+
+    /// Counts written bytes, and begins an early sync of the file if one is due.
+    pub(crate) fn sync_early_if_due(&self, disk: &Disk, handle: ChunkHandle, bytes: usize) {
+        let Self::File(file) = self else { return };
+        let early_sync = disk.work.early_syncs.lock().record_write(handle, bytes);
+        if early_sync == EarlySync::Now {
+            disk.work.queue_early_sync_staged(file.file.clone());
         }
     }
 

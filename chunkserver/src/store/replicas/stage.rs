@@ -15,7 +15,7 @@ use crate::store::disk::chunk::{Chunk, State, StoredBytes};
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
 use crate::store::formats::checksums;
 use crate::store::formats::records::Meta;
-use crate::store::{Content, Error, ReplicaState, Requests, Result, Store, piece_name};
+use crate::store::{Content, Error, ReplicaState, Requests, Result, Store};
 
 /// A piece that is being written. Dropping this value before the commit frees its space.
 pub(crate) struct StagedPiece {
@@ -112,6 +112,10 @@ impl StagedPiece {
                 replacement.write(&self.disk, offset, data)?;
                 // Start writing now: one large burst at the final sync would delay the clients' syncs.
                 replacement.start_writeback(offset, data.len());
+                // A writer may wait for a decoded replica, but never for a shard.
+                if !self.handle.is_shard() {
+                    replacement.sync_early_if_due(&self.disk, self.handle, data.len());
+                }
             }
             Target::Damaged { chunk, generation } => {
                 let mut state = chunk.state.lock();
@@ -164,10 +168,7 @@ impl SyncedPiece {
         let mut crcs = bytes[..read].chunks(BLOCK_BYTES as usize).map(crc32fast::hash);
         for block in checksums::blocks_in(range.start, range.end - range.start) {
             if crcs.next() != Some(block_crcs[block as usize]) {
-                disk.health.count_checksum_error(
-                    format!("{}: checksum mismatch after writing", piece_name(*handle)),
-                    true,
-                );
+                disk.health.count_checksum_error(format!("{handle}: checksum mismatch after writing"), true);
                 return Err(Error::Corrupt { handle: *handle, block });
             }
         }
@@ -240,7 +241,7 @@ impl Drop for StagedPiece {
         if let (Target::New(replacement), false) = (&self.target, self.is_installed)
             && let Err(error) = gfs_proto::net::blocking(|| replacement.discard(&self.disk))
         {
-            tracing::debug!(handle = %piece_name(self.handle), %error, "could not remove an unused piece: the next start removes it");
+            tracing::debug!(handle = %self.handle, %error, "could not remove an unused piece: the next start removes it");
         }
     }
 }

@@ -49,3 +49,21 @@ async fn failure_of_an_early_sync_reaches_the_writer() {
     let synced = write_unit(&store, 1, 3, Durability::Synced).await;
     assert!(matches!(synced, Err(Error::DiskFailed { .. })), "{synced:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn decoded_replica_is_synced_early_and_sees_a_failure() {
+    let (memory, files) = memory();
+    let store = open(&files);
+    let bytes = pattern(2 * UNIT, 1);
+    let mut staged = store.stage(handle(1), 4 << 20).unwrap();
+    let before = memory.sync_count();
+    staged.append(&bytes).unwrap();
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(memory.sync_count() > before);
+
+    memory.fail_sync_once("/disk/chunks/0000000000000001-");
+    staged.append(&bytes).unwrap();
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(store.inner.disks[0].check_not_failed().is_err());
+    assert!(matches!(staged.sync(), Err(Error::DiskFailed { .. })));
+}

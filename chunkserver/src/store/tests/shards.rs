@@ -229,6 +229,8 @@ fn only_files_that_nobody_can_read_are_freed_in_steps() {
         let (memory, files) = memory();
         let options = Options { chunk_bytes_max: ChunkBytes::DEFAULT, ..options() };
         let store = Store::open(&[directory()], options, files.clone(), &SeededRandom::new(1)).unwrap();
+        // Pretend that an early sync is running. That prevents a real one, which could keep the file open during the deletion.
+        store.inner.disks[0].work.early_syncs.lock().record_write(handle(2), bytes.len());
         put(&store, handle(1), 1, &bytes).unwrap();
         let (disk, path) = (&store.inner.disks[0], chunk_path(&memory));
         disk.has_shards.store(case != "no shards", SeqCst);

@@ -6,6 +6,6 @@ pub(crate) mod content;
 pub(crate) mod error;
 pub(crate) mod options;
 pub(crate) mod permission_hint;
-pub(crate) mod piece_name;
+pub(crate) mod piece_kind;
 pub(crate) mod request_ids;
 pub(crate) mod ticket;

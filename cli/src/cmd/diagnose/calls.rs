@@ -4,6 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Result;
 use gfs_proto::call_log::{CallRecord, MergedRecords, messages_as_json};
+use gfs_proto::id::ChunkHandle;
 use gfs_proto::text::escape_controls;
 use gfs_proto::trail::TrailId;
 use serde_json::{Value, json};
@@ -42,8 +43,9 @@ fn is_wanted(args: &Calls, record: &CallRecord, messages: &[Value; 2]) -> bool {
     let names = |name, value: Value| messages.iter().any(|message| has_field(message, name, &value));
     // The parts of a group have traces of their own.
     let has_trace = |trail: TrailId| record.trail == trail.raw() || names("trails", trail.to_string().into());
+    let chunk = ChunkHandle::from_raw(record.handle).chunk();
     let has_chunk = |handle: u64| {
-        (record.handle == handle && handle > 0)
+        ([record.handle, chunk.raw()].contains(&handle) && handle > 0)
             || names("handle", handle.into())
             || names("copy", handle.into())
     };
@@ -94,8 +96,11 @@ fn to_text(record: &CallRecord, [request, reply]: &[Value; 2]) -> String {
     let time = format!("{}.{:06}", show_date_from_ms(record.began_us / 1000), record.began_us % 1_000_000);
     let trail = TrailId::from_raw(record.trail).map_or_else(|| "-".to_owned(), |trail| trail.to_string());
     let caller = if record.user.is_empty() { &record.peer } else { &record.user };
-    let head =
-        if *handle > 0 { format!(" c{handle} v{version} {offset}+{request_bytes}") } else { String::new() };
+    let head = if *handle > 0 {
+        format!(" {} v{version} {offset}+{request_bytes}", ChunkHandle::from_raw(*handle))
+    } else {
+        String::new()
+    };
     let show = |message: &Value, bytes: u64| {
         if message.is_null() { format!("({bytes} bytes)") } else { message.to_string() }
     };

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use gfs_client::fs::{TrailNote, TrailNotes};
+use gfs_proto::id::ChunkHandle;
 use gfs_proto::text::{escape_controls, show_bytes, show_precise_duration, show_rough_duration};
 use serde_json::{Value, json};
 
@@ -63,7 +64,7 @@ fn describe_error(span: &TrailNote) -> Option<String> {
 fn call_row(span: &TrailNote, began_us: u64) -> [String; 5] {
     let mut facts = Vec::new();
     facts.extend(describe_error(span));
-    facts.extend((span.chunk > 0).then(|| format!("c{}", span.chunk)));
+    facts.extend((span.chunk > 0).then(|| ChunkHandle::from_raw(span.chunk).to_string()));
     facts.extend((span.bytes > 0).then(|| show_bytes(span.bytes)));
     facts.extend((span.index > 0).then(|| format!("log index {}", span.index)));
     facts.extend(

@@ -118,6 +118,16 @@ impl ChunkHandle {
     }
 }
 
+/// `c17` for a chunk, and `c17.2` for the stored handle of one of its shards.
+impl fmt::Display for ChunkHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match ShardHandle::from_stored(*self) {
+            Some(shard) => fmt::Display::fmt(&shard, f),
+            None => write!(f, "c{}", self.raw()),
+        }
+    }
+}
+
 /// The SHA-256 of the description that all shards of a chunk share. Shards fit together only if it is equal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -163,6 +173,7 @@ mod tests {
         let shard = ShardHandle::new(chunk, ShardIndex::new(2).unwrap());
         assert_eq!((shard.stored().raw(), shard.to_string().as_str()), (0x0300_0000_0000_0011, "c17.2"));
         assert_eq!(ShardHandle::from_stored(shard.stored()), Some(shard));
+        assert_eq!([chunk, shard.stored()].map(|handle| handle.to_string()), ["c17", "c17.2"]);
         assert_eq!(chunk.pieces().map(ChunkHandle::chunk).collect::<Vec<_>>(), [chunk; 16]);
         assert!(![17, 16 << 56, u64::MAX].map(ChunkHandle::from_raw).into_iter().any(ChunkHandle::is_shard));
     }
