@@ -14,7 +14,7 @@ use crate::state::file_state::{FileEnd, FileState};
 use crate::state::location_cache::Location;
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind, LookupReply};
-use crate::values::entry::{Chunk, Entry, ReadDetails};
+use crate::values::entry::{Chunk, Entry, ReadDetails, StoredChunk};
 
 /// Number of chunks that are located when a file is opened: most files have fewer.
 pub(crate) const OPEN_CHUNKS: u32 = 16;
@@ -77,14 +77,20 @@ impl OpenFile {
 
     /// The chunks and the locations of their replicas, fresh from the master.
     pub(crate) async fn chunks(&self) -> Result<Vec<Chunk>> {
-        let mut all: Vec<Chunk> = Vec::new();
+        Ok(self.stored_chunks().await?.into_iter().map(|stored| stored.chunk).collect())
+    }
+
+    pub(crate) async fn stored_chunks(&self) -> Result<Vec<StoredChunk>> {
+        let mut all = Vec::new();
         loop {
             let next = ChunkIndex::from_raw(u32::try_from(all.len()).unwrap_or(u32::MAX));
             let LocatedChunks { chunks, chunk_count, details } =
                 self.core.locate_page_of_chunks(&self.state, next, PAGE_CHUNKS, self.core.timeout()).await?;
-            self.core.remember_listed_chunks(self.id(), details);
             let is_end = chunks.is_empty();
-            all.extend(chunks);
+            all.extend(
+                chunks.into_iter().map(|chunk| StoredChunk { code: details.code_of(chunk.handle), chunk }),
+            );
+            self.core.remember_listed_chunks(self.id(), details);
             if is_end || all.len() >= chunk_count as usize {
                 return Ok(all);
             }

@@ -26,7 +26,7 @@ use crate::admin::orphans::Orphan;
 use crate::admin::overview::Span;
 use crate::admin::traces::TrailNotes;
 use crate::state::core::Core;
-use crate::values::entry::{Chunk, Server};
+use crate::values::entry::{Chunk, Server, StoredChunk};
 
 /// The calls for operators of a cluster. [`Gfs::admin`](super::Gfs::admin) returns them.
 ///
@@ -104,6 +104,13 @@ impl Admin {
     /// [`NotFound`](super::ErrorKind::NotFound) if the file is deleted.
     pub async fn chunks(&self, file: &File) -> Result<Vec<Chunk>> {
         run_read(file.path(), file.inner.chunks()).await
+    }
+    /// Like [`Self::chunks`], with the erasure code of each chunk.
+    ///
+    /// # Errors
+    /// [`NotFound`](super::ErrorKind::NotFound) if the file is deleted.
+    pub async fn stored_chunks(&self, file: &File) -> Result<Vec<StoredChunk>> {
+        run_read(file.path(), file.inner.stored_chunks()).await
     }
     /// Reads all live replicas of a chunk and compares them. Differences that come from a write in progress are not
     /// reported. Errors of replicas are in the result.

@@ -108,6 +108,7 @@ pub use crate::values::attributes::{Attributes, Kind};
 pub use crate::values::changes::{Changes, New};
 pub use crate::values::client_options::Durability;
 pub use crate::values::coding::Coding;
+pub use crate::values::entry::StoredChunk;
 pub use crate::values::read_counts::ReadCounts;
 pub use crate::values::versions::{DefaultRetention, ObjectLock, Retention};
 pub use gfs_transport::trace::{Place, TimeSpent, TrailNote};

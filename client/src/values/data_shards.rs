@@ -19,6 +19,10 @@ impl DataShards {
         Some(Self { layout: Layout::new(code, message.length), holders: holders.collect() })
     }
 
+    pub(crate) fn code(&self) -> Code {
+        self.layout.code()
+    }
+
     /// The server that has the byte at this offset of the chunk.
     pub(crate) fn holder_of(&self, offset: u32) -> Option<ServerId> {
         let part = self.layout.parts(offset..u32::MAX).next()?;

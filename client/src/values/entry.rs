@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use gfs_types::access::chunk_token::ChunkTokens;
+use gfs_types::coding::Code;
 use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_types::time::UnixMs;
 use gfs_types::{Error, Result, pb};
@@ -121,6 +122,16 @@ impl From<pb::ChunkLocation> for Chunk {
     }
 }
 
+/// A chunk of a file, and how it is stored.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct StoredChunk {
+    /// For a coded chunk, its `replicas` are the live servers that have shards.
+    pub chunk: Chunk,
+    /// The erasure code of its shards; `None` if it is stored as replicas.
+    pub code: Option<Code>,
+}
+
 /// What readers need from one answer of a master, and the public [`Chunk`] has no fields for.
 #[derive(Debug, Default)]
 pub(crate) struct ReadDetails {
@@ -143,6 +154,9 @@ impl ReadDetails {
             }
         }
         details
+    }
+    pub(crate) fn code_of(&self, handle: ChunkHandle) -> Option<Code> {
+        self.data_shards.get(&handle).map(DataShards::code)
     }
     pub(crate) fn tokens_of(&self, handle: ChunkHandle) -> ChunkTokens {
         self.tokens.get(&handle).cloned().unwrap_or_default()

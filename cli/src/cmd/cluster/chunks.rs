@@ -1,7 +1,7 @@
 //! `gfs chunks`
 
 use anyhow::Result;
-use gfs_client::fs::File;
+use gfs_client::fs::{File, StoredChunk};
 use gfs_client::{Chunk, Comparison, ReplicaSums, Server};
 use serde_json::{Value, json};
 
@@ -17,11 +17,10 @@ pub(crate) async fn run(session: &Session, args: &Chunks) -> Result<()> {
     let path = &*expand_to_one_path(&session.fs, &args.path, PathUse::Look).await?;
     let admin = session.fs.admin();
     let file = session.fs.open(path).await?;
-    let chunks = admin.chunks(&file).await?;
     if args.verify {
-        return verify_replicas(session, &file, &chunks).await;
+        return verify_replicas(session, &file, &admin.chunks(&file).await?).await;
     }
-    for chunk in chunks {
+    for chunk in admin.stored_chunks(&file).await? {
         session.print(&as_json(&chunk), || as_text(&chunk))?;
     }
     Ok(())
@@ -87,7 +86,7 @@ fn comparison_as_text(compared: &Comparison) -> String {
     )
 }
 
-fn as_json(chunk: &Chunk) -> Value {
+fn as_json(StoredChunk { chunk, code, .. }: &StoredChunk) -> Value {
     let replicas = chunk.replicas.iter().map(|server| {
         json!({"server": server.id.raw(), "address": server.address, "rack": server.rack,
                "primary": Some(server.id) == chunk.primary})
@@ -97,11 +96,12 @@ fn as_json(chunk: &Chunk) -> Value {
         "handle": chunk.handle.raw(),
         "version": chunk.version.raw(),
         "goal": chunk.goal,
+        "code": code.map(|code| code.to_string()),
         "replicas": replicas.collect::<Vec<_>>(),
     })
 }
 
-fn as_text(chunk: &Chunk) -> String {
+fn as_text(StoredChunk { chunk, code, .. }: &StoredChunk) -> String {
     let name = |server: &Server| {
         let star = if Some(server.id) == chunk.primary { "*" } else { "" };
         format!("{}@{}{star}", server.id, server.address)
@@ -109,6 +109,10 @@ fn as_text(chunk: &Chunk) -> String {
     let replicas: Vec<String> = chunk.replicas.iter().map(name).collect();
     let here = chunk.replicas.len();
     let goal = chunk.goal as usize;
-    let below = if here < goal { format!("  ({here} of {goal} replicas)") } else { String::new() };
-    format!("{} {} {}  {}{below}", chunk.index, chunk.handle, chunk.version, replicas.join(" "))
+    let remark = match code {
+        Some(code) => format!("  (coded {code}, shards on {here} of {} servers)", code.shards()),
+        None if here < goal => format!("  ({here} of {goal} replicas)"),
+        None => String::new(),
+    };
+    format!("{} {} {}  {}{remark}", chunk.index, chunk.handle, chunk.version, replicas.join(" "))
 }

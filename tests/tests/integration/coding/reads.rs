@@ -6,6 +6,7 @@ use gfs_proto::id::ChunkIndex;
 use gfs_tests::{Cluster, Release, Role, Shape, require};
 
 use super::{CHUNK_BYTES, COLD, CodedCluster, FILE};
+use crate::{run_once, until_printed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_members_decode_in_a_secured_cluster() {
@@ -66,6 +67,18 @@ async fn members_find_their_siblings_without_a_leader() {
         coded.cluster.kill(&name).unwrap();
     }
     assert!(file.read_at(0, CHUNK_BYTES as u64).await.unwrap() == bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chunks_command_shows_the_code_and_lost_shards() {
+    let mut coded = CodedCluster::start("2+2", 4).await;
+    coded.write_coded(FILE, CHUNK_BYTES).await;
+    coded.fs.upload("/replicated", &vec![7; CHUNK_BYTES][..]).await.unwrap();
+    run_once(&coded.cluster, "chunks --json /replicated", &[r#""code":null"#]);
+    run_once(&coded.cluster, &format!("chunks --json {FILE}"), &[r#""code":"2+2""#]);
+    coded.cluster.stop_cleanly("chunkserver-1").await.unwrap();
+    until_printed(&coded.cluster, &format!("chunks {FILE}"), &["(coded 2+2, shards on 3 of 4 servers)"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
