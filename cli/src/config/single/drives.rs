@@ -50,12 +50,24 @@ pub(super) fn resolve_drives(given: &[PathBuf]) -> Result<Vec<PathBuf>> {
         }
     }
     match drives.len() {
+        1 if looks_like_several_drives(&drives[0]) && !drives[0].exists() => Err(usage_error(format!(
+            "{} would be one directory, without redundancy: separate drives with spaces, or write a range with three \
+             dots, as in /data{{1...4}}",
+            drives[0].display()
+        ))),
         2 => Err(usage_error(
             "two drives can't outvote a failed one: give three or more, or one directory on a mirror (RAID 1)",
         )),
         ..=DRIVES_MAX => Ok(drives),
         _ => Err(too_many_drives()),
     }
+}
+
+/// Whether a path is a list as for `gfs chunkserver`, or has braces that only a shell expands. Compose runs no shell.
+fn looks_like_several_drives(path: &Path) -> bool {
+    let text = path.to_string_lossy();
+    let braces = text.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+    text.contains(",/") || braces.is_some_and(|(inside, _)| inside.contains("..") || inside.contains(','))
 }
 
 fn too_many_drives() -> anyhow::Error {

@@ -60,6 +60,9 @@ fn drives_are_written_as_for_minio() {
         ("server /d{1...3} /d2/", "given twice"),
         ("server /d{4...1}", "ascending"),
         ("server /d1...4", "ascending"),
+        ("server /d{1..4}", "three dots"),
+        ("server /d{1,2,3}", "one directory, without redundancy"),
+        ("single --data /d1,/d2,/d3", "with spaces"),
         ("server /d{1...9}{1...9}", "at most 32"),
         ("server /d{1...4} --master-port 7098", "two servers would listen on 127.0.0.1:7100"),
         ("server /d{1...4} --chunkserver-port 65533", "a lower one"),
@@ -67,6 +70,14 @@ fn drives_are_written_as_for_minio() {
     ] {
         assert!(refusal(line, &[]).contains(advice), "{line}");
     }
+}
+
+#[test]
+fn existing_directory_may_be_named_like_a_range() {
+    let parent = tempfile::tempdir().unwrap();
+    let given = [parent.path().join("d{1..4}")];
+    std::fs::create_dir(&given[0]).unwrap();
+    assert_eq!(drives::resolve_drives(&given).unwrap(), given);
 }
 
 #[test]

@@ -53,13 +53,17 @@ impl Setup<'_> {
         Ok(None)
     }
 
-    /// Connects as the administrator, as soon as there is a leader.
-    pub(super) async fn log_in(&self) -> Result<Gfs> {
-        let awaited = match self.drives.are_several() {
+    /// How the log names a missing leader.
+    fn awaited_leader(&self) -> &'static str {
+        match self.drives.are_several() {
             true => "a leading master; if most drives with a master are lost, see docs/run/several-drives.md",
             false => "a leading master",
-        };
-        repeat_while_unavailable(awaited, async || {
+        }
+    }
+
+    /// Connects as the administrator, as soon as there is a leader.
+    pub(super) async fn log_in(&self) -> Result<Gfs> {
+        repeat_while_unavailable(self.awaited_leader(), async || {
             let running = self.drives_with_running_master().await;
             wait_unless(!running.is_empty(), "no master listens yet")?;
             if let Some(fs) = self.try_token(DataDirectory::token).await? {
@@ -111,7 +115,7 @@ impl Setup<'_> {
         root: &str,
         buckets: &[WantedBucket],
     ) -> Result<()> {
-        let prepared = repeat_while_unavailable("the masters", async || {
+        let prepared = repeat_while_unavailable(self.awaited_leader(), async || {
             self.ensure_gateway_token(fs).await?;
             ensure_root_key(fs, key).await.context("can't store the key")?;
             ensure_buckets(fs, root, buckets).await

@@ -28,7 +28,7 @@ struct Machine {
 impl Machine {
     async fn with_object(drives: usize) -> Self {
         let addresses = |role: &str| {
-            (0..6).map(|number| Loopback.address(&format!("{role}-{number}")).unwrap()).collect()
+            (0..7).map(|number| Loopback.address(&format!("{role}-{number}")).unwrap()).collect()
         };
         let mut machine = Self {
             single: Instance::new(),
@@ -160,6 +160,33 @@ async fn two_of_six_drives_fail_and_are_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn seventh_drive_takes_the_shard_of_a_failed_one() {
+    let machine = Machine::with_object(7).await;
+    machine.code_now("4+2").await;
+    printed(&machine.single.run(&["cluster", "set", "--lost-after", "5s"]));
+    let holders = || {
+        let chunk = json_lines(&machine.single.run(&["chunks", "--json", OBJECT])).remove(0);
+        let servers = chunk["replicas"].as_array().unwrap();
+        let is_holder =
+            |drive: &usize| servers.iter().any(|it| it["address"] == machine.chunkservers[drive - 1]);
+        (1..=7).filter(is_holder).collect::<Vec<_>>()
+    };
+    // Masters run on drives 1 to 5. Pulling the last three holders leaves a majority of them.
+    let before = holders();
+    let [_, _, _, third, second, first] = before[..] else { panic!("{before:?}") };
+    machine.pull(first);
+    let is_rebuilt = async || {
+        let now = holders();
+        ensure!(now.len() == 6 && !now.contains(&first), "{now:?}");
+        Ok(())
+    };
+    eventually("the seventh drive has a shard", STEP_TIMEOUT, is_rebuilt).await.unwrap();
+    machine.pull(second);
+    machine.pull(third);
+    machine.assert_serves();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_drive_grows_to_four_and_recovers_from_two() {
     let mut machine = Machine::with_object(1).await;
     machine.single.stop().await;
@@ -188,4 +215,19 @@ async fn one_drive_grows_to_four_and_recovers_from_two() {
     machine.start().await;
     machine.assert_serves();
     machine.wait_until_rebuilt(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_three_drives_fails_and_is_replaced() {
+    let mut machine = Machine::with_object(3).await;
+    machine.code_now("2+1").await;
+    machine.pull(1);
+    machine.assert_serves();
+
+    machine.single.stop().await;
+    machine.insert_empty(&[1]);
+    machine.start().await;
+    machine.wait_until_rebuilt(3).await;
+    machine.pull(2);
+    machine.assert_serves();
 }
