@@ -83,7 +83,8 @@ impl Cluster {
             self.plans.maintained = maintained;
             self.recheck_weak_from = Some(ChunkHandle::default());
         }
-        let mut given_up = self.replaced_servers(&rows, now);
+        let mut given_up =
+            if self.has_seen_shards() { self.replaced_servers(&rows, now) } else { BTreeSet::new() };
         given_up
             .extend(rows.iter().filter(|row| row.plans.drains || row.is_forgotten()).map(|row| row.server));
         if given_up != self.plans.given_up && self.has_seen_shards() {
@@ -113,6 +114,9 @@ impl Cluster {
     fn replaced_servers(&self, rows: &[Server], now: Moment) -> BTreeSet<ServerId> {
         let (live, mut silent): (Vec<_>, Vec<_>) =
             rows.iter().partition(|row| self.is_alive(row.server, now));
+        if silent.is_empty() {
+            return BTreeSet::new();
+        }
         let taken: BTreeSet<&str> = live.iter().map(|row| row.address.as_str()).collect();
         silent.retain(|row| taken.contains(row.address.as_str()));
         silent.iter().map(|row| row.server).collect()

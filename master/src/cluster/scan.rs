@@ -65,8 +65,8 @@ pub(super) struct Scan {
     width: u64,
     waits_since: Option<Moment>,
     slow_at: ChunkHandle,
-    /// Number of rows in the next step of the slow scan.
-    slow_rows: usize,
+    /// The rows of the slow scan's last step.
+    slow_rows: ChunkRows,
     /// The next step reuses the memory of these rows.
     rows: ChunkRows,
 }
@@ -83,7 +83,7 @@ impl Default for Scan {
             width: u64::MAX,
             waits_since: None,
             slow_at: at.handle,
-            slow_rows: SLOW_STEP_CHUNKS,
+            slow_rows: ChunkRows::default(),
             rows: ChunkRows::default(),
         }
     }
@@ -178,10 +178,6 @@ impl Window {
         self.held.retain(|(handle, ..)| *handle < until);
         (self.until, self.next) = (Some(until), Some(until));
     }
-}
-
-fn after_page(page: &read::Page<Chunk>) -> Option<ChunkHandle> {
-    page.items.last().filter(|_| page.more).map(|last| ChunkHandle::from_raw(last.handle.raw() + 1))
 }
 
 impl Cluster {
@@ -286,11 +282,12 @@ impl Cluster {
         if !self.scan.is_idle() && (self.waits_for_reports(now) || self.scan_next_chunks(view, now)) {
             return;
         }
-        let Ok(page) = read::chunks(view, self.scan.slow_at, self.scan.slow_rows) else { return };
-        self.scan.slow_rows = self.rows_per_step(SLOW_STEP_CHUNKS, &page.items);
-        page.items.iter().for_each(|chunk| self.examine_row(chunk, view, now));
-        self.scan.slow_at = after_page(&page).unwrap_or_default();
-        if !page.more {
+        let mut rows = std::mem::take(&mut self.scan.slow_rows);
+        let limit = self.rows_per_step(SLOW_STEP_CHUNKS, rows.as_slice());
+        let Ok(next) = rows.read_page(view, self.scan.slow_at, limit) else { return };
+        rows.as_slice().iter().for_each(|chunk| self.examine_row(chunk, view, now));
+        (self.scan.slow_at, self.scan.slow_rows) = (next.unwrap_or_default(), rows);
+        if next.is_none() {
             self.lowest_goal.end_scan();
         }
     }

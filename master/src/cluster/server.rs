@@ -229,10 +229,6 @@ enum FullReport {
     Done,
 }
 
-fn hash_of_rack(name: &str) -> u32 {
-    name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()))
-}
-
 /// A rack that is quick to compare: the hashes tell most names apart. The scan compares all pairs of a chunk's shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct RackKey<'a> {
@@ -245,7 +241,7 @@ impl Server {
         let Registration { address, rack, epoch } = registration;
         Self {
             address,
-            rack_hash: hash_of_rack(&rack),
+            rack_hash: crc32fast::hash(rack.as_bytes()),
             rack,
             epoch,
             registered: now,
@@ -262,7 +258,7 @@ impl Server {
             self.reach = Reachability::Unproven;
         }
         self.address = registration.address;
-        self.rack_hash = hash_of_rack(&registration.rack);
+        self.rack_hash = crc32fast::hash(registration.rack.as_bytes());
         self.rack = registration.rack;
         self.last_heard = now;
         self.suspect = false;

@@ -21,6 +21,7 @@ use crate::leader::shared::context::Context;
 use crate::plan::coding::{Step, Wait};
 use crate::plan::coding_pace::CodingPace;
 use crate::state::admin::checks::are_deletions_stopped;
+use crate::state::lookup::chunk_rows::ChunkRows;
 use crate::state::lookup::coding_rules::is_coding_used;
 use crate::state::lookup::read::{self, FileChunk};
 use crate::state::{View, incarnation};
@@ -109,7 +110,7 @@ impl Coder {
         let mismatches = {
             let view = self.context.log.view();
             pass.count_next_chunks(&*view)?;
-            self.mismatches_among(&*view, &next_rows(&*view, &mut pass.next_place)?)?
+            self.mismatches_among(&*view, &next_rows(&*view, &mut pass.next_place)?, &mut pass.buffer)?
         };
         self.judge_each(&mismatches, &mut |judge, pace, mismatch| {
             let step = judge.next_step(mismatch, pace);
@@ -132,7 +133,8 @@ impl Coder {
             return Ok(());
         }
         let view = self.context.log.view();
-        let mismatches = self.mismatches_among(&*view, &next_rows(&*view, &mut queue.refill_from)?)?;
+        let rows = next_rows(&*view, &mut queue.refill_from)?;
+        let mismatches = self.mismatches_among(&*view, &rows, &mut ChunkRows::default())?;
         drop(view);
         self.judge_each(&mismatches, &mut |judge, pace, mismatch| {
             if let Ok(step) = judge.next_step(mismatch, pace) {
@@ -183,11 +185,16 @@ impl Coder {
 
     fn mismatches_at(&self, places: &[FileChunk]) -> Result<Vec<Mismatch>> {
         let view = self.context.log.view();
-        self.mismatches_among(&*view, &chunks_at(&*view, places)?)
+        self.mismatches_among(&*view, &chunks_at(&*view, places)?, &mut ChunkRows::default())
     }
 
-    fn mismatches_among(&self, view: &dyn View, rows: &[(FileChunk, ChunkHandle)]) -> Result<Vec<Mismatch>> {
-        let mut mismatches = find_mismatches(view, rows, self.context.clock.wall())?;
+    fn mismatches_among(
+        &self,
+        view: &dyn View,
+        rows: &[(FileChunk, ChunkHandle)],
+        buffer: &mut ChunkRows,
+    ) -> Result<Vec<Mismatch>> {
+        let mut mismatches = find_mismatches(view, rows, self.context.clock.wall(), buffer)?;
         for Mismatch { chunk, wanted, .. } in &mut mismatches {
             if let Wanted::Shards { known, .. } = wanted {
                 known.turned_back_ago = self.grants.turned_back_ago(chunk.handle);

@@ -6,6 +6,7 @@ use gfs_proto::pb::{CodingOverview, CodingWait};
 use gfs_proto::time::Moment;
 
 use crate::plan::coding::Wait;
+use crate::state::lookup::chunk_rows::ChunkRows;
 use crate::state::lookup::read::{self, FileChunk};
 use crate::state::{Rejected, View};
 
@@ -19,20 +20,26 @@ pub(super) struct Pass {
     /// The totals come from the table of chunks, so that a shared chunk counts once.
     next_chunk: Option<ChunkHandle>,
     totals: CodingOverview,
+    /// Each step reuses the memory of these rows.
+    pub(super) buffer: ChunkRows,
 }
 
 impl Pass {
     pub(super) fn beginning_at(begins_at: Moment) -> Self {
         let (next_place, next_chunk) = (Some(FileChunk::default()), Some(ChunkHandle::default()));
-        Self { begins_at, next_place, next_chunk, totals: CodingOverview::default() }
+        Self {
+            begins_at,
+            next_place,
+            next_chunk,
+            totals: CodingOverview::default(),
+            buffer: ChunkRows::default(),
+        }
     }
 
     pub(super) fn count_next_chunks(&mut self, view: &dyn View) -> Result<(), Rejected> {
         let Some(from) = self.next_chunk else { return Ok(()) };
-        let page = read::chunks(view, from, STEP_ROWS)?;
-        self.next_chunk =
-            page.items.last().filter(|_| page.more).map(|last| ChunkHandle::from_raw(last.handle.raw() + 1));
-        for chunk in &page.items {
+        self.next_chunk = self.buffer.read_page(view, from, STEP_ROWS)?;
+        for chunk in self.buffer.as_slice() {
             let Some(coded) = chunk.coded() else { continue };
             self.totals.chunks += 1;
             self.totals.bytes += u64::from(coded.length);

@@ -9,6 +9,7 @@ use gfs_proto::time::UnixMs;
 
 use crate::leader::grants::driver::LEASE;
 use crate::plan::coding::{ReplicatedChunk, Wait, are_replicas_safer};
+use crate::state::lookup::chunk_rows::ChunkRows;
 use crate::state::lookup::coding_rules::CodingRules;
 use crate::state::lookup::read::{self, FileChunk};
 use crate::state::schema::coding_rule::CodingRule;
@@ -56,26 +57,30 @@ pub(super) fn find_mismatches(
     view: &dyn View,
     rows: &[(FileChunk, ChunkHandle)],
     wall: UnixMs,
+    buffer: &mut ChunkRows,
 ) -> Result<Vec<Mismatch>, Rejected> {
     let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
     let by_file = || rows.chunk_by(|((one, _), _), ((other, _), _)| one == other);
     let files = read::referenced_entries(view, by_file().map(|rows| rows[0].0.0))?;
-    let keys: Vec<_> = rows.iter().map(|(_, handle)| format::chunk_key(*handle)).collect();
-    let mut chunks = read::referenced_rows::<Chunk>(view, Table::Chunk, &keys)?.into_iter();
+    let mut handles: Vec<ChunkHandle> = rows.iter().map(|(_, handle)| *handle).collect();
+    handles.sort_unstable();
+    handles.dedup();
+    buffer.read_existing(view, &handles)?;
     let (mut rules, mut found) = (CodingRules::default(), Vec::new());
     for (file, rows) in files.iter().zip(by_file()) {
         let rule = rules.of_file(view, file)?;
         let mut reader =
             FileReader { view, file, chunk_bytes, wall, dated: 0..0, dated_idle: Duration::ZERO };
-        for (&(place, _), chunk) in rows.iter().zip(chunks.by_ref()) {
+        for &(place, handle) in rows {
+            let chunk = buffer.find(handle).ok_or(Rejected::Damaged {})?;
             let wanted = match (chunk.coded(), rule) {
-                (Some(coded), _) => wanted_of_coded(&chunk, coded.code, rule),
+                (Some(coded), _) => wanted_of_coded(chunk, coded.code, rule),
                 (None, Some(rule @ CodingRule { code: Some(code), .. })) => {
-                    Some(Wanted::Shards { code, rule, known: reader.describe(place.1, &chunk, rule)? })
+                    Some(Wanted::Shards { code, rule, known: reader.describe(place.1, chunk, rule)? })
                 }
                 (None, _) => None,
             };
-            found.extend(wanted.map(|wanted| Mismatch { place, chunk, wanted }));
+            found.extend(wanted.map(|wanted| Mismatch { place, chunk: chunk.clone(), wanted }));
         }
     }
     Ok(found)

@@ -24,6 +24,12 @@ impl ChunkRows {
         &self.chunks[..self.len]
     }
 
+    /// A chunk of the last read.
+    pub(crate) fn find(&self, handle: ChunkHandle) -> Option<&Chunk> {
+        let at = self.as_slice().binary_search_by_key(&handle, |chunk| chunk.handle).ok()?;
+        self.chunks.get(at)
+    }
+
     /// Reads at most `limit` chunks from `from` on. Returns the handle after the last one, if more follow.
     pub(crate) fn read_page(
         &mut self,

@@ -422,12 +422,11 @@ pub fn chunks_of_files(
     (file, index): FileChunk,
     limit: usize,
 ) -> Result<Vec<(FileChunk, ChunkHandle)>, Rejected> {
-    let rows = view.scan(Table::FileChunk, &format::file_chunk_key(file, index), &format::END, limit);
-    let place = |(key, handle): &Row| {
-        let place = format::parse_file_chunk_key(key).ok_or(Rejected::Damaged {})?;
-        Ok((place, decode_value(handle)?))
-    };
-    rows.iter().map(place).collect()
+    let (from, mut rows) = (format::file_chunk_key(file, index), Vec::new());
+    view.visit(Table::FileChunk, &from, &format::END, limit, &mut |key, handle| {
+        rows.push(format::parse_file_chunk_key(key).zip(decode_value::<ChunkHandle>(handle).ok()));
+    });
+    rows.into_iter().map(|row| row.ok_or(Rejected::Damaged {})).collect()
 }
 
 /// The chunk that a copy-on-write copy was made from. `None` once the masters have recorded that this original

@@ -390,16 +390,20 @@ pub(crate) use tagged;
 pub(crate) trait SparseField: Default + PartialEq {
     /// Appends the encoding of a value other than the default.
     fn encode_present(&self, out: &mut Vec<u8>);
-    /// Reads one value from the front of the bytes.
-    fn decode_present(bytes: &mut &[u8]) -> Option<Self>;
+    /// Reads one value from the front of the bytes, and may reuse the memory of `self`.
+    fn overwrite_present(&mut self, bytes: &mut &[u8]) -> Option<()>;
 }
 
 impl<T: Encodable + PartialEq> SparseField for Option<T> {
     fn encode_present(&self, out: &mut Vec<u8>) {
         self.iter().for_each(|value| value.encode_into(out));
     }
-    fn decode_present(bytes: &mut &[u8]) -> Option<Self> {
-        T::decode_from(bytes).map(Some)
+    fn overwrite_present(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        match self {
+            Some(value) => value.overwrite_from(bytes)?,
+            None => *self = Some(T::decode_from(bytes)?),
+        }
+        Some(())
     }
 }
 
@@ -407,8 +411,8 @@ impl<T: Encodable + PartialEq> SparseField for Vec<T> {
     fn encode_present(&self, out: &mut Vec<u8>) {
         self.encode_into(out);
     }
-    fn decode_present(bytes: &mut &[u8]) -> Option<Self> {
-        Self::decode_from(bytes)
+    fn overwrite_present(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        self.overwrite_from(bytes)
     }
 }
 
@@ -418,8 +422,8 @@ macro_rules! sparse_fields {
             fn encode_present(&self, out: &mut Vec<u8>) {
                 self.encode_into(out);
             }
-            fn decode_present(bytes: &mut &[u8]) -> Option<Self> {
-                Self::decode_from(bytes)
+            fn overwrite_present(&mut self, bytes: &mut &[u8]) -> Option<()> {
+                self.overwrite_from(bytes)
             }
         }
     )*};
@@ -446,24 +450,22 @@ macro_rules! sparse {
             }
             fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
                 let mut found = Self::default();
-                let mut last = 0;
-                while let Some((&tag, rest)) = bytes.split_first() {
-                    if tag <= last {
+                $crate::state::schema::codec::Encodable::overwrite_from(&mut found, bytes)?;
+                Some(found)
+            }
+            fn overwrite_from(&mut self, bytes: &mut &[u8]) -> Option<()> {
+                $(if let [$tag, rest @ ..] = *bytes {
+                    *bytes = rest;
+                    $crate::state::schema::codec::SparseField::overwrite_present(&mut self.$field, bytes)?;
+                    // A default value must be left out: each value has only one encoding.
+                    if self.$field == <$type>::default() {
                         return None;
                     }
-                    (*bytes, last) = (rest, tag);
-                    match tag {
-                        $($tag => {
-                            found.$field = $crate::state::schema::codec::SparseField::decode_present(bytes)?;
-                            // A default value must be left out: each value has only one encoding.
-                            if found.$field == <$type>::default() {
-                                return None;
-                            }
-                        })*
-                        _ => return None,
-                    }
-                }
-                Some(found)
+                } else {
+                    self.$field = <$type>::default();
+                })*
+                // Any further tag is unknown, repeated or out of order.
+                bytes.is_empty().then_some(())
             }
         }
     };
@@ -533,6 +535,15 @@ mod tests {
             let mut list = vec![4_u64, 5, 6];
             let outcome = decode_in_place(&mut list, bytes);
             assert_eq!(outcome.and(Some(list)), decode::<Vec<u64>>(bytes).ok());
+        }
+    }
+
+    #[test]
+    fn decoding_in_place_keeps_no_earlier_sparse_field() {
+        let mut value = Some3::default();
+        for bytes in [&[1, 1, 0, 3, 7, 4, 3][..], &[1, 1, 9], &[1, 4, 5], &[1]] {
+            decode_in_place(&mut value, bytes).unwrap();
+            assert_eq!(encode(&value), bytes);
         }
     }
 

@@ -264,8 +264,8 @@ impl SparseField for Versioning {
     fn encode_present(&self, out: &mut Vec<u8>) {
         self.encode_into(out);
     }
-    fn decode_present(bytes: &mut &[u8]) -> Option<Self> {
-        Self::decode_from(bytes)
+    fn overwrite_present(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        self.overwrite_from(bytes)
     }
 }
 

@@ -168,4 +168,7 @@ impl Encodable for Box<CodedForm> {
     fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
         CodedForm::decode_from(bytes).map(Self::new)
     }
+    fn overwrite_from(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        CodedForm::overwrite_from(self, bytes)
+    }
 }

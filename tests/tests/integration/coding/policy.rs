@@ -67,6 +67,8 @@ async fn shards_turn_back_for_code_none_or_more_replicas() {
         let chunk = &coded.chunks(path).await[0];
         assert_eq!((chunk.code.as_str(), chunk.coding.as_str()), ("2+2", reason));
     }
+    run_once(&coded.cluster, "set /cold code=3+2", &[]);
+    assert_eq!(coded.chunks("/cold/shared").await[0].coding, "other_code");
 }
 
 #[tokio::test(flavor = "multi_thread")]
