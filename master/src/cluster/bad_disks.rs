@@ -163,11 +163,6 @@ impl Cluster {
         &self.on_bad_disks.with_gaps
     }
 
-    /// Whether a chunk has replicas, and a block that none of the live ones can supply.
-    pub(crate) fn has_gaps_in_replicas(&self, chunk: &Chunk) -> bool {
-        chunk.coded().is_none() && self.on_bad_disks.with_gaps.contains(&chunk.handle)
-    }
-
     /// Whether the other blocks of a chunk with gaps lack a replica, or have to leave a disk. They wait while a gap may close.
     pub(crate) fn has_to_copy_around_gaps(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> bool {
         if let Some(form) = chunk.coded() {

@@ -20,6 +20,7 @@ pub(crate) enum Obstacle {
     /// It has failed an order since its last heartbeat.
     Suspect,
     Draining,
+    DisksDraining,
     Unreachable,
     /// Its disks have failed or hang.
     NoDisk,
@@ -45,13 +46,17 @@ impl Cluster {
 
     /// `None` if the server is not among the [`Self::placement_candidates`].
     pub(crate) fn candidate(&self, id: ServerId, chunk_bytes: u32, now: Moment) -> Option<Candidate> {
-        self.candidate_or_obstacle(id, self.servers.get(&id)?, chunk_bytes, now).ok()
+        self.try_candidate(id, chunk_bytes, now).ok()
     }
 
-    /// Why a server is not among the [`Self::placement_candidates`]; `None` if it is.
-    pub(crate) fn placement_obstacle(&self, id: ServerId, chunk_bytes: u32, now: Moment) -> Option<Obstacle> {
-        let Some(server) = self.servers.get(&id) else { return Some(Obstacle::Unknown) };
-        self.candidate_or_obstacle(id, server, chunk_bytes, now).err()
+    /// Like [`Self::candidate`], with the reason why the server is none.
+    pub(crate) fn try_candidate(
+        &self,
+        id: ServerId,
+        chunk_bytes: u32,
+        now: Moment,
+    ) -> Result<Candidate, Obstacle> {
+        self.candidate_or_obstacle(id, self.servers.get(&id).ok_or(Obstacle::Unknown)?, chunk_bytes, now)
     }
 
     fn candidate_or_obstacle(
@@ -68,8 +73,11 @@ impl Cluster {
                 Obstacle::Silent(now.since(server.last_heard))
             });
         }
-        if self.is_draining(id) || server.has_only_drained_disks() {
+        if self.is_draining(id) {
             return Err(Obstacle::Draining);
+        }
+        if server.has_only_drained_disks() {
+            return Err(Obstacle::DisksDraining);
         }
         if server.reach.unreachable_reason().is_some() {
             return Err(Obstacle::Unreachable);

@@ -85,7 +85,7 @@ impl Cluster {
     ) -> Option<ServerId> {
         let (mut takers, mut coming, mut full) = (0, unheard, Vec::new());
         for (id, server) in self.servers.iter().filter(|(id, _)| !self.is_draining(**id)) {
-            if self.placement_obstacle(*id, chunk_bytes, now).is_none() {
+            if self.candidate(*id, chunk_bytes, now).is_some() {
                 takers += 1;
             } else if server.may_have_room_soon(chunk_bytes, now) {
                 coming += 1;

@@ -75,6 +75,8 @@ pub(crate) enum Intake {
     Open,
     /// It receives as many copies as it may.
     Busy,
+    /// Its disks keep failing, so it gets a replica only if a write would otherwise be refused.
+    LastResort,
     Closed(Obstacle),
 }
 
@@ -115,10 +117,12 @@ impl Repairer {
     pub(crate) fn intake_of(&self, server: ServerId) -> Result<Intake> {
         let repairs = self.repairs.lock();
         self.context.soft.with(|cluster, view, now| {
-            Ok(match cluster.placement_obstacle(server, read::settings(view)?.chunk_bytes.raw(), now) {
-                Some(obstacle) => Intake::Closed(obstacle),
-                None if repairs.traffic.can_start_copy(server, Direction::In, now) => Intake::Open,
-                None => Intake::Busy,
+            let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
+            Ok(match cluster.try_candidate(server, chunk_bytes, now) {
+                Err(obstacle) => Intake::Closed(obstacle),
+                Ok(candidate) if candidate.failing => Intake::LastResort,
+                Ok(_) if repairs.traffic.can_start_copy(server, Direction::In, now) => Intake::Open,
+                Ok(_) => Intake::Busy,
             })
         })
     }

@@ -12,7 +12,7 @@ use super::fsck::{read_chunk_page, state_to_message};
 use crate::cluster::Obstacle;
 use crate::leader::repair::explain::{ChunkExplanation, Intake, Problem, RepairStep};
 use crate::plan::coding::Wait;
-use crate::plan::health::Health;
+use crate::plan::health::{Health, ReplicaState};
 use crate::raft::ReadView;
 use crate::service::Service;
 use crate::state::Chunk;
@@ -30,7 +30,11 @@ impl Service {
         let ((chunk_count, page), _) = self.read_state(None, page).await?;
         let (indexes, chunks): (Vec<ChunkIndex>, Vec<Chunk>) = page.into_iter().unzip();
         let repairer = &self.leader.duties().repairer;
-        let explained = repairer.explain_chunks(&chunks)?;
+        let mut explained = repairer.explain_chunks(&chunks)?;
+        for chunk in &mut explained {
+            // The leader keeps the last report of a forgotten server, even after its pieces were replaced.
+            chunk.replicas.retain(|piece| piece.member || piece.state != ReplicaState::Missing);
+        }
         let mut servers: BTreeSet<ServerId> =
             explained.iter().flat_map(|chunk| &chunk.replicas).map(|replica| replica.server).collect();
         if explained
@@ -177,7 +181,10 @@ fn describe_step(problem: Problem, step: &RepairStep, piece: &str) -> (&'static 
 /// The sentences that differ for a coded chunk.
 fn text_for_shards(problem: Problem, step: &RepairStep) -> Option<&'static str> {
     match (problem, step) {
-        (Problem::Unhealthy(Health::Away | Health::Lost), RepairStep::NoSource) => Some(
+        (Problem::Unhealthy(Health::Lost), RepairStep::NoSource) => Some(
+            "Repair has too few intact shards, and deletes none. Bring back any missing disks; otherwise `gfs get --salvage` fetches what can be read.",
+        ),
+        (Problem::Unhealthy(Health::Away), RepairStep::NoSource) => Some(
             "Repair has too few shards to rebuild the others, and deletes none. Bring back the missing chunkservers or their disks.",
         ),
         (Problem::Unhealthy(_) | Problem::Draining(_), RepairStep::NoServer) => Some(
@@ -196,6 +203,7 @@ fn describe_intake(intake: Intake) -> String {
     match intake {
         Intake::Open => String::new(),
         Intake::Busy => "is busy with other copies".to_owned(),
+        Intake::LastResort => "has only failing disks (see `gfs disk list`)".to_owned(),
         Intake::Closed(Obstacle::Unknown) => "has been silent since the leader started".to_owned(),
         Intake::Closed(Obstacle::Stopped) => "is not running".to_owned(),
         Intake::Closed(Obstacle::Silent(time)) => {
@@ -203,6 +211,9 @@ fn describe_intake(intake: Intake) -> String {
         }
         Intake::Closed(Obstacle::Suspect) => "has just failed to answer the leader".to_owned(),
         Intake::Closed(Obstacle::Draining) => "is being drained".to_owned(),
+        Intake::Closed(Obstacle::DisksDraining) => {
+            "has only disks that are being drained (see `gfs disk list`)".to_owned()
+        }
         Intake::Closed(Obstacle::NoDisk) => "has no disk that works".to_owned(),
         Intake::Closed(Obstacle::Unreachable) => {
             "can't be reached at the address that it advertises".to_owned()

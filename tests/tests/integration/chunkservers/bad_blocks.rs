@@ -273,6 +273,34 @@ async fn replicas_that_an_earlier_release_gave_up_count_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn explain_names_the_failing_disk_that_a_repair_waits_for() {
+    let mut cluster = Cluster::start(Shape { chunkservers: 3, ..Shape::default() }).await.unwrap();
+    cluster.expect_error("disk keeps failing");
+    let fs = cluster.connect().await.unwrap();
+    let name = cluster.names(Role::Chunkserver).remove(0);
+    let bytes = random_bytes(3 * BLOCK + 1000, 1);
+    // A disk counts as failing after 32 corrupt replicas.
+    for path in (0..32).map(|number| format!("/f{number}")) {
+        fs.upload(&path, &bytes[..]).await.unwrap();
+        until_repaired(&fs, [&path]).await;
+        let chunk = chunks_of(&fs, &path).await.unwrap().remove(0);
+        flip_block(&chunk_file(&cluster, &name, &chunk).unwrap(), 0);
+        fs.admin().compare_replicas(&fs.open(&path).await.unwrap(), ChunkIndex::default()).await.unwrap();
+    }
+    until_printed(&cluster, "explain /f0", &["has only failing disks"]).await;
+
+    // The first client may still have chunks that were placed before the disk counted as failing.
+    let fs = cluster.connect().await.unwrap();
+    let path = "/new".to_owned();
+    fs.upload(&path, &bytes[..]).await.unwrap();
+    until_printed(&cluster, "explain /new", &["2 of 3 replicas", "has only failing disks"]).await;
+    for (server, disks) in fs.admin().cluster_details().await.unwrap().disks {
+        fs.admin().undrain_disk(server, &disks[0].directory).await.unwrap();
+    }
+    until_repaired(&fs, [&path]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_corruptions_of_all_replicas_lose_nothing() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     cluster.expect_error("disk keeps failing");

@@ -88,6 +88,9 @@ async fn repair_does_not_wait_for_a_server_whose_disk_was_replaced() {
         Ok(())
     };
     eventually("the new server has the shard", TIMEOUT, is_repaired).await.unwrap();
+    let (code, text) = coded.exit_code_and_output(&["server", "forget", &holder_id(&chunk, 0)]);
+    assert_eq!(code, 0, "{text}");
+    assert_eq!(coded.chunks(PATH).await[0].replicas.len(), 4, "the forgotten server is still listed");
     coded.kill_holders_of(&chunk, &[1, 2]).await;
     coded.assert_content(PATH, &bytes).await;
 }

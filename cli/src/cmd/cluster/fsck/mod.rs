@@ -213,7 +213,8 @@ impl ProblemCounts {
             ),
             (.., 1.., _) => advice(
                 "keep these files: start the servers that are away, see to the disks that `gfs disk list` shows with errors, or give \
-                 disks to other servers (`gfs detach-disk`); if they are lost for good, the commands above choose an older replica",
+                 disks to other servers (`gfs detach-disk`); if they are lost for good, choose an older replica where a \
+                 command above offers one, or restore the files from a backup",
                 exit::UNAVAILABLE,
             ),
             (.., 1..) if without_space > 0 => advice(
@@ -225,8 +226,8 @@ impl ProblemCounts {
             ),
             (.., 1..) if without_servers > 0 => advice(
                 &format!(
-                    "{without_servers} chunks want more replicas than chunkservers are alive: start those that `gfs df` shows as \
-                     down, or add others"
+                    "{without_servers} chunks want more replicas or shards than chunkservers are alive: start those that \
+                     `gfs df` shows as down, or add others"
                 ),
                 exit::UNAVAILABLE,
             ),

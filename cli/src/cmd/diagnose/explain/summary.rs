@@ -287,6 +287,7 @@ fn state_name(replica: &ExplainedReplica) -> &'static str {
 }
 
 /// As in `s1, s2, s3 (away)`, or with the indexes of shards `2+1 shards 0:s1, 1:s3, 2:s2 (away)`.
+/// The pieces of the chunk's other form, which exist around a conversion, are listed apart.
 pub(super) fn describe_replicas(chunk: &ExplainedChunk) -> String {
     let describe = |replica: &ExplainedReplica| {
         let shard = replica.shard.map(|index| format!("{index}:")).unwrap_or_default();
@@ -296,12 +297,17 @@ pub(super) fn describe_replicas(chunk: &ExplainedChunk) -> String {
         }
     };
     let mut replicas: Vec<&ExplainedReplica> = chunk.replicas.iter().collect();
-    replicas.sort_by_key(|replica| replica.shard.unwrap_or(u32::MAX));
-    let list = replicas.into_iter().map(describe).collect::<Vec<_>>().join(", ");
+    replicas.sort_by_key(|replica| replica.shard);
+    let (shards, replicas): (Vec<&ExplainedReplica>, Vec<&ExplainedReplica>) =
+        replicas.into_iter().partition(|piece| piece.shard.is_some());
+    let [shards, replicas] =
+        [shards, replicas].map(|pieces| pieces.into_iter().map(describe).collect::<Vec<_>>().join(", "));
     match chunk.code.as_str() {
-        _ if list.is_empty() => "not written yet".to_owned(),
-        "" => list,
-        code => format!("{code} shards {list}"),
+        _ if chunk.replicas.is_empty() => "not written yet".to_owned(),
+        "" if shards.is_empty() => replicas,
+        "" => format!("{replicas}; also shards {shards}"),
+        code if replicas.is_empty() => format!("{code} shards {shards}"),
+        code => format!("{code} shards {shards}; also replicas on {replicas}"),
     }
 }
 
@@ -328,6 +334,20 @@ pub(super) fn chunk_to_json(path: &str, chunk: &ExplainedChunk) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn replicas_and_shards_are_listed_apart() {
+        let mut chunk = ExplainedChunk::default();
+        for (server, shard) in [(1, None), (2, Some(1)), (3, Some(0))] {
+            let mut piece = ExplainedReplica::default();
+            (piece.server, piece.shard) = (server, shard);
+            piece.set_state(ReplicaState::Whole);
+            chunk.replicas.push(piece);
+        }
+        assert_eq!(describe_replicas(&chunk), "s1; also shards 0:s3, 1:s2");
+        chunk.code = "2+1".into();
+        assert_eq!(describe_replicas(&chunk), "2+1 shards 0:s3, 1:s2; also replicas on s1");
+    }
 
     #[test]
     fn hundred_thousand_chunks_on_300_servers_fit_on_a_screen() {
