@@ -146,6 +146,7 @@ impl DraftHandles {
         &self,
         chunks: impl IntoIterator<Item = (ChunkHandle, &'a [ServerId])>,
     ) {
+        // Guard swept_with_old_view: the sweep holds this lock while it uses a view, which may not have the files yet.
         self.context.soft.with(|cluster, view, now| {
             for (handle, members) in chunks {
                 let Some(stored_after) = self.ranges.mark_published(handle) else { continue };
@@ -160,8 +161,12 @@ impl DraftHandles {
 
     /// Gives up drafts that nobody will publish. Their replicas on chunkservers are garbage from then on.
     pub(crate) async fn give_up_expired_drafts(&self, reign: &Reign) -> Result<()> {
-        let open = read::draft_ranges(&*self.context.log.view())?;
-        let given_up = self.ranges.remove_expired(&open, reign, self.context.clock.moment());
+        let given_up = {
+            // A range that is being opened is in the state before it is in `ranges`, and would look like an earlier leader's.
+            let _not_opening = self.opening.lock().await;
+            let open = read::draft_ranges(&*self.context.log.view())?;
+            self.ranges.remove_expired(&open, reign, self.context.clock.moment())
+        };
         if !given_up.is_empty() {
             self.context.log.propose(Command::OpenDrafts { count: 0, given_up }).await??;
         }

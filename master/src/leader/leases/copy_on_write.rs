@@ -92,7 +92,8 @@ impl Copies {
 
     /// Releases a handle, because the copy under this handle is in the state or never will be.
     pub(crate) fn release_handle(&self, handle: ChunkHandle) {
-        self.reserved.lock().remove(&handle);
+        // Guard swept_with_old_view: the sweep holds this lock while it uses a view, which may not have the copy yet.
+        self.context.soft.with(|_, _, _| self.reserved.lock().remove(&handle));
         self.undecided.lock().remove(&handle);
     }
 
@@ -150,7 +151,10 @@ impl Copies {
     pub(crate) fn needs_copy(&self, chunk: &Chunk, file: EntryId) -> Result<bool> {
         // Guard backup_has_snapshot: a chunk that was ever shared is copied, too. A backup may still have the snapshot, which
         // would show the new writes after a restore. A chunk with a lost block is the exception, because it can't be copied.
-        let has_gaps = || self.context.soft.with(|cluster, _, _| cluster.has_gaps_in_replicas(chunk));
+        let has_gaps = || {
+            chunk.coded().is_none()
+                && self.context.soft.with(|cluster, _, _| cluster.chunks_with_gaps().contains(&chunk.handle))
+        };
         Ok(is_shared(&*self.context.log.view(), chunk, file)? || (chunk.history.was_shared && !has_gaps()))
     }
 

@@ -307,3 +307,37 @@ async fn replicas_of_a_coded_chunk_stay_while_a_shard_is_away() {
     stage.pass(2 * cluster::SILENCE).await;
     assert_eq!(garbage_on(&duties, 1), []);
 }
+
+/// Lets another thread end a protection while this one holds a view of the state, as the sweep does.
+fn check_protection_outlasts_view(stage: &Stage, end: impl FnOnce() + Send, is_protected: impl Fn() -> bool) {
+    let runtime = tokio::runtime::Handle::current();
+    std::thread::scope(|scope| {
+        stage.soft.with(|_, _, _| {
+            scope.spawn(move || {
+                let _clock = runtime.enter();
+                end();
+            });
+            std::thread::sleep(Duration::from_millis(200));
+            assert!(is_protected(), "the sweep would delete a chunk that is newer than its view");
+        });
+    });
+    assert!(!is_protected());
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_stays_reserved_while_the_sweep_has_an_older_view() {
+    let stage = Stage::new(3);
+    let copies = &stage.parts.copies;
+    let copy = copies.reserve_handle().await.unwrap();
+    check_protection_outlasts_view(&stage, || copies.release_handle(copy), || copies.is_reserved(copy));
+}
+
+#[tokio::test(start_paused = true)]
+async fn draft_stays_open_while_the_sweep_has_an_older_view() {
+    let stage = Stage::new(3);
+    stage.propose(Command::RaiseLevel { level: LEVEL }).unwrap();
+    let drafts = &stage.parts.drafts;
+    let draft = drafts.allocate_handles(1).await.unwrap()[0];
+    let publish = || drafts.record_published([(draft, &[][..])]);
+    check_protection_outlasts_view(&stage, publish, || !drafts.was_published(draft));
+}

@@ -60,6 +60,8 @@ impl GrantDriver {
         let handle = chunk.handle;
         let wants_replicas = options.writer || options.form == WantedForm::Replicas;
         if wants_replicas && chunk.pending.is_none() {
+            // Guard swept_with_old_view: keep this until the grant ends, because a running sweep may not see the grant yet.
+            let _unfinished = self.forms.protect_pieces(handle);
             self.decode_and_prepare(reign, chunk, coded, options, &past.avoid).await?;
             return self.complete_pending_grant(reign, handle, options).await;
         }
@@ -92,7 +94,6 @@ impl GrantDriver {
         options: &GrantOptions,
         avoid: &BTreeSet<ServerId>,
     ) -> Result<(), Setback> {
-        let _unfinished = self.forms.protect_pieces(chunk.handle);
         let purpose = if options.writer { DecodePurpose::Write } else { DecodePurpose::FullGoal };
         let orders = PieceOrders { context: &self.context, reign, chunk };
         let mut members = decode_on_servers(orders, coded, purpose, avoid).await?;
