@@ -44,7 +44,8 @@ pub(crate) fn plan(
         }
         let old = known[..count.min(known.len())].get(index).filter(|_| index < count);
         let follows_step = steps.last().is_some_and(|step| step.index + 1 == index && step.ends_file);
-        let gives_way = |old: &KnownChunk| old.is_lost || (is_untouched && old.handle < chunk.handle);
+        // A chunk with a higher handle was made later, so the orphan would bring back older content.
+        let gives_way = |old: &KnownChunk| old.handle < chunk.handle && (old.is_lost || is_untouched);
         if !old.map_or(is_untouched || follows_step, gives_way) {
             continue;
         }
@@ -55,7 +56,7 @@ pub(crate) fn plan(
             None => {
                 rest.is_empty()
                     || (!chunk.is_full
-                        && rest.iter().all(|next| next.is_lost)
+                        && rest.iter().all(|next| next.is_lost && gives_way(next))
                         && later.range(index + 1..).next().is_none())
             }
         };
@@ -103,6 +104,15 @@ mod tests {
         assert_eq!(after(&[2, 3], &[(1, 10, 10), (2, 11, 11)], true), [1, 10, 11]);
         assert_eq!(after(&[], &[(0, 12, 12), (3, 10, 10), (1, 9, 2)], true), [12]);
         assert_eq!(after(&[], &[(4, 11, 11)], true), [1, 2, 3], "no file gets a hole");
+    }
+
+    #[test]
+    fn lost_chunk_does_not_give_way_to_an_older_orphan() {
+        let known = |raw| KnownChunk { handle: ChunkHandle::from_raw(raw), is_lost: true };
+        let orphan = LaterChunk { handle: ChunkHandle::from_raw(10), supersedes_below: None, is_full: false };
+        let later = BTreeMap::from([(0, orphan)]);
+        assert_eq!(plan(&[known(20)], &later, false), []);
+        assert!(!plan(&[known(1), known(20)], &later, false)[0].ends_file);
     }
 
     #[test]

@@ -32,8 +32,8 @@ impl OperatorDecisions {
     /// Checks that an operator may make one server's replica the chunk's content: no replica may be whole.
     /// Returns whether the chosen replica is an older one, from before the last confirmed grant.
     ///
-    /// Asks the servers again, because their reports may be old. The check can't become outdated: a replica becomes
-    /// whole only through a new grant, and a new grant cancels the operator's decision.
+    /// Asks the servers again, because their reports may be old. A replica becomes whole only through a grant.
+    /// A new grant cancels the operator's decision. A pending grant doesn't, so the servers that it copies from are asked, too.
     pub(crate) async fn check_decision_and_is_older(
         &self,
         reign: &Reign,
@@ -52,7 +52,8 @@ impl OperatorDecisions {
         }
         let points = read::older_points(&*self.context.log.view(), handle)?;
         let mut older = false;
-        let asked: BTreeSet<ServerId> = members.iter().copied().chain([server]).collect();
+        let pending_base = chunk.pending.iter().flat_map(|pending| &pending.base);
+        let asked: BTreeSet<ServerId> = members.iter().chain(pending_base).copied().chain([server]).collect();
         let asked: Vec<ServerId> = asked.into_iter().collect();
         let replies = self.context.servers.inspect_replicas(reign, handle, &asked).await;
         let has_nothing = |(other, reply): (&ServerId, &Result<pb::InspectReplicaReply>)| {
@@ -82,7 +83,7 @@ impl OperatorDecisions {
                 }
                 Ok(_) => {}
                 Err(error) if *other == server => return Err(Error::unavailable(error)),
-                Err(_) if given_up.contains(other) => {}
+                Err(_) if !is_member || given_up.contains(other) => {}
                 Err(error) => {
                     return refuse(format!(
                         "{other} may have a whole replica of {handle} and does not answer ({error}): \

@@ -221,7 +221,8 @@ impl Orders for Servers {
             let verified = if request.verify { ", verified" } else { "" };
             self.record(format!("{}: reconcile v{}{verified}", target.server, request.version));
             let source_version = self.version_before(target.server, request.handle, request.version);
-            Ok(pb::ReconcileReply { source_version, ..Default::default() })
+            let source_serial = self.mutations.lock().get(&request.handle).copied().unwrap_or_default();
+            Ok(pb::ReconcileReply { source_version, source_serial, ..Default::default() })
         })
     }
     fn activate(&self, target: ServerAddress, request: pb::ActivateRequest) -> BoxFuture<'_, Result<()>> {

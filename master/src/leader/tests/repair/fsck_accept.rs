@@ -162,3 +162,18 @@ async fn restart_of_the_chosen_server_voids_the_decision() {
     done.unwrap();
     expect!["c1 v3 confirmed v3 on [s2]"].assert_eq(&show(&stage, handle));
 }
+
+#[tokio::test(start_paused = true)]
+async fn decision_is_refused_while_a_former_member_recovers_the_chunk() {
+    let stage = Stage::new(3);
+    let handle = stage.leased_chunk().await;
+    stage.during(stage.parts.grants.run_or_await_grant(&stage.reign, handle, without(&[1]))).await.0.unwrap();
+    (2..=3).for_each(|raw| stage.servers.set(raw, Mood::Partial));
+    let (expected_version, primary) = (stage.chunk(handle).version, server(1));
+    let (members, base) = (vec![primary], vec![primary]);
+    stage.propose(Command::PrepareOlder { handle, expected_version, members, base, primary }).unwrap();
+    let refused = may_accept(&stage, handle, 2, &[]).await.unwrap_err();
+    assert!(refused.contains("s1 has a whole replica of c1"), "{refused}");
+    stage.servers.set(1, Mood::Dead);
+    may_accept(&stage, handle, 2, &[]).await.unwrap();
+}
