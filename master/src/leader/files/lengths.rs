@@ -290,14 +290,15 @@ impl Lengths {
             return Ok(());
         }
         let ended = self.next_chunks_with_ended_lease(reign)?;
-        let ask = |chunk: Chunk| async move { (chunk.handle, self.ask_final_length(reign, &chunk).await) };
+        let ask = |chunk: Chunk| async move { (self.ask_final_length(reign, &chunk).await, chunk) };
         let answers: Vec<_> =
             futures::stream::iter(ended).map(ask).buffer_unordered(ASKED_AT_ONCE).collect().await;
         let mut writes = Vec::new();
         let mut unclear = 0;
-        for (handle, answer) in answers {
+        for (answer, chunk) in answers {
+            let handle = chunk.handle;
             match answer {
-                Ok(Some(written)) => writes.push(written),
+                Ok(Some(written)) => writes.push((written, chunk)),
                 // A revocation makes all replicas equal. After that, the next round asks for the length again.
                 Ok(None) | Err(Error::Unavailable { .. } | Error::NoReplica { .. })
                     if unclear < REVOKED_MAX =>
@@ -310,15 +311,22 @@ impl Lengths {
             }
         }
         // Sorted by handle, so that the log doesn't depend on which server was faster.
-        writes.sort_by_key(|written| written.handle);
+        writes.sort_by_key(|(written, _)| written.handle);
         for writes in writes.chunks(WRITES_MAX) {
             fault::try_reach("leader::before_settle").await?;
-            self.context
-                .log
-                .propose(Command::NoteWrites { writes: writes.to_vec(), is_final: true })
-                .await??;
+            let writes = self.reports_of_unchanged_chunks(writes);
+            self.context.log.propose(Command::NoteWrites { writes, is_final: true }).await??;
         }
         Ok(())
+    }
+
+    /// Drops stale reports. A chunk can be written again while the leader waits for the rest of the batch. Recording its
+    /// old length as final would stop the tracking of the chunk, and miss that write.
+    fn reports_of_unchanged_chunks(&self, answers: &[(WriteReport, Chunk)]) -> Vec<WriteReport> {
+        let view = self.context.log.view();
+        let is_unchanged =
+            |asked: &Chunk| read::chunk(&*view, asked.handle).is_ok_and(|chunk| chunk == *asked);
+        answers.iter().filter(|(_, asked)| is_unchanged(asked)).map(|(written, _)| *written).collect()
     }
 
     /// The next chunks whose final length is not recorded and that no client can write any more.

@@ -1,6 +1,7 @@
 //! Tests that a condition on a file counts all acknowledged writes.
 
 use crate::leader::tests::*;
+use crate::state::chunks::write_tracking::expects_writes;
 use crate::state::lookup::read;
 
 /// The change counter of the file.
@@ -35,4 +36,28 @@ async fn no_condition_is_checked_while_nobody_can_tell_what_was_written() {
     let (recorded, _) =
         stage.during(stage.parts.lengths.record_latest_writes(&stage.reign, stage.file)).await;
     assert!(matches!(recorded, Err(Error::Unavailable { .. })), "{recorded:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn outdated_final_length_does_not_hide_a_later_write() {
+    let stage = Stage::new(6);
+    let (parts, reign) = (&stage.parts, &stage.reign);
+    let (silent, written) = (stage.add_chunk_on(0, [4, 5, 6]), stage.add_chunk(1));
+    for handle in [silent, written] {
+        parts.leases.lease_chunk(reign, handle, None).await.unwrap();
+        parts.grants.revoke_lease(reign, handle).await.unwrap();
+    }
+    (4..=6).for_each(|server| stage.servers.set(server, Mood::Deaf));
+    let mut recording = std::pin::pin!(parts.lengths.record_final_lengths_or_revoke(reign));
+    assert!(futures::poll!(&mut recording).is_pending(), "one answer is there, and waits for the other");
+    (4..=6).for_each(|server| stage.servers.set(server, Mood::Well));
+
+    parts.leases.lease_chunk(reign, written, None).await.unwrap();
+    stage.servers.write(written);
+    parts.grants.revoke_lease(reign, written).await.unwrap();
+    stage.during(recording).await.0.unwrap();
+    let is_watched = || expects_writes(&*stage.view(), written, stage.file).unwrap();
+    assert!(is_watched(), "the write would never be recorded");
+    parts.lengths.record_final_lengths_or_revoke(reign).await.unwrap();
+    assert!(!is_watched());
 }
