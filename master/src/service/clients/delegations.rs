@@ -1,7 +1,7 @@
 //! The service `Claims` lets one client at a time add files to a directory, and tell the masters of them later
 //! (docs/develop/protocol.md, Directory delegations).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gfs_proto::id::{ClientId, EntryId};
@@ -44,6 +44,8 @@ pub(crate) struct DelegationHolders {
 struct HolderState {
     /// Directories to give back, each with the number of callers that wait for it.
     wanted: BTreeMap<(ClientId, EntryId), usize>,
+    /// The part of `wanted` that the leader has decided to end, because the client was silent.
+    ending: BTreeSet<(ClientId, EntryId)>,
     /// When each client was last told that its delegations are valid.
     renewed: BTreeMap<ClientId, Moment>,
     /// Twice the number of clients that the last pruning kept, so that renewals take constant time on average.
@@ -69,10 +71,8 @@ impl DelegationHolders {
         state.renewed.insert(client, now);
         state.recalled_directories(client).collect()
     }
-    /// Whether a client may still use its delegations. Earlier leaders may have renewed them until this reign started.
-    fn may_use_delegations(&self, client: ClientId, reign_started: Moment, now: Moment) -> bool {
-        let renewed = self.state.lock().renewed.get(&client).copied();
-        now.since(renewed.map_or(reign_started, |renewed| renewed.max(reign_started))) < SILENCE
+    fn is_ending(&self, client: ClientId, directory: EntryId) -> bool {
+        self.state.lock().ending.contains(&(client, directory))
     }
     /// Waits until a caller wants one of `client`'s directories. Ignores those that it is already `returning`.
     async fn wait_for_recall(&self, client: ClientId, returning: &[EntryId]) {
@@ -104,6 +104,23 @@ struct RecallGuard<'a> {
     delegation: (ClientId, EntryId),
 }
 
+impl RecallGuard<'_> {
+    /// Returns true if the delegation has expired. Silence counts from `reign_started` at the earliest, because the previous
+    /// leader may have renewed the delegation until then.
+    fn mark_ending_if_silent(&self, reign_started: Moment, now: Moment) -> bool {
+        let mut state = self.delegation_holders.state.lock();
+        let renewed = state
+            .renewed
+            .get(&self.delegation.0)
+            .map_or(reign_started, |renewed| reign_started.max(*renewed));
+        let is_silent = now.since(renewed) >= SILENCE;
+        if is_silent {
+            state.ending.insert(self.delegation);
+        }
+        is_silent
+    }
+}
+
 impl Drop for RecallGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.delegation_holders.state.lock();
@@ -111,6 +128,7 @@ impl Drop for RecallGuard<'_> {
             *count -= 1;
             if *count == 0 {
                 state.wanted.remove(&self.delegation);
+                state.ending.remove(&self.delegation);
             }
         }
     }
@@ -131,12 +149,12 @@ impl pb::claims_server::Claims for Service {
         match self.propose_once(Some(id), first_unacked, command).await? {
             (rev, Ok(Applied::Claimed { first, is_empty })) => {
                 self.delegation_holders.renew_delegations(id.client, self.environment.clock.moment());
-                Ok(Response::new(pb::ClaimReply {
-                    granted: true,
-                    first: first.raw(),
-                    is_empty,
-                    rev: rev.raw(),
-                }))
+                // A concurrent recall may have found the client silent before this renewal. Check `ending` before the
+                // state, because the recall clears its entry there once its `Unclaim` is applied.
+                let granted = !self.delegation_holders.is_ending(id.client, directory)
+                    && read::claiming_session(&self.node.view(), directory).map_err(Error::from)?
+                        == Some(id.client);
+                Ok(Response::new(pb::ClaimReply { granted, first: first.raw(), is_empty, rev: rev.raw() }))
             }
             (rev, Err(Rejected::Claimed { .. })) => {
                 Ok(Response::new(pb::ClaimReply { rev: rev.raw(), ..pb::ClaimReply::default() }))
@@ -180,7 +198,7 @@ impl Service {
     /// Waits until a client has given a directory back. Ends the delegation if the client is silent.
     pub(crate) async fn recall_delegation(&self, directory: EntryId, client: ClientId) -> Result<()> {
         let reign = self.leader.require_leadership()?;
-        let _recall = self.delegation_holders.start_recall(client, directory);
+        let recall = self.delegation_holders.start_recall(client, directory);
         let began = self.environment.clock.moment();
         let mut applied = self.node.watch_applied_index();
         loop {
@@ -188,7 +206,7 @@ impl Service {
                 return Ok(());
             }
             let now = self.environment.clock.moment();
-            if !self.delegation_holders.may_use_delegations(client, reign.started, now) {
+            if recall.mark_ending_if_silent(reign.started, now) {
                 break;
             }
             if now.since(began) >= TIMEOUT {
@@ -222,14 +240,17 @@ mod tests {
     #[test]
     fn delegations_can_be_used_until_the_client_is_silent() {
         let (delegation_holders, client) = (DelegationHolders::default(), ClientId::from_raw(7));
-        assert!(
-            delegation_holders.may_use_delegations(client, at(1000), at(4299)),
-            "the last leader may have told the client"
-        );
-        assert!(!delegation_holders.may_use_delegations(client, at(1000), at(4300)));
+        let is_ended_at = |millis| {
+            let recall = delegation_holders.start_recall(client, EntryId::ROOT);
+            let is_silent = recall.mark_ending_if_silent(at(1000), at(millis));
+            assert_eq!(delegation_holders.is_ending(client, EntryId::ROOT), is_silent);
+            is_silent
+        };
+        assert!(!is_ended_at(4299), "the last leader may have told the client");
+        assert!(is_ended_at(4300));
         delegation_holders.renew_delegations(client, at(5000));
-        assert!(delegation_holders.may_use_delegations(client, at(1000), at(8299)));
-        assert!(!delegation_holders.may_use_delegations(client, at(1000), at(8300)));
+        assert!(!is_ended_at(8299));
+        assert!(is_ended_at(8300));
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,8 +5,9 @@ mod callers;
 
 use std::path::Path;
 
-use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId, Term};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, EntryId, ServerId, Term};
 use gfs_proto::path::FilePath;
+use gfs_proto::pb::claims_server::Claims as _;
 use gfs_proto::pb::drafts_server::Drafts as _;
 use gfs_proto::pb::files_server::Files as _;
 use gfs_proto::pb::master_server::Master as _;
@@ -384,4 +385,24 @@ async fn length_is_inexact_while_a_chunk_before_empty_ones_is_written() {
     let files = listed.unwrap().into_inner().files;
     let settled: Vec<_> = files.iter().map(|file| (file.name.as_str(), file.settled)).collect();
     assert_eq!(settled, [("done", true), ("f", true), ("written", false)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delegation_that_has_ended_before_the_answer_is_not_granted() {
+    let alone = Alone::start(TempDir::new().unwrap()).await;
+    alone.lead().await;
+    alone.propose(Command::RaiseLevel { level: crate::state::schema::command::LEVEL }).await;
+    let open = pb::OpenSessionRequest { nonce: vec![7; 16].into() };
+    let client = alone.service.open_session(Request::new(open)).await.unwrap().into_inner().client;
+    let is_granted = async |sequence| {
+        let claim =
+            pb::ClaimRequest { request: id(client, sequence), directory: EntryId::ROOT.raw(), ids: 1 };
+        alone.service.claim(Request::new(claim)).await.unwrap().into_inner().granted
+    };
+    assert!(is_granted(1).await);
+    alone
+        .propose(Command::Unclaim { client: ClientId::from_raw(client), directories: vec![EntryId::ROOT] })
+        .await;
+    assert!(!is_granted(1).await, "a repeated request gets the saved result of its command");
+    assert!(is_granted(2).await);
 }
