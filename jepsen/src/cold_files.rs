@@ -149,6 +149,9 @@ impl ColdFile {
 
     fn compare(&self, found: &[u8]) -> Result<()> {
         let Self { path, content, unsure, .. } = self;
+        if found == content.as_slice() {
+            return Ok(());
+        }
         ensure!(
             found.len() == content.len(),
             "{path} has {} bytes instead of {}",

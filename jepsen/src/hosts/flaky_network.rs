@@ -14,6 +14,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// How long a connection lives. Many connections break within a few calls.
 const LIFE_MS: std::ops::Range<u64> = 20..700;
+/// One connection in this many does not break during its first [`SPARED_READS`] reads.
+/// Otherwise, no call would finish on a slow machine.
+const SPARED_ONE_IN: u32 = 4;
+/// Enough for the start of HTTP/2 and one answer.
+const SPARED_READS: u32 = 8;
 
 /// Returns the same environment, but with connections that break.
 pub(crate) fn flaky(environment: &Environment) -> Environment {
@@ -29,7 +34,8 @@ impl Net for FlakyNet {
             let peer = connection.peer();
             let life = Duration::from_millis(rand::random_range(LIFE_MS));
             let credential = connection.is_encrypted().then(|| connection.credential().clone());
-            let mortal = Box::new(Mortal { connection, until: Instant::now() + life });
+            let spared_reads = if rand::random_ratio(1, SPARED_ONE_IN) { SPARED_READS } else { 0 };
+            let mortal = Box::new(Mortal { connection, until: Instant::now() + life, spared_reads });
             Ok(match credential {
                 Some(credential) => Connection::encrypted(mortal, peer, credential),
                 None => Connection::new(mortal, peer),
@@ -52,11 +58,17 @@ impl Net for FlakyNet {
 struct Mortal {
     connection: Connection,
     until: Instant,
+    /// The deadline counts only after this many further reads.
+    spared_reads: u32,
 }
 
 impl Mortal {
     fn check(&self) -> io::Result<()> {
-        if Instant::now() < self.until { Ok(()) } else { Err(io::ErrorKind::ConnectionReset.into()) }
+        if self.spared_reads > 0 || Instant::now() < self.until {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::ConnectionReset.into())
+        }
     }
 }
 
@@ -68,11 +80,12 @@ impl AsyncRead for Mortal {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.connection).poll_read(cx, buf);
-        if read.is_ready()
-            && let Err(error) = self.check()
-        {
-            buf.set_filled(before);
-            return Poll::Ready(Err(error));
+        if read.is_ready() {
+            if let Err(error) = self.check() {
+                buf.set_filled(before);
+                return Poll::Ready(Err(error));
+            }
+            self.spared_reads = self.spared_reads.saturating_sub(1);
         }
         read
     }

@@ -22,6 +22,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long superfluous replicas may be kept. The masters wait a minute for a client that has stored a small
 /// file but not published it. They also keep the end of a truncated file for a minute.
 const GARBAGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// A count of all chunks makes calls for each file. The pause before the next one is this many times as long as the count.
+const COUNT_PAUSE_FACTOR: u32 = 8;
+const COUNT_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Number of times that the masters' states are compared.
 const COMPARISONS: usize = 2;
 
@@ -39,7 +42,7 @@ pub(crate) async fn check(
 ) -> Result<()> {
     let started = Instant::now();
     if empties(trash, &verdict.counts) {
-        let emptied = eventually("the trash is empty", GARBAGE_TIMEOUT, async || {
+        let emptied = wait_for_deletions("the trash is empty", async || {
             for group in cluster.groups() {
                 let chunks = cluster.status_of(&group).await?.chunks;
                 let wanted = goals(cluster, &group, code).await?;
@@ -54,7 +57,7 @@ pub(crate) async fn check(
     }
     let compared = compare_chunks(cluster, verdict).await;
     release_orphans(cluster, verdict).await?;
-    let holding = eventually("the servers hold exactly the wanted replicas", GARBAGE_TIMEOUT, async || {
+    let holding = wait_for_deletions("the servers hold exactly the wanted replicas", async || {
         for group in cluster.groups() {
             let status = cluster.status_of(&group).await?;
             let wanted = goals(cluster, &group, code).await?;
@@ -90,6 +93,19 @@ pub(crate) async fn check(
     verdict
         .note(format!("the final checks of replicas and masters took {} ms", started.elapsed().as_millis()));
     Ok(())
+}
+
+/// Repeats `count` until it succeeds, with pauses that leave the processors to other runs.
+async fn wait_for_deletions(what: &str, mut count: impl AsyncFnMut() -> Result<()>) -> Result<()> {
+    eventually(what, GARBAGE_TIMEOUT, async || {
+        let started = Instant::now();
+        let counted = count().await;
+        if counted.is_err() {
+            tokio::time::sleep((started.elapsed() * COUNT_PAUSE_FACTOR).min(COUNT_PAUSE_MAX)).await;
+        }
+        counted
+    })
+    .await
 }
 
 /// Runs the operator's check, which has to find all groups by itself.

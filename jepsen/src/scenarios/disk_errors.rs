@@ -203,6 +203,15 @@ impl Scene {
             let mut disks = details.disks.iter().flat_map(|(_, disks)| disks);
             let failed = disks.find(|disk| disk.failure.is_some());
             ensure!(failed.is_none(), "{failed:?}");
+            // The errors of many rounds add up until a disk counts as failing. It then gets no replicas until an operator
+            // declares it repaired (docs/run/disks.md).
+            for (server, disks) in &details.disks {
+                for disk in
+                    disks.iter().filter(|disk| disk.health.as_ref().is_some_and(|health| health.failing))
+                {
+                    admin.undrain_disk(*server, &disk.directory).await?;
+                }
+            }
             let status = details.status;
             let missing = status.chunks_below_goal + status.chunks_without_replica;
             ensure!(status.counted && missing == 0, "{missing} chunks lack replicas");

@@ -26,11 +26,12 @@ pub(super) enum Change {
 
 impl Inode {
     pub(super) fn write(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
-        let end = offset + data.len();
-        if bytes.len() < end {
-            bytes.resize(end, 0);
+        if bytes.len() < offset {
+            bytes.resize(offset, 0);
         }
-        bytes[offset..end].copy_from_slice(data);
+        let (inside, beyond) = data.split_at(data.len().min(bytes.len() - offset));
+        bytes[offset..offset + inside.len()].copy_from_slice(inside);
+        bytes.extend_from_slice(beyond);
     }
     pub(super) fn sync(&mut self) {
         for change in self.changes.drain(..) {

@@ -1,13 +1,12 @@
 //! Checks invariants of the whole cluster from outside, without changing anything.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use gfs_chunkserver::store::ReplicaState;
 use gfs_master::state::lookup::read;
-use gfs_master::state::schema::format::END;
-use gfs_master::state::{Table, View, alarm, invariant, round};
+use gfs_master::state::{alarm, invariant, round};
 use gfs_proto::id::ChunkVersion;
 use gfs_proto::time::UnixMs;
 use gfs_proto::volume::Group;
@@ -15,6 +14,7 @@ use gfs_proto::volume::Group;
 use crate::forms::Forms;
 use crate::hosts::{ROOT_GROUP, Role, Servers};
 use crate::kept_replicas::KeptReplicas;
+use crate::state_copy::StateCopy;
 
 /// Largest difference between a master's clock and the common time of the masters (decision 0023), plus a
 /// second.
@@ -73,7 +73,7 @@ impl Probe {
             .max_by_key(|(applied, _)| *applied);
         let Some((applied, node)) = newest.filter(|(applied, _)| *applied > history.newest) else { return };
         history.newest = applied;
-        let view = node.view();
+        let view = StateCopy::of(&node.view());
         self.checks += 1;
         if let Err(broken) = invariant::check(&view) {
             self.find(format!("the state of {} at index {applied}: {broken}", servers.plan.path_of(group)));
@@ -141,6 +141,7 @@ impl Probe {
                 None => continue,
             };
             let index = view.applied().raw();
+            let view = StateCopy::of(&view);
             let hash = hash(&view);
             let states = &mut self.groups.entry(group).or_default().states;
             match states.get(&index) {
@@ -230,16 +231,8 @@ fn latest(servers: &Servers, elapsed: Duration) -> UnixMs {
 }
 
 /// A hash of the whole replicated state.
-fn hash(view: &dyn View) -> u64 {
+fn hash(state: &StateCopy) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for table in Table::ALL {
-        for (key, value) in view.scan(table, &[], &END, usize::MAX) {
-            hasher.write_usize(key.len());
-            hasher.write(&key);
-            hasher.write_usize(value.len());
-            hasher.write(&value);
-        }
-        hasher.write_u8(0);
-    }
+    state.hash(&mut hasher);
     hasher.finish()
 }

@@ -18,6 +18,7 @@ mod passing_volumes;
 mod plan;
 mod run;
 mod startup;
+mod state_copy;
 mod trace;
 
 use std::io::Write;
