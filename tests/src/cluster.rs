@@ -2,6 +2,7 @@
 
 mod disk;
 mod exits;
+mod in_memory;
 mod lone_master;
 mod membership;
 mod secured;
@@ -170,7 +171,11 @@ impl Cluster {
     /// # Errors
     /// No directory or no address.
     pub fn prepare_on(shape: Shape, hosts: Arc<dyn Hosts>) -> Result<Self> {
-        let directory = tempfile::Builder::new().prefix("gfs-test-").tempdir()?;
+        Self::prepare_below(&std::env::temp_dir(), shape, hosts)
+    }
+
+    fn prepare_below(parent: &Path, shape: Shape, hosts: Arc<dyn Hosts>) -> Result<Self> {
+        let directory = tempfile::Builder::new().prefix("gfs-test-").tempdir_in(parent)?;
         std::fs::create_dir(directory.path().join("logs"))?;
         let disks = shape.disk_bytes.map(|_| Disks::new(directory.path())).transpose()?;
         let mut cluster = Self {

@@ -100,7 +100,7 @@ async fn fill(cluster: &Cluster, names: usize) {
 
 /// Starts a cluster whose disks [`slow_disk_flag`] can slow down. Needs `cc`.
 pub(crate) async fn start_with_slow_disks(shape: Shape) -> Cluster {
-    let mut cluster = Cluster::prepare(shape).unwrap();
+    let mut cluster = Cluster::prepare_in_memory(shape).unwrap();
     let flags = cluster.directory().display().to_string();
     let shim = format!("{flags}/slow_disk.so");
     std::fs::write(format!("{shim}.c"), include_str!("../../../src/slow_disk.c")).unwrap();
@@ -224,7 +224,7 @@ async fn pass_on(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, is_slow: Arc<A
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_link_is_named_behind_each_interface() {
-    let mut cluster = Cluster::prepare(Shape { closed: false, ..Shape::default() }).unwrap();
+    let mut cluster = Cluster::prepare_in_memory(Shape { closed: false, ..Shape::default() }).unwrap();
     let to_master = SlowLink::before(&mut cluster, "master-1").await;
     let to_chunkserver = SlowLink::before(&mut cluster, "chunkserver-2").await;
     cluster.restart_all().unwrap();
@@ -277,7 +277,9 @@ async fn master_that_waits_for_others_is_not_called_busy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn busy_master_is_named_behind_each_interface() {
-    let cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
+    let mut cluster = Cluster::prepare_in_memory(Shape { closed: true, ..Shape::default() }).unwrap();
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
     fill(&cluster, 1).await;
     let (stopped, fault_begins) = std::sync::mpsc::sync_channel(0);
     let interfaces = Interfaces { fault_begins: Some(fault_begins), ..Interfaces::open(&cluster).await };

@@ -1,0 +1,33 @@
+//! Clusters on tmpfs, for tests that make one thing slow and expect gfs to name it. The machine's disk is shared with other
+//! tests, and can stall for longer than the injected delay.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Result;
+use rustix::fs::{StatVfsMountFlags, statvfs};
+
+use super::{Cluster, Shape};
+use crate::hosts::Loopback;
+
+const TMPFS: &str = "/dev/shm";
+/// Servers keep a reserve of free space, and a container's tmpfs may have only 64 MiB.
+const FREE_BYTES_MIN: u64 = 4 << 30;
+
+impl Cluster {
+    /// Like [`Self::prepare`], on tmpfs if that has room and allows loading a library from it.
+    ///
+    /// # Errors
+    /// No directory or no free port.
+    pub fn prepare_in_memory(shape: Shape) -> Result<Self> {
+        let is_usable = statvfs(TMPFS).is_ok_and(|tmpfs| {
+            tmpfs.f_bavail * tmpfs.f_frsize >= FREE_BYTES_MIN
+                && !tmpfs.f_flag.contains(StatVfsMountFlags::NOEXEC)
+        });
+        if is_usable {
+            Self::prepare_below(Path::new(TMPFS), shape, Arc::new(Loopback))
+        } else {
+            Self::prepare(shape)
+        }
+    }
+}
