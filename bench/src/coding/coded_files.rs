@@ -24,7 +24,9 @@ const SLICE: Duration = Duration::from_millis(500);
 const CALLS_PER_SLICE: u32 = 100;
 /// The disk may still be discarding the blocks of deleted replicas, which would distort the baseline latency.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
-const READS_PER_ROUND: usize = 5;
+/// Many, because the speed of one read varies by far more than the 5% that the goal allows.
+/// The number is even, so that each of the two files is read first equally often.
+const READS_PER_ROUND: usize = 40;
 const FIRST_WRITE_GOAL_MS: f64 = 1500.0;
 
 pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> {
@@ -41,6 +43,7 @@ pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
     fs.upload(REPLICATED, &content[..]).await?;
     let load = small_calls(&fs, content.len()).await?;
     let mut coding_rates = Vec::new();
+    let mut slowest_first_write_ms = 0.0_f64;
     for round in 0..rounds {
         announce_round(round, rounds)?;
         let (directory, path) = (format!("/cold-{round}"), format!("/cold-{round}/file"));
@@ -70,10 +73,12 @@ pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
             file.write_at(chunk * chunk_bytes, "first").await?;
             let name = format!("first write to a chunk of {} MiB coded {code}", arguments.chunk_mib);
             let round = beside(started.elapsed().as_secs_f64() * 1e3, FIRST_WRITE_GOAL_MS);
+            slowest_first_write_ms = slowest_first_write_ms.max(round.ours);
             table.add(name, "ms", "the goal, at most", round);
         }
     }
     table.note(format!("Under load the cluster coded {:.0} MB/s.", median(&coding_rates)));
+    table.note(format!("The slowest first write took {slowest_first_write_ms:.0} ms."));
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use gfs_tests::{Cluster, Shape, explain_chunks, set_code};
 
 use super::{beside, wait_until_replicas_are_deleted};
 use crate::large_objects::{OBJECT_BYTES, PIECE_BYTES, in_streams};
+use crate::rivals::Rival;
 use crate::s3::{BUCKET, Endpoint, start_gateway_with};
 use crate::table::Table;
 use crate::timing::in_turns;
@@ -40,10 +41,7 @@ pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
     for object in 0..count {
         wait_until_replicas_are_deleted(&fs, &format!("/{BUCKET}/{object}")).await?;
     }
-    rivals::remove_minio_drive(&minio)?;
-    // The loss of a parity shard costs readers nothing, so take the server with the most data shards.
-    let lost = server_with_most_data(&cluster, &fs, count).await?;
-    cluster.kill(&lost)?;
+    lose_drives(&mut cluster, &fs, &minio, count, table).await?;
 
     for streams in STREAMS {
         let read_all = async |endpoint: &Endpoint| {
@@ -64,14 +62,30 @@ pub(super) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
     Ok(())
 }
 
-async fn server_with_most_data(cluster: &Cluster, fs: &Gfs, objects: u64) -> Result<String> {
-    let mut holders = Vec::new();
+/// Only a lost data shard costs readers anything, so gfs loses as many of them as MinIO, or the next higher share.
+async fn lose_drives(
+    cluster: &mut Cluster,
+    fs: &Gfs,
+    minio: &Rival,
+    objects: u64,
+    table: &mut Table,
+) -> Result<()> {
+    let (mut holders, mut lost_by_minio) = (Vec::new(), 0_usize);
     for object in 0..objects {
         let chunks = explain_chunks(fs, &format!("/{BUCKET}/{object}")).await?;
         let pieces = chunks.iter().flat_map(|chunk| &chunk.replicas);
         holders.extend(pieces.filter(|piece| matches!(piece.shard, Some(0 | 1))).map(|piece| piece.server));
+        lost_by_minio += usize::from(rivals::has_data_on_first_minio_drive(minio, &object.to_string())?);
     }
+    let minio_percent = 100 * lost_by_minio / (2 * usize::try_from(objects)?);
     let servers = cluster.status().await?.servers;
-    let most = servers.iter().max_by_key(|server| holders.iter().filter(|id| **id == server.id).count());
-    most.and_then(|server| cluster.name_at(&server.address)).context("the cluster has no chunkserver")
+    let (server, percent) = servers
+        .iter()
+        .map(|server| (server, 100 * holders.iter().filter(|id| **id == server.id).count() / holders.len()))
+        .min_by_key(|(_, percent)| (*percent < minio_percent, usize::abs_diff(*percent, minio_percent)))
+        .context("the cluster has no chunkserver")?;
+    let name = cluster.name_at(&server.address).context("a chunkserver has an unknown address")?;
+    table.note(format!("gfs has lost {percent}% of its data shards, and MinIO {minio_percent}%."));
+    rivals::remove_first_minio_drive(minio)?;
+    cluster.kill(&name)
 }

@@ -17,7 +17,7 @@ use gfs_tests::s3::Key;
 use gfs_tests::{Hosts, Loopback, eventually};
 use tempfile::TempDir;
 
-use crate::s3::{Endpoint, Process, START_TIMEOUT};
+use crate::s3::{BUCKET, Endpoint, Process, START_TIMEOUT};
 
 pub(crate) const MINIO: &str = "MinIO";
 /// Garage takes only keys and secrets of this form.
@@ -141,8 +141,17 @@ pub(crate) async fn start_minio() -> Result<Rival> {
     Ok(Rival { name: MINIO, promise, endpoint, processes, directory })
 }
 
+/// Whether the drive has a data shard of the object, rather than parity.
+pub(crate) fn has_data_on_first_minio_drive(minio: &Rival, object: &str) -> Result<bool> {
+    // In `MessagePack`, the next byte is the shard's index. It counts from 1.
+    const FIELD: &[u8] = b"EcIndex";
+    let metadata = std::fs::read(minio.directory.path().join(format!("d1/{BUCKET}/{object}/xl.meta")))?;
+    let index = metadata.windows(FIELD.len() + 1).find_map(|bytes| bytes.strip_prefix(FIELD));
+    Ok(matches!(index.context("MinIO's metadata has no shard index")?, [1 | 2]))
+}
+
 /// Puts a file in the place of a drive, so that MinIO can't heal it.
-pub(crate) fn remove_minio_drive(minio: &Rival) -> Result<()> {
+pub(crate) fn remove_first_minio_drive(minio: &Rival) -> Result<()> {
     let drive = minio.directory.path().join("d1");
     std::fs::rename(&drive, drive.with_extension("lost"))?;
     Ok(std::fs::write(drive, "")?)
