@@ -15,6 +15,8 @@ use crate::plan::placement::Candidate;
 pub(crate) enum Obstacle {
     /// It has not registered since this master started.
     Unknown,
+    /// It has registered, but sent no heartbeat yet.
+    Starting,
     Stopped,
     Silent(Duration),
     /// It has failed an order since its last heartbeat.
@@ -94,6 +96,9 @@ impl Cluster {
             ..server.to_candidate(id)
         };
         if !candidate.has_room(chunk_bytes) {
+            if !server.has_reported_space() {
+                return Err(Obstacle::Starting);
+            }
             let needed_bytes = Candidate::required_free_bytes(chunk_bytes);
             return Err(Obstacle::Full { free_bytes: candidate.free_bytes, needed_bytes });
         }

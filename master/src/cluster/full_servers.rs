@@ -16,7 +16,7 @@ const GARBAGE_COUNTED_MAX: usize = 1000;
 
 impl Server {
     /// Whether a heartbeat has told its space. A registration does not.
-    fn has_reported_space(&self) -> bool {
+    pub(super) fn has_reported_space(&self) -> bool {
         self.space.total_bytes > 0 || !self.space.disks.is_empty()
     }
 
@@ -112,7 +112,7 @@ mod tests {
     use gfs_proto::pb::{DiskHealth, DiskReport};
 
     use super::*;
-    use crate::cluster::{DiskSpace, Registration, ReportedReplica};
+    use crate::cluster::{DiskSpace, Obstacle, Registration, ReportedReplica};
 
     const CHUNK_BYTES: u32 = 100;
     const EPOCH: Epoch = Epoch::from_raw(1);
@@ -158,6 +158,18 @@ mod tests {
         assert_eq!((unfit.count_full_servers(CHUNK_BYTES, at(100)), refuses(&unfit, 2, 0)), (0, false));
         let full = cluster([with_free(199), with_free(0), with_free(200)]);
         assert_eq!((full.count_full_servers(CHUNK_BYTES, at(100)), refuses(&full, 2, 0)), (2, true));
+    }
+
+    #[test]
+    fn starting_or_drained_server_is_not_explained_as_full() {
+        let obstacle = |space| cluster([space]).try_candidate(FIRST, CHUNK_BYTES, at(100)).unwrap_err();
+        let health = Some(DiskHealth { draining: true, ..DiskHealth::default() });
+        assert_eq!(obstacle(None), Obstacle::Starting);
+        assert_eq!(
+            obstacle(space(0, DiskReport { health, ..DiskReport::default() })),
+            Obstacle::DisksDraining
+        );
+        assert_eq!(obstacle(with_free(0)), Obstacle::Full { free_bytes: 0, needed_bytes: 200 });
     }
 
     #[test]

@@ -205,6 +205,7 @@ fn describe_intake(intake: Intake) -> String {
         Intake::Busy => "is busy with other copies".to_owned(),
         Intake::LastResort => "has only failing disks (see `gfs disk list`)".to_owned(),
         Intake::Closed(Obstacle::Unknown) => "has been silent since the leader started".to_owned(),
+        Intake::Closed(Obstacle::Starting) => "has not reported its free space yet".to_owned(),
         Intake::Closed(Obstacle::Stopped) => "is not running".to_owned(),
         Intake::Closed(Obstacle::Silent(time)) => {
             format!("has been silent for {}", show_rough_duration(time))

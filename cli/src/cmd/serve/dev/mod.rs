@@ -155,11 +155,12 @@ fn describe_missing_servers(plan: &ClusterPlan, status: &pb::ClusterStatusReply)
         let of_kind = status.masters.iter().filter(|master| master.voter == voter);
         of_kind.filter(|master| master.lag.is_some() || master.address == status.leader).count()
     };
-    let alive = status.servers.iter().filter(|server| server.alive).count();
+    // A server is alive once it has registered, but gets no replicas until a heartbeat has reported its size.
+    let ready = status.servers.iter().filter(|server| server.alive && server.total_bytes > 0).count();
     [
         ("masters", heard(true), plan.masters),
         ("shadows", heard(false), plan.shadows),
-        ("chunkservers", alive, plan.chunkservers),
+        ("chunkservers", ready, plan.chunkservers),
     ]
     .into_iter()
     .find(|(_, here, wanted)| *here < usize::from(*wanted))
@@ -293,5 +294,22 @@ fn remove_if_exists(path: &Path) -> Result<()> {
             Err(error).with_context(|| format!("can't remove {}", path.display()))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunkserver_is_missing_until_its_first_heartbeat() {
+        let plan = r#"{"masters": 0, "shadows": 0, "chunkservers": 1, "port": 7000, "chunk_bytes": 1048576}"#;
+        let plan: ClusterPlan = serde_json::from_str(plan).unwrap();
+        let missing = |total_bytes| {
+            let servers = vec![pb::ServerStatus { alive: true, total_bytes, ..Default::default() }];
+            describe_missing_servers(&plan, &pb::ClusterStatusReply { servers, ..Default::default() })
+        };
+        assert_eq!(missing(0).as_deref(), Some("0 of 1 chunkservers"));
+        assert_eq!(missing(1 << 30), None);
     }
 }
