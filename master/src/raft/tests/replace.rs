@@ -16,6 +16,12 @@ use crate::identity::{DataDir, MemberIdentity};
 use crate::raft::StartMode;
 use crate::raft::membership::CHECK_PERIOD;
 
+/// The same port at a new loopback address.
+fn on_another_host(address: &str) -> String {
+    let (_, port) = address.rsplit_once(':').unwrap();
+    own_address().replace(":0", &format!(":{port}"))
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_master_at_same_address_replaces_dead_voter() {
     let mut group = group().await;
@@ -155,7 +161,7 @@ async fn master_that_moved_while_others_were_down_is_found() {
     for running in group {
         stopped.push(running.kill().await);
     }
-    let address = moving.address.replace(".1:", ".2:");
+    let address = on_another_host(&moving.address);
     let moved = start_at(moving.dir, &address, moving.start_mode).await;
     // Wait long enough for the moved master to ask whether it is still a member.
     tokio::time::sleep(5 * CHECK_PERIOD).await;
@@ -232,7 +238,7 @@ async fn masters_that_all_moved_find_each_other() {
     let group = group().await;
     make(&group, "early").await;
     let mut stopped = stop_all(group).await;
-    let addresses: Vec<_> = stopped.iter().map(|master| master.address.replace(".1:", ".3:")).collect();
+    let addresses: Vec<_> = stopped.iter().map(|master| on_another_host(&master.address)).collect();
     // One of them is down, so both others are needed.
     let late = stopped.pop().unwrap();
     let mut group = start_moved(stopped, &addresses).await;
