@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use gfs_client::{Client, ClusterStatusReply, Options};
+use gfs_proto::pb::ServerStatus;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -143,14 +144,17 @@ impl Cluster {
     /// # Errors
     /// The cluster does not start.
     pub async fn start_on(shape: Shape, hosts: Arc<dyn Hosts>) -> Result<Self> {
-        let mut cluster = Self::prepare_on(shape, hosts)?;
-        if let Err(error) = cluster.come_up().await {
+        Self::prepare_on(shape, hosts)?.start_prepared().await
+    }
+
+    async fn start_prepared(mut self) -> Result<Self> {
+        if let Err(error) = self.come_up().await {
             // A panic about errors in the logs would hide this error.
-            cluster.judge_elsewhere();
-            let kept = cluster.keep();
+            self.judge_elsewhere();
+            let kept = self.keep();
             return Err(error.context(format!("the cluster's files are kept in {}", kept.display())));
         }
-        Ok(cluster)
+        Ok(self)
     }
 
     async fn come_up(&mut self) -> Result<()> {
@@ -432,7 +436,7 @@ impl Cluster {
                 return Ok(Err(ended));
             }
             self.log_in()?;
-            self.missing(&self.masters_of(ROOT_GROUP), &self.status().await?).map(Ok)
+            self.check_group_is_up(ROOT_GROUP).await.map(Ok)
         })
         .await?
     }
@@ -443,13 +447,32 @@ impl Cluster {
         self.servers.values_mut().try_for_each(check)
     }
 
-    /// Fails if a running chunkserver, or one of these masters that runs, is not in the status of their group.
-    fn missing(&self, masters: &[String], status: &ClusterStatusReply) -> Result<()> {
+    /// Whether the leader has had a heartbeat from a live chunkserver. A registration makes it alive, but tells no size, and
+    /// until then new chunks get fewer replicas. A server whose disks have all failed has no size either.
+    async fn has_reported_space(&self, server: &ServerStatus) -> Result<bool> {
+        if server.total_bytes > 0 {
+            return Ok(true);
+        }
+        let details = self.connect().patience(CALL_TIMEOUT).await?.admin().cluster_details().await?;
+        Ok(details.disks.iter().any(|(id, disks)| {
+            id.raw() == server.id && !disks.is_empty() && disks.iter().all(|disk| disk.failure.is_some())
+        }))
+    }
+
+    /// Fails if a running chunkserver, or a running master of this group, is not part of the group yet.
+    async fn check_group_is_up(&self, group: &str) -> Result<()> {
+        let (masters, status) = (self.masters_of(group), self.status_of(group).await?);
         let running = self.servers.iter().filter(|(_, server)| server.id().is_some());
         for (name, server) in running {
             let address = &server.address;
             let here = if name.starts_with(Role::Chunkserver.prefix()) {
-                status.servers.iter().any(|server| server.alive && server.address == *address)
+                // A server that was emptied shares its address with its former self, which may still count as alive.
+                let listed =
+                    status.servers.iter().filter(|server| server.alive && server.address == *address);
+                match listed.min_by_key(|server| server.last_heartbeat_ms) {
+                    Some(server) => self.has_reported_space(server).await?,
+                    None => false,
+                }
             } else if !masters.contains(name) {
                 true
             } else {
@@ -463,6 +486,15 @@ impl Cluster {
             ensure!(here, "{name} is not part of the cluster yet: {status:?}");
         }
         Ok(())
+    }
+
+    /// Waits until all chunks have their replicas. A write goes on without a server whose disk stalls.
+    ///
+    /// # Errors
+    /// Some chunk still lacks a replica after the time limit.
+    pub async fn wait_until_replicated(&self) -> Result<()> {
+        let is_replicated = |status: &ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
+        self.wait_for_status("all chunks have their replicas", TIMEOUT, is_replicated).await.map(drop)
     }
 
     /// Waits until the status of the cluster meets a condition.

@@ -1,5 +1,5 @@
-//! Clusters on tmpfs, for tests that make one thing slow and expect gfs to name it. The machine's disk is shared with other
-//! tests, and can stall for longer than the injected delay.
+//! Clusters on tmpfs, for tests whose expected result is right only if no disk stalls: that gfs names an injected delay,
+//! for example, or keeps all members of a chunk. The machine's disk is shared with other tests, and can stall for seconds.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,6 +15,14 @@ const TMPFS: &str = "/dev/shm";
 const FREE_BYTES_MIN: u64 = 4 << 30;
 
 impl Cluster {
+    /// Like [`Self::start`], in the directory that [`Self::prepare_in_memory`] chooses.
+    ///
+    /// # Errors
+    /// The cluster does not start.
+    pub async fn start_in_memory(shape: Shape) -> Result<Self> {
+        Self::prepare_in_memory(shape)?.start_prepared().await
+    }
+
     /// Like [`Self::prepare`], on tmpfs if that has room and allows loading a library from it.
     ///
     /// # Errors

@@ -103,7 +103,7 @@ impl Cluster {
             let listed = self.listed_volume(path).await?;
             ensure!(listed.state == VolumeState::Serving, "{listed:?}");
             self.volumes.get_mut(path).context("no such volume")?.listed = Some(listed);
-            self.missing(&self.masters_of(path), &self.status_of(path).await?).map(Ok)
+            self.check_group_is_up(path).await.map(Ok)
         })
         .await?
     }

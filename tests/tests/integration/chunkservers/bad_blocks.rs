@@ -68,7 +68,9 @@ async fn a_file_is_put_together_from_replicas_that_are_all_damaged() {
     let bytes = random_bytes(1_000_000, 1);
     fs.upload("/f", &bytes[..]).await.unwrap();
     fs.copy("/f", "/snapshot").await.unwrap();
-    for (replica, file) in replica_files(&cluster, &fs, "/f", 0).await.iter().enumerate() {
+    let replicas = replica_files(&cluster, &fs, "/f", 0).await;
+    assert_eq!(replicas.len(), 3);
+    for (replica, file) in replicas.iter().enumerate() {
         (0..16).filter(|block| block % 3 != replica).for_each(|block| flip_block(file, block));
     }
     assert!(fs.read("/f").await.unwrap() == bytes);
