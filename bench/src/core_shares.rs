@@ -214,7 +214,10 @@ mod tests {
         let processors = Processors::only([busy.id()]);
         let started = Instant::now();
         let held = Way::Signals { why: String::new() }.hold(&[vec![busy.id()]], 0.1).unwrap();
-        while processors.used() < 2 * PERIOD && started.elapsed() < Duration::from_secs(60) {
+        // Over many periods, so that the process pays back what it has used before a late first signal.
+        while (processors.used() < 2 * PERIOD || started.elapsed() < 20 * PERIOD)
+            && started.elapsed() < Duration::from_secs(60)
+        {
             std::thread::sleep(POLL);
         }
         let (used, elapsed) = (processors.used(), started.elapsed());

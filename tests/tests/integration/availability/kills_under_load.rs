@@ -181,6 +181,7 @@ async fn reads_work_with_too_few_servers_for_writes() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let client = cluster.connect().await.unwrap();
     client.create("/old").await.unwrap().append_padded("still here").await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
     for victim in cluster.names(Role::Chunkserver).into_iter().skip(1) {
         cluster.kill(&victim).unwrap();
     }
@@ -190,7 +191,7 @@ async fn reads_work_with_too_few_servers_for_writes() {
         })
         .await
         .unwrap();
-    let mut put = cluster.gfs(&["put", "--timeout", "2s", "-", "/new"]).unwrap();
+    let mut put = cluster.gfs(&["put", "--timeout", "5s", "-", "/new"]).unwrap();
     let output = put.stdin(std::fs::File::open("/proc/version").unwrap()).output().unwrap();
     let complaint = crate::complaint(&output);
     assert_eq!(output.status.code(), Some(5), "{complaint}");

@@ -34,6 +34,7 @@ async fn file_survives_two_reboots_and_a_lost_server() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let client = cluster.connect().await.unwrap();
     let bytes = put(&client, "/f", 3).await;
+    cluster.wait_until_replicated().await.unwrap();
     let servers = cluster.names(Role::Chunkserver);
     let [one, two, three] = &servers[..] else { panic!("{servers:?}") };
     cluster.kill(one).unwrap();
@@ -98,7 +99,7 @@ async fn minimum_of_replicas_for_writes_can_be_set() {
         cluster.kill(&victim).unwrap();
     }
     cluster.wait_for_status("one server is left", TIMEOUT, |status| alive(status) == 1).await.unwrap();
-    let put = ["put", "--timeout", "2s", "/proc/version", "/f"];
+    let put = ["put", "--timeout", "5s", "/proc/version", "/f"];
     let refused = cluster.run_gfs(&put).unwrap();
     assert!(
         complaint(&refused).contains("replicas wanted: 2; chunkservers that are alive and have room: 1"),

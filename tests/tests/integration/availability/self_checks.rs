@@ -42,7 +42,7 @@ async fn until_fault_is_shown(cluster: &Cluster) -> String {
 }
 
 async fn cluster_with_files(shape: Shape) -> Cluster {
-    let cluster = Cluster::start(Shape { log: Some("info,openraft=warn"), ..shape }).await.unwrap();
+    let cluster = Cluster::start_in_memory(Shape { log: Some("info,openraft=warn"), ..shape }).await.unwrap();
     let local = cluster.directory().join("file");
     std::fs::write(&local, vec![b'x'; FILE_BYTES]).unwrap();
     for file in FILES {

@@ -13,6 +13,13 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.success());
 }
 
+/// Pauses the server meanwhile, like a snapshot of its machine: `cp` fails if a file that it has listed is renamed.
+fn copy_running(cluster: &mut Cluster, name: &str, to: &Path) {
+    cluster.pause(name).unwrap();
+    copy(&cluster.data_of(name), to);
+    cluster.resume(name).unwrap();
+}
+
 /// Starts a chunkserver with this directory, on a free port, with its errors on stderr.
 pub(crate) fn chunkserver(cluster: &Cluster, data: &Path) -> Child {
     let listen = free_address().unwrap();
@@ -92,7 +99,7 @@ async fn copied_directory_of_a_live_server_is_refused() {
     let address = cluster.address_of(&name).unwrap();
     // The directory is copied while the server runs, as in a cloned disk image.
     let clone = cluster.directory().join("clone");
-    copy(&cluster.data_of(&name), &clone);
+    copy_running(&mut cluster, &name, &clone);
     let text = refusal(chunkserver(&cluster, &clone)).await.unwrap();
     assert!(text.contains(&format!("runs at {address} already")), "{text}");
     let status = cluster.status().await.unwrap();
@@ -119,7 +126,7 @@ async fn a_replaced_disk_is_added_on_request() {
     };
     let is_alive = async |address: &str| {
         let known = |status: &gfs_client::ClusterStatusReply| {
-            status.servers.iter().any(|server| server.alive && server.address == address)
+            status.servers.iter().any(|server| server.total_bytes > 0 && server.address == address)
         };
         cluster.wait_for_status("the server is up", TIMEOUT, known).await.unwrap();
     };
@@ -164,7 +171,7 @@ async fn a_replaced_disk_is_added_on_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn chunkserver_restored_from_a_copy_loses_no_data() {
-    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let mut cluster = Cluster::start_in_memory(Shape::default()).await.unwrap();
     let file = cluster.connect().await.unwrap().create("/f").await.unwrap();
     file.append_padded("old ").await.unwrap();
     // Copy the directory while the server runs. The chunk gets no new grant afterwards, so its version
@@ -173,7 +180,7 @@ async fn chunkserver_restored_from_a_copy_loses_no_data() {
     let name = names.remove(0);
     let data = cluster.data_of(&name);
     let backup = cluster.directory().join("backup");
-    copy(&data, &backup);
+    copy_running(&mut cluster, &name, &backup);
     file.append_padded("new").await.unwrap();
     // Wait until the server has written a newer stamp into the directory, and the masters know this stamp.
     // The copy lacks the stamp.

@@ -63,6 +63,7 @@ async fn fsck_lists_missing_replicas() {
     let empty = cluster.directory().join("empty");
     std::fs::write(&empty, "").unwrap();
     printed(&run(&["put", empty.to_str().unwrap(), "/a/none"]));
+    cluster.wait_until_replicated().await.unwrap();
     let (code, chunks, sum) = fsck(&cluster).unwrap();
     assert_eq!((code, chunks.len(), &sum["chunks"]), (0, 0, &9.into()), "{sum}");
     assert!(printed(&run(&["fsck", "/a/b"])).starts_with("2 files, 6 chunks: 0 wait"));
@@ -120,6 +121,7 @@ async fn fsck_decision_restores_chunk_after_power_cut() {
     synced.create("/synced").await.unwrap().append_padded("safe").await.unwrap();
     let file = client.create("/promised").await.unwrap();
     synced.open("/promised").await.unwrap().append_padded("one;").await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
     file.append_padded("two;").await.unwrap();
     // Sync the disk of one server, so that its replica survives the power cut. The other replicas may be
     // lost.

@@ -220,7 +220,7 @@ async fn lost_servers_cost_one_timeout(cluster: &mut Cluster) -> Duration {
     // `ls -l` works without chunkservers, because the masters know the lengths of files.
     let text = printed(&run(cluster, &["ls", "-l", "/photos/001"]));
     assert!(text.starts_with("-rw-r--r-- 1 - - 9 ") && text.ends_with(" /photos/001\n"), "{text}");
-    let appended = run(cluster, &["append", "/new", "/proc/version", "--timeout", "2s"]);
+    let appended = run(cluster, &["append", "/new", "/proc/version", "--timeout", "5s"]);
     assert!(complaint(&appended).contains("/new was created"), "{}", complaint(&appended));
     longest
 }

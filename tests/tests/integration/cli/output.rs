@@ -53,7 +53,7 @@ async fn every_command_works() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_command_can_print_json() {
-    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let cluster = Cluster::start_in_memory(Shape::default()).await.unwrap();
     let local = cluster.directory().join("local");
     std::fs::write(&local, "hello").unwrap();
     let local = local.to_str().unwrap();

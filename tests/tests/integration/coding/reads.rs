@@ -60,6 +60,8 @@ async fn members_find_their_siblings_without_a_leader() {
     let mut coded = CodedCluster::on(Cluster::start(shape).await.unwrap(), "2+2").await;
     let bytes = coded.write_coded(FILE, CHUNK_BYTES).await;
     let holder = coded.holder(&coded.chunks(FILE).await[0], 0).await;
+    // Waits until the shadow knows the shards.
+    gfs_tests::compare_states(&coded.cluster).await.unwrap();
     let tolerant = coded.cluster.connect().max_staleness(Duration::from_secs(600)).await.unwrap();
     let file = tolerant.open(FILE).await.unwrap();
     assert!(file.read_at(0, CHUNK_BYTES as u64).await.unwrap() == bytes);

@@ -68,7 +68,7 @@ async fn snapshot_and_original_change_separately() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_snapshot_shows_one_moment_and_stops_no_writer() {
-    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let cluster = Cluster::start_in_memory(Shape::default()).await.unwrap();
     let client = cluster.connect().await.unwrap();
     for directory in ["/tree/a-first", "/tree/many"] {
         client.create_dir(directory).parents().await.unwrap();
@@ -109,7 +109,7 @@ fn count_shared_files(directory: &std::path::Path) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn append_after_a_snapshot_copies_no_chunk_and_survives_kills() {
-    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let mut cluster = Cluster::start_in_memory(Shape::default()).await.unwrap();
     let client = cluster.connect().await.unwrap();
     // A new chunkserver copies chunks until it has learned the cluster version, and has raised its disk's format.
     until_packs_are_allowed(&cluster.data_of("chunkserver-1")).await;

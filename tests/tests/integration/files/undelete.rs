@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use gfs_client::fs::{Changes, ErrorKind, EventKind, Gfs, UndeleteOutcome, Versioning};
-use gfs_tests::{Cluster, Shape};
+use gfs_tests::{Cluster, Shape, TIMEOUT};
 
 use crate::s3::keys::{Gateway, Key};
 use crate::security::authentication::{Person, closed, json_of, operate};
@@ -241,6 +241,8 @@ async fn written_comes_only_when_the_writer_has_finished() {
     assert_eq!(events.next().await.unwrap(), None);
     file.write_at(4, "half").await.unwrap();
     file.flush().await.unwrap();
+    // `flush` waits only a second for the masters.
+    tokio::time::timeout(TIMEOUT, events.wait()).await.unwrap().unwrap();
     let event = events.next().await.unwrap().unwrap();
     assert_eq!((event.kind, event.length), (EventKind::Written, Some(8)));
 }

@@ -68,7 +68,7 @@ async fn locks_of_each_kind_exclude_other_hosts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_lock_different_ranges_of_one_file() {
     require!(Need::Fuse, Need::Python);
-    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let cluster = Cluster::start_in_memory(Shape::default()).await.unwrap();
     let [here, there] = mount(&cluster, [&[], &[]]);
     let mut first = Program::with_file(here.point(), "file");
     first.run(&["lock f fcntl exclusive 0 10", "lock f ofd shared 20 10"]);

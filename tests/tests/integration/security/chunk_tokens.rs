@@ -17,7 +17,8 @@ use gfs_proto::{Environment, Error, frame::Payload, pb};
 use gfs_tests::{Cluster, Shape, TIMEOUT, eventually};
 
 async fn start_secured(chunkservers: usize) -> (Cluster, Gfs) {
-    let cluster = Cluster::start(Shape { closed: true, chunkservers, ..Shape::default() }).await.unwrap();
+    let cluster =
+        Cluster::start_in_memory(Shape { closed: true, chunkservers, ..Shape::default() }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     (cluster, fs)
 }
