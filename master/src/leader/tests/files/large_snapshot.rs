@@ -5,7 +5,7 @@ use gfs_proto::path::FilePath;
 
 use crate::leader::files::snapshot::STUCK_MAX;
 use crate::leader::tests::*;
-use crate::state::lookup::read;
+use crate::state::lookup::{cut, read};
 use crate::state::namespace::large_snapshot::BUILD_ROWS_MAX;
 use crate::state::namespace::snapshot_cut::LeaseSearch;
 use crate::state::{Applied, SnapshotBuild};
@@ -143,6 +143,39 @@ async fn copy_on_write_does_not_wait_for_the_end_of_a_snapshot() {
     assert_ne!(leased.handle, handle);
     stage.parts.snapshots.continue_large_snapshot(&stage.reign).await.unwrap();
     assert!(root_of(&stage, "/s").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_snapshot_stops_no_writer_after_its_cut() {
+    const COMMIT: Duration = Duration::from_millis(10);
+    let stage = Stage::new(4);
+    let position = ChunkPosition { file: stage.file, index: ChunkIndex::from_raw(0) };
+    let handle = stage.add_chunk(0);
+    let lease = || stage.parts.leases.unshare_and_lease_chunk(&stage.reign, position, handle, None);
+    lease().await.unwrap();
+    stage.propose(Command::Mkdir { path: path("/d"), parents: false }).unwrap();
+    // The build needs more commits than a copy on write and its lease.
+    for number in 0..12 * BUILD_ROWS_MAX {
+        stage.propose(Command::Create { path: path(&format!("/d/{number}")), replication: 0 }).unwrap();
+    }
+    stage.propose(Command::Rename { source: path("/f"), target: path("/d/last"), replace: false }).unwrap();
+    begin_with_source(&stage, "/d");
+    stage.log.set_delay(COMMIT);
+    let writer = async {
+        while cut::active(&*stage.view()).unwrap().is_none() {
+            tokio::time::sleep(COMMIT).await;
+        }
+        stage.propose(Command::Create { path: path("/d/new"), replication: 0 }).unwrap();
+        assert_ne!(lease().await.unwrap().handle, handle);
+        assert!(build(&stage).is_some(), "the writer has waited for the end of the snapshot");
+    };
+    let (built, written) = tokio::join!(
+        stage.parts.snapshots.continue_large_snapshot(&stage.reign),
+        tokio::time::timeout(STUCK_MAX, writer)
+    );
+    assert_eq!((built, written, root_of(&stage, "/s/new")), (Ok(()), Ok(()), None));
+    let copy = root_of(&stage, "/s/last").unwrap();
+    assert_eq!(read::file_chunks(&*stage.view(), copy, position.index, 1).unwrap()[0].1.handle, handle);
 }
 
 #[tokio::test(start_paused = true)]
