@@ -447,8 +447,8 @@ impl Cluster {
         self.servers.values_mut().try_for_each(check)
     }
 
-    /// Whether the leader has had a heartbeat from a live chunkserver. A registration makes it alive, but tells no size, and
-    /// until then new chunks get fewer replicas. A server whose disks have all failed has no size either.
+    /// Whether the leader has had a heartbeat from this chunkserver. Before the first one, its size is 0 and it gets no
+    /// replicas. The size is also 0 if all its disks have failed.
     async fn has_reported_space(&self, server: &ServerStatus) -> Result<bool> {
         if server.total_bytes > 0 {
             return Ok(true);
@@ -466,7 +466,7 @@ impl Cluster {
         for (name, server) in running {
             let address = &server.address;
             let here = if name.starts_with(Role::Chunkserver.prefix()) {
-                // A server that was emptied shares its address with its former self, which may still count as alive.
+                // A wiped server gets a new id. Its old id has the same address, and may still count as alive.
                 let listed =
                     status.servers.iter().filter(|server| server.alive && server.address == *address);
                 match listed.min_by_key(|server| server.last_heartbeat_ms) {

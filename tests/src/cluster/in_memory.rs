@@ -1,5 +1,5 @@
-//! Clusters on tmpfs, for tests whose expected result is right only if no disk stalls: that gfs names an injected delay,
-//! for example, or keeps all members of a chunk. The machine's disk is shared with other tests, and can stall for seconds.
+//! Clusters on tmpfs, for tests that a disk stall would break. The machine's disk is shared with other tests, and can
+//! stall for seconds. gfs then rightly reports a slow disk, or goes on with fewer replicas.
 
 use std::path::Path;
 use std::sync::Arc;

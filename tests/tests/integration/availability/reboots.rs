@@ -67,8 +67,7 @@ async fn either_of_two_replicas_serves_without_the_other() {
         cluster.restart(&servers[first]).unwrap();
         reads(&client, "/f", &bytes).await;
         cluster.restart(&servers[second]).unwrap();
-        let whole = |status: &ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
-        cluster.wait_for_status("both servers have everything again", TIMEOUT, whole).await.unwrap();
+        cluster.wait_until_replicated().await.unwrap();
     }
 }
 
@@ -86,8 +85,7 @@ async fn cluster_works_while_one_of_three_servers_is_away() {
     let below = |status: &ClusterStatusReply| status.counted && status.chunks_below_goal == 7;
     cluster.wait_for_status("all chunks are below their goal", TIMEOUT, below).await.unwrap();
     cluster.restart(&victim).unwrap();
-    let whole = |status: &ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
-    cluster.wait_for_status("the server has everything again", TIMEOUT, whole).await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
     reads(&client, "/new", &bytes).await;
     reads(&client, "/log", b"before;meanwhile;").await;
 }

@@ -126,7 +126,10 @@ async fn a_replaced_disk_is_added_on_request() {
     };
     let is_alive = async |address: &str| {
         let known = |status: &gfs_client::ClusterStatusReply| {
-            status.servers.iter().any(|server| server.total_bytes > 0 && server.address == address)
+            status
+                .servers
+                .iter()
+                .any(|server| server.alive && server.total_bytes > 0 && server.address == address)
         };
         cluster.wait_for_status("the server is up", TIMEOUT, known).await.unwrap();
     };
@@ -208,8 +211,7 @@ async fn chunkserver_restored_from_a_copy_loses_no_data() {
     // Until the server has registered again, the status shows the state from before the restart.
     until_reported(&cluster, &address).await;
     crate::until_printed(&cluster, "fsck", &[]).await;
-    let whole = |status: &gfs_client::ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
-    cluster.wait_for_status("all replicas are current", TIMEOUT, whole).await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
     names.iter().for_each(|other| cluster.kill(other).unwrap());
     let read = eventually("the copy is read", TIMEOUT, async || {
         let output = cluster.run_gfs(&["cat", "/f"])?;

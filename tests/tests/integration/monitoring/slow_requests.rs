@@ -229,7 +229,7 @@ async fn slow_link_is_named_behind_each_interface() {
     let to_chunkserver = SlowLink::before(&mut cluster, "chunkserver-2").await;
     cluster.restart_all().unwrap();
     let is_up = |status: &gfs_client::ClusterStatusReply| {
-        status.servers.iter().filter(|it| it.total_bytes > 0).count() == 3
+        status.servers.iter().filter(|it| it.alive && it.total_bytes > 0).count() == 3
     };
     cluster.wait_for_status("the chunkservers are there", TIMEOUT, is_up).await.unwrap();
     fill(&cluster, 1).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gfs_client::fs::{Changes, Gfs, New, Result};
-use gfs_tests::{Cluster, OldProgram, Release, Role, Shape, TIMEOUT, compare_states, require};
+use gfs_tests::{Cluster, OldProgram, Release, Role, Shape, compare_states, require};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -45,8 +45,7 @@ async fn servers_return_to_release_5ff9131_while_the_version_is_held() {
         }
     }
     store(&client, "/held", "two\n").await;
-    let is_whole = |status: &gfs_client::ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
-    cluster.wait_for_status("all chunks have their replicas", TIMEOUT, is_whole).await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
     // The masters don't keep the sums yet.
     let checked = printed(&cluster.run_gfs(&["fsck"]).unwrap());
     assert!(checked.starts_with("2 files, 2 chunks"), "{checked}");

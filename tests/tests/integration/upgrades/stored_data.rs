@@ -7,9 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use gfs_tests::{
-    Cluster, Hosts, Loopback, PortReservation, Shape, TIMEOUT, eventually, require, unpack_old_data,
-};
+use gfs_tests::{Cluster, Hosts, Loopback, PortReservation, Shape, eventually, require, unpack_old_data};
 
 use super::release_at;
 use crate::s3::keys::{Gateway, Key};
@@ -104,8 +102,7 @@ async fn check_that_it_works(cluster: &Cluster) {
     let new = cluster.directory().join("new");
     printed(&cluster.run_gfs(&["put", "-q", new.to_str().unwrap(), "/a-new-file"]).unwrap());
     assert_eq!(printed(&cluster.run_gfs(&["cat", "/a-new-file"]).unwrap()), "new\n");
-    let is_whole = |status: &gfs_client::ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
-    cluster.wait_for_status("all chunks have their replicas", TIMEOUT, is_whole).await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
     printed(&cluster.run_gfs(&["fsck"]).unwrap());
     gfs_tests::check_no_alarm(cluster).await.unwrap();
 }
