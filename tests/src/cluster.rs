@@ -189,8 +189,7 @@ impl Cluster {
             directory: Some(directory),
             shape,
             hosts: hosts.clone(),
-            // openraft logs this if an answer to a heartbeat arrives while the master stops.
-            expected_errors: vec!["openraft::core::heartbeat::worker"],
+            expected_errors: Vec::new(),
             judged_elsewhere: false,
             ends_expected: false,
             command_program: None,

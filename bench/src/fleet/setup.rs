@@ -50,9 +50,7 @@ impl Fleet {
             closed: true,
             ..Shape::default()
         };
-        let mut cluster = Cluster::start(shape).await?;
-        // openraft logs this if the last master stops while heartbeats wait for a quorum.
-        cluster.expect_error("openraft::raft::raft_inner");
+        let cluster = Cluster::start(shape).await?;
         let emulated = if is_real { None } else { Some(EmulatedFleet::start(&cluster, layout).await?) };
         let mut fleet = Self { cluster, layout, files: Arc::new([]), emulated };
         fleet.wait_until_all_serve(TIMEOUT).await?;

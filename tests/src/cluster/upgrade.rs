@@ -10,6 +10,15 @@ use crate::wait::{TIMEOUT, eventually};
 
 /// Masters and chunkservers log this when they begin to serve requests.
 const STARTED: &str = " started ";
+/// Parts of openraft's harmless ERROR lines, which releases before 0.14.3 don't drop
+/// (cli/src/process/logging/harmless_errors.rs).
+const HARMLESS_IN_OLD_RELEASES: [&str; 5] = [
+    ": raft stopped",
+    "failed to receive from RaftCore",
+    " to RaftCore; when:",
+    "sm::Worker may have shutdown",
+    " step error: ",
+];
 
 impl Cluster {
     /// Like [`Cluster::start`], but this program runs the servers and all commands, such as mounts.
@@ -26,6 +35,7 @@ impl Cluster {
 
     /// From its next start on, each server runs this program instead of the program under test.
     pub fn use_program(&mut self, program: &Path) {
+        self.expected_errors.extend(HARMLESS_IN_OLD_RELEASES);
         for server in self.servers.values_mut() {
             server.program = Some(program.to_owned());
         }
@@ -45,6 +55,7 @@ impl Cluster {
     /// # Errors
     /// Those of [`Cluster::restart_cleanly`].
     pub async fn downgrade(&mut self, name: &str, program: &Path) -> Result<()> {
+        self.expected_errors.extend(HARMLESS_IN_OLD_RELEASES);
         self.server(name)?.program = Some(program.to_owned());
         self.restart_cleanly(name).await
     }

@@ -4,6 +4,7 @@
 
 mod control;
 mod fields;
+mod harmless_errors;
 mod line_format;
 mod recent_lines;
 
@@ -41,7 +42,10 @@ pub(crate) fn start_logging(verbosity: Verbosity) -> anyhow::Result<()> {
         .log_internal_errors(false)
         .fmt_fields(line_format::EscapedFields)
         .event_format(line_format::LineFormat);
-    let subscriber =
-        tracing_subscriber::registry().with(filter).with(lines).with(recent_lines::KeepRecentLines);
+    let subscriber = tracing_subscriber::registry()
+        .with(filter)
+        .with(harmless_errors::DropHarmlessErrors)
+        .with(lines)
+        .with(recent_lines::KeepRecentLines);
     subscriber.try_init().map_err(|error| anyhow::anyhow!("can't start logging: {error}"))
 }

@@ -1,5 +1,7 @@
 //! The disks of masters hang, fail for a while, or are damaged; and what operators are told without a quorum.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use gfs_tests::{
     Cluster, DiskFault, DiskOperation, FailingDisks, Need, Role, Shape, TIMEOUT, eventually, require,
@@ -54,6 +56,34 @@ async fn leader_whose_disk_hangs_hands_over_until_it_answers() {
     disks.end(&old).unwrap();
     see_green(&cluster).await;
     assert_eq!(spare_masters(&cluster), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn master_that_stops_during_a_slow_sync_logs_no_error() {
+    /// Longer than a stopping master waits for the calls that it serves.
+    const STALL: Duration = Duration::from_secs(4);
+    require!(Need::Program("cc"));
+    let (mut cluster, disks) =
+        start_with_failing_disks(Shape { shadows: 1, chunkservers: 0, ..Shape::default() }).await;
+    // On a busy machine, the steps before the stop can take long enough for this.
+    cluster.expect_error("this master's disk hangs");
+    let shadow = cluster.names(Role::Shadow).remove(0);
+    let stall = DiskFault { operations: vec![DiskOperation::Sync], error: None, one_in: 1 };
+    disks.begin(&shadow, &stall).unwrap();
+    run_once(&cluster, "mkdir /unsynced", &[]);
+    let is_syncing = async || {
+        ensure!(disks.hits(&shadow)?.values().any(|hits| *hits > 0), "no sync yet");
+        Ok(())
+    };
+    eventually("the shadow syncs the entry", TIMEOUT, is_syncing).await.unwrap();
+    // A running leader would cancel its call.
+    cluster.pause("master-1").unwrap();
+    let end_stall = async {
+        tokio::time::sleep(STALL).await;
+        disks.end(&shadow)
+    };
+    tokio::try_join!(cluster.stop_cleanly(&shadow), end_stall).unwrap();
+    assert_eq!(cluster.unexpected_errors(), Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread")]
