@@ -60,6 +60,7 @@ pub(super) struct NodeInner {
     pub(super) id: MasterId,
     pub(super) store: Arc<StateStore>,
     pub(super) log: Weak<log::SharedLog>,
+    pub(super) log_while_open: Weak<()>,
     pub(super) log_poison: Arc<Poison>,
     pub(super) notifiers: Notifiers,
     pub(super) network: Arc<Network>,
@@ -548,7 +549,7 @@ impl Node {
         let closed = async {
             // Wait until both stores are unused: the log's writer may still be writing its queue, and
             // openraft's state machine task may still run.
-            while self.inner.log.strong_count() > 0 || Arc::strong_count(&self.inner.store) > 1 {
+            while self.inner.log_while_open.strong_count() > 0 || Arc::strong_count(&self.inner.store) > 1 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };

@@ -273,6 +273,7 @@ async fn start_raft(
     let own = OwnReleaseAndVersionLimit::open(&config.release, data_dir.dir())?;
     let network = Arc::new(Network::new(environment.clone(), cluster, id.raw(), restart, own));
     let log_shared = Arc::downgrade(log.shared());
+    let log_while_open = Arc::downgrade(&log.shared().while_open);
     let log_poison = log.shared().poison.clone();
     let activities = [log.shared().activity.clone(), state.activity.clone()];
     let settings = Arc::new(raft_config(config, cluster)?);
@@ -331,6 +332,7 @@ async fn start_raft(
         id,
         store: state,
         log: log_shared,
+        log_while_open,
         log_poison,
         notifiers,
         network,

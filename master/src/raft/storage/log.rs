@@ -98,6 +98,8 @@ impl Drop for Writer {
 /// State shared by the writer thread, the readers and the store.
 pub(crate) struct SharedLog {
     db: DB,
+    /// Dropped after `db`. A weak reference to the log itself is dead already while RocksDB still closes its files.
+    pub(crate) while_open: Arc<()>,
     /// The log's first and last index and its newest entries, including those not yet on the disk. Locked
     /// briefly; the only disk access under the lock is opening a RocksDB iterator.
     tail: RwLock<LogTail>,
@@ -246,6 +248,7 @@ impl LogStore {
         let (vote, committed, tail) = load_vote_and_tail(&db)?;
         let shared = Arc::new(SharedLog {
             db,
+            while_open: Arc::default(),
             tail: RwLock::new(tail),
             vote: Mutex::new(vote),
             newest_vote: Mutex::new(vote),
