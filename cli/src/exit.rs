@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::io::Write;
-use std::process::ExitCode;
 
 use gfs_client::fs;
 use gfs_gateway::http_post::PostError;
@@ -289,12 +288,12 @@ fn escape_and_indent(text: &str) -> String {
 }
 
 /// Prints an error on stderr with the advice for it, and returns the exit code.
-pub(crate) fn report_error(error: &anyhow::Error, verbosity: Verbosity) -> ExitCode {
+pub(crate) fn report_error(error: &anyhow::Error, verbosity: Verbosity) -> u8 {
     if is_closed_pipe(error) {
-        return ExitCode::from(OTHER);
+        return OTHER;
     }
     if let Some(CommandFailed { code }) = error.downcast_ref() {
-        return ExitCode::from(*code);
+        return *code;
     }
     print_to_stderr(&format!("gfs: {}", message_of(error)));
     // The advice is for users, not for the log of a server.
@@ -303,7 +302,7 @@ pub(crate) fn report_error(error: &anyhow::Error, verbosity: Verbosity) -> ExitC
     {
         print_to_stderr(&format!("     {step}"));
     }
-    ExitCode::from(code_of(error))
+    code_of(error)
 }
 
 /// Whether the reader of our output is gone, as with `| head`: that needs no message.

@@ -24,12 +24,13 @@ use crate::connection::command_trace::CommandTrace;
 use crate::output::Verbosity;
 
 /// Runs the command line of this process. `commit` is appended to the version text: " (a1b2c3d)", or empty.
+/// A server ends the process instead of returning.
 pub fn main(commit: &str) -> ExitCode {
     args::set_version(commit);
     gfs_client::fs::Door::set_release(args::version());
     let arguments = args::normalize_arguments(std::env::args_os());
     if let Err(error) = process::secret_input::refuse_secret_arguments(&arguments) {
-        return exit::report_error(&error, Verbosity::Command);
+        return exit::report_error(&error, Verbosity::Command).into();
     }
     let cli = Cli::parse_or_exit(arguments);
     let server = matches!(
@@ -44,13 +45,17 @@ pub fn main(commit: &str) -> ExitCode {
     let verbosity = if server { Verbosity::Server } else { Verbosity::Command };
     if cli.command.lacks_target() {
         let error = exit::usage_error("two paths are needed: the source and the target");
-        return exit::report_error(&error, verbosity);
+        return exit::report_error(&error, verbosity).into();
     }
     let trace = (!server).then(|| CommandTrace::begin(&cli.name));
     let error = run(cli, verbosity, trace.as_ref().map(|trace| trace.timing.clone())).err();
-    let code = error.as_ref().map_or(ExitCode::from(exit::OK), |error| exit::report_error(error, verbosity));
+    let code = error.as_ref().map_or(exit::OK, |error| exit::report_error(error, verbosity));
     trace.inspect(|trace| trace.print_if_useful(error.as_ref()));
-    code
+    if server {
+        // `exit` would destroy RocksDB's global objects, and a thread that still closes a database would then abort.
+        signal_hook::low_level::exit(code.into());
+    }
+    code.into()
 }
 
 fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
