@@ -34,7 +34,7 @@ pub(crate) enum Admission {
 pub(super) struct ServerProcesses {
     /// The registered process.
     boot: BootId,
-    /// Processes at other addresses that want to register, and since when.
+    /// Other processes that want to register, and since when.
     waiting: BTreeMap<BootId, Moment>,
     /// The previous process at the same address, which the registered one has replaced.
     replaced: Option<BootId>,
@@ -44,6 +44,14 @@ pub(super) struct ServerProcesses {
 impl ServerProcesses {
     fn new(boot: BootId) -> Self {
         Self { boot, waiting: BTreeMap::new(), replaced: None, refused: BTreeSet::new() }
+    }
+
+    /// Notes that a process waits, and returns since when.
+    fn note_waiting(&mut self, boot: BootId, now: Moment) -> Moment {
+        if self.waiting.len() >= OTHERS_MAX && !self.waiting.contains_key(&boot) {
+            self.waiting.clear();
+        }
+        *self.waiting.entry(boot).or_insert(now)
     }
 
     fn refuse(&mut self, boot: BootId) {
@@ -76,7 +84,12 @@ impl Cluster {
             return Admission::Refused(server.address.clone());
         }
         if processes.replaced == Some(boot) {
+            // One request proves nothing: the process may have sent it just before it ended.
+            if now < processes.note_waiting(boot, now).plus(PROOF) {
+                return Admission::Wait(server.address.clone());
+            }
             // The original process is still alive, so the process that replaced it runs on a copied directory.
+            processes.waiting.remove(&boot);
             processes.refuse(processes.boot);
             (processes.boot, processes.replaced) = (boot, None);
             return Admission::Admitted;
@@ -86,10 +99,7 @@ impl Cluster {
             processes.replaced = Some(std::mem::replace(&mut processes.boot, boot));
             return Admission::Admitted;
         }
-        if processes.waiting.len() >= OTHERS_MAX && !processes.waiting.contains_key(&boot) {
-            processes.waiting.clear();
-        }
-        let since = *processes.waiting.entry(boot).or_insert(now);
+        let since = processes.note_waiting(boot, now);
         if server.last_heard >= since.plus(PROOF) {
             processes.waiting.remove(&boot);
             processes.refuse(boot);
@@ -179,15 +189,25 @@ mod tests {
     }
 
     #[test]
+    fn late_request_of_the_ended_process_does_not_stop_the_restarted_one() {
+        let mut master = Master(Cluster::default());
+        master.register(1, "a:1", 0);
+        master.register(2, "a:1", 100);
+        master.register(1, "a:1", 2000);
+        assert_eq!(master.register(2, "a:1", 2100), Admission::Admitted);
+    }
+
+    #[test]
     fn original_process_wins_over_a_clone_of_its_machine() {
         let mut master = Master(Cluster::default());
         master.register(1, "a:1", 0);
         // Process 2 runs on a clone of the whole machine, so it announces the same address.
         assert_eq!(master.register(2, "a:1", 100), Admission::Admitted);
         assert!(!master.beat(1, 300), "process 1 has to register again");
-        assert_eq!(master.register(1, "a:1", 310), Admission::Admitted);
-        assert!(!master.beat(2, 500));
-        assert_eq!(master.register(2, "a:1", 510), Admission::Refused(at_a()));
-        assert!(master.beat(1, 600));
+        assert_eq!(master.register(1, "a:1", 310), Admission::Wait(at_a()));
+        assert_eq!(master.register(1, "a:1", 1310), Admission::Admitted);
+        assert!(!master.beat(2, 1500));
+        assert_eq!(master.register(2, "a:1", 1510), Admission::Refused(at_a()));
+        assert!(master.beat(1, 1600));
     }
 }
