@@ -311,7 +311,17 @@ impl Core {
 
     #[gfs_transport::boxed]
     pub(crate) async fn hold_version(&self, hold: bool) -> Result<u32> {
+        let mut backoff = self.backoff();
         self.masters.refresh_members().await?;
+        loop {
+            match self.try_hold_version(hold).await {
+                Err(error @ Error::Unavailable { .. }) => backoff.pause(&error).await.or(Err(error))?,
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn try_hold_version(&self, hold: bool) -> Result<u32> {
         let ask = |mut master: Master| async move {
             let answer = none_if_unimplemented(master.hold_version(pb::HoldVersionRequest { hold }).await);
             answer.map(|reply| reply.into_inner().map(|reply| reply.version)).map_err(Error::from)

@@ -47,6 +47,8 @@ pub(crate) struct OwnReleaseAndVersionLimit {
     path: PathBuf,
     /// An operator's limit for the cluster version.
     held: Mutex<Option<u32>>,
+    /// Locked while the file is written: a client repeats its call if the disk is slow.
+    writing: Mutex<()>,
 }
 
 impl OwnReleaseAndVersionLimit {
@@ -61,7 +63,7 @@ impl OwnReleaseAndVersionLimit {
         };
         let text = none_if_absent(&path, fs::read_to_string(&path)).map_err(|error| unusable(&error))?;
         let held = text.map(|text| text.trim().parse().map_err(|error| unusable(&error))).transpose()?;
-        Ok(Self { release: release.to_owned(), path, held: Mutex::new(held) })
+        Ok(Self { release: release.to_owned(), path, held: Mutex::new(held), writing: Mutex::default() })
     }
 
     pub(crate) fn report(&self) -> VersionReport {
@@ -73,6 +75,7 @@ impl OwnReleaseAndVersionLimit {
     /// Keeps the cluster version from rising above `version`; `None` removes the limit. The setting is durable.
     /// Blocks on the disk.
     pub(crate) fn store_version_limit(&self, version: Option<u32>) -> io::Result<()> {
+        let _writing = self.writing.lock();
         if let Some(version) = version {
             replace_file(&self.path, format!("{version}\n").as_bytes())?;
         } else {

@@ -12,6 +12,9 @@ use crate::monitoring::health_checks::seen::{see, see_green, until_check_fails};
 use crate::monitoring::metrics::http_get;
 use crate::{complaint, json_lines, printed, run_once, until_printed};
 
+/// Longer than the timeout of one call, and than a stopping master waits for the calls that it serves.
+const STALL: Duration = Duration::from_secs(4);
+
 async fn start_with_failing_disks(shape: Shape) -> (Cluster, FailingDisks) {
     let mut cluster = Cluster::prepare(shape).unwrap();
     let disks = FailingDisks::install(&mut cluster).unwrap();
@@ -60,8 +63,6 @@ async fn leader_whose_disk_hangs_hands_over_until_it_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn master_that_stops_during_a_slow_sync_logs_no_error() {
-    /// Longer than a stopping master waits for the calls that it serves.
-    const STALL: Duration = Duration::from_secs(4);
     require!(Need::Program("cc"));
     let (mut cluster, disks) =
         start_with_failing_disks(Shape { shadows: 1, chunkservers: 0, ..Shape::default() }).await;
@@ -84,6 +85,24 @@ async fn master_that_stops_during_a_slow_sync_logs_no_error() {
     };
     tokio::try_join!(cluster.stop_cleanly(&shadow), end_stall).unwrap();
     assert_eq!(cluster.unexpected_errors(), Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holding_the_version_waits_for_a_slow_sync() {
+    require!(Need::Program("cc"));
+    let (mut cluster, disks) = start_with_failing_disks(Shape { chunkservers: 0, ..Shape::default() }).await;
+    let stall = DiskFault { operations: vec![DiskOperation::Sync], error: None, one_in: 1 };
+    disks.begin("master-1", &stall).unwrap();
+    std::thread::scope(|threads| {
+        threads.spawn(|| {
+            std::thread::sleep(STALL);
+            disks.end("master-1").unwrap();
+        });
+        run_once(&cluster, "cluster set --hold-version true", &[]);
+    });
+    cluster.restart_cleanly("master-1").await.unwrap();
+    let status = json_lines(&cluster.run_gfs(&["--json", "cluster", "status"]).unwrap()).remove(0);
+    assert_eq!(status["version_held"], true);
 }
 
 #[tokio::test(flavor = "multi_thread")]
