@@ -49,6 +49,8 @@ pub(crate) struct Process {
     pub(crate) verbosity: Option<&'static str>,
     /// The program to run; `None` for the program under test.
     pub(crate) program: Option<PathBuf>,
+    /// Environment variables that only `program` gets.
+    pub(crate) program_variables: &'static [(&'static str, &'static str)],
 }
 
 impl Process {
@@ -74,6 +76,7 @@ impl Process {
             ends: Vec::new(),
             verbosity: None,
             program: None,
+            program_variables: &[],
         }
     }
 
@@ -111,6 +114,9 @@ impl Process {
             .stderr(log);
         if let Some(verbosity) = self.verbosity {
             command.env("RUST_LOG", verbosity);
+        }
+        if self.program.is_some() {
+            command.envs(self.program_variables.iter().copied());
         }
         self.child = Some(self.hosts.spawn(&self.name, &mut command)?);
         (self.killed, self.ended, self.excused) = (false, None, false);

@@ -85,13 +85,13 @@ impl Release {
     pub fn program(self) -> Result<OldProgram> {
         let path = self.program_file()?;
         if !is_packed(&path) {
-            return Ok(OldProgram { path, _unpacked: None });
+            return Ok(OldProgram { release: self, path, _unpacked: None });
         }
         let prefix = format!("gfs-{}-", self.commit());
         let unpacked = tempfile::Builder::new().prefix(&prefix).tempfile()?.into_temp_path();
         run(Command::new("zstd").args(["-d", "-q", "-f", "-o"]).arg(&unpacked).arg(path))?;
         run(Command::new("chmod").arg("700").arg(&unpacked))?;
-        Ok(OldProgram { path: unpacked.to_path_buf(), _unpacked: Some(unpacked) })
+        Ok(OldProgram { release: self, path: unpacked.to_path_buf(), _unpacked: Some(unpacked) })
     }
     fn program_file(self) -> Result<PathBuf> {
         let commit = self.commit();
@@ -153,6 +153,7 @@ impl Prerequisite for StoredClusters {
 /// The program of an older release.
 #[derive(Debug)]
 pub struct OldProgram {
+    pub(crate) release: Release,
     path: PathBuf,
     /// The file of the program if it was unpacked here. The file is deleted when this value is dropped.
     _unpacked: Option<TempPath>,

@@ -1,11 +1,13 @@
 //! Servers that run another release's program, and their upgrade.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
 
-use super::{Cluster, Shape};
+use super::{Cluster, Role, Shape};
+use crate::release::OldProgram;
 use crate::wait::{TIMEOUT, eventually};
 
 /// Masters and chunkservers log this when they begin to serve requests.
@@ -19,8 +21,29 @@ const HARMLESS_IN_OLD_RELEASES: [&str; 5] = [
     "sm::Worker may have shutdown",
     " step error: ",
 ];
+/// In releases with these cluster versions, garbage collection can delete a small file that another thread of the
+/// leader publishes at that moment. With one worker thread, the two can't overlap.
+const VERSIONS_WITH_RACY_SWEEP: RangeInclusive<u32> = 4..=7;
 
 impl Cluster {
+    /// Like [`Cluster::start_in_memory`], but the servers run an earlier release.
+    ///
+    /// # Errors
+    /// The cluster does not start.
+    pub async fn start_for_upgrade(shape: Shape, old: &OldProgram) -> Result<Self> {
+        // `restart_cleanly` waits for a log line of this level.
+        let mut cluster = Self::prepare_in_memory(Shape { log: Some("info,openraft=error"), ..shape })?;
+        cluster.use_program(old.path());
+        if VERSIONS_WITH_RACY_SWEEP.contains(&old.release.cluster_version()) {
+            for name in cluster.names(Role::Master) {
+                cluster.server(&name)?.program_variables = &[("TOKIO_WORKER_THREADS", "1")];
+            }
+        }
+        cluster.restart_all()?;
+        cluster.wait_until_up().await?;
+        Ok(cluster)
+    }
+
     /// Like [`Cluster::start`], but this program runs the servers and all commands, such as mounts.
     ///
     /// # Errors

@@ -185,11 +185,8 @@ async fn locks_reach_other_hosts_once_the_cluster_is_upgraded() {
     let release = Release::with_cluster_version(8);
     require!(release, Need::Fuse, Need::Python);
     let old = release.program().unwrap();
-    // `Cluster::upgrade` waits for a log line of this level.
-    let mut cluster = Cluster::prepare(Shape { masters: 3, log: Some("info"), ..Shape::default() }).unwrap();
-    cluster.use_program(old.path());
-    cluster.restart_all().unwrap();
-    cluster.wait_until_up().await.unwrap();
+    let mut cluster =
+        Cluster::start_for_upgrade(Shape { masters: 3, ..Shape::default() }, &old).await.unwrap();
     let [here, there] = mount(&cluster, [&[], &[]]);
     let locks = ["lock f flock exclusive", "lock f fcntl exclusive 0 10"];
     let mut holder = Program::with_file(here.point(), "file");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gfs_client::fs::{Changes, Gfs, New, Result};
-use gfs_tests::{Cluster, OldProgram, Release, Role, Shape, compare_states, require};
+use gfs_tests::{Cluster, OldProgram, Release, Role, Shape, TIMEOUT, compare_states, eventually, require};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -14,13 +14,7 @@ const CHANGES: usize = 250;
 
 /// A cluster whose servers run the program of an older release.
 pub(crate) async fn start_old(old: &OldProgram) -> Cluster {
-    // `Cluster::upgrade` waits for a log line of this level.
-    let shape = Shape { masters: 3, log: Some("info"), ..Shape::default() };
-    let mut cluster = Cluster::prepare(Shape { closed: false, ..shape }).unwrap();
-    cluster.use_program(old.path());
-    cluster.restart_all().unwrap();
-    cluster.wait_until_up().await.unwrap();
-    cluster
+    Cluster::start_for_upgrade(Shape { masters: 3, closed: false, ..Shape::default() }, old).await.unwrap()
 }
 
 async fn store(client: &Gfs, path: &str, content: &str) {
@@ -85,9 +79,15 @@ async fn compare_with_masters_of(release: Release) {
         change_at_random(&client, &mut random).await;
         compare_states(&cluster).await.unwrap();
     }
-    cluster.restart_cleanly(&leader).await.unwrap();
-    cluster.wait_until_up().await.unwrap();
-    assert_ne!(cluster.leader().await.unwrap(), leader);
+    // Old releases give up their hand-over after a second, and can then be elected again.
+    eventually("a master of this release leads", TIMEOUT, async || {
+        cluster.restart_cleanly(&leader).await.unwrap();
+        cluster.wait_until_up().await.unwrap();
+        anyhow::ensure!(cluster.leader().await? != leader, "{leader} was elected again");
+        Ok(())
+    })
+    .await
+    .unwrap();
     change_at_random(&client, &mut random).await;
     compare_states(&cluster).await.unwrap();
 }

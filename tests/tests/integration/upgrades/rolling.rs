@@ -312,15 +312,10 @@ async fn upgrade_and_return_under_load(release: Release) {
         masters: 3,
         chunkservers: 4,
         chunk_bytes: CHUNK_BYTES,
-        // `Cluster::upgrade` waits for a log line of this level.
-        log: Some("info"),
         closed: release.cluster_version() >= SECURED_FROM,
         ..Shape::default()
     };
-    let mut cluster = Cluster::prepare(shape).unwrap();
-    cluster.use_program(program.path());
-    cluster.restart_all().unwrap();
-    cluster.wait_until_up().await.unwrap();
+    let mut cluster = Cluster::start_for_upgrade(shape, &program).await.unwrap();
     let old = OldClient {
         program: program.path().to_owned(),
         masters: cluster.masters().join(","),

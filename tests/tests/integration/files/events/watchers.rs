@@ -152,10 +152,7 @@ async fn watcher_is_told_why_the_cluster_version_is_too_low() {
     require!(release);
     let old = release.program().unwrap();
     let shape = Shape { chunkservers: 1, closed: false, ..Shape::default() };
-    let mut cluster = Cluster::prepare(shape).unwrap();
-    cluster.use_program(old.path());
-    cluster.restart_all().unwrap();
-    cluster.wait_until_up().await.unwrap();
+    let mut cluster = Cluster::start_for_upgrade(shape, &old).await.unwrap();
     let refusal = |cluster: &Cluster| complaint(&cluster.run_gfs(&["watch", "/", "--no-wait"]).unwrap());
     assert!(refusal(&cluster).contains("upgrade"), "{}", refusal(&cluster));
     operate(&cluster, &["cluster", "set", "--hold-version", "true"]);
