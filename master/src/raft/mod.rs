@@ -30,7 +30,7 @@ mod start;
 mod storage;
 mod tasks;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod timers;
 mod transport;
 

@@ -6,6 +6,7 @@ mod catch_up;
 mod clocks;
 mod confirmations;
 mod crash;
+pub(crate) mod directory;
 pub(super) mod fault;
 mod full_disks;
 mod group;

@@ -19,6 +19,7 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
+use super::directory::tempdir_in_memory;
 use super::operator::make_leader;
 use crate::identity::{DataDir, MemberIdentity};
 use crate::raft::membership::CHECK_PERIOD;
@@ -189,7 +190,7 @@ pub(super) fn own_address() -> String {
 }
 
 pub(super) async fn start_with(environment: &Environment, start_mode: StartMode) -> Running {
-    start_in(environment, tempfile::tempdir().unwrap(), &own_address(), start_mode).await
+    start_in(environment, tempdir_in_memory(), &own_address(), start_mode).await
 }
 
 impl Running {

@@ -16,10 +16,7 @@ struct Builder;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
-        // Keep the databases in memory if possible: the suite creates a hundred of them, and does not test
-        // durability.
-        let memory = std::path::Path::new("/dev/shm");
-        let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap();
+        let dir = super::directory::tempdir_in_memory();
         let log = LogStore::open(&dir.path().join("log"), "suite", &Workers::Threads).unwrap();
         let state = StateStore::open(&dir.path().join("state"), 1 << 20, &Workers::Threads).unwrap();
         Ok((dir, log, StateMachine::new(Arc::new(state), Notifiers::new(None), Workers::Threads)))

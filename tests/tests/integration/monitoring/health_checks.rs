@@ -182,6 +182,7 @@ async fn stuck_drain_and_misplaced_chunks_are_found() {
     cluster.wait_until_up().await.unwrap();
     cluster.wait_for_status("it has reported", TIMEOUT, |status| status.counted).await.unwrap();
     // Until then, stalled disks keep the others from sending the replica.
+    cluster.expect_error("disk does not answer");
     let stalls = [1, 2, 3]
         .map(|number| slow_disk_flag(&cluster, &format!("chunkserver-{number}")).with_extension("stalled"));
     stalls.iter().for_each(|flag| std::fs::write(flag, "").unwrap());
