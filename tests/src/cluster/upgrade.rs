@@ -91,7 +91,10 @@ impl Cluster {
         self.excuse(name)?;
         self.server(name)?.signal(Signal::TERM)?;
         let (code, log) = self.wait_for_end(name).await?;
-        ensure!(code == Some(0), "{name} exited with {code:?}:\n{log}");
+        // Masters before 0.14.3 can abort in RocksDB's global destructors, after they have stopped.
+        let is_known_abort =
+            self.server(name)?.program.is_some() && log.ends_with(" stopped\npthread lock: Invalid argument");
+        ensure!(code == Some(0) || is_known_abort, "{name} exited with {code:?}:\n{log}");
         Ok(())
     }
 
