@@ -39,8 +39,7 @@ impl Cluster {
                 cluster.server(&name)?.program_variables = &[("TOKIO_WORKER_THREADS", "1")];
             }
         }
-        cluster.restart_all()?;
-        cluster.wait_until_up().await?;
+        cluster.come_up().await?;
         Ok(cluster)
     }
 

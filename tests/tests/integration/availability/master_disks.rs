@@ -12,7 +12,7 @@ use crate::monitoring::health_checks::seen::{see, see_green, until_check_fails};
 use crate::monitoring::metrics::http_get;
 use crate::{complaint, json_lines, printed, run_once, until_printed};
 
-/// Longer than the timeout of one call, and than a stopping master waits for the calls that it serves.
+/// Longer than both the timeout of one call and a stopping master's grace period.
 const STALL: Duration = Duration::from_secs(4);
 
 async fn start_with_failing_disks(shape: Shape) -> (Cluster, FailingDisks) {
@@ -77,7 +77,7 @@ async fn master_that_stops_during_a_slow_sync_logs_no_error() {
         Ok(())
     };
     eventually("the shadow syncs the entry", TIMEOUT, is_syncing).await.unwrap();
-    // A running leader would cancel its call.
+    // Freeze the leader, or it would cancel the append that waits for the sync.
     cluster.pause("master-1").unwrap();
     let end_stall = async {
         tokio::time::sleep(STALL).await;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::Gfs;
-use gfs_client::{Client, ClusterStatusReply, PutOptions};
+use gfs_client::{Client, PutOptions};
 use gfs_tests::{Cluster, Release, Role, Shape, TIMEOUT, Tree, eventually, require, unpack_old_data};
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
@@ -68,17 +68,12 @@ async fn data_of_release_5ff9131_is_returned_whole() {
     let client = cluster.connect().await.unwrap();
     // Wait for repairs: if a chunk is read before all its servers have reported to the masters, its new
     // grant may have only one member.
-    cluster.wait_for_status("all chunks have their replicas", TIMEOUT, is_whole).await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
     printed(&run(&["fsck"]));
     gfs_tests::check_no_alarm(&cluster).await.unwrap();
     check_lengths(&client, "/snapshot", &Tree::read(&local("snapshot-copy")).unwrap(), &["log"])
         .await
         .unwrap();
-}
-
-/// Whether no replica is missing.
-fn is_whole(status: &ClusterStatusReply) -> bool {
-    status.counted && status.chunks_below_goal == 0
 }
 
 /// Waits until the masters know the length of each file below a directory, except those that have changed.
@@ -367,7 +362,7 @@ async fn upgrade_and_return_under_load(release: Release) {
     // The old client has taken a snapshot of the directory. This ended the leases of writers, and the masters
     // then learned the lengths of the files.
     check_lengths(&client, "/before", &Tree::read(&source).unwrap(), &[]).await.unwrap();
-    cluster.wait_for_status("all chunks have their replicas", TIMEOUT, is_whole).await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
     printed(&cluster.run_gfs(&["fsck"]).unwrap());
     gfs_tests::check_no_alarm(&cluster).await.unwrap();
 }
