@@ -2,7 +2,6 @@
 
 mod files;
 
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,6 +14,7 @@ use gfs_proto::path::FilePath;
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::trail::{self, TrailId};
+use gfs_raft::AuditConfig;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
@@ -31,15 +31,6 @@ const _: () = assert!(TEXT_CHARS_MAX > 2 * PATH_BYTES_MAX);
 const STRANGER_TEXT_CHARS_MAX: usize = 200;
 /// How long a master that stops waits for its last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct AuditConfig {
-    pub directory: PathBuf,
-    /// Whether lookups are logged, too.
-    pub reads: bool,
-    /// The space that the master keeps free on this disk for its own stores.
-    pub headroom_bytes: u64,
-}
 
 /// When a call is written to the audit log. Refused calls always are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,123 +1,32 @@
 //! Fuzz targets of this crate (`fuzz/src/lib.rs` says how they are run).
 
-pub(crate) mod generator;
+// By its path: it needs gfs-fuzz, which is no dependency of the library gfs-state.
+#[path = "../state/src/fuzz/generator/mod.rs"]
+#[allow(dead_code, reason = "only gfs-state uses all of it")]
+mod generator;
 
 use std::time::Duration;
 
 use gfs_fuzz::{Dice, Target};
-use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, Epoch, LogIndex, ServerId, Term};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, LogIndex, ServerId, Term};
+use gfs_proto::pb;
 use gfs_proto::time::Moment;
-use gfs_proto::{Error, pb};
+use gfs_state::{MemoryState, View, apply as apply_one};
 
 use crate::cluster::{Cluster, DiskSpace, Registration};
-use crate::identity;
 use crate::leader::fuzz as leader;
-use crate::plan;
-use crate::raft::fuzz as raft;
 use crate::service::fuzz as service;
-use crate::state::schema::codec::{self, Encodable};
-use crate::state::schema::format::{self, StoredReply, system};
-use crate::state::{
-    Chunk, CopyOrigin, Counters, Entry, Master, MemoryState, Proposal, Reply, Server, Session, Settings,
-    Sums, TrashRecord, UncountedEntries, View, WatchedChunk, apply as apply_one, invariant,
-};
 use generator::{Generator, Scope, random_cluster};
 
-/// Maximum number of commands that are generated from one input.
-const COMMANDS_MAX: usize = 90;
 /// Memory that a target may allocate if it builds whole states and checks their invariants.
 const STATE_BYTES_HELD: usize = 8 << 20;
 
 pub const TARGETS: &[Target] = &[
-    Target::new("state_codec", state_codec),
-    Target::new("apply", apply).holding(STATE_BYTES_HELD),
-    Target::new("raft_codec", raft::codec),
-    Target::new("checkpoint", raft::checkpoint),
-    Target::new("backup", raft::backup),
     Target::new("messages", service::messages).holding(STATE_BYTES_HELD),
     Target::new("soft_state", soft_state).holding(STATE_BYTES_HELD),
     Target::new("questions", service::questions).holding(STATE_BYTES_HELD),
     Target::new("answers", leader::answers).holding(STATE_BYTES_HELD),
 ];
-
-/// Decodes the input as a command, a reply, each kind of row and key, and a master's identity. Checks that
-/// each decoder either refuses the input or returns a value that is encoded as the same bytes.
-pub fn state_codec(data: &[u8]) {
-    fn check_round_trip<T: Encodable>(data: &[u8]) {
-        match codec::decode::<T>(data) {
-            Ok(record) => assert_eq!(codec::encode(&record), data, "the value is encoded as other bytes"),
-            Err(codec::DecodeError::UnknownFormat(format)) => assert_eq!(Some(&format), data.first()),
-            Err(codec::DecodeError::Malformed) => {}
-        }
-    }
-    check_round_trip::<Proposal>(data);
-    check_round_trip::<Reply>(data);
-    check_round_trip::<Settings>(data);
-    check_round_trip::<Counters>(data);
-    check_round_trip::<Entry>(data);
-    check_round_trip::<TrashRecord>(data);
-    check_round_trip::<Chunk>(data);
-    check_round_trip::<CopyOrigin>(data);
-    check_round_trip::<Server>(data);
-    check_round_trip::<Master>(data);
-    check_round_trip::<Session>(data);
-    check_round_trip::<StoredReply>(data);
-    check_round_trip::<Sums>(data);
-    check_round_trip::<WatchedChunk>(data);
-    check_round_trip::<UncountedEntries>(data);
-    check_keys(data);
-    identity::fuzz_parse(data);
-    if let Ok(proposal) = Proposal::decode(data) {
-        assert!(!proposal.to_string().is_empty());
-    }
-    if let Ok(Reply { result: Err(rejected), .. }) = Reply::decode(data) {
-        assert!(!Error::from(rejected).to_string().is_empty());
-    }
-}
-
-/// Parses the input as each kind of key. Checks that each parser either refuses the input or returns a value
-/// that is encoded as the same key.
-fn check_keys(data: &[u8]) {
-    if let Some((ends, client)) = system::parse_session_expiry_key(data) {
-        assert_eq!(system::session_expiry_key(ends, client)[1..], data[1..]);
-    }
-    if let Some((handle, file)) = system::parse_watched_chunk_key(data) {
-        assert_eq!(system::watched_chunk_key(handle, file)[1..], data[1..]);
-    }
-    if let Some((directory, name)) = format::parse_link_key(data) {
-        assert_eq!(format::link_key(EntryId::default(), directory, name)[9..], data[9..]);
-    }
-    if let Some(handle) = system::parse_pending_grant_key(data) {
-        assert_eq!(system::pending_grant_key(handle)[1..], data[1..]);
-    }
-}
-
-/// Applies the same random commands to two empty states. Checks that all invariants hold after each command,
-/// and that both states stay identical.
-pub fn apply(data: &[u8]) {
-    let mut dice = Dice::new(data);
-    let (mut first, mut second) = (MemoryState::default(), MemoryState::default());
-    let mut generator = Generator::new(Scope::ExtremeValues, random_cluster(&mut dice, &first));
-    for index in 1..=COMMANDS_MAX as u64 {
-        let Some(proposal) = generator.next_proposal(&mut dice, &first) else { break };
-        assert_eq!(
-            Proposal::decode(&proposal.encode()).as_ref(),
-            Ok(&proposal),
-            "the command changed when it was encoded and decoded"
-        );
-        let index = LogIndex::from_raw(index);
-        let outcome = apply_one(&first, index, &proposal);
-        let again = apply_one(&second, index, &proposal);
-        assert_eq!(outcome, again, "two equal states answer the same command differently");
-        assert!(!outcome.is_damaged());
-        first.write(outcome.writes.clone());
-        second.write(again.writes);
-        let reply = outcome.into_reply();
-        assert_eq!(Reply::decode(&reply.encode()).as_ref(), Ok(&reply));
-        assert_eq!(invariant::check(&first), Ok(()), "after {proposal}");
-    }
-    assert!(first == second, "the same commands led to different states");
-}
 
 /// Checks that the soft state stays consistent, whatever messages chunkservers send.
 pub fn soft_state(data: &[u8]) {
@@ -221,8 +130,13 @@ fn random_replica(dice: &mut Dice<'_>) -> pb::ReplicaReport {
 fn check_decisions(dice: &mut Dice<'_>, cluster: &Cluster, now: Moment) {
     let candidates = cluster.placement_candidates(dice.small_number(), &Default::default(), now);
     let count = dice.index(5);
-    let mut picked =
-        plan::placement::pick_servers(&candidates, &["r1"], count, plan::placement::Urgency::Now, dice.raw());
+    let mut picked = gfs_plan::placement::pick_servers(
+        &candidates,
+        &["r1"],
+        count,
+        gfs_plan::placement::Urgency::Now,
+        dice.raw(),
+    );
     assert!(picked.len() <= count);
     picked.sort_unstable();
     picked.dedup();

@@ -1,24 +1,21 @@
 //! The master: replicated namespace, leases, background work (GFS §2.4).
 //!
 //! Three kinds of state: *replicated* in [`state`], changed only by the log, through [`raft`]; *soft* in
-//! `cluster`, rebuilt from heartbeats and reports; *local* in the data directory, managed by `raft`. `plan`
+//! `cluster`, rebuilt from heartbeats and reports; *local* in the data directory, managed by `raft`. [`gfs_plan`]
 //! decides what to do, `leader` does it while this master leads, `service` answers requests.
+//!
+//! The state, the planners and Raft are crates of their own, in the folders beside `src`.
 
 mod access;
 mod audit;
 mod cluster;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
-pub mod identity;
 mod leader;
-mod new_keys;
 mod overview;
-mod plan;
-pub mod raft;
 mod reopen;
 mod service;
 mod startup;
-pub mod state;
 
 #[cfg(test)]
 mod tests;
@@ -36,13 +33,14 @@ use gfs_proto::volume::Group;
 use gfs_proto::{Environment, Error, Result, fault};
 use tokio_util::sync::CancellationToken;
 
-pub use audit::AuditConfig;
-pub use startup::config::{AccessConfig, MasterConfig, SESSION_DEFAULT, Start, TRASH_DEFAULT, VolumeStart};
+pub use gfs_raft::{self as raft, AccessConfig, AuditConfig, SESSION_DEFAULT, VolumeStart, identity};
+pub use gfs_state as state;
+pub use startup::config::{MasterConfig, Start, TRASH_DEFAULT};
 
 use access::Access;
 use audit::AuditLog;
 use leader::Leader;
-use raft::{BootstrapConfig, Node, NodeConfig, RestoredVolume, StartMode};
+use raft::{BootstrapConfig, CONNECTIONS_MAX, Node, NodeConfig, RestoredVolume, StartMode};
 use service::Service;
 
 /// How often a follower asks for the leader's read index, which shows whether the follower's state is current.
@@ -51,7 +49,6 @@ const REFRESH_PERIOD: Duration = Duration::from_millis(200);
 /// How often a master checks its state for changed access settings.
 const ACCESS_PERIOD: Duration = Duration::from_millis(100);
 
-const CONNECTIONS_MAX: usize = 16 * 1024;
 /// File descriptors reserved for everything but connections.
 const DESCRIPTORS_KEPT: usize = 896;
 

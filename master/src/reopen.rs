@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use gfs_proto::net::Listener;
 use gfs_proto::{Environment, Error, Result};
+use gfs_raft::StoreFailure;
+use gfs_raft::identity;
 use tokio_util::sync::CancellationToken;
-
-use crate::identity;
-use crate::raft::StoreFailure;
 
 /// Pause before each attempt. The port is closed meanwhile, so that callers turn to the other masters at once.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -8,11 +8,10 @@ use std::time::Duration;
 use gfs_proto::net::{Net, TcpNet};
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::{Environment, Result};
+use gfs_raft::{BootstrapConfig, Node, NodeConfig, StartMode};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
-
-use crate::raft::{BootstrapConfig, Node, NodeConfig, StartMode};
 
 /// Timeout for each step on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Runs the fuzz target `apply` of `master/src/fuzz.rs` under libFuzzer.
+//! Runs the fuzz target `apply` of `master/state/src/fuzz.rs` under libFuzzer.
 #![no_main]
 
-gfs_libfuzzer::target!(gfs_master::fuzz::TARGETS, "apply");
+gfs_libfuzzer::target!(gfs_state::fuzz::TARGETS, "apply");

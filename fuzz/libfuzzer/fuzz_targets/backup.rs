@@ -1,4 +1,4 @@
-//! Runs the fuzz target `backup` of `master/src/fuzz.rs` under libFuzzer.
+//! Runs the fuzz target `backup` of `master/raft/src/fuzz.rs` under libFuzzer.
 #![no_main]
 
-gfs_libfuzzer::target!(gfs_master::fuzz::TARGETS, "backup");
+gfs_libfuzzer::target!(gfs_raft::fuzz::TARGETS, "backup");

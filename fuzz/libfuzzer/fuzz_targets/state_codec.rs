@@ -1,4 +1,4 @@
-//! Runs the fuzz target `state_codec` of `master/src/fuzz.rs` under libFuzzer.
+//! Runs the fuzz target `state_codec` of `master/state/src/fuzz.rs` under libFuzzer.
 #![no_main]
 
-gfs_libfuzzer::target!(gfs_master::fuzz::TARGETS, "state_codec");
+gfs_libfuzzer::target!(gfs_state::fuzz::TARGETS, "state_codec");

@@ -8,9 +8,9 @@ use gfs_proto::files::replace_private_file;
 use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::admin::access::{self, INVITATION_LIFETIME};
 
 use super::Access;
-use crate::state::admin::access::{self, INVITATION_LIFETIME};
 
 /// Age at which the invitations are rewritten, so that one in a file is always valid for at least 18 more hours.
 const RENEW_AFTER: Duration = Duration::from_secs(6 * 3600);

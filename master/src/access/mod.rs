@@ -1,7 +1,7 @@
 //! A master's part in access control: it updates its [`Gate`] (its credentials and access policy) from the
 //! replicated state, signs its own certificates, and finds the users of tokens (docs/run/security.md).
 //!
-//! May use: `audit`, `identity`, `raft`, `state`.
+//! May use: `audit`.
 
 mod invitation_files;
 mod known_cas;
@@ -19,13 +19,12 @@ use gfs_proto::id::{LogIndex, ServerId, Uuid};
 use gfs_proto::net::Net;
 use gfs_proto::time::Moment;
 use gfs_proto::{Environment, Error, Result, pb};
+use gfs_raft::Node;
+use gfs_state::View;
+use gfs_state::admin::access;
+use gfs_state::lookup::read;
+use gfs_state::schema::access::AccessSettings;
 use parking_lot::Mutex;
-
-use crate::raft::Node;
-use crate::state::View;
-use crate::state::admin::access;
-use crate::state::lookup::read;
-use crate::state::schema::access::AccessSettings;
 
 pub(crate) use known_cas::{LISTED_USERS_MAX, Programs, QUESTION_PERIOD_MAX};
 pub(crate) use start::{enroll_restored_master, open_gate};

@@ -11,11 +11,11 @@ use gfs_proto::id::Uuid;
 use gfs_proto::leader::MasterChannel;
 use gfs_proto::retry::Backoff;
 use gfs_proto::{Environment, Error, Result};
+use gfs_raft::identity;
+use gfs_raft::{NodeConfig, StartMode};
+use gfs_state::lookup::volumes::own_volume;
 
 use super::Access;
-use crate::identity;
-use crate::raft::{NodeConfig, StartMode};
-use crate::state::lookup::volumes::own_volume;
 
 /// How long a new master waits for its invitation and for the other masters, which may be starting, too.
 const TIMEOUT: Duration = Duration::from_secs(120);

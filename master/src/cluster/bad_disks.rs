@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_plan::health::{fewest_copies, lost_blocks};
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::pb;
 use gfs_proto::time::Moment;
+use gfs_state::Chunk;
+use gfs_state::schema::table::View;
 
 use super::replica_health::{KnownReplica, corrupt_in_all};
 use super::{Cluster, Server};
-use crate::plan::health::{fewest_copies, lost_blocks};
-use crate::state::Chunk;
-use crate::state::schema::table::View;
 
 /// Unreadable blocks are repaired after this time. Until then their disk may recover.
 const UNREADABLE_GRACE: Duration = Duration::from_secs(10);

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gfs_plan::disks;
+use gfs_plan::placement::Candidate;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 
 use super::{Cluster, Server};
-use crate::plan::disks;
-use crate::plan::placement::Candidate;
 
 /// Why a chunkserver gets no new replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

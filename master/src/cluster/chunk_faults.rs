@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use gfs_plan::health::{Health, ReplicaState};
+use gfs_plan::health_checks::ChunkFaults;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
+use gfs_state::View;
+use gfs_state::lookup::{deleted_chunks, read};
 
 use super::{Cluster, KnownReplica, chunk_health};
-use crate::plan::health::{Health, ReplicaState};
-use crate::plan::health_checks::ChunkFaults;
-use crate::state::View;
-use crate::state::lookup::{deleted_chunks, read};
 
 /// While all chunkservers are alive, a lack of replicas counts after this long. A new chunk lacks them until they are
 /// reported.

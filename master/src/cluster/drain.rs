@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, Server, View};
 
 use super::{Cluster, ReportedShard};
-use crate::state::lookup::read;
-use crate::state::{Chunk, Server, View};
 
 /// Maximum number of chunks of a drained server that are examined to learn what the drain waits for.
 const LOOKED_AT_MAX: usize = 1000;

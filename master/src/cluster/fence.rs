@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkVersion, ServerId, Term};
 use gfs_proto::time::{Moment, VALIDITY};
+use gfs_state::Chunk;
 use tokio_util::sync::CancellationToken;
 
 use super::Server;
-use crate::state::Chunk;
 
 /// How long a server may still serve reads after the leader's last heartbeat answer, by the leader's clock.
 // Guard slow_clock: this is a tenth longer than [`VALIDITY`], in case the server's clock runs slower than
@@ -63,7 +63,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::Registration;
-    use crate::state::PendingGrant;
+    use gfs_state::PendingGrant;
 
     fn at(millis: u64) -> Moment {
         Moment::from_start(Duration::from_millis(millis))

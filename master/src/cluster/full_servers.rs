@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use gfs_plan::disks;
+use gfs_plan::placement::Candidate;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 
 use super::{Cluster, Server};
-use crate::plan::disks;
-use crate::plan::placement::Candidate;
 
 /// A server that has been silent for less than this may be restarting. Clients wait as long by default.
 const RESTART_TIME: Duration = Duration::from_secs(30);

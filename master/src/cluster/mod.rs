@@ -1,7 +1,7 @@
 //! The soft state (GFS §2.6.2): which chunkservers are alive and what they hold, from their reports. Every
 //! master and shadow keeps it, so a new leader has it at once. None of it is in the log.
 //!
-//! May use: `plan`, `state`.
+//! May use: nothing beside it.
 
 mod bad_disks;
 mod candidates;
@@ -38,14 +38,14 @@ pub(crate) use replica_health::corrupt_in_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_plan::garbage::Membership;
+use gfs_plan::margin::Spread;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, UnixMs};
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, View};
 
-use crate::plan::garbage::Membership;
-use crate::plan::margin::Spread;
-use crate::state::lookup::read;
-use crate::state::{Chunk, View};
 use reachability::Reachability;
 use server_table::ServerTable;
 

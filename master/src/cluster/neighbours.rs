@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use gfs_plan::placement::Candidate;
+use gfs_plan::tie_break_hash;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
+use gfs_state::Chunk;
 
 use super::Cluster;
-use crate::plan::placement::Candidate;
-use crate::plan::tie_break_hash;
-use crate::state::Chunk;
 
 /// More rings give a lost server more sources for its repair, and make more sets of servers share chunks.
 const RINGS: u64 = 8;
@@ -107,7 +107,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::{DiskSpace, Registration};
-    use crate::plan::placement::{Urgency, pick_servers};
+    use gfs_plan::placement::{Urgency, pick_servers};
 
     #[test]
     fn chunks_of_a_large_cluster_are_even_across_racks_and_in_few_sets() {

@@ -6,10 +6,10 @@ use std::collections::btree_set::Range;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, Rejected, View};
 
 use super::{Cluster, ReportedReplica, Server, stored_handle};
-use crate::state::lookup::read;
-use crate::state::{Chunk, Rejected, View};
 
 /// Maximum number of denied chunks whose rows are read while the soft state is locked.
 const PAGE_CHUNKS: usize = 1000;

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use gfs_plan::health::{Health, ReplicaState, judge_damaged, judge_health};
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::blocks::BlockSet;
 use gfs_proto::coding::ShardIndex;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, View};
 
 use super::shard_health::coded_health;
 use super::{Cluster, ReportedReplica, Server};
-use crate::plan::health::{Health, ReplicaState, judge_damaged, judge_health};
-use crate::state::lookup::read;
-use crate::state::{Chunk, View};
 
 /// What is known of one server's replica or shard of a chunk.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -10,12 +10,12 @@ use std::time::Duration;
 use gfs_proto::coding::ShardIndex;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
+use gfs_state::lookup::chunk_rows::ChunkRows;
+use gfs_state::lookup::read;
+use gfs_state::schema::table::View;
+use gfs_state::{Chunk, Rejected};
 
 use super::{Cluster, ReportedReplica, ReportedShard, SILENCE, Server};
-use crate::state::lookup::chunk_rows::ChunkRows;
-use crate::state::lookup::read;
-use crate::state::schema::table::View;
-use crate::state::{Chunk, Rejected};
 
 /// Number of rows in one step.
 const STEP_CHUNKS: usize = 2048;

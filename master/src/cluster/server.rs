@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gfs_plan::placement::Candidate;
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
 use gfs_proto::pb;
 use gfs_proto::time::Moment;
+use gfs_state::Chunk;
 
 use super::SILENCE;
 use super::handle_map::{Packable, PackedSet};
 use super::piece_map::PieceMap;
 use super::reachability::Reachability;
-use crate::plan::placement::Candidate;
-use crate::state::Chunk;
 
 /// Maximum number of lost replicas remembered for one server. Only grants that are under way need to know them.
 const LOST_MAX: usize = 10_000;

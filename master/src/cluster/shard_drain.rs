@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use gfs_plan::margin::Spread;
 use gfs_proto::coding::Code;
 use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
 use gfs_proto::text::count_of;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
+use gfs_state::lookup::coding_rules::CodingRules;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, Rejected, View};
 
 use super::{Cluster, ReportedShard, Server};
-use crate::plan::margin::Spread;
-use crate::state::lookup::coding_rules::CodingRules;
-use crate::state::lookup::read;
-use crate::state::{Chunk, Rejected, View};
 
 /// Maximum number of files whose settings are read before a drain.
 const FILES_MAX: usize = 10_000;

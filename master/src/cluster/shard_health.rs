@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use gfs_plan::health::{Health, ReplicaState};
+use gfs_plan::margin::{HEADER_BLOCK, LiveShard, equivalent_copies};
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::coding::ShardIndex;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
+use gfs_state::{Chunk, CodedForm};
 
 use super::{Cluster, KnownReplica, ReportedShard, stored_handle};
-use crate::plan::health::{Health, ReplicaState};
-use crate::plan::margin::{HEADER_BLOCK, LiveShard, equivalent_copies};
-use crate::state::{Chunk, CodedForm};
 
 impl Cluster {
     /// The named and the reported shards of a chunk, by index.

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use gfs_plan::placement::Candidate;
+use gfs_plan::shard_placement::{Unplaceable, best_spread, pick_for_shards};
 use gfs_proto::coding::Code;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
+use gfs_state::Chunk;
 
 use super::{Cluster, NewReplicas};
-use crate::plan::placement::Candidate;
-use crate::plan::shard_placement::{Unplaceable, best_spread, pick_for_shards};
-use crate::state::Chunk;
 
 /// Neighbours for each shard, in one search after the other. A search is widened if its racks are too uneven.
 const NEIGHBOURS_PER_SHARD: [u32; 3] = [1, 4, 32];

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use gfs_plan::garbage::Membership;
+use gfs_plan::margin::{LiveShard, Spread, equivalent_copies};
 use gfs_proto::coding::{Code, ShardIndex};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
+use gfs_state::{Chunk, CodedForm};
 
 use super::bad_disks::DiskTrouble;
 use super::{Cluster, ReportedReplica, Server, stored_handle};
-use crate::plan::garbage::Membership;
-use crate::plan::margin::{LiveShard, Spread, equivalent_copies};
-use crate::state::{Chunk, CodedForm};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ReportedShard {

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gfs_plan::margin::Spread;
 use gfs_proto::coding::SHARDS_MAX;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::Moment;
+use gfs_state::View;
+use gfs_state::lookup::read;
 
 use super::server::Server;
 use super::{Cluster, OWN_PAUSE, RECENT_HALVING, SILENCE};
-use crate::plan::margin::Spread;
-use crate::state::View;
-use crate::state::lookup::read;
 
 /// A rack with this many servers is given more time to come back than a server.
 const LARGE_RACK: usize = 8;

@@ -10,12 +10,12 @@ use gfs_proto::coding::{Code, DescriptionHash};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, Epoch, ServerId, Term};
 use gfs_proto::random::{Random, SeededRandom};
 use gfs_proto::time::Moment;
+use gfs_state::{Chunk, CodedForm, MemoryState, PendingGrant};
 
 use super::{
     Cluster, DELETION_BACKLOG_LONG, DELETION_BACKLOG_MAX, DENIED_MAX, DeletionBacklog, DiskSpace,
     HeartbeatRefusal, Registration, Report, ReportPart, ReportedReplica, SILENCE, Server, stored_handle,
 };
-use crate::state::{Chunk, CodedForm, MemoryState, PendingGrant};
 
 const EPOCH: u64 = 1;
 
@@ -389,7 +389,7 @@ fn member_is_current_until_reported_corrupt() {
 
 #[test]
 fn only_reported_replicas_on_live_servers_count_as_good() {
-    use crate::plan::garbage::Membership;
+    use gfs_plan::garbage::Membership;
     let mut cluster = cluster();
     register(&mut cluster, 4, EPOCH);
     let outsider = ServerId::from_raw(4);
@@ -647,12 +647,12 @@ fn many_rows() -> (MemoryState, Vec<Chunk>) {
 
 fn state_with(chunks: &[Chunk]) -> MemoryState {
     let mut state = MemoryState::default();
-    let mut rows = crate::state::schema::table::Overlay::new(&state);
+    let mut rows = gfs_state::schema::table::Overlay::new(&state);
     for chunk in chunks {
         rows.put(
-            crate::state::schema::table::Table::Chunk,
+            gfs_state::schema::table::Table::Chunk,
             chunk.handle.raw().to_be_bytes().to_vec(),
-            crate::state::schema::codec::encode(chunk),
+            gfs_state::schema::codec::encode(chunk),
         );
     }
     let writes = rows.into_writes();
@@ -754,7 +754,7 @@ fn lasting_silence_in_a_crowd_is_counted_and_so_is_its_end() {
 #[test]
 fn pages_of_rows_reuse_their_memory() {
     let (state, chunks) = many_rows();
-    let mut rows = crate::state::lookup::chunk_rows::ChunkRows::default();
+    let mut rows = gfs_state::lookup::chunk_rows::ChunkRows::default();
     assert_eq!(rows.read_page(&state, handle(0), 6), Ok(Some(handle(7))));
     let memory = rows.as_slice()[0].members.as_ptr();
     assert_eq!(rows.read_page(&state, handle(29_999), 2), Ok(None));

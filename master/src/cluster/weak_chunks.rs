@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_plan::repair::RepairRank;
 use gfs_proto::coding::{Layout, SHARDS_MAX};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
+use gfs_state::lookup::deleted_chunks::is_only_in_trash;
+use gfs_state::{Chunk, View};
 
 use super::handle_map::{Packable, PackedMap, PackedSet};
 use super::lease_cursor::LeaseKey;
 use super::{Cluster, SILENCE, Server, ShardCensus, copies_goal, stored_handle};
-use crate::plan::repair::RepairRank;
-use crate::state::lookup::deleted_chunks::is_only_in_trash;
-use crate::state::{Chunk, View};
 
 /// Chunks that become weak within this time share one `since`. Each further value costs some hundred bytes.
 const SINCE_STEP: Duration = Duration::from_secs(1);

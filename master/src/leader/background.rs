@@ -9,6 +9,13 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::task::every;
 use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::{Error, Result, fault};
+use gfs_raft::Node;
+use gfs_state::admin::checks::are_deletions_stopped;
+use gfs_state::admin::version_upgrade::FILL_ROWS_MAX;
+use gfs_state::chunks::lease::LEASES_PER_COMMAND_MAX;
+use gfs_state::chunks::set_replication;
+use gfs_state::lookup::read;
+use gfs_state::{Applied, Command, Rejected, Server};
 use parking_lot::Mutex;
 
 use super::address_probe::probe_server_addresses;
@@ -31,13 +38,6 @@ use super::shared::interfaces::{Log, SoftState};
 use super::task_health::TaskHealth;
 use crate::cluster::lease_cursor::{LeaseCursor, LeaseKey};
 use crate::cluster::{DeletionBacklog, Reign};
-use crate::raft::Node;
-use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::admin::version_upgrade::FILL_ROWS_MAX;
-use crate::state::chunks::lease::LEASES_PER_COMMAND_MAX;
-use crate::state::chunks::set_replication;
-use crate::state::lookup::read;
-use crate::state::{Applied, Command, Rejected, Server};
 
 /// How often leases are extended and reported failures are checked.
 const LEASES_PERIOD: Duration = Duration::from_millis(100);

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use gfs_proto::Result;
+use gfs_raft::Node;
+use gfs_state::incarnation;
 
 use super::shared::context::Context;
-use crate::raft::Node;
-use crate::state::incarnation;
 
 pub(super) const FORMER_MASTERS_PERIOD: Duration = Duration::from_millis(500);
 /// After this time, their addresses may belong to something else.

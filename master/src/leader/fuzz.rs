@@ -11,6 +11,8 @@ use gfs_proto::coding::Code;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId, Term};
 use gfs_proto::path::FilePath;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::Command;
+use gfs_state::lookup::read;
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -21,8 +23,6 @@ use super::parts::LeaderParts;
 use super::shared::chunkserver_calls::GarbageReplica;
 use super::shared::interfaces::{Log as _, Orders, Reply, ServerAddress, ShardOrders};
 use super::testing::{CLUSTER, PlainLog, Stage};
-use crate::state::Command;
-use crate::state::lookup::read;
 
 /// Number of chunkservers.
 const SERVERS: u64 = 4;

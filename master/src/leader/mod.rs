@@ -1,7 +1,7 @@
 //! The leader's work: granting leases, repair, deletion of garbage, expiry of trash and sessions. It runs
 //! while this master leads; everything that the next leader needs is in the replicated state.
 //!
-//! May use: `cluster`, `plan`, `raft`, `state`.
+//! May use: `cluster`.
 
 mod address_probe;
 mod background;
@@ -23,13 +23,13 @@ use std::time::Duration;
 use gfs_proto::task::every;
 use gfs_proto::time::Moment;
 use gfs_proto::{Environment, Error, Result};
+use gfs_raft::{Leadership, Node};
+use gfs_state::View;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::cluster::{Cluster, Reign};
-use crate::raft::{Leadership, Node};
-use crate::state::View;
 use background::Duties;
 
 pub(crate) use background::lease_extension_threshold;

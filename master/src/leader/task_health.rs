@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_plan::health_checks::FailingTask;
 use gfs_proto::overview::BackgroundTask;
 use gfs_proto::time::{Clock, Moment};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
-
-use crate::plan::health_checks::FailingTask;
 
 /// A task is failing if it has had nothing but errors for this long. Tasks fail for some seconds when a server is lost.
 pub(crate) const FAILING_AFTER: Duration = Duration::from_secs(15);

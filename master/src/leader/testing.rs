@@ -9,6 +9,9 @@ use gfs_proto::id::{ChunkHandle, ClusterId, EntryId, Epoch, LogIndex, MasterId, 
 use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::{Clock, Moment, SystemClock, UnixMs};
+use gfs_raft::ChangedChunks;
+use gfs_state::lookup::read;
+use gfs_state::{self as state, Applied, Chunk, Command, MemoryState, Proposal, Rejected, Row, Table, View};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
@@ -21,9 +24,6 @@ use super::background::Duties;
 use super::parts::LeaderParts;
 use super::shared::interfaces::{ClientRequest, CommandOutcome, Log, SoftState};
 use crate::cluster::{DiskSpace, Registration, Reign, Report, ReportPart, ReportedReplica};
-use crate::raft::ChangedChunks;
-use crate::state::lookup::read;
-use crate::state::{self, Applied, Chunk, Command, MemoryState, Proposal, Rejected, Row, Table, View};
 pub(super) use servers::{Mood, Servers};
 
 /// The invariants are checked after each of the first 100 commands, then after every hundredth.

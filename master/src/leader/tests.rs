@@ -13,8 +13,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
+use gfs_plan::grant_members::WantedMembers;
 use gfs_proto::Error;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_state::{Applied, Command};
 
 use super::background::Duties;
 use super::grants::options::GrantOptions;
@@ -22,8 +24,6 @@ use super::leases::client_leases::FailureHint;
 use super::leases::copy_on_write::ChunkPosition;
 use super::testing::{Mood, Stage};
 use crate::cluster::ReportedReplica;
-use crate::plan::grant_members::WantedMembers;
-use crate::state::{Applied, Command};
 
 fn server(raw: u64) -> ServerId {
     ServerId::from_raw(raw)

@@ -1,17 +1,16 @@
 //! Counts the tokens and S3 keys that expire. Their number has no limit, so each overview reads only one page of them.
 
+use gfs_plan::health_checks::{ExpiryCounts, ExpiryFacts};
 use gfs_proto::access::expiry::{EXPIRING_KEY_RECORD, KEY_DIRECTORIES};
 use gfs_proto::id::EntryId;
 use gfs_proto::time::UnixMs;
-
-use crate::plan::health_checks::{ExpiryCounts, ExpiryFacts};
-use crate::state::admin::access;
-use crate::state::lookup::read::{self, NameFilter};
-use crate::state::metadata::extended_attributes;
-use crate::state::schema::codec::decode;
-use crate::state::schema::format;
-use crate::state::schema::table::Table;
-use crate::state::{Rejected, View};
+use gfs_state::admin::access;
+use gfs_state::lookup::read::{self, NameFilter};
+use gfs_state::metadata::extended_attributes;
+use gfs_state::schema::codec::decode;
+use gfs_state::schema::format;
+use gfs_state::schema::table::Table;
+use gfs_state::{Rejected, View};
 
 /// With an overview every two seconds, a round over 10,000 keys takes 80 seconds.
 const PAGE_ROWS: usize = 250;

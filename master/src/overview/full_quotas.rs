@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use gfs_proto::path::FilePath;
 use gfs_proto::time::Moment;
-
-use crate::state::lookup::read;
-use crate::state::metadata::quota;
-use crate::state::{Rejected, View};
+use gfs_state::lookup::read;
+use gfs_state::metadata::quota;
+use gfs_state::{Rejected, View};
 
 /// How long a refusal is remembered.
 const REMEMBERED: Duration = Duration::from_secs(3600);

@@ -2,7 +2,7 @@
 //! reported. Every master and shadow has it, so the next leader goes on with the same curves and dates. None of it is in
 //! the log. `plan/health_checks/` judges, and `service/admin/overview.rs` measures and answers.
 //!
-//! May use: `plan`, `state`.
+//! May use: nothing beside it.
 
 pub(crate) mod crashes;
 pub(crate) mod disk_drains;
@@ -15,14 +15,13 @@ pub(crate) mod traffic_meter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gfs_plan::health_checks::{ExpiryFacts, HeardVolume, WebhookFacts};
 use gfs_proto::monitor::TrafficCounters;
 use gfs_proto::overview::ClusterOverview;
 use gfs_proto::pb::{CheckStatus, ClusterDetailsReply};
 use gfs_proto::time::Moment;
 use gfs_proto::volume::Group;
 use parking_lot::Mutex;
-
-use crate::plan::health_checks::{ExpiryFacts, HeardVolume, WebhookFacts};
 
 /// An overview, and the details from which the leader has made it.
 #[derive(Debug)]

@@ -10,12 +10,12 @@ use gfs_proto::access::{Call, CallNotes, Lookup, Subject, current_call, with_cal
 use gfs_proto::id::{EntryId, LogIndex};
 use gfs_proto::trail::{self, TrailId};
 use gfs_proto::volume::Group;
+use gfs_state::lookup::path_walk;
+use gfs_state::lookup::volumes::own_volume;
+use gfs_state::{Address, AttributeChange, Command, Condition, SmallFile};
 
 use super::Service;
 use crate::audit::Audited;
-use crate::state::lookup::path_walk;
-use crate::state::lookup::volumes::own_volume;
-use crate::state::{Address, AttributeChange, Command, Condition, SmallFile};
 
 #[expect(clippy::too_many_lines, reason = "a line for each call")]
 fn audited(method: Method) -> Audited {

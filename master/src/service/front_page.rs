@@ -12,9 +12,9 @@ use gfs_proto::front_page::{FrontPage, Viewed};
 use gfs_proto::id::ServerId;
 use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_proto::pb::VolumeOverview;
+use gfs_state::lookup::volumes::own_volume;
 
 use super::Service;
-use crate::state::lookup::volumes::own_volume;
 
 impl Service {
     pub(super) fn offer_to_browser(&self) -> FrontPage {

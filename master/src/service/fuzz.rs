@@ -10,14 +10,14 @@ use gfs_proto::id::{
 use gfs_proto::path::{FilePath, Name};
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Result, pb};
+use gfs_state::lookup::read;
+use gfs_state::{Command, MemoryState, Proposal, apply, invariant};
 use prost::Message;
 
 use super::messages::convert;
 pub(crate) use questions::questions;
 
 use crate::cluster::Report;
-use crate::state::lookup::read;
-use crate::state::{Command, MemoryState, Proposal, apply, invariant};
 
 /// Converts one batch of a chunkserver's report.
 ///

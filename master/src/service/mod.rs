@@ -1,6 +1,6 @@
 //! The gRPC services of a master. The handlers parse requests, call the code that does the work, and answer.
 //!
-//! May use: `access`, `audit`, `cluster`, `leader`, `new_keys`, `overview`, `plan`, `raft`, `state`.
+//! May use: `access`, `audit`, `cluster`, `leader`, `overview`.
 
 mod admin;
 mod admission_queue;
@@ -55,6 +55,10 @@ use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::Moment;
 use gfs_proto::trail::{self, Notebook, Place};
 use gfs_proto::{Environment, Error, Result, pb};
+use gfs_raft::{Node, ReadView};
+use gfs_state::lookup::read;
+use gfs_state::metadata::extended_attributes::{EXTENDED_BYTES_MAX, EXTENDED_NAME_MAX};
+use gfs_state::{Applied, Command, Proposal, Rejected};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
@@ -72,10 +76,6 @@ use overflow::{Incoming, OVERFLOW_FROM, Overflow};
 use crate::access::Access;
 use crate::leader::{Leader, LeaderParts, SoftState, busy_error, explain_if_frozen};
 use crate::overview::OverviewState;
-use crate::raft::{Node, ReadView};
-use crate::state::lookup::read;
-use crate::state::metadata::extended_attributes::{EXTENDED_BYTES_MAX, EXTENDED_NAME_MAX};
-use crate::state::{Applied, Command, Proposal, Rejected};
 
 /// Maximum number of client calls that are being answered at one time.
 const CALLS_MAX: usize = 8192;

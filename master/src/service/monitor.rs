@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use gfs_plan::coding::Wait;
+use gfs_plan::health_checks::HeardVolume;
 use gfs_proto::access::table::{Allowed, Method};
 use gfs_proto::front_page::FrontPage;
 use gfs_proto::monitor::{Monitored, gauge_value};
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 use gfs_proto::pb;
+use gfs_state::lookup::read;
+use gfs_state::lookup::volumes::own_volume;
 use metrics::gauge;
 
 use super::{CALLS_MAX, Service};
 use crate::overview::Measured;
-use crate::plan::coding::Wait;
-use crate::plan::health_checks::HeardVolume;
-use crate::state::lookup::read;
-use crate::state::lookup::volumes::own_volume;
 
 /// A master whose state is older than this is not ready to answer lookups.
 const AGE_MAX: Duration = Duration::from_secs(3);

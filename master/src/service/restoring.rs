@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering;
 
 use gfs_proto::access::table::Method;
 use gfs_proto::{Error, Result};
+use gfs_state::incarnation;
+use gfs_state::lookup::read;
 
 use crate::service::Service;
-use crate::state::incarnation;
-use crate::state::lookup::read;
 
 /// Maximum number of silent chunkservers that an error names.
 const NAMED_MAX: usize = 8;

@@ -3,16 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use gfs_proto::access::InvitationSource;
-use gfs_proto::path::FilePath;
 use gfs_proto::size::{ChunkBytes, REPLICATION_DEFAULT, REPLICATION_MAX};
 use gfs_proto::{Error, Result};
+use gfs_raft::{AccessConfig, VolumeStart};
 
 /// How long a deleted file can be restored by default (GFS §4.4).
 pub const TRASH_DEFAULT: Duration = Duration::from_secs(3 * 24 * 3600);
-/// A session expires when its client has been silent for this long. Only simulations and fail-point tests use
-/// another value.
-pub const SESSION_DEFAULT: Duration = Duration::from_secs(600);
 /// Longest time that a deleted file may be kept.
 const TRASH_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
 
@@ -23,14 +19,6 @@ pub enum Start {
     Bootstrap,
     /// Joins the cluster of these masters.
     Join(Vec<String>),
-}
-
-/// The volume that a master with an empty data directory creates or joins.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct VolumeStart {
-    pub path: FilePath,
-    /// Addresses of some masters of the root group.
-    pub root_masters: Vec<String>,
 }
 
 /// Settings of one master or shadow.
@@ -105,17 +93,6 @@ impl MasterConfig {
             Start::Bootstrap | Start::Join(_) => Ok(()),
         }
     }
-}
-
-/// The access control options with which a master is started.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct AccessConfig {
-    /// Whether the cluster starts secured. Used only when this master creates a new cluster.
-    pub closed: bool,
-    /// Where to get the invitation for joining a cluster that has keys.
-    pub invitation: InvitationSource,
-    /// The file in which to keep a fresh invitation for chunkservers. The one for masters goes to `<file>.master`.
-    pub invite_file: Option<PathBuf>,
 }
 
 #[cfg(test)]

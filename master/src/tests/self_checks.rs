@@ -9,16 +9,16 @@ use gfs_proto::leader::Master as Client;
 use gfs_proto::path::FilePath;
 use gfs_proto::time::{SystemClock, UnixMs};
 use gfs_proto::{net, pb};
+use gfs_raft::SpoiledPlace::{Cache, Database};
+use gfs_state::lookup::read;
+use gfs_state::schema::codec::encode;
+use gfs_state::schema::command::CHECKS_LEVEL;
+use gfs_state::schema::format::{self, system};
+use gfs_state::{Address, CodedForm, Command, Form, Proposal, Table, View, alarm, round};
 
 use super::*;
 use crate::leader::self_check::clearance::{Clearance, LoneCheck};
 use crate::leader::shared::chunkserver_calls::GarbageReplica;
-use crate::raft::SpoiledPlace::{Cache, Database};
-use crate::state::lookup::read;
-use crate::state::schema::codec::encode;
-use crate::state::schema::command::CHECKS_LEVEL;
-use crate::state::schema::format::{self, system};
-use crate::state::{Address, CodedForm, Command, Form, Proposal, Table, View, alarm, round};
 
 struct Group(Vec<Master>);
 
@@ -97,7 +97,7 @@ async fn stale_row_in_a_cache_raises_the_alarm() {
     for is_leader in [false, true] {
         let group = Group::start().await;
         let odd = &group.leader_or_follower(is_leader).await.node;
-        odd.spoil(Table::System, &system::MIN_REPLICAS, Some(&encode(&7_u32)), &[Cache]);
+        odd.spoil(Table::System, &system::MIN_REPLICAS, Some(&encode(&7_u32)), &[Cache]).unwrap();
         group.compare().await;
         let expected = format!("table system, a row of kind 06: stale in the cache of {}", odd.id().name());
         assert_eq!(group.until_accused(odd.id()).await, expected);
@@ -112,7 +112,7 @@ async fn command_with_another_result_raises_the_alarm() {
         let odd = &group.leader_or_follower(is_leader).await.node;
         // The odd master finds its clock advanced already, and doesn't write it. Afterwards all rows are equal.
         let later = odd.date().await.plus(Duration::from_secs(3600));
-        odd.spoil(Table::System, &system::CLOCK, Some(&encode(&later)), &[Database, Cache]);
+        odd.spoil(Table::System, &system::CLOCK, Some(&encode(&later)), &[Database, Cache]).unwrap();
         group.apply(later, Command::SetMinReplicas { replicas: 1 }).await;
         let faults = group.compare().await.faults;
         assert!(faults.iter().any(|fault| fault.starts_with("the results of log entries")), "{faults:?}");
@@ -127,7 +127,7 @@ async fn rounds_reach_a_late_row_without_being_asked() {
     let file = |number| {
         let at = Address::from(&FilePath::parse(&format!("/f{number}")).unwrap());
         let (handle, members, changes) = Default::default();
-        crate::state::Framed(crate::state::SmallFile { at, id: None, length: 0, handle, members, changes })
+        gfs_state::Framed(gfs_state::SmallFile { at, id: None, length: 0, handle, members, changes })
     };
     // Several pages of entries and of names.
     for first in (0..1280).step_by(64) {
@@ -142,7 +142,7 @@ async fn rounds_reach_a_late_row_without_being_asked() {
     let odd = &group.leader_or_follower(false).await.node;
     let key = format::name_key(gfs_proto::id::EntryId::ROOT, "f999");
     assert!(odd.view().get(Table::Name, &key).is_some());
-    odd.spoil(Table::Name, &key, None, &[Database, Cache]);
+    odd.spoil(Table::Name, &key, None, &[Database, Cache]).unwrap();
     let fault = group.until_accused(odd.id()).await;
     assert!(fault.contains("name") && !fault.contains("f999"), "{fault}");
     group.stop().await;

@@ -9,12 +9,12 @@ use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::time::{Clock, Moment, SystemClock, UnixMs};
 use gfs_proto::volume::{Group, Volume, VolumeState};
 use gfs_proto::{Error, net, pb};
+use gfs_state::lookup::volumes::volume_list;
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 
 use super::*;
 use crate::VolumeStart;
-use crate::state::lookup::volumes::volume_list;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

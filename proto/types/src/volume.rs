@@ -13,7 +13,7 @@ pub use crate::pb::VolumeState;
 
 /// How many volumes a cluster can ever have had. With this limit ids stay below 2^53, so JSON readers keep them exact.
 pub const VOLUMES_MAX: u32 = 63;
-/// A group has 2^47 ids of each kind. They last until 2095 (`master/src/state/id_skip.rs`).
+/// A group has 2^47 ids of each kind. They last until 2095 (`master/state/src/id_skip.rs`).
 const RANGE_BITS: u32 = 47;
 
 /// The root group or a volume.

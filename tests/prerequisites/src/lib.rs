@@ -4,7 +4,11 @@
 //! names, and `tests/run` counts that test as skipped. Where `CI` is set, a missing prerequisite fails the test.
 //! Scripts call `tests/prerequisites/skip`, which does the same.
 
+mod tmpfs;
+
 use std::io::Write;
+
+pub use tmpfs::tmpfs_or_temp_dir;
 
 /// Something that a test needs and a machine may lack. Its probe must not use gfs, or a bug would count as a skip.
 pub trait Prerequisite {

@@ -17,11 +17,11 @@ const DECISION_WORDS_MAX: usize = 300;
 /// Folders with pure code, and the words that must not occur in it.
 const PURE: [(&str, &[&str]); 3] = [
     (
-        "master/src/state",
+        "master/state/src",
         &["tokio", "tonic", "rocksdb", "std::fs", "std::net", "HashMap", "Instant::now", "rand::"],
     ),
     (
-        "master/src/plan",
+        "master/plan/src",
         &["tokio", "tonic", "rocksdb", "std::fs", "std::net", "HashMap", "Instant::now", "rand::"],
     ),
     (
@@ -147,6 +147,21 @@ fn crates_use_only_lower_crates() {
     }
 }
 
+/// Operators name these targets in `RUST_LOG`, so they don't follow the crates.
+#[test]
+fn lower_crates_log_under_the_names_that_operators_know() {
+    let files = ["proto/transport", "proto/server", "master/raft"].into_iter().flat_map(sources);
+    let wrong = complaints(&files.filter(|(name, _)| !is_test(name)).collect::<Vec<_>>(), |_, text| {
+        let code: String = code(text).split_whitespace().collect();
+        let levels = ["error", "warn", "info", "debug", "trace"];
+        let is_named = |level| {
+            code.split(&format!("tracing::{level}!(")).skip(1).all(|rest| rest.starts_with("target:"))
+        };
+        (!levels.into_iter().all(is_named)).then(|| "logs without `target: LOG_TARGET`".to_owned())
+    });
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
 #[test]
 fn page_escapes_every_value_and_changes_nothing_itself() {
     let unescaped = ["PreEscaped", "buffer.push", "innerHTML", "outerHTML", "insertAdjacentHTML"];
@@ -191,7 +206,7 @@ fn only_listed_files_use_clocks_sockets_and_randomness() {
         "proto/server/src",
         "client/src",
         "chunkserver/src",
-        "master/src",
+        "master",
     ]
     .into_iter()
     .flat_map(sources)
@@ -271,7 +286,7 @@ fn each_cluster_version_has_a_release_number_of_its_own() {
         Some((release, rest.split('|').nth(1)?.trim()))
     });
     let rows: Vec<(&str, &str)> = rows.collect();
-    let sources = sources("master/src/state");
+    let sources = sources("master/state/src");
     let level =
         sources.iter().find_map(|(_, text)| text.split_once("pub const LEVEL: u32 = ")?.1.split(';').next());
     let release = env!("CARGO_PKG_VERSION");
@@ -307,7 +322,7 @@ fn sources_with_fail_points() -> Vec<(String, String)> {
         "proto/server/src",
         "client/src",
         "chunkserver/src",
-        "master/src",
+        "master",
         "cli/src",
     ]
     .into_iter()

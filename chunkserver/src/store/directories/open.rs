@@ -43,7 +43,7 @@ use crate::store::types::error::{Error, Result};
 use crate::store::types::options::Options;
 
 pub(crate) const LOCK_NAME: &str = "lock";
-/// Files that show that a directory belongs to a master (`master/src/identity.rs`).
+/// Files that show that a directory belongs to a master (`master/raft/src/identity.rs`).
 const MASTER_IDENTITY: &str = "identity.json";
 const MASTER_LOCK: &str = "LOCK";
 /// Minimum size of a log segment. One record can take a quarter of this size, and the log must still have room for

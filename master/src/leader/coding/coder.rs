@@ -5,9 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_plan::coding::{Step, Wait};
+use gfs_plan::coding_pace::CodingPace;
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::pb::CodingOverview;
+use gfs_state::admin::checks::are_deletions_stopped;
+use gfs_state::lookup::chunk_rows::ChunkRows;
+use gfs_state::lookup::coding_rules::is_coding_used;
+use gfs_state::lookup::read::{self, FileChunk};
+use gfs_state::{View, incarnation};
 use parking_lot::Mutex;
 
 use super::judge::Judge;
@@ -18,13 +25,6 @@ use crate::cluster::{Cluster, Reign};
 use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
 use crate::leader::shared::context::Context;
-use crate::plan::coding::{Step, Wait};
-use crate::plan::coding_pace::CodingPace;
-use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::lookup::chunk_rows::ChunkRows;
-use crate::state::lookup::coding_rules::is_coding_used;
-use crate::state::lookup::read::{self, FileChunk};
-use crate::state::{View, incarnation};
 
 pub(crate) const CODING_PERIOD: Duration = Duration::from_millis(100);
 const STEPS_PER_TICK: usize = 4;

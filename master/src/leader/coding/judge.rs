@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_plan::coding::{ReplicatedChunk, Step, Wait};
+use gfs_plan::coding_pace::{CodingPace, Load};
+use gfs_plan::shard_placement::Unplaceable;
 use gfs_proto::coding::{Code, Layout};
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
+use gfs_state::Chunk;
 
 use super::wanted::{Mismatch, Wanted};
 use crate::cluster::Cluster;
-use crate::plan::coding::{ReplicatedChunk, Step, Wait};
-use crate::plan::coding_pace::{CodingPace, Load};
-use crate::plan::shard_placement::Unplaceable;
-use crate::state::Chunk;
 
 /// Turning back stops while servers still have this many times the room that a write needs, so that clients can go on.
 const SPARE_FACTOR: u32 = 4;

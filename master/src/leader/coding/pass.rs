@@ -1,14 +1,13 @@
 //! One pass of the leader over the chunks of all files, and its totals.
 
+use gfs_plan::coding::Wait;
 use gfs_proto::coding::Layout;
 use gfs_proto::id::{ChunkHandle, ChunkIndex};
 use gfs_proto::pb::{CodingOverview, CodingWait};
 use gfs_proto::time::Moment;
-
-use crate::plan::coding::Wait;
-use crate::state::lookup::chunk_rows::ChunkRows;
-use crate::state::lookup::read::{self, FileChunk};
-use crate::state::{Rejected, View};
+use gfs_state::lookup::chunk_rows::ChunkRows;
+use gfs_state::lookup::read::{self, FileChunk};
+use gfs_state::{Rejected, View};
 
 /// Rows of each table in one step. Heartbeats wait while these chunks are judged.
 pub(super) const STEP_ROWS: usize = 250;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use crate::plan::coding::Step;
-use crate::state::lookup::read::FileChunk;
+use gfs_plan::coding::Step;
+use gfs_state::lookup::read::FileChunk;
 
 /// Maximum number of queued chunks: a few minutes of work for a thousand servers.
 const QUEUED_MAX: usize = 50_000;

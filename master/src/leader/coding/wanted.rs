@@ -3,18 +3,18 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use gfs_plan::coding::{ReplicatedChunk, Wait, are_replicas_safer};
 use gfs_proto::coding::Code;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId};
 use gfs_proto::time::UnixMs;
+use gfs_state::lookup::chunk_rows::ChunkRows;
+use gfs_state::lookup::coding_rules::CodingRules;
+use gfs_state::lookup::read::{self, FileChunk};
+use gfs_state::schema::coding_rule::CodingRule;
+use gfs_state::schema::format::{self, system};
+use gfs_state::{Chunk, Entry, Rejected, Table, View};
 
 use crate::leader::grants::driver::LEASE;
-use crate::plan::coding::{ReplicatedChunk, Wait, are_replicas_safer};
-use crate::state::lookup::chunk_rows::ChunkRows;
-use crate::state::lookup::coding_rules::CodingRules;
-use crate::state::lookup::read::{self, FileChunk};
-use crate::state::schema::coding_rule::CodingRule;
-use crate::state::schema::format::{self, system};
-use crate::state::{Chunk, Entry, Rejected, Table, View};
 
 /// How many of the following chunks are read to date a chunk that has lost its lease.
 const LATER_CHUNKS_MAX: usize = 16;

@@ -11,13 +11,13 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
+use gfs_state::lookup::read;
+use gfs_state::namespace::small_files::HANDLES_MAX;
+use gfs_state::{Applied, Command, DraftRange};
 use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::shared::context::Context;
-use crate::state::lookup::read;
-use crate::state::namespace::small_files::HANDLES_MAX;
-use crate::state::{Applied, Command, DraftRange};
 
 /// Number of handles that one commit makes available for drafts.
 const OPENED: u32 = 4096;

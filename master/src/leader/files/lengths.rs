@@ -10,6 +10,10 @@ use crate::leader::shared::chunkserver_calls::has_content;
 use futures::{StreamExt, TryStreamExt};
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::{Error, Result, fault, pb};
+use gfs_state::chunks::write_tracking::{self, WRITES_MAX};
+use gfs_state::lookup::read;
+use gfs_state::schema::command::{ATTRIBUTES_LEVEL, WriteReport};
+use gfs_state::{Chunk, Command, Point, Rejected};
 use parking_lot::Mutex;
 
 use crate::cluster::Reign;
@@ -19,10 +23,6 @@ use crate::leader::grants::start::{GRANT_TIMEOUT, Grants};
 use crate::leader::leases::primaries::Primaries;
 use crate::leader::leases::writers::Writers;
 use crate::leader::shared::context::Context;
-use crate::state::chunks::write_tracking::{self, WRITES_MAX};
-use crate::state::lookup::read;
-use crate::state::schema::command::{ATTRIBUTES_LEVEL, WriteReport};
-use crate::state::{Chunk, Command, Point, Rejected};
 
 /// Maximum number of written chunks that wait to be recorded.
 const WRITTEN_MAX: usize = 16 * 1024;

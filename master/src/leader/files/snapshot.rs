@@ -12,20 +12,20 @@ use gfs_proto::id::{ChunkHandle, EntryId};
 use gfs_proto::path::FilePath;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
+use gfs_state::chunks::copy_on_write::is_read_only;
+use gfs_state::lookup::{cut, read};
+use gfs_state::namespace::cut_search;
+use gfs_state::namespace::large_snapshot::{BUILD_ROWS_MAX, writable_chunks_ahead};
+use gfs_state::namespace::snapshot::list_snapshot_content;
+use gfs_state::namespace::snapshot_cut::{DROPPED_ROWS_MAX, LeaseSearch, WATCHED_PAGE_ROWS};
+use gfs_state::schema::command::CUT_LEASES_LEVEL;
+use gfs_state::{Applied, Command, Rejected, SnapshotBuild};
 use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::grants::start::{Grants, REVOKE_TIMEOUT};
 use crate::leader::leases::writers::{LeaseBlock, Writers};
 use crate::leader::shared::context::Context;
-use crate::state::chunks::copy_on_write::is_read_only;
-use crate::state::lookup::{cut, read};
-use crate::state::namespace::cut_search;
-use crate::state::namespace::large_snapshot::{BUILD_ROWS_MAX, writable_chunks_ahead};
-use crate::state::namespace::snapshot::list_snapshot_content;
-use crate::state::namespace::snapshot_cut::{DROPPED_ROWS_MAX, LeaseSearch, WATCHED_PAGE_ROWS};
-use crate::state::schema::command::CUT_LEASES_LEVEL;
-use crate::state::{Applied, Command, Rejected, SnapshotBuild};
 
 /// Maximum time that one tick spends on a snapshot.
 const TURN: Duration = Duration::from_secs(1);

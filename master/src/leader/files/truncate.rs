@@ -8,6 +8,10 @@ use std::sync::Arc;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, RequestId, ServerId};
 use gfs_proto::{Error, Result, fault};
+use gfs_state::chunks::truncate::TAIL_CHUNKS_MAX;
+use gfs_state::lookup::read;
+use gfs_state::schema::command::TruncatedCopy;
+use gfs_state::{Applied, Command, Entry};
 
 use super::lengths::Lengths;
 use crate::cluster::Reign;
@@ -19,10 +23,6 @@ use crate::leader::leases::writers::Writers;
 use crate::leader::shared::context::Context;
 use crate::leader::shared::interfaces::{ClientRequest, CommandOutcome};
 use crate::leader::shared::single_flight::{SharedTasks, wait_for_outcome};
-use crate::state::chunks::truncate::TAIL_CHUNKS_MAX;
-use crate::state::lookup::read;
-use crate::state::schema::command::TruncatedCopy;
-use crate::state::{Applied, Command, Entry};
 
 /// Maximum number of chunks cut off by one command. They are unreadable until the command is committed, so a file
 /// with more chunks gets shorter in steps.

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, Rejected};
 use parking_lot::Mutex;
 
 use crate::cluster::Reign;
@@ -14,8 +16,6 @@ use crate::leader::grants::driver::LEASE;
 use crate::leader::grants::start::{Grants, REVOKE_TIMEOUT};
 use crate::leader::leases::writers::{LEASE_GRACE, LeaseBlock, Writers};
 use crate::leader::shared::context::Context;
-use crate::state::lookup::read;
-use crate::state::{Chunk, Rejected};
 
 /// Maximum number of files in `Unlinks::waited`. At this size the map is cleared, so these deletions restart
 /// their wait for the leases to expire.

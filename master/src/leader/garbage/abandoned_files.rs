@@ -11,16 +11,16 @@ use gfs_proto::Result;
 use gfs_proto::id::EntryId;
 use gfs_proto::path::{EXPIRING_PREFIX, FilePath, UNFINISHED_PREFIX};
 use gfs_proto::time::Moment;
+use gfs_state::admin::checks::are_deletions_stopped;
+use gfs_state::lookup::read;
+use gfs_state::namespace::append_lock;
+use gfs_state::schema::command::ATTRIBUTES_LEVEL;
+use gfs_state::schema::format;
+use gfs_state::{Address, Command, Condition, Entry, KindFilter, Table, View};
 use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::parts::LeaderParts;
-use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::lookup::read;
-use crate::state::namespace::append_lock;
-use crate::state::schema::command::ATTRIBUTES_LEVEL;
-use crate::state::schema::format;
-use crate::state::{Address, Command, Condition, Entry, KindFilter, Table, View};
 
 /// How often the search takes a step.
 pub(crate) const ABANDONED_PERIOD: Duration = Duration::from_secs(5);
@@ -144,7 +144,7 @@ impl Search {
 mod tests {
     use super::*;
     use crate::leader::testing::Stage;
-    use crate::state::Changes;
+    use gfs_state::Changes;
 
     #[tokio::test(start_paused = true)]
     async fn only_unfinished_files_that_nobody_touches_go() {
@@ -154,7 +154,7 @@ mod tests {
         let lock = path(&format!("/{UNFINISHED_PREFIX}{:016x}", stage.file.raw()));
         let living = path(&format!("/d/{EXPIRING_PREFIX}0000000002"));
         let others = [path("/d/.a"), path("/.gfs-put-0123456789abcdef"), path("/d/z"), living.clone()];
-        let directory = crate::state::EntryKind::Directory {};
+        let directory = gfs_state::EntryKind::Directory {};
         let at = Address::from(&path("/d"));
         stage
             .propose(Command::Make { at, kind: directory, parents: false, changes: Changes::default() })

@@ -7,12 +7,12 @@ use futures::{StreamExt, TryStreamExt};
 use gfs_proto::id::ClientId;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
+use gfs_state::Command;
+use gfs_state::lookup::locks;
 use parking_lot::Mutex;
 
 use crate::cluster::FENCE;
 use crate::leader::shared::context::Context;
-use crate::state::Command;
-use crate::state::lookup::locks;
 
 pub(crate) const ENDED_HOLDERS_PERIOD: Duration = Duration::from_millis(200);
 /// Maximum number of commands in one tick.

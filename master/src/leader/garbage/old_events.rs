@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::Result;
+use gfs_state::lookup::events;
+use gfs_state::{Applied, Command};
 use parking_lot::Mutex;
 
 use crate::leader::shared::context::Context;
-use crate::state::lookup::events;
-use crate::state::{Applied, Command};
 
 pub(crate) const OLD_EVENTS_PERIOD: Duration = Duration::from_secs(5);
 /// Maximum number of commands in one tick.

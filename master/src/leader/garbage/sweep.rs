@@ -5,10 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_plan::garbage::{KeepReason, keep_reason_from_membership};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::size::DELETIONS_MAX;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault};
+use gfs_raft::Node;
+use gfs_state::admin::checks::are_deletions_stopped;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, DraftRange, Rejected, View};
 use parking_lot::Mutex;
 
 use crate::cluster::{Cluster, Reign};
@@ -16,11 +21,6 @@ use crate::leader::parts::LeaderParts;
 use crate::leader::self_check::clearance::{Clearance, LoneCheck};
 use crate::leader::shared::chunkserver_calls::GarbageReplica;
 use crate::leader::shared::context::Context;
-use crate::plan::garbage::{KeepReason, keep_reason_from_membership};
-use crate::raft::Node;
-use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::lookup::read;
-use crate::state::{Chunk, DraftRange, Rejected, View};
 
 /// Maximum number of pages that a step examines on one server. A page has up to `DELETIONS_MAX` replicas, and one order
 /// deletes its garbage. Also limits the damage of a mistake (trap T23).

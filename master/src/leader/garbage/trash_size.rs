@@ -5,12 +5,12 @@ use gfs_proto::Result;
 use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
+use gfs_state::lookup::read;
+use gfs_state::lookup::trash_index;
+use gfs_state::schema::command::ATTRIBUTES_LEVEL;
 use parking_lot::Mutex;
 
 use crate::leader::shared::context::Context;
-use crate::state::lookup::read;
-use crate::state::lookup::trash_index;
-use crate::state::schema::command::ATTRIBUTES_LEVEL;
 
 /// Maximum number of deleted entries that one step adds up.
 const STEP_ENTRIES: usize = 1000;

@@ -5,11 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_plan::grant_members::ChosenMembers;
+use gfs_plan::health::ReplicaState;
 use gfs_proto::blocks::BlockSet;
 use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
+use gfs_raft::reports::cluster_version::BEFORE_FILES;
+use gfs_state::chunks::write_tracking;
+use gfs_state::lookup::read;
+use gfs_state::{Applied, Chunk, CodedForm, Command, PendingGrant, Point, Rejected};
 use parking_lot::Mutex;
 
 use super::earlier_readers::EarlierReaders;
@@ -25,12 +31,6 @@ use crate::cluster::Reign;
 use crate::cluster::corrupt_in_all;
 use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
-use crate::plan::grant_members::ChosenMembers;
-use crate::plan::health::ReplicaState;
-use crate::raft::reports::cluster_version::BEFORE_FILES;
-use crate::state::chunks::write_tracking;
-use crate::state::lookup::read;
-use crate::state::{Applied, Chunk, CodedForm, Command, PendingGrant, Point, Rejected};
 
 /// Length of a lease (GFS §3.1).
 pub(crate) const LEASE: Duration = Duration::from_secs(60);

@@ -5,10 +5,10 @@
 
 use gfs_proto::Result;
 use gfs_proto::id::ServerId;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, PendingGrant, View};
 
 use super::freeze::FreezeGates;
-use crate::state::lookup::read;
-use crate::state::{Chunk, PendingGrant, View};
 
 /// Maximum number of copies whose originals are looked at. There are few, unless their grants keep failing.
 const COPIES_MAX: usize = 1024;

@@ -7,11 +7,11 @@ use std::time::Duration;
 use gfs_proto::fault;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
+use gfs_state::{Chunk, PendingGrant};
 
 use crate::cluster::{Reign, fence_end};
 use crate::leader::shared::context::Context;
 use crate::leader::shared::interfaces::SoftState;
-use crate::state::{Chunk, PendingGrant};
 
 /// Pause before repeating an exclusion that was not acknowledged; it doubles each time. The first pauses are short,
 /// because the crash reporter of a killed server reports its end within milliseconds.

@@ -16,14 +16,14 @@ use futures::future::join_all;
 use gfs_proto::coding::{CODING_LEVEL, Code, ShardIndex};
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::{Error, Result, fault};
+use gfs_state::chunks::copy_on_write::is_read_only;
+use gfs_state::{Chunk, CodedForm};
 
 use super::options::GrantOptions;
 use super::restored_forms::may_have_other_form;
 use super::start::{GRANTS_MAX, Grants};
 use crate::cluster::Reign;
 use crate::leader::shared::cluster_version::check_cluster_version;
-use crate::state::chunks::copy_on_write::is_read_only;
-use crate::state::{Chunk, CodedForm};
 pub(crate) use decode::{DecodePurpose, decode_on_servers};
 use pieces::PieceOrders;
 

@@ -5,9 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gfs_plan::grant_members::WantedMembers;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Result, pb};
+use gfs_raft::reports::cluster_version::BEFORE_FILES;
+use gfs_state::chunks::lease::POINTS_MAX;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, Point, View};
 use parking_lot::Mutex;
 
 use super::options::GrantOptions;
@@ -15,11 +20,6 @@ use crate::cluster::{Cluster, Reign};
 use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
-use crate::plan::grant_members::WantedMembers;
-use crate::raft::reports::cluster_version::BEFORE_FILES;
-use crate::state::chunks::lease::POINTS_MAX;
-use crate::state::lookup::read;
-use crate::state::{Chunk, Point, View};
 
 /// Maximum number of chunks in `OlderReplicas::origins`.
 const ORIGINS_MAX: usize = 10_000;

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use gfs_plan::grant_members::{ChosenMembers, GrantInputs, WantedMembers, choose_members};
+use gfs_plan::placement::Candidate;
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
+use gfs_state::Chunk;
 
 use super::forms::WantedForm;
 use crate::cluster::Cluster;
-use crate::plan::grant_members::{ChosenMembers, GrantInputs, WantedMembers, choose_members};
-use crate::plan::placement::Candidate;
-use crate::state::Chunk;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GrantOptions {

@@ -10,12 +10,12 @@ use gfs_proto::coding::{DescriptionHash, ShardHandle, ShardIndex};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::{CodedForm, Form};
 
 use super::forms::pieces::parse_summary;
 use crate::cluster::Reign;
 use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::context::Context;
-use crate::state::{CodedForm, Form};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct PieceId {

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::{Error, Result};
+use gfs_state::lookup::read;
+use gfs_state::schema::command::CODING_LEVEL;
+use gfs_state::{Chunk, Command, View, id_skip, incarnation};
 
 use super::piece_survey::{PieceId, Survey};
 use crate::cluster::Reign;
 use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
-use crate::state::lookup::read;
-use crate::state::schema::command::CODING_LEVEL;
-use crate::state::{Chunk, Command, View, id_skip, incarnation};
 
 /// The command that prepares the chunk's next grant, unless an ordinary grant will do. Fails while the chunk has to wait.
 pub(crate) async fn command_for_newest_content(

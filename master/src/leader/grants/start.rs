@@ -8,6 +8,9 @@ use futures::StreamExt;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::{Error, Result};
+use gfs_state::Chunk;
+use gfs_state::chunks::copy_on_write::is_read_only;
+use gfs_state::lookup::read;
 
 use super::driver::GrantDriver;
 use super::freeze::{FreezeGate, FreezeGates, FrozenChunks};
@@ -16,9 +19,6 @@ use crate::cluster::Reign;
 use crate::leader::busy_error;
 use crate::leader::shared::context::Context;
 use crate::leader::shared::single_flight::{OutcomeReceiver, SharedTasks, wait_for_outcome};
-use crate::state::Chunk;
-use crate::state::chunks::copy_on_write::is_read_only;
-use crate::state::lookup::read;
 
 /// Maximum number of grants under way at one time.
 const RUNNING_MAX: usize = 4096;

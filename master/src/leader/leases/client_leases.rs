@@ -7,6 +7,11 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result};
+use gfs_state::chunks::write_tracking;
+use gfs_state::lookup::frozen;
+use gfs_state::lookup::read;
+use gfs_state::schema::command::ATTRIBUTES_LEVEL;
+use gfs_state::{Applied, Chunk, Command, View};
 use parking_lot::Mutex;
 
 use super::copy_on_write::{ChunkPosition, Copies, chunk_at};
@@ -17,11 +22,6 @@ use crate::leader::grants::driver::LEASE;
 use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::{GRANTS_MAX, Grants, wait_for_grant};
 use crate::leader::shared::context::Context;
-use crate::state::chunks::write_tracking;
-use crate::state::lookup::frozen;
-use crate::state::lookup::read;
-use crate::state::schema::command::ATTRIBUTES_LEVEL;
-use crate::state::{Applied, Chunk, Command, View};
 
 /// A lease with less time left than this is renewed before a client gets it.
 const LEASE_LEFT_MIN: Duration = Duration::from_secs(2);

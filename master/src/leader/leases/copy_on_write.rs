@@ -7,6 +7,11 @@ use std::sync::Arc;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
+use gfs_state::chunks::copy_on_write::is_shared;
+use gfs_state::lookup::frozen;
+use gfs_state::lookup::read;
+use gfs_state::schema::reply::GrantRule;
+use gfs_state::{Applied, Chunk, Command, Rejected};
 use parking_lot::Mutex;
 
 use crate::cluster::Reign;
@@ -20,11 +25,6 @@ use crate::leader::shared::context::Context;
 use crate::leader::shared::errors::explain_if_frozen;
 use crate::leader::shared::interfaces::Log;
 use crate::leader::shared::single_flight::{OutcomeReceiver, SharedTasks, wait_for_outcome};
-use crate::state::chunks::copy_on_write::is_shared;
-use crate::state::lookup::frozen;
-use crate::state::lookup::read;
-use crate::state::schema::reply::GrantRule;
-use crate::state::{Applied, Chunk, Command, Rejected};
 
 /// Maximum number of copies under way at one time. For each copy, every server of the chunk reads and writes a replica.
 const COPIES_MAX: usize = 64;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::{Error, Result};
+use gfs_state::lookup::read;
 
 use super::writers::is_file_writable;
 use crate::cluster::Reign;
@@ -12,7 +13,6 @@ use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::restored_forms::may_have_other_form;
 use crate::leader::grants::start::{Grants, wait_for_grant};
 use crate::leader::shared::context::Context;
-use crate::state::lookup::read;
 
 pub(crate) struct Primaries {
     context: Arc<Context>,

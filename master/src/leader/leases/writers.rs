@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, EntryId};
 use gfs_proto::time::{Clock, Moment};
+use gfs_state::Chunk;
+use gfs_state::lookup::read;
 use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::grants::driver::LEASE;
 use crate::leader::grants::start::Grants;
 use crate::leader::shared::interfaces::Log;
-use crate::state::Chunk;
-use crate::state::lookup::read;
 
 /// A client with a slow clock may use a lease for this long after its end.
 pub(crate) const LEASE_GRACE: Duration = gfs_proto::limits::LEASE_GRACE;

@@ -4,19 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_plan::copy_limits::{Direction, PlannedCopy};
+use gfs_plan::health::Health;
+use gfs_plan::repair::{RepairBackoffs, is_move_due};
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
+use gfs_state::Chunk;
+use gfs_state::admin::checks::are_deletions_stopped;
+use gfs_state::lookup::read;
 
 use super::priorities::{PlanOutcome, RepairPlanner, is_restorable, most_urgent_running};
 use super::repairer::{RepairJob, RepairPurpose, Repairer, Repairs};
 use crate::cluster::{KnownReplica, Obstacle, chunk_health};
-use crate::plan::copy_limits::{Direction, PlannedCopy};
-use crate::plan::health::Health;
-use crate::plan::repair::{RepairBackoffs, is_move_due};
-use crate::state::Chunk;
-use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::lookup::read;
 
 /// Heartbeats wait while this many chunks are explained.
 const CHUNKS_PER_LOCK: usize = 64;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, CodedForm, Form};
 
 use crate::cluster::Reign;
 use crate::leader::files::lengths::Lengths;
@@ -15,8 +17,6 @@ use crate::leader::grants::restored_forms::{certain_content, may_have_other_form
 use crate::leader::grants::start::{GRANTS_MAX, Grants, wait_for_grant};
 use crate::leader::shared::chunkserver_calls::is_refused_as_corrupt;
 use crate::leader::shared::context::Context;
-use crate::state::lookup::read;
-use crate::state::{Chunk, CodedForm, Form};
 
 pub(crate) struct OperatorDecisions {
     context: Arc<Context>,

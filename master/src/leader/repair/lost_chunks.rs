@@ -6,9 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::StreamExt;
+use gfs_plan::health::Health;
+use gfs_plan::later_chunks::{self, KnownChunk, LaterChunk, Step};
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, ServerId};
 use gfs_proto::size::REPLICATION_MAX;
+use gfs_state::admin::checks::are_deletions_stopped;
+use gfs_state::lookup::read;
+use gfs_state::schema::command::COPIES_LEVEL;
+use gfs_state::{Chunk, Command, Rejected, incarnation};
 
 use crate::cluster::{FENCE, Reign, chunk_health};
 use crate::leader::grants::piece_survey::{PieceId, Survey};
@@ -16,12 +22,6 @@ use crate::leader::grants::restored_forms::survey_chunk;
 use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::context::Context;
 use crate::leader::shared::interfaces::SoftState;
-use crate::plan::health::Health;
-use crate::plan::later_chunks::{self, KnownChunk, LaterChunk, Step};
-use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::lookup::read;
-use crate::state::schema::command::COPIES_LEVEL;
-use crate::state::{Chunk, Command, Rejected, incarnation};
 
 /// Number of orphans that are looked for at a time. Once clients use the cluster, a step looks at no more.
 const ORPHANS_MAX: usize = 10_000;

@@ -4,10 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_plan::copy_limits::{CopyTraffic, Direction, PlannedCopy};
+use gfs_plan::grant_members::ChosenMembers;
+use gfs_plan::placement::{self, Candidate};
+use gfs_plan::repair::{self, BACKOFFS_MAX, RepairBackoffs, RepairRank, RepairStage};
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::{Moment, UnixMs};
+use gfs_state::admin::checks::are_deletions_stopped;
+use gfs_state::lookup::deleted_chunks::is_only_in_trash;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, View};
 
 use super::repairer::{RepairJob, RepairPurpose, Repairer, Repairs};
 use super::shards::ShardPlanner;
@@ -15,14 +23,6 @@ use crate::cluster::Cluster;
 use crate::cluster::{Drain, NewReplicas};
 use crate::leader::grants::older_replicas::heirs_of_members;
 use crate::leader::grants::options::{AvailableServers, GrantOptions, plan_grant};
-use crate::plan::copy_limits::{CopyTraffic, Direction, PlannedCopy};
-use crate::plan::grant_members::ChosenMembers;
-use crate::plan::placement::{self, Candidate};
-use crate::plan::repair::{self, BACKOFFS_MAX, RepairBackoffs, RepairRank, RepairStage};
-use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::lookup::deleted_chunks::is_only_in_trash;
-use crate::state::lookup::read;
-use crate::state::{Chunk, View};
 
 /// A repair holds up less urgent repairs for at most this long, so that a stuck repair does not stop all others.
 const STAGE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_plan::copy_limits::{Direction, slots_for};
+use gfs_plan::rebalance::{Imbalance, ServerLoad};
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
+use gfs_state::Chunk;
+use gfs_state::lookup::read;
 
 use super::priorities::{PlanOutcome, RepairPlanner, RepairRequest};
 use super::repairer::{RepairJob, RepairPurpose};
 use crate::cluster::{Cluster, Server};
-use crate::plan::copy_limits::{Direction, slots_for};
-use crate::plan::rebalance::{Imbalance, ServerLoad};
-use crate::state::Chunk;
-use crate::state::lookup::read;
 
 /// Number of slots for moves: at least this many, and `MOVE_SLOTS_PER_SERVER` for each server. A large chunk takes four.
 const MOVE_SLOTS: usize = 32;

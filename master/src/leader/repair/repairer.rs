@@ -5,9 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_plan::copy_limits::{CopyTraffic, PlannedCopy};
+use gfs_plan::grant_members::WantedMembers;
+use gfs_plan::repair::{RepairBackoffs, RepairStage};
+use gfs_plan::repair_pace::RepairPace;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
+use gfs_state::Chunk;
 use parking_lot::Mutex;
 
 use super::rebalance::Rebalancing;
@@ -18,11 +23,6 @@ use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
 use crate::leader::leases::writers::is_file_writable;
 use crate::leader::shared::context::Context;
-use crate::plan::copy_limits::{CopyTraffic, PlannedCopy};
-use crate::plan::grant_members::WantedMembers;
-use crate::plan::repair::{RepairBackoffs, RepairStage};
-use crate::plan::repair_pace::RepairPace;
-use crate::state::Chunk;
 
 pub(crate) struct Repairer {
     pub(crate) context: Arc<Context>,

@@ -11,6 +11,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use gfs_proto::Result;
 use gfs_proto::id::ChunkHandle;
+use gfs_state::incarnation;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -21,7 +22,6 @@ use crate::leader::grants::start::Grants;
 use crate::leader::leases::writers::is_file_writable;
 use crate::leader::shared::context::Context;
 use crate::leader::shared::single_flight::wait_for_outcome;
-use crate::state::incarnation;
 
 /// No further grant for restored replicas starts while this many grants other than repairs are under way.
 /// It is below the limit for resuming abandoned grants, which would otherwise find no room.

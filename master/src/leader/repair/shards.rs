@@ -4,19 +4,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gfs_plan::copy_limits::{Direction, PlannedCopy};
+use gfs_plan::placement::{Candidate, Urgency, pick_servers};
+use gfs_plan::repair_pace::repair_weight;
+use gfs_plan::shard_placement::in_emptiest_racks;
 use gfs_proto::coding::{Layout, ShardIndex};
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
+use gfs_state::{Chunk, CodedForm};
 
 use super::priorities::{PlanOutcome, RepairPlanner, RepairRequest};
 use super::repairer::{RepairJob, RepairPurpose};
 use crate::cluster::{ReportedShard, Server, ShardCensus, stored_handle};
 use crate::leader::grants::forms::ShardChange;
-use crate::plan::copy_limits::{Direction, PlannedCopy};
-use crate::plan::placement::{Candidate, Urgency, pick_servers};
-use crate::plan::repair_pace::repair_weight;
-use crate::plan::shard_placement::in_emptiest_racks;
-use crate::state::{Chunk, CodedForm};
 
 /// A shard is taken back after this time. Right after a grant, a late report can make a named shard look stale.
 const TAKE_BACK_GRACE: Duration = Duration::from_secs(1);

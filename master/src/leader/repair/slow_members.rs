@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
+use gfs_state::lookup::read;
 
 use super::priorities::{RepairPlanner, RepairRequest};
 use super::repairer::{RepairJob, RepairPurpose};
-use crate::state::lookup::read;
 
 /// Writes wait during a move, so a chunk gets only one attempt in this time.
 const PAUSE: Duration = Duration::from_secs(60);

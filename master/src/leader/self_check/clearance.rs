@@ -9,6 +9,11 @@ use futures::stream::FuturesUnordered;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Clock;
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::{Member, Node};
+use gfs_state::Table;
+use gfs_state::lookup::read;
+use gfs_state::schema::checks::RowPosition;
+use gfs_state::schema::command::CHECKS_LEVEL;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
@@ -16,11 +21,6 @@ use super::comparison::{Comparison, history_question};
 use super::verdict;
 use crate::leader::shared::chunkserver_calls::GarbageReplica;
 use crate::leader::shared::interfaces::SoftState;
-use crate::raft::{Member, Node};
-use crate::state::Table;
-use crate::state::lookup::read;
-use crate::state::schema::checks::RowPosition;
-use crate::state::schema::command::CHECKS_LEVEL;
 
 /// How long one step of the sweep lets the only voter check its chunks.
 const LONE_CHECK_TIME: Duration = Duration::from_secs(1);

@@ -7,12 +7,12 @@ use futures::future::join_all;
 use gfs_proto::id::{LogIndex, MasterId};
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::{Member, Node};
+use gfs_state::admin::checks;
+use gfs_state::schema::checks::{Fault, RowPosition};
+use gfs_state::{Command, Proposal, Table};
 
 use super::verdict;
-use crate::raft::{Member, Node};
-use crate::state::admin::checks;
-use crate::state::schema::checks::{Fault, RowPosition};
-use crate::state::{Command, Proposal, Table};
 
 /// A member that has not answered the leader for this long is not asked, so that the others need not wait for it.
 const SILENCE: Duration = Duration::from_secs(3);

@@ -7,16 +7,16 @@ use std::time::Duration;
 use gfs_proto::id::MasterId;
 use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::{Result, fault, pb};
+use gfs_raft::Node;
+use gfs_state::Command;
+use gfs_state::admin::checks;
+use gfs_state::lookup::read;
+use gfs_state::schema::checks::{Fault, Round, RowPosition};
+use gfs_state::schema::command::CHECKS_LEVEL;
 use parking_lot::Mutex;
 
 use super::comparison::{Comparison, propose_undated};
 use crate::cluster::Reign;
-use crate::raft::Node;
-use crate::state::Command;
-use crate::state::admin::checks;
-use crate::state::lookup::read;
-use crate::state::schema::checks::{Fault, Round, RowPosition};
-use crate::state::schema::command::CHECKS_LEVEL;
 
 /// How often the leader looks whether a comparison is due.
 pub(crate) const SELF_CHECK_PERIOD: Duration = Duration::from_millis(250);

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_proto::id::{ChunkHandle, MasterId};
 use gfs_proto::pb;
-
-use crate::state::Table;
-use crate::state::comparison::describe_row;
-use crate::state::schema::checks::Fault;
-use crate::state::schema::format;
+use gfs_state::Table;
+use gfs_state::comparison::describe_row;
+use gfs_state::schema::checks::Fault;
+use gfs_state::schema::format;
 
 pub(super) type Answers = [(MasterId, pb::ExamineReply)];
 

@@ -1,9 +1,9 @@
 //! Checks the cluster version, which decides which commands the leader may propose.
 
 use gfs_proto::Result;
+use gfs_state::lookup::read;
 
 use super::interfaces::Log;
-use crate::state::lookup::read;
 
 /// Checks that the cluster version is at least `version`. The error names what keeps it lower: a master with an
 /// older release, a silent master, or an operator.

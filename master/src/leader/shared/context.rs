@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::time::Clock;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, Rejected};
 use tokio_util::task::TaskTracker;
 
 use super::chunkserver_calls::Chunkservers;
 use super::interfaces::{Log, SoftState};
-use crate::state::lookup::read;
-use crate::state::{Chunk, Rejected};
 
 pub(crate) struct Context {
     pub(crate) log: Arc<dyn Log>,

@@ -4,9 +4,8 @@ use std::fmt::Display;
 
 use gfs_proto::Error;
 use gfs_proto::id::ServerId;
-
-use crate::state::lookup::read;
-use crate::state::{Rejected, View};
+use gfs_state::lookup::read;
+use gfs_state::{Rejected, View};
 
 /// Converts a refusal to an error. If a running snapshot has frozen the entry, the error names that snapshot and
 /// its progress.

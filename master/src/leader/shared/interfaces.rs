@@ -9,14 +9,14 @@ use futures::future::BoxFuture;
 use gfs_proto::id::{ChunkHandle, LogIndex, RequestId, ServerId};
 use gfs_proto::time::{Clock, Moment};
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::{ChangedChunks, Node};
+use gfs_state::lookup::read;
+use gfs_state::{Applied, Command, Proposal, Rejected, Server, View, incarnation};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::TryRecvError;
 
 use crate::cluster::{Cluster, SILENCE};
-use crate::raft::{ChangedChunks, Node};
-use crate::state::lookup::read;
-use crate::state::{Applied, Command, Proposal, Rejected, Server, View, incarnation};
 
 /// The log index at which a command was decided, and the command's result.
 pub(crate) type CommandOutcome = (LogIndex, Result<Applied, Rejected>);

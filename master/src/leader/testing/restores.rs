@@ -1,9 +1,9 @@
 //! Backups of the simulated leader's state.
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_state::{Command, MemoryState};
 
 use super::Stage;
-use crate::state::{Command, MemoryState};
 
 impl Stage {
     pub(in crate::leader) fn back_up(&self) -> MemoryState {

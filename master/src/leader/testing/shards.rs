@@ -6,11 +6,11 @@ use gfs_proto::coding::{Code, ShardHandle, ShardIndex};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::path::FilePath;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::schema::coding_rule::CodingRule;
+use gfs_state::{Address, Changes, Command, Condition};
 
 use super::{Mood, Servers, Stage};
 use crate::leader::shared::interfaces::{Reply, ServerAddress, ShardOrders};
-use crate::state::schema::coding_rule::CodingRule;
-use crate::state::{Address, Changes, Command, Condition};
 
 /// The length of each coded chunk. Server 1 gives the same one for its replicas.
 const CODED_LENGTH: u32 = 10;

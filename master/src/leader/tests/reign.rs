@@ -3,12 +3,12 @@
 use gfs_proto::Environment;
 use gfs_proto::id::Term;
 use gfs_proto::size::ChunkBytes;
+use gfs_raft::{BootstrapConfig, Leadership, Node, NodeConfig, StartMode};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::*;
 use crate::leader::Leader;
-use crate::raft::{BootstrapConfig, Leadership, Node, NodeConfig, StartMode};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_term_has_its_own_reign() {

@@ -1,9 +1,9 @@
 //! Tests of the expiry of sessions.
 
 use gfs_proto::time::UnixMs;
+use gfs_state::lookup::read;
 
 use super::*;
-use crate::state::lookup::read;
 
 #[tokio::test(start_paused = true)]
 async fn one_tick_proposes_several_commands_to_expire_sessions() {

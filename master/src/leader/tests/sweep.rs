@@ -1,17 +1,17 @@
 //! Tests of the sweep: only garbage is deleted. A server that does not answer delays the trash for a limited
 //! time, and does not delay the deletions on other servers.
 
+use gfs_plan::health::Health;
 use gfs_proto::path::FilePath;
 use gfs_proto::size::DELETIONS_MAX;
 use gfs_proto::time::UnixMs;
+use gfs_state::lookup::read;
+use gfs_state::schema::command::LEVEL;
+use gfs_state::{Address, Changes, Condition};
 
 use super::*;
 use crate::cluster::{self, DELETION_TIMEOUT, DeletionBacklog};
 use crate::leader::garbage::sweep::PAGES_MAX;
-use crate::plan::health::Health;
-use crate::state::lookup::read;
-use crate::state::schema::command::LEVEL;
-use crate::state::{Address, Changes, Condition};
 
 const VERSION: ChunkVersion = ChunkVersion::from_raw(1);
 

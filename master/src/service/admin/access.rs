@@ -12,6 +12,11 @@ use gfs_proto::net::Origin;
 use gfs_proto::time::UnixMs;
 use gfs_proto::volume::{Group, VolumeState};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::Command;
+use gfs_state::admin::access::{self, INVITATION_LIFETIME};
+use gfs_state::lookup::{path_permissions, read};
+use gfs_state::schema::access::{AccessChange, AccessRefusal, AccessSettings, KeyProof};
+use gfs_state::schema::command::{CONFINEMENT_LEVEL, EXPIRY_LEVEL};
 use std::sync::Arc;
 use tonic::{Request, Response};
 
@@ -19,11 +24,6 @@ use crate::access::policy_of;
 use crate::service::audit::note_change;
 use crate::service::messages::convert::parse_path;
 use crate::service::{Answer, Service, to_millis};
-use crate::state::Command;
-use crate::state::admin::access::{self, INVITATION_LIFETIME};
-use crate::state::lookup::{path_permissions, read};
-use crate::state::schema::access::{AccessChange, AccessRefusal, AccessSettings, KeyProof};
-use crate::state::schema::command::{CONFINEMENT_LEVEL, EXPIRY_LEVEL};
 
 const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of groups of a user. It is limited because each of the user's sessions stores the list.

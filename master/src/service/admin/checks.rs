@@ -7,14 +7,14 @@ use gfs_proto::id::{ChunkHandle, MasterId};
 use gfs_proto::size::DELETIONS_MAX;
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::Command;
+use gfs_state::admin::checks;
+use gfs_state::lookup::read;
+use gfs_state::schema::command::CHECKS_LEVEL;
 use tonic::{Request, Response};
 
 use crate::service::audit::note_change;
 use crate::service::{Answer, Service};
-use crate::state::Command;
-use crate::state::admin::checks;
-use crate::state::lookup::read;
-use crate::state::schema::command::CHECKS_LEVEL;
 
 /// Longest time between two backups that can be expected.
 const BACKUP_PERIOD_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use gfs_plan::coding::{Wait, check_worth_coding};
 use gfs_proto::coding::{Code, Layout};
 use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::ReadView;
+use gfs_state::lookup::read::{self, FileChunk};
+use gfs_state::lookup::small_trees;
+use gfs_state::{Chunk, Rejected, View};
 
 use super::fsck_scan::SurveyScope;
 use super::servers::PAGE_TIME;
-use crate::plan::coding::{Wait, check_worth_coding};
-use crate::raft::ReadView;
 use crate::service::Service;
 use crate::service::messages::attributes::parse_code;
-use crate::state::lookup::read::{self, FileChunk};
-use crate::state::lookup::small_trees;
-use crate::state::{Chunk, Rejected, View};
 
 /// Number of chunks in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 1024;

@@ -10,11 +10,11 @@ use gfs_proto::process::{Described, RELAY_PATIENCE, answer_question, parse_log_c
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::trail::{Callee, OutgoingCall};
 use gfs_proto::{Error, Result, net, pb};
+use gfs_state::lookup::read;
 use tonic::{Code, Request, Response};
 
 use crate::service::audit::note_change;
 use crate::service::{Answer, Service};
-use crate::state::lookup::read;
 
 #[tonic::async_trait]
 impl pb::diagnosis_server::Diagnosis for Service {

@@ -8,12 +8,12 @@ use gfs_proto::id::ServerId;
 use gfs_proto::pb::DiskAction;
 use gfs_proto::text::{escape_controls, show_bytes};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::read;
 
 use crate::leader::old_chunkserver_error;
 use crate::service::Service;
 use crate::service::audit::note_change;
 use crate::service::messages::convert::truncate_text;
-use crate::state::lookup::read;
 
 /// How long an answer waits for the heartbeat that shows the order's effect, so that the operator's next look sees it.
 const EFFECT_TIMEOUT: Duration = Duration::from_millis(600);

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gfs_plan::coding::Wait;
+use gfs_plan::health::{Health, ReplicaState};
 use gfs_proto::coding::Layout;
 use gfs_proto::id::{ChunkIndex, EntryId, ServerId};
 use gfs_proto::text::{show_bytes, show_rough_duration};
 use gfs_proto::{Result, pb};
+use gfs_raft::ReadView;
+use gfs_state::Chunk;
+use gfs_state::lookup::read;
 
 use super::fsck::{read_chunk_page, state_to_message};
 use crate::cluster::Obstacle;
 use crate::leader::repair::explain::{ChunkExplanation, Intake, Problem, RepairStep};
-use crate::plan::coding::Wait;
-use crate::plan::health::{Health, ReplicaState};
-use crate::raft::ReadView;
 use crate::service::Service;
-use crate::state::Chunk;
-use crate::state::lookup::read;
 
 /// Maximum number of chunks in one answer.
 const PAGE_CHUNKS: usize = 1024;

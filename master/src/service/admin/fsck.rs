@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
+use gfs_plan::health::{Health, ReplicaState};
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::ReadView;
+use gfs_raft::reports::cluster_version::BEFORE_FILES;
+use gfs_state::lookup::permissions::{self, DataUse};
+use gfs_state::lookup::read;
+use gfs_state::{Applied, Chunk, Command, Form, Rejected};
 
 use crate::cluster::{self, KnownReplica};
-use crate::plan::health::{Health, ReplicaState};
-use crate::raft::ReadView;
-use crate::raft::reports::cluster_version::BEFORE_FILES;
 use crate::service::messages::convert;
 use crate::service::{CommittedCommand, Service};
-use crate::state::lookup::permissions::{self, DataUse};
-use crate::state::lookup::read;
-use crate::state::{Applied, Chunk, Command, Form, Rejected};
 
 /// Maximum number of chunks looked at by one call.
 const CHECK_MAX: u32 = 1024;

@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Result, pb};
+use gfs_state::lookup::{read, small_trees};
+use gfs_state::metadata::directory_sums::{directories_down_to, inherited_replication};
+use gfs_state::schema::file_versions::{Edition, EditionKey};
+use gfs_state::schema::format;
+use gfs_state::{Chunk, Entry, Rejected, Table, View};
 
 use super::fsck::is_healthy_and_undamaged;
 use super::servers::PAGE_TIME;
 use crate::cluster::Cluster;
 use crate::service::Service;
-use crate::state::lookup::{read, small_trees};
-use crate::state::metadata::directory_sums::{directories_down_to, inherited_replication};
-use crate::state::schema::file_versions::{Edition, EditionKey};
-use crate::state::schema::format;
-use crate::state::{Chunk, Entry, Rejected, Table, View};
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 1024;

@@ -7,12 +7,12 @@ use futures::stream::BoxStream;
 use gfs_proto::id::MasterId;
 use gfs_proto::leader::NEXT_LEADER_PATIENCE;
 use gfs_proto::{Error, pb};
+use gfs_raft::Leadership;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::leader::busy_error;
-use crate::raft::Leadership;
 use crate::service::audit::note_change;
 use crate::service::{Answer, Service};
 

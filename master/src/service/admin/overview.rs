@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use gfs_plan::health_checks::{self, Facts, HeardVolume, MasterFaults, ServedVolume};
 use gfs_proto::access::Mode;
 use gfs_proto::id::{MasterId, ServerId};
 use gfs_proto::leader::Master;
@@ -12,6 +13,9 @@ use gfs_proto::task::every;
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::trail::{self, Place};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::Rejected;
+use gfs_state::lookup::volumes::own_volume;
+use gfs_state::lookup::{events, locks, read};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response};
 
@@ -20,11 +24,7 @@ use crate::overview::Measured;
 use crate::overview::crashes::{self, Crashes};
 use crate::overview::health_check_history::{FILE_NAME, HealthCheckHistory};
 use crate::overview::traffic_meter::Source;
-use crate::plan::health_checks::{self, Facts, HeardVolume, MasterFaults, ServedVolume};
 use crate::service::{Answer, Service, to_millis};
-use crate::state::Rejected;
-use crate::state::lookup::volumes::own_volume;
-use crate::state::lookup::{events, locks, read};
 
 /// Until the other masters have answered a new leader, their whole log counts as lag.
 const LAG_KNOWN_AFTER: Duration = Duration::from_secs(5);

@@ -12,14 +12,14 @@ use gfs_proto::leader::{Master, REQUEST_TIMEOUT};
 use gfs_proto::net::Origin;
 use gfs_proto::pb::change_access_request::Change;
 use gfs_proto::{Error, Result, net, pb};
+use gfs_raft::Member;
+use gfs_raft::new_keys::{new_chunk_token_root, prepare_with_new_keys, prepare_with_temporary_ca};
+use gfs_state::admin::access::{self, ca_rotation};
+use gfs_state::schema::access::{AccessChange, AccessSettings, PASS_EPOCHS};
+use gfs_state::schema::command::{ACCESS_LEVEL, KEY_CHANGES_LEVEL};
 
 use crate::access::{LISTED_USERS_MAX, QUESTION_PERIOD_MAX};
-use crate::new_keys::{new_chunk_token_root, prepare_with_new_keys, prepare_with_temporary_ca};
-use crate::raft::Member;
 use crate::service::{Service, to_millis};
-use crate::state::admin::access::{self, ca_rotation};
-use crate::state::schema::access::{AccessChange, AccessSettings, PASS_EPOCHS};
-use crate::state::schema::command::{ACCESS_LEVEL, KEY_CHANGES_LEVEL};
 
 /// How long the other masters may take to answer: well below the time that a client waits for the leader.
 const ASK_TIMEOUT: Duration = Duration::from_millis(1200);

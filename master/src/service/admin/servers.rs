@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_plan::drain_space::FreeSpace;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::admin::checks::are_deletions_stopped;
+use gfs_state::lookup::file_versions;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, Command, Rejected, Server, View};
 use tonic::{Request, Response};
 
 use crate::cluster::{Cluster, DrainProgress, RackCheck, SILENCE, copies_goal, servers_goal};
 use crate::leader::busy_error;
-use crate::plan::drain_space::FreeSpace;
 use crate::service::{Answer, Service};
-use crate::state::admin::checks::are_deletions_stopped;
-use crate::state::lookup::file_versions;
-use crate::state::lookup::read;
-use crate::state::{Chunk, Command, Rejected, Server, View};
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 512;

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, MasterId, ServerId};
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::{Member, ReadView};
+use gfs_state::lookup::read;
+use gfs_state::schema::command::LEVEL;
+use gfs_state::{Chunk, Command, Rejected};
 
 use super::fsck::read_chunk_page;
 use super::servers::PAGE_TIME;
 use crate::leader::busy_error;
-use crate::raft::{Member, ReadView};
 use crate::service::{Service, to_millis};
-use crate::state::lookup::read;
-use crate::state::schema::command::LEVEL;
-use crate::state::{Chunk, Command, Rejected};
 
 /// A new leader counts all chunks, in steps. One status call does at most this many steps.
 const COUNT_STEPS_MAX: u32 = 256;
@@ -186,7 +186,7 @@ impl Service {
 
     pub(crate) fn server_statuses(&self) -> Result<Vec<pb::ServerStatus>> {
         self.soft.with(|cluster, view, now| {
-            let status = |row: crate::state::Server| {
+            let status = |row: gfs_state::Server| {
                 let known = cluster.server(row.server);
                 pb::ServerStatus {
                     id: row.server.raw(),

@@ -2,11 +2,11 @@
 
 use gfs_proto::trail::TrailId;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::{Applied, Command, Entry, Framed};
 use tonic::Status;
 
 use crate::service::messages::convert::{self, trace_of_part};
 use crate::service::{CommittedCommand, Service};
-use crate::state::{Applied, Command, Entry, Framed};
 
 /// Writes the audit line of one part. The result has the index of the log entry.
 type AuditPart<Part> = fn(&Service, &Part, Option<TrailId>, Result<u64, &Error>);

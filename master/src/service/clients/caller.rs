@@ -7,17 +7,17 @@ use gfs_proto::access::{Caller, UserKind, current_call};
 use gfs_proto::id::{ClientId, EntryId, LogIndex};
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::ReadView;
+use gfs_state::lookup::permissions::{self, DataUse};
+use gfs_state::lookup::read;
+use gfs_state::schema::actor::{Actor, ActorKind};
+use gfs_state::schema::table::SearchCache;
+use gfs_state::{Command, Proposal, Rejected, apply};
 use parking_lot::RwLock;
 
 use crate::leader::Truncation;
-use crate::raft::ReadView;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{CommittedCommand, Service, parse_request_id};
-use crate::state::lookup::permissions::{self, DataUse};
-use crate::state::lookup::read;
-use crate::state::schema::actor::{Actor, ActorKind};
-use crate::state::schema::table::SearchCache;
-use crate::state::{Command, Proposal, Rejected, apply};
 
 /// Maximum number of entries in `SearchedDirectories`: about 3 MiB.
 const SEARCHED_MAX: usize = 100_000;

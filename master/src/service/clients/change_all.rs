@@ -1,14 +1,14 @@
 //! `Files.ChangeAll` changes the attributes of many entries with one commit (docs/develop/decisions/0040).
 
 use gfs_proto::{Error, Result, pb, trail};
+use gfs_state::schema::command::CHANGE_ALL_LEVEL;
+use gfs_state::{AttributeChange, Command, Framed};
 use tonic::Response;
 
 use super::files::describe_changed_entry;
 use crate::service::messages::attributes;
 use crate::service::messages::convert::check_group_size;
 use crate::service::{Answer, Service};
-use crate::state::schema::command::CHANGE_ALL_LEVEL;
-use crate::state::{AttributeChange, Command, Framed};
 
 impl Service {
     pub(super) async fn change_entries(&self, request: pb::ChangeAllRequest) -> Answer<pb::ChangeAllReply> {

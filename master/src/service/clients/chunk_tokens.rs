@@ -9,10 +9,10 @@ use gfs_proto::access::{Caller, current_call};
 use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
 use gfs_proto::{Result, pb};
+use gfs_state::lookup::permissions::{self, DataUse};
 use parking_lot::Mutex;
 
 use crate::service::Service;
-use crate::state::lookup::permissions::{self, DataUse};
 
 /// A handle that no draft can have: ranges of draft handles exclude their end, so none contains `u64::MAX`.
 const NO_DRAFT: ChunkHandle = ChunkHandle::from_raw(u64::MAX);

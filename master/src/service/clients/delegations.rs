@@ -8,6 +8,8 @@ use gfs_proto::id::{ClientId, EntryId};
 use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::time::{Moment, VALIDITY};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::read;
+use gfs_state::{Applied, Command, Rejected};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::{Request, Response};
@@ -15,8 +17,6 @@ use tonic::{Request, Response};
 use crate::cluster::FENCE;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{Answer, Service, parse_request_id};
-use crate::state::lookup::read;
-use crate::state::{Applied, Command, Rejected};
 
 /// How long a call to `Watch` waits for another client that wants a directory.
 const WATCH: Duration = Duration::from_secs(1);

@@ -6,16 +6,16 @@ use gfs_proto::id::{EntryId, RequestId};
 use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::path::FilePath;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::path_walk;
+use gfs_state::lookup::read;
+use gfs_state::schema::address::Address;
+use gfs_state::schema::command::UNDO_LEVEL;
+use gfs_state::{Applied, Command, Condition, Entry, Proposal, Rejected};
 
 use crate::leader::{LeaseBlock, explain_if_frozen};
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{CommittedCommand, Service, parse_request_id};
-use crate::state::lookup::path_walk;
-use crate::state::lookup::read;
-use crate::state::schema::address::Address;
-use crate::state::schema::command::UNDO_LEVEL;
-use crate::state::{Applied, Command, Condition, Entry, Proposal, Rejected};
 
 /// How long one request waits for a large snapshot before the client is told to try again.
 const BUILD_TIMEOUT: Duration = Duration::from_millis(1500);

@@ -3,14 +3,14 @@
 use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
 use gfs_proto::limits::LATE_SERVERS_MAX;
 use gfs_proto::{Error, Result, pb, trail};
+use gfs_state::namespace::small_files;
+use gfs_state::schema::command::ATTRIBUTES_LEVEL;
+use gfs_state::{Command, Condition, Framed, SmallFile};
 use tonic::{Request, Response};
 
 use crate::service::messages::attributes;
 use crate::service::messages::convert::check_group_size;
 use crate::service::{Answer, Service};
-use crate::state::namespace::small_files;
-use crate::state::schema::command::ATTRIBUTES_LEVEL;
-use crate::state::{Command, Condition, Framed, SmallFile};
 
 /// Maximum number of drafts in one answer.
 const DRAFTS_MAX: u32 = gfs_proto::limits::DRAFTS_MAX;

@@ -8,26 +8,26 @@ use gfs_proto::path::Name;
 use gfs_proto::pattern::{PathPattern, Pattern};
 use gfs_proto::versions::VersionRule;
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::ReadView;
+use gfs_state::chunks::write_tracking;
+use gfs_state::lookup::coding_rules::nearest_rule;
+use gfs_state::lookup::find::Search;
+use gfs_state::lookup::permissions::{self, DataUse};
+use gfs_state::lookup::read::NameFilter;
+use gfs_state::lookup::{path_permissions, path_walk, read, volumes};
+use gfs_state::metadata::directory_sums::{inherited_replication, nearest_trash_ms};
+use gfs_state::metadata::{extended_attributes, quota};
+use gfs_state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
+use gfs_state::{Address, Applied, Command, Condition, Entry};
 use tonic::{Request, Response};
 
 use super::lookup::StateAge;
 use super::master::page_limit;
 use super::versions::removal_reply;
 use crate::leader::{ClientRequest, Truncation};
-use crate::raft::ReadView;
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
 use crate::service::{Answer, CommittedCommand, Service, parse_request_id};
-use crate::state::chunks::write_tracking;
-use crate::state::lookup::coding_rules::nearest_rule;
-use crate::state::lookup::find::Search;
-use crate::state::lookup::permissions::{self, DataUse};
-use crate::state::lookup::read::NameFilter;
-use crate::state::lookup::{path_permissions, path_walk, read, volumes};
-use crate::state::metadata::directory_sums::{inherited_replication, nearest_trash_ms};
-use crate::state::metadata::{extended_attributes, quota};
-use crate::state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
-use crate::state::{Address, Applied, Command, Condition, Entry};
 
 /// How long setting a modification time waits for silent chunkservers.
 const EARLIER_WRITES_TIMEOUT: Duration = Duration::from_secs(1);

@@ -3,14 +3,14 @@
 
 use gfs_proto::id::EntryId;
 use gfs_proto::pb;
+use gfs_raft::ReadView;
+use gfs_state::lookup::{path_walk, read};
+use gfs_state::metadata::extended_attributes::{S3_CONTENT_ATTRIBUTES, read_visible};
+use gfs_state::schema::command::UNDO_LEVEL;
+use gfs_state::{Address, Changes};
 
-use crate::raft::ReadView;
 use crate::service::Service;
 use crate::service::messages::refusal::Refusal;
-use crate::state::lookup::{path_walk, read};
-use crate::state::metadata::extended_attributes::{S3_CONTENT_ATTRIBUTES, read_visible};
-use crate::state::schema::command::UNDO_LEVEL;
-use crate::state::{Address, Changes};
 
 impl Service {
     /// Completes `changes` from the file at this address, and returns its id. `None` if the caller sees no regular file

@@ -5,18 +5,18 @@ use gfs_proto::access::{current_call, with_own_notes};
 use gfs_proto::id::ChunkIndex;
 use gfs_proto::size::{GROUP_MAX, MESSAGE_BYTES_MAX};
 use gfs_proto::{Result, Retry, pb, trail};
+use gfs_raft::ReadView;
+use gfs_state::lookup::permissions::{self, DataUse};
+use gfs_state::lookup::{confinement, path_walk, read};
+use gfs_state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
+use gfs_state::namespace::append_lock;
+use gfs_state::{Address, Overlay};
 use prost::Message;
 
 use super::master::LOCATE_MAX;
-use crate::raft::ReadView;
 use crate::service::Service;
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
-use crate::state::lookup::permissions::{self, DataUse};
-use crate::state::lookup::{confinement, path_walk, read};
-use crate::state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
-use crate::state::namespace::append_lock;
-use crate::state::{Address, Overlay};
 
 /// Larger answers are left out of a group, so that all of them fit into one message.
 const GROUPED_BYTES_MAX: usize = 16 * 1024;

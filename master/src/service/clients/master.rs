@@ -3,34 +3,34 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gfs_plan as plan;
+use gfs_plan::placement::Wanted;
 use gfs_proto::id::{ChunkIndex, ClientId, EntryId, LogIndex, ServerId};
 use gfs_proto::leader::VOLUMES_KEY;
 use gfs_proto::path::{FilePath, Name};
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::ReadView;
+use gfs_state::lookup::path_walk;
+use gfs_state::lookup::permissions::{self, DataUse};
+use gfs_state::lookup::volumes::volume_list;
+use gfs_state::lookup::{confinement, path_permissions, read};
+use gfs_state::metadata::quota;
+use gfs_state::schema::address::Address;
+use gfs_state::schema::command::UNDO_LEVEL;
+use gfs_state::schema::reply::Denial;
+use gfs_state::{Applied, Chunk, Command};
 use tonic::{Request, Response};
 
 use super::caller::open_session_command;
 use crate::cluster::NewReplicas;
 use crate::cluster::Shortage;
 use crate::leader::{ChunkPosition, ClientLease, busy_error};
-use crate::plan;
-use crate::plan::placement::Wanted;
-use crate::raft::ReadView;
 use crate::service::admin::fsck::read_chunk_page;
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{Answer, CommittedCommand, Service, to_millis};
-use crate::state::lookup::path_walk;
-use crate::state::lookup::permissions::{self, DataUse};
-use crate::state::lookup::volumes::volume_list;
-use crate::state::lookup::{confinement, path_permissions, read};
-use crate::state::metadata::quota;
-use crate::state::schema::address::Address;
-use crate::state::schema::command::UNDO_LEVEL;
-use crate::state::schema::reply::Denial;
-use crate::state::{Applied, Chunk, Command};
 
 /// Default and maximum number of entries on a page.
 const PAGE_DEFAULT: u32 = 1000;

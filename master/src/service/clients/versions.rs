@@ -4,20 +4,20 @@ use gfs_proto::id::EntryId;
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::versions::{VersionId, VersionRule};
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::ReadView;
+use gfs_state::admin::version_upgrade::FILL_ROWS_MAX;
+use gfs_state::lookup::file_version_list::{self, Selection};
+use gfs_state::lookup::file_versions::{self, Version, VersionPath};
+use gfs_state::lookup::read;
+use gfs_state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
+use gfs_state::schema::attributes::to_nanoseconds;
+use gfs_state::schema::command::VERSIONS_LEVEL;
+use gfs_state::schema::file_versions::{Edition, EditionKey, ProtectionChange, VersionRemoval, refusal};
+use gfs_state::{Applied, Command, Entry, Proposal, Rejected};
 use tonic::{Request, Response};
 
-use crate::raft::ReadView;
 use crate::service::messages::attributes;
 use crate::service::{Answer, CommittedCommand, Service};
-use crate::state::admin::version_upgrade::FILL_ROWS_MAX;
-use crate::state::lookup::file_version_list::{self, Selection};
-use crate::state::lookup::file_versions::{self, Version, VersionPath};
-use crate::state::lookup::read;
-use crate::state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
-use crate::state::schema::attributes::to_nanoseconds;
-use crate::state::schema::command::VERSIONS_LEVEL;
-use crate::state::schema::file_versions::{Edition, EditionKey, ProtectionChange, VersionRemoval, refusal};
-use crate::state::{Applied, Command, Entry, Proposal, Rejected};
 
 #[tonic::async_trait]
 impl pb::versions_server::Versions for Service {

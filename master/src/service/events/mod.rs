@@ -8,14 +8,14 @@ pub(super) mod watchers;
 
 use gfs_proto::id::EntryId;
 use gfs_proto::{Result, fault, pb};
+use gfs_state::events::queues::EVENT_BYTES_MAX;
+use gfs_state::schema::command::EVENTS_LEVEL;
+use gfs_state::schema::events::{Event, EventKind, EventPosition};
+use gfs_state::{Command, Proposal};
 use tonic::{Request, Response};
 
 use crate::service::messages::attributes;
 use crate::service::{Answer, Service};
-use crate::state::events::queues::EVENT_BYTES_MAX;
-use crate::state::schema::command::EVENTS_LEVEL;
-use crate::state::schema::events::{Event, EventKind, EventPosition};
-use crate::state::{Command, Proposal};
 
 #[tonic::async_trait]
 impl pb::events_server::Events for Service {

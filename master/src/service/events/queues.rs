@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use gfs_plan::health_checks::WebhookFacts;
 use gfs_proto::id::EntryId;
 use gfs_proto::limits::is_webhook_name;
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::{events, path_walk, read};
+use gfs_state::schema::events::EventQueue;
+use gfs_state::{Address, Command, Rejected, View};
 
 use super::{describe_position, open_queue_command, parse_position};
-use crate::plan::health_checks::WebhookFacts;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{Service, audit, to_millis};
-use crate::state::lookup::{events, path_walk, read};
-use crate::state::schema::events::EventQueue;
-use crate::state::{Address, Command, Rejected, View};
 
 /// Longer errors and paths are cut, so that the list of all queues fits into one message.
 const TEXT_BYTES_MAX: usize = 400;
@@ -70,7 +70,7 @@ impl Service {
             (queue.count() > 0 || queue.delivery.lost_since.is_some())
                 && events::sender_at(queue, date).is_none()
         };
-        let list = |view: &crate::raft::ReadView| {
+        let list = |view: &gfs_raft::ReadView| {
             let queues = events::queues(view)?.into_iter().filter(is_for_webhook);
             let wanted = queues.filter(|queue| !only_unattended || is_unattended(queue));
             wanted.map(|queue| describe_queue(view, queue, date)).collect()
@@ -92,7 +92,7 @@ impl Service {
             Command::NoteDelivery { directory, webhook: webhook.clone(), sender, sent, error, made_up_for };
         self.propose_for_queue(command).await?;
         let date = self.node.date().await;
-        let describe = |view: &crate::raft::ReadView| {
+        let describe = |view: &gfs_raft::ReadView| {
             let queue = events::queue(view, directory, &webhook)?;
             describe_queue(view, queue.ok_or(Rejected::NoSuchEntry { entry: directory })?, date)
         };

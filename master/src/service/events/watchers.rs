@@ -6,18 +6,18 @@ use std::time::Duration;
 use gfs_proto::id::EntryId;
 use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::ReadView;
+use gfs_state::events::queues::RENEWAL_PERIOD;
+use gfs_state::lookup::{events, path_permissions, path_walk, permissions, read, volumes};
+use gfs_state::schema::events::EventQueue;
+use gfs_state::schema::reply::Denial;
+use gfs_state::{Address, Entry, Rejected, View};
 use parking_lot::Mutex;
 
 use super::{describe_event, describe_position, open_queue_command, parse_position};
 use crate::leader::busy_error;
-use crate::raft::ReadView;
 use crate::service::Service;
 use crate::service::messages::refusal::Refusal;
-use crate::state::events::queues::RENEWAL_PERIOD;
-use crate::state::lookup::{events, path_permissions, path_walk, permissions, read, volumes};
-use crate::state::schema::events::EventQueue;
-use crate::state::schema::reply::Denial;
-use crate::state::{Address, Entry, Rejected, View};
 
 /// How long a call waits for an event.
 const WAIT: Duration = Duration::from_secs(1);

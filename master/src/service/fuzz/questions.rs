@@ -10,14 +10,13 @@ use gfs_proto::id::{
 use gfs_proto::path::FilePath;
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::read;
+use gfs_state::{Applied, Chunk, Command, MemoryState, Outcome, Proposal, apply, invariant};
 use prost::Message;
 
 use super::super::admin::fsck;
 use super::super::messages::convert;
 use crate::cluster::{self, Cluster, Registration};
-use crate::raft::fuzz::check_peer_reports;
-use crate::state::lookup::read;
-use crate::state::{Applied, Chunk, Command, MemoryState, Outcome, Proposal, apply, invariant};
 
 /// Largest error: it must fit into the headers of a reply.
 const ERROR_BYTES_MAX: usize = 16 * 1024;
@@ -47,11 +46,6 @@ pub(crate) fn questions(data: &[u8]) {
             3 => stage.chunks(bytes),
             4 => stage.chunk(bytes),
             5 => stage.joins(bytes),
-            6 => {
-                let questions = (0..dice.below(70)).map(|_| read_index(&mut dice));
-                check_peer_reports(&questions.collect::<Vec<_>>());
-                Ok(())
-            }
             7 => {
                 let theirs = pb::StateHashRequest::decode(bytes).unwrap_or_default().cluster;
                 let checked = convert::check_cluster(CLUSTER, &theirs);
@@ -75,16 +69,6 @@ pub(crate) fn questions(data: &[u8]) {
         }
     }
     assert_eq!(invariant::check(&stage.state), Ok(()));
-}
-
-/// A read-index request from another master. Most of its times are close to each other.
-fn read_index(dice: &mut Dice<'_>) -> pb::ReadIndexRequest {
-    let mut time =
-        || (dice.below(4) > 0).then(|| if dice.below(4) > 0 { dice.below(100_000) } else { dice.number() });
-    let (clock_ms, group_ms, free_bytes) = (time(), time(), time());
-    let (cluster, master, level) = (String::new(), dice.below(80), 0);
-    let defaults = pb::ReadIndexRequest::default();
-    pb::ReadIndexRequest { cluster, master, clock_ms, group_ms, free_bytes, level, ..defaults }
 }
 
 fn decoded<T: Message + Default>(bytes: Bytes) -> Result<T> {
@@ -118,7 +102,7 @@ impl Stage {
         stage
     }
 
-    fn propose(&mut self, command: Command) -> std::result::Result<Applied, crate::state::Rejected> {
+    fn propose(&mut self, command: Command) -> std::result::Result<Applied, gfs_state::Rejected> {
         self.apply(Proposal::internal(UnixMs::from_raw(1), command)).reply
     }
 

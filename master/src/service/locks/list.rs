@@ -6,12 +6,12 @@ use gfs_proto::id::{ClientId, EntryId};
 use gfs_proto::lock_ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use gfs_proto::{Result, pb};
+use gfs_state::lookup::{confinement, locks, path_permissions, read};
+use gfs_state::schema::command::LOCKS_LEVEL;
+use gfs_state::schema::locks::HolderInfo;
+use gfs_state::{Rejected, View};
 
 use crate::service::{Service, to_millis};
-use crate::state::lookup::{confinement, locks, path_permissions, read};
-use crate::state::schema::command::LOCKS_LEVEL;
-use crate::state::schema::locks::HolderInfo;
-use crate::state::{Rejected, View};
 
 /// Maximum size of an answer, in locks and in the bytes of their paths.
 const LISTED_MAX: usize = 2000;

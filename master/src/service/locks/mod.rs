@@ -11,14 +11,14 @@ mod take;
 use gfs_proto::id::ClientId;
 use gfs_proto::locks::{Coverage, LOCK_POLL, LockRange, LockTarget};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::{locks, read};
+use gfs_state::schema::command::LOCKS_LEVEL;
+use gfs_state::{Applied, Command};
 use tonic::{Request, Response};
 
 use crate::cluster::Reign;
 use crate::service::messages::convert::unexpected_answer_error;
 use crate::service::{Answer, Service, parse_request_id};
-use crate::state::lookup::{locks, read};
-use crate::state::schema::command::LOCKS_LEVEL;
-use crate::state::{Applied, Command};
 
 #[tonic::async_trait]
 impl pb::locks_server::Locks for Service {
@@ -109,7 +109,7 @@ impl Service {
     async fn end_holder_session(&self, client: ClientId, cause: &'static str) -> Result<u64> {
         let now = self.node.date().await;
         let command = Command::CloseSession { client };
-        let proposal = crate::state::Proposal { request: None, first_unacked: 0, now, command };
+        let proposal = gfs_state::Proposal { request: None, first_unacked: 0, now, command };
         let (rev, closed) = self.node.propose(proposal).await?;
         if closed.is_ok() {
             tracing::warn!(%client, cause, "ended a session that holds locks");

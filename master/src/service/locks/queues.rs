@@ -8,14 +8,14 @@ use gfs_proto::id::{ClientId, Term};
 use gfs_proto::locks::{HOLDER_SILENCE, LockRange, LockTarget};
 use gfs_proto::time::Moment;
 use gfs_proto::{Result, pb};
+use gfs_state::locks::HOLDERS_MAX;
+use gfs_state::lookup::locks::obstacles;
+use gfs_state::schema::locks::{HeldRanges, HolderInfo};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::cluster::Reign;
 use crate::leader::busy_error;
-use crate::state::locks::HOLDERS_MAX;
-use crate::state::lookup::locks::obstacles;
-use crate::state::schema::locks::{HeldRanges, HolderInfo};
 
 /// Maximum number of calls that wait, for one target and for all. Each change of a target wakes all of its calls.
 const WAITS_PER_TARGET_MAX: usize = 1000;

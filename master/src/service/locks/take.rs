@@ -9,15 +9,15 @@ use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::locks::{LOCK_POLL, LockRange};
 use gfs_proto::text::escape_controls;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::{locks, read};
+use gfs_state::schema::command::LOCKS_LEVEL;
+use gfs_state::schema::locks::HolderInfo;
+use gfs_state::{Applied, Command};
 
 use super::queues::{QueuedWait, Wait};
 use crate::cluster::Reign;
 use crate::service::Service;
 use crate::service::messages::convert::unexpected_answer_error;
-use crate::state::lookup::{locks, read};
-use crate::state::schema::command::LOCKS_LEVEL;
-use crate::state::schema::locks::HolderInfo;
-use crate::state::{Applied, Command};
 
 /// How long a call that does not wait gives the holders to save and give back. After that the lock counts as in use.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(1500);

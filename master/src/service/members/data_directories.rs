@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use gfs_proto::id::Uuid;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::{DataDirectory, Server, ServerDirectories};
 
 use crate::service::messages::convert;
-use crate::state::{DataDirectory, Server, ServerDirectories};
 
 /// Maximum number of directories that are remembered for one server.
 const DIRECTORIES_MAX: usize = 256;
@@ -146,7 +146,7 @@ mod tests {
     use gfs_proto::id::ServerId;
 
     use super::*;
-    use crate::state::ServerPlans;
+    use gfs_state::ServerPlans;
 
     fn uuid(number: u8) -> Uuid {
         Uuid::from_bytes([number; 16])

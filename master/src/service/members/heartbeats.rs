@@ -8,6 +8,12 @@ use gfs_proto::heartbeat_link::HeartbeatLink;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, Epoch, ServerId};
 use gfs_proto::size::{ASKED_SESSIONS_MAX, HEARTBEAT_ENTRIES_MAX};
 use gfs_proto::{Error, Result, fault, pb};
+use gfs_raft::ReadView;
+use gfs_raft::reports::cluster_version::BEFORE_FILES;
+use gfs_state::lookup::{read, volumes};
+use gfs_state::schema::command::SHARED_FILES_LEVEL;
+use gfs_state::schema::command::{GROUPS_LEVEL, WriteReport};
+use gfs_state::{Applied, Command, Point, Rejected, Server};
 use tonic::{Request, Response};
 
 use super::data_directories;
@@ -15,15 +21,9 @@ use crate::cluster::{Admission, EarlierReports, HeartbeatRefusal, Registration};
 use crate::cluster::{Denials, HeartbeatHead};
 use crate::leader::lease_extension_threshold;
 use crate::overview::traffic_meter::Source;
-use crate::raft::ReadView;
-use crate::raft::reports::cluster_version::BEFORE_FILES;
 use crate::service::connections::LinkServer;
 use crate::service::messages::convert;
 use crate::service::{Answer, Service, to_millis};
-use crate::state::lookup::{read, volumes};
-use crate::state::schema::command::SHARED_FILES_LEVEL;
-use crate::state::schema::command::{GROUPS_LEVEL, WriteReport};
-use crate::state::{Applied, Command, Point, Rejected, Server};
 
 /// How long a client's request may be under way in the network. Chunkservers keep the request ids of an ended
 /// session at least this long, because its last requests may still arrive (decision 0012).

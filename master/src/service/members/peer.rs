@@ -3,13 +3,13 @@
 use gfs_proto::access::{Caller, current_call};
 use gfs_proto::id::MasterId;
 use gfs_proto::{Error, pb};
+use gfs_state::lookup::{checksum, read};
+use gfs_state::schema::access::AccessRefusal;
 use tonic::{Request, Response};
 
 use crate::leader::busy_error;
 use crate::service::messages::convert;
 use crate::service::{Answer, Service};
-use crate::state::lookup::{checksum, read};
-use crate::state::schema::access::AccessRefusal;
 
 #[tonic::async_trait]
 impl pb::peer_server::Peer for Service {

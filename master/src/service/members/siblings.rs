@@ -3,9 +3,9 @@
 use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::read;
 
 use crate::service::Service;
-use crate::state::lookup::read;
 
 impl Service {
     /// Needs no quorum: shards never change, and each read names their description, so an outdated answer is harmless.

@@ -5,18 +5,18 @@ use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::RetentionMode;
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::ReadView;
+use gfs_state::chunks::write_tracking;
+use gfs_state::lookup::{permissions, read};
+use gfs_state::metadata::extended_attributes;
+use gfs_state::schema::address::Address;
+use gfs_state::schema::attributes::{Changes, Condition, to_nanoseconds};
+use gfs_state::schema::coding_rule::CodingRule;
+use gfs_state::schema::command::{KindFilter, UNDO_LEVEL};
+use gfs_state::schema::file_versions::{DefaultRetention, ObjectLock, Retention};
+use gfs_state::{Entry, EntryKind, Rejected, View};
 
 use super::convert;
-use crate::raft::ReadView;
-use crate::state::chunks::write_tracking;
-use crate::state::lookup::{permissions, read};
-use crate::state::metadata::extended_attributes;
-use crate::state::schema::address::Address;
-use crate::state::schema::attributes::{Changes, Condition, to_nanoseconds};
-use crate::state::schema::coding_rule::CodingRule;
-use crate::state::schema::command::{KindFilter, UNDO_LEVEL};
-use crate::state::schema::file_versions::{DefaultRetention, ObjectLock, Retention};
-use crate::state::{Entry, EntryKind, Rejected, View};
 
 /// Largest number of extended attributes that a lookup returns with an entry.
 const EXTENDED_NAMES_MAX: usize = 4;

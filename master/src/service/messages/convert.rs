@@ -7,12 +7,12 @@ use gfs_proto::path::FilePath;
 use gfs_proto::size::{GROUP_MAX, TIMED_SERVERS_MAX};
 use gfs_proto::trail::TrailId;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::read::RestorablePage;
+use gfs_state::{Applied, Entry};
 
 use crate::cluster::{DiskSpace, Pace, Report, ReportPart, ReportedReplica};
 use crate::leader::{ChunkPosition, FailureHint};
 use crate::service::CommittedCommand;
-use crate::state::lookup::read::RestorablePage;
-use crate::state::{Applied, Entry};
 
 /// Longest address or rack name.
 const TEXT_BYTES_MAX: usize = 256;

@@ -2,9 +2,9 @@
 
 use gfs_proto::pb::files_client::FilesClient;
 use gfs_proto::pb::{Changes, FileKind};
+use gfs_state::schema::command::LEVEL;
 
 use super::*;
-use crate::state::schema::command::LEVEL;
 
 fn at(path: &str) -> Option<pb::Address> {
     Some(pb::Address { base: 0, path: path.into(), follow: false })

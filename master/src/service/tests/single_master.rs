@@ -14,15 +14,15 @@ use gfs_proto::pb::master_server::Master as _;
 use gfs_proto::pb::registry_server::Registry as _;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
+use gfs_raft::{BootstrapConfig, Node, NodeConfig, StartMode, Timers};
+use gfs_state::lookup::read;
+use gfs_state::{Applied, Command, Proposal};
 use tempfile::TempDir;
 
 use super::*;
 use crate::cluster::Reign;
 use crate::leader::Leader;
-use crate::raft::{BootstrapConfig, Node, NodeConfig, StartMode, Timers};
 use crate::service::Service;
-use crate::state::lookup::read;
-use crate::state::{Applied, Command, Proposal};
 
 /// How long a test waits to see that something does not happen.
 const GLANCE: Duration = Duration::from_millis(500);
@@ -305,7 +305,7 @@ async fn rename_is_one_log_entry() {
 async fn repeated_change_succeeds_after_its_file_is_gone() {
     let alone = Alone::start(tempfile::tempdir().unwrap()).await;
     alone.lead().await;
-    alone.propose(Command::RaiseLevel { level: crate::state::schema::command::LEVEL }).await;
+    alone.propose(Command::RaiseLevel { level: gfs_state::schema::command::LEVEL }).await;
     let server = alone.register(1, None).await;
     let open = pb::OpenSessionRequest { nonce: vec![7; 16].into() };
     let client = alone.service.open_session(Request::new(open)).await.unwrap().into_inner().client;
@@ -357,7 +357,7 @@ async fn repeated_change_succeeds_after_its_file_is_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn length_is_inexact_while_a_chunk_before_empty_ones_is_written() {
-    use crate::state::schema::command::{LEVEL, WriteReport};
+    use gfs_state::schema::command::{LEVEL, WriteReport};
     let alone = Alone::start(tempfile::tempdir().unwrap()).await;
     alone.lead().await;
     alone.propose(Command::RaiseLevel { level: LEVEL }).await;
@@ -367,7 +367,7 @@ async fn length_is_inexact_while_a_chunk_before_empty_ones_is_written() {
     let file = alone.create("/f").await;
     let (first, last) = (alone.add_chunk(file, 0).await, alone.add_chunk(file, 1).await);
     let is_settled_after_lease_of = async |handle| {
-        let point = crate::state::Point { version: ChunkVersion::from_raw(1), serial: 0 };
+        let point = gfs_state::Point { version: ChunkVersion::from_raw(1), serial: 0 };
         let writes = vec![WriteReport { handle, point, length: 0 }];
         alone.propose(Command::NoteWrites { writes, is_final: true }).await;
         let at = Some(pb::Address { base: 0, path: "/f".into(), follow: false });
@@ -391,7 +391,7 @@ async fn length_is_inexact_while_a_chunk_before_empty_ones_is_written() {
 async fn delegation_that_has_ended_before_the_answer_is_not_granted() {
     let alone = Alone::start(TempDir::new().unwrap()).await;
     alone.lead().await;
-    alone.propose(Command::RaiseLevel { level: crate::state::schema::command::LEVEL }).await;
+    alone.propose(Command::RaiseLevel { level: gfs_state::schema::command::LEVEL }).await;
     let open = pb::OpenSessionRequest { nonce: vec![7; 16].into() };
     let client = alone.service.open_session(Request::new(open)).await.unwrap().into_inner().client;
     let is_granted = async |sequence| {

@@ -8,13 +8,13 @@ use gfs_proto::leader::CLUSTER_KEY;
 use gfs_proto::path::FilePath;
 use gfs_proto::volume::Group;
 use gfs_proto::{Error, Result};
+use gfs_state::lookup::read;
+use gfs_state::lookup::volumes::{own_volume, volume_list};
+use gfs_state::schema::volumes::OwnVolume;
 
 use super::serving_time;
 use crate::service::Service;
 use crate::service::messages::convert::volumes_serial_in;
-use crate::state::lookup::read;
-use crate::state::lookup::volumes::{own_volume, volume_list};
-use crate::state::schema::volumes::OwnVolume;
 
 /// Whether the root group's answer to this call is only a part of the truth, or its change only a part of the work.
 fn concerns_all_groups(method: Method) -> bool {
@@ -83,12 +83,6 @@ fn is_always_taken(method: Method) -> bool {
     use Method::*;
     matches!(method, VolumesUpdate | VolumesDescribe | VolumesRetire | PeerStateHash)
         || (method.is_only_for_servers() && !is_for_root_group(method))
-}
-
-impl OwnVolume {
-    pub(in crate::service) fn wrong_group_error(&self) -> Error {
-        Error::IsVolume { volume: self.path.to_string(), root_masters: self.root_masters.clone() }
-    }
 }
 
 impl Service {

@@ -2,15 +2,15 @@
 
 use gfs_proto::volume::{Volume, VolumeState};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::admin::own_volume::has_rows_of;
+use gfs_state::schema::codec::decode;
+use gfs_state::schema::volumes::{OwnVolume, RootNews, RootPosition, SharedSettings, VolumeRefusal};
+use gfs_state::{Applied, Command};
 
 use super::serving_time;
 use crate::leader::busy_error;
 use crate::service::Service;
 use crate::service::messages::convert;
-use crate::state::admin::own_volume::has_rows_of;
-use crate::state::schema::codec::decode;
-use crate::state::schema::volumes::{OwnVolume, RootNews, RootPosition, SharedSettings, VolumeRefusal};
-use crate::state::{Applied, Command};
 
 /// The date of the updates is committed this often within the time that it lasts: once a minute.
 const DATES_PER_SERVING_TIME: u32 = 10;

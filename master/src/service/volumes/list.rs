@@ -9,18 +9,18 @@ use gfs_proto::path::FilePath;
 use gfs_proto::text::shell_quote;
 use gfs_proto::volume::{Group, VOLUMES_MAX, Volume, VolumeState};
 use gfs_proto::{Error, Result, Retry, net, pb};
+use gfs_state::Command;
+use gfs_state::admin::volume_list::describe_new_volume;
+use gfs_state::lookup::volumes::volume_list;
+use gfs_state::schema::codec::encode;
+use gfs_state::schema::command::VOLUMES_LEVEL;
+use gfs_state::schema::volumes::{VolumeList, VolumeRefusal, VolumeRow};
 
 use super::updates::unavailable_error;
 use crate::leader::busy_error;
 use crate::service::Service;
 use crate::service::audit::note_change;
 use crate::service::messages::convert;
-use crate::state::Command;
-use crate::state::admin::volume_list::describe_new_volume;
-use crate::state::lookup::volumes::volume_list;
-use crate::state::schema::codec::encode;
-use crate::state::schema::command::VOLUMES_LEVEL;
-use crate::state::schema::volumes::{VolumeList, VolumeRefusal, VolumeRow};
 
 /// How long a volume's masters may take to answer: well below the time that a caller waits for the leader.
 const ASK_TIMEOUT: Duration = Duration::from_millis(1200);

@@ -9,12 +9,12 @@ use gfs_proto::text::shell_quote;
 use gfs_proto::time::Moment;
 use gfs_proto::volume::{Group, VOLUMES_MAX, Volume};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::read;
+use gfs_state::lookup::volumes::volume_list;
+use gfs_state::schema::volumes::VolumeRow;
 
 use crate::leader::busy_error;
 use crate::service::Service;
-use crate::state::lookup::read;
-use crate::state::lookup::volumes::volume_list;
-use crate::state::schema::volumes::VolumeRow;
 
 /// Maximum number of volumes that are remembered. Only after several restores can two have the same number.
 const REPORTED_MAX: usize = 4 * VOLUMES_MAX as usize;

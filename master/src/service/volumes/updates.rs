@@ -14,19 +14,19 @@ use gfs_proto::path::FilePath;
 use gfs_proto::time::Moment;
 use gfs_proto::volume::{Group, Volume, VolumeState};
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::{Member, ReadView};
+use gfs_state::admin::access;
+use gfs_state::admin::own_volume::shared_settings;
+use gfs_state::lookup::read;
+use gfs_state::lookup::volumes::volume_list;
+use gfs_state::schema::access::AccessChange;
+use gfs_state::schema::codec::encode;
+use gfs_state::schema::volumes::{RootNews, RootPosition, SharedHashes, SharedSettings, VolumeRow};
+use gfs_state::{Command, Framed, Server};
 use tokio_util::sync::CancellationToken;
 
 use super::serving_time;
-use crate::raft::{Member, ReadView};
 use crate::service::Service;
-use crate::state::admin::access;
-use crate::state::admin::own_volume::shared_settings;
-use crate::state::lookup::read;
-use crate::state::lookup::volumes::volume_list;
-use crate::state::schema::access::AccessChange;
-use crate::state::schema::codec::encode;
-use crate::state::schema::volumes::{RootNews, RootPosition, SharedHashes, SharedSettings, VolumeRow};
-use crate::state::{Command, Framed, Server};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long one call of an update looks for the volume's leader. It is longer than the timeout of a request, so that a

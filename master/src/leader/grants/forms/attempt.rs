@@ -7,6 +7,7 @@ use futures::future::join_all;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, fault, pb};
+use gfs_state::{Chunk, CodedForm, Command, Form, PendingGrant, Point};
 
 use super::decode::{DecodePurpose, decode_on_servers};
 use super::named_shards::choose_shards;
@@ -17,7 +18,6 @@ use crate::leader::grants::driver::{EarlierAttempts, GrantDriver, Setback};
 use crate::leader::grants::earlier_readers::EarlierReaders;
 use crate::leader::grants::fence::wait_for_exclusions;
 use crate::leader::grants::options::GrantOptions;
-use crate::state::{Chunk, CodedForm, Command, Form, PendingGrant, Point};
 
 impl WantedForm {
     /// Whether the caller has just had this shard checked against its SHA-256.

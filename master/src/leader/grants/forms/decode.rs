@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
+use gfs_plan::placement::{Urgency, pick_failing_servers, pick_servers};
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::CodedForm;
+use gfs_state::lookup::read;
 
 use super::pieces::PieceOrders;
 use crate::cluster::{Cluster, NewReplicas};
-use crate::plan::placement::{Urgency, pick_failing_servers, pick_servers};
-use crate::state::CodedForm;
-use crate::state::lookup::read;
 
 /// How many times servers are chosen. Each later round replaces the servers that have failed.
 const ROUNDS_MAX: usize = 3;

@@ -6,10 +6,10 @@ use gfs_proto::coding::ShardIndex;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
+use gfs_state::{Chunk, CodedForm, Form};
 
 use super::{PlacedShard, ShardChange};
 use crate::cluster::Cluster;
-use crate::state::{Chunk, CodedForm, Form};
 
 /// The shards that usable servers may have, the best first: current ones, other named ones, and then unnamed ones.
 fn available_shards(cluster: &Cluster, chunk: &Chunk, coded: &CodedForm, now: Moment) -> Vec<PlacedShard> {

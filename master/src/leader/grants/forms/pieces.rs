@@ -1,20 +1,20 @@
 //! The orders by which servers make and verify pieces before a grant names them.
 
 use bytes::Bytes;
+use gfs_plan::coding_pace::RATE_DIVISOR;
+use gfs_plan::tie_break_hash;
 use gfs_proto::access::pass::{PassIssuer, Right, Terms};
 use gfs_proto::coding::{Code, DescriptionHash, ShardHandle};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::{Error, Result, pb};
+use gfs_state::admin::access;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, CodedForm};
 
 use super::PlacedShard;
 use super::named_shards::readable_shards;
 use crate::cluster::Reign;
 use crate::leader::shared::context::Context;
-use crate::plan::coding_pace::RATE_DIVISOR;
-use crate::plan::tie_break_hash;
-use crate::state::admin::access;
-use crate::state::lookup::read;
-use crate::state::{Chunk, CodedForm};
 
 /// A coded form with this description, and without shards.
 pub(crate) fn parse_summary(summary: &pb::DescriptionSummary) -> Option<CodedForm> {

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::time::Moment;
+use gfs_state::Chunk;
 use parking_lot::Mutex;
-
-use crate::state::Chunk;
 
 /// A chunk that was turned back rests for at most this long before it is coded again.
 const TURNED_BACK_MEMORY: Duration = Duration::from_secs(600);

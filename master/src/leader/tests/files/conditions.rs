@@ -1,8 +1,9 @@
 //! Tests that a condition on a file counts all acknowledged writes.
 
+use gfs_state::chunks::write_tracking::expects_writes;
+use gfs_state::lookup::read;
+
 use crate::leader::tests::*;
-use crate::state::chunks::write_tracking::expects_writes;
-use crate::state::lookup::read;
 
 /// The change counter of the file.
 fn changes(stage: &Stage) -> u64 {

@@ -2,13 +2,13 @@
 
 use gfs_proto::id::{ChunkIndex, ClientId, EntryId, MasterId, RequestId};
 use gfs_proto::path::FilePath;
+use gfs_state::lookup::{cut, read};
+use gfs_state::namespace::large_snapshot::BUILD_ROWS_MAX;
+use gfs_state::namespace::snapshot_cut::LeaseSearch;
+use gfs_state::{Applied, SnapshotBuild};
 
 use crate::leader::files::snapshot::STUCK_MAX;
 use crate::leader::tests::*;
-use crate::state::lookup::{cut, read};
-use crate::state::namespace::large_snapshot::BUILD_ROWS_MAX;
-use crate::state::namespace::snapshot_cut::LeaseSearch;
-use crate::state::{Applied, SnapshotBuild};
 
 fn path(text: &str) -> FilePath {
     FilePath::parse(text).unwrap()

@@ -2,10 +2,10 @@
 
 use gfs_proto::id::ChunkIndex;
 use gfs_proto::path::FilePath;
+use gfs_state::lookup::read;
+use gfs_state::{Applied, Rejected};
 
 use crate::leader::tests::*;
-use crate::state::lookup::read;
-use crate::state::{Applied, Rejected};
 
 fn path(text: &str) -> FilePath {
     FilePath::parse(text).unwrap()

@@ -3,10 +3,10 @@
 use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::path::FilePath;
 use gfs_proto::time::Moment;
+use gfs_state::Rejected;
 
 use crate::leader::leases::writers::{LEASE_TIMES_MAX, LeaseTimes};
 use crate::leader::tests::*;
-use crate::state::Rejected;
 
 const FIRST: ChunkIndex = ChunkIndex::from_raw(0);
 

@@ -2,10 +2,10 @@
 
 use gfs_proto::id::{ChunkIndex, RequestId};
 use gfs_proto::path::FilePath;
+use gfs_state::lookup::read;
 
 use crate::leader::tests::*;
 use crate::leader::{ClientRequest, Truncation};
-use crate::state::lookup::read;
 
 /// Starts to move a replica from server 3 to server 4. The copy lasts until [`finish_copies`].
 async fn begin_move(stage: &Stage, handle: ChunkHandle) {

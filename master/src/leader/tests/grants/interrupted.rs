@@ -1,10 +1,11 @@
 //! Tests of how a leader resumes interrupted grants and replaces silent primaries, and how its grants stop
 //! when its reign ends.
 
+use gfs_state::Chunk;
+use gfs_state::lookup::read;
+
 use crate::leader::background::SEARCH_BATCH;
 use crate::leader::tests::*;
-use crate::state::Chunk;
-use crate::state::lookup::read;
 
 #[tokio::test(start_paused = true)]
 async fn chunks_beyond_the_grant_limit_are_granted_next() {

@@ -3,13 +3,13 @@
 
 use gfs_proto::id::ChunkIndex;
 use gfs_proto::pb;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, Point};
 
 use crate::leader::grants::older_replicas::has_all_acknowledged_data;
 use crate::leader::grants::options::{AvailableServers, plan_grant};
 use crate::leader::shared::interfaces::Orders;
 use crate::leader::tests::*;
-use crate::state::lookup::read;
-use crate::state::{Chunk, Point};
 
 const WHOLE: ReportedReplica = ReportedReplica {
     version: ChunkVersion::from_raw(1),

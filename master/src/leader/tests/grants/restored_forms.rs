@@ -1,11 +1,11 @@
 //! Masters that were restored from a backup find the newest content of a chunk, whichever form it has by now.
 
 use gfs_proto::id::ChunkIndex;
+use gfs_state::lookup::read;
+use gfs_state::{Chunk, Form, MemoryState, Point, WriteReport};
 
 use crate::leader::repair::lost_chunks::{finish_restore, replace_lost_chunks};
 use crate::leader::tests::*;
-use crate::state::lookup::read;
-use crate::state::{Chunk, Form, MemoryState, Point, WriteReport};
 
 const SERVERS: u64 = 7;
 const ALL: &[u64] = &[1, 2, 3, 4, 5, 6, 7];

@@ -1,10 +1,10 @@
 //! Tests of chunkservers that are being drained: other servers take over their replicas.
 
 use gfs_proto::time::UnixMs;
+use gfs_state::schema::command::LEVEL;
 
 use crate::cluster::DrainProgress;
 use crate::leader::tests::*;
-use crate::state::schema::command::LEVEL;
 
 /// Makes `servers` chunkservers, with chunks on servers 1 to 3. Nobody writes the chunks any more.
 async fn stage(servers: u64, chunks: u32) -> (Stage, Vec<ChunkHandle>) {

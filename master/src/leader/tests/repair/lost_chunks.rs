@@ -1,10 +1,10 @@
 //! Tests that later copies take the place of chunks that a restored state still knows, but no server has.
 
 use gfs_proto::id::ChunkIndex;
+use gfs_state::lookup::read;
 
 use crate::leader::repair::lost_chunks::replace_lost_chunks;
 use crate::leader::tests::*;
-use crate::state::lookup::read;
 
 #[tokio::test(start_paused = true)]
 async fn latest_copy_takes_the_place_of_a_lost_chunk() {

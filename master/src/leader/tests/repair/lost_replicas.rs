@@ -153,7 +153,7 @@ async fn deleted_chunk_does_not_hold_up_other_repairs() {
     stage.servers.set(4, Mood::Dead);
     stage.pass(Duration::from_secs(5)).await;
     // The state has lost this chunk, and the soft state has not heard of that yet.
-    let deleted = crate::state::Chunk { handle: ChunkHandle::from_raw(99), ..stage.chunk(handles[0]) };
+    let deleted = gfs_state::Chunk { handle: ChunkHandle::from_raw(99), ..stage.chunk(handles[0]) };
     let whole = ReportedReplica { version: ChunkVersion::from_raw(1), ..ReportedReplica::default() };
     (1..=2).for_each(|raw| stage.reports(raw, deleted.handle, whole, 2));
     stage.soft.with(|cluster, view, now| {

@@ -1,9 +1,9 @@
 //! Tests of the order and the speed of repairs.
 
 use gfs_proto::path::FilePath;
+use gfs_state::{Changes, Condition};
 
 use crate::leader::tests::*;
-use crate::state::{Changes, Condition};
 
 const MIB: u32 = 1 << 20;
 

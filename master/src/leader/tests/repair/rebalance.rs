@@ -1,10 +1,10 @@
 //! Tests of rebalancing: a new server takes over replicas of other servers.
 
 use gfs_proto::path::FilePath;
+use gfs_state::{Changes, Condition};
 
 use super::priorities::{stage, step};
 use crate::leader::tests::*;
-use crate::state::{Changes, Condition};
 
 const CHUNK: u32 = 64 << 20;
 

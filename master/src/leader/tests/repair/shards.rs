@@ -1,14 +1,14 @@
 //! Tests of how coded chunks are counted, and which repairs are planned for them.
 
+use gfs_plan::health::Health;
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::coding::{Code, DescriptionHash, ShardIndex};
 use gfs_proto::id::Epoch;
 use gfs_proto::time::UnixMs;
+use gfs_state::{CodedForm, Form};
 
 use crate::cluster::{DrainProgress, RackCheck, Report, chunk_health, stored_handle};
 use crate::leader::tests::*;
-use crate::plan::health::Health;
-use crate::state::{CodedForm, Form};
 
 /// A chunk with the code 4+2. Shard `i` begins on server `i + 1`.
 struct Coded {

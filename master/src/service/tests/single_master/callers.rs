@@ -8,15 +8,15 @@ use gfs_proto::access::{
 use gfs_proto::coding::{Code, DescriptionHash};
 use gfs_proto::id::{ClientId, RequestId, Uuid};
 use gfs_proto::pb::access_server::Access;
+use gfs_raft::new_keys::{new_chunk_token_root, prepare_with_new_keys, prepare_with_temporary_ca};
+use gfs_state::admin::access;
+use gfs_state::lookup::permissions::{self, DataUse};
+use gfs_state::schema::access::{AccessChange, AccessRefusal};
+use gfs_state::schema::command::LEVEL;
+use gfs_state::{Address, Changes, CodedForm, Condition, EntryKind, Form};
 
 use super::*;
 use crate::leader::{ClientRequest, Truncation};
-use crate::new_keys::{new_chunk_token_root, prepare_with_new_keys, prepare_with_temporary_ca};
-use crate::state::admin::access;
-use crate::state::lookup::permissions::{self, DataUse};
-use crate::state::schema::access::{AccessChange, AccessRefusal};
-use crate::state::schema::command::LEVEL;
-use crate::state::{Address, Changes, CodedForm, Condition, EntryKind, Form};
 
 const ALICE: u32 = 2001;
 const BOB: u32 = 2002;

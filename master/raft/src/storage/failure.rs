@@ -1,0 +1,107 @@
+//! Sorts the failures of the stores by what has to happen next. RocksDB and openraft pass errors on only as text.
+
+use std::path::Path;
+
+/// RocksDB's words for a write or a sync that failed (`env/io_posix.cc`).
+const WRITES: [&str; 8] = [
+    "While appending to file",
+    "While pwrite",
+    "While ftruncate",
+    "While fallocate",
+    "While closing file after",
+    "While fdatasync",
+    "While fsync",
+    "While sync_file_range",
+];
+/// How RocksDB and the standard library quote an error of the system. RocksDB may call that a corruption, too.
+const SYSTEM_ERRORS: [&str; 3] = ["IO error", "(os error ", "Can't access"];
+const DAMAGE: [&str; 3] = ["Corruption", "is damaged", "the log lacks entry"];
+/// Part of every next step for a master whose files can't be used.
+const JOIN: &str = "--join";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum StoreFailure {
+    /// A database could not write or sync, so the content of the disk is unknown. The process ends.
+    Write,
+    /// A file could not be opened, read, listed, renamed or removed. That may pass.
+    Access,
+    /// Stored bytes are wrong.
+    Damage,
+    /// A panic, or data of a later release.
+    Other,
+}
+
+impl StoreFailure {
+    pub fn of(error: &str) -> Self {
+        let has_any = |parts: &[&str]| parts.iter().any(|part| error.contains(part));
+        if has_any(&WRITES) {
+            Self::Write
+        } else if has_any(&SYSTEM_ERRORS) {
+            Self::Access
+        } else if has_any(&DAMAGE) {
+            Self::Damage
+        } else {
+            Self::Other
+        }
+    }
+}
+
+/// Adds the next step to the text of an error of the stores in the data directory `dir`.
+pub(crate) fn with_next_step(error: &str, dir: &Path) -> String {
+    let dir = dir.display();
+    let replace = format!(
+        "move {dir} aside, and start this master with an empty directory, its address and {JOIN} (not --bootstrap): it \
+         copies the state from the other masters. If there are none, `gfs restore` a backup"
+    );
+    match StoreFailure::of(error) {
+        _ if error.contains(JOIN) => error.to_owned(),
+        StoreFailure::Damage => {
+            format!(
+                "{error}: this master's files are damaged, and a restart does not help. Check the disk, {replace}"
+            )
+        }
+        StoreFailure::Access => format!(
+            "{error}: check the disk, the mount and the modes of {dir}, and the limit of open files. Only if files are lost \
+             for good, {replace}"
+        ),
+        StoreFailure::Write => {
+            format!("{error}: check the disk of {dir} and its free space, and start this master again")
+        }
+        StoreFailure::Other => error.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn next_step_keeps_the_kind_of_a_failure() {
+        for (error, kind) in [
+            ("IO error: While fdatasync: /d/log/000004.log: Input/output error", StoreFailure::Write),
+            ("IO error: No space left on device: While appending to file: /d/log/4.log", StoreFailure::Write),
+            (
+                "IO error: While open a file for appending: /d/log/9.log: Too many open files",
+                StoreFailure::Access,
+            ),
+            (
+                "IO error: While pread offset 0 len 9: /d/state/live-0/8.sst: Input/output error",
+                StoreFailure::Access,
+            ),
+            (
+                "Corruption: IO error: No such file or directory: While open a file for random read",
+                StoreFailure::Access,
+            ),
+            ("when Write Snapshot: Permission denied (os error 13)", StoreFailure::Access),
+            ("Corruption: block checksum mismatch: stored = 1, computed = 2", StoreFailure::Damage),
+            ("a thread panicked", StoreFailure::Other),
+        ] {
+            let advised = with_next_step(error, Path::new("/d"));
+            assert_eq!([StoreFailure::of(error), StoreFailure::of(&advised)], [kind; 2], "{advised}");
+            assert_eq!(
+                with_next_step(&advised, Path::new("/d")).matches(JOIN).count(),
+                advised.matches(JOIN).count()
+            );
+        }
+    }
+}

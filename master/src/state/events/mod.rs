@@ -1,7 +1,0 @@
-//! Events: a command that changes something below a directory with queues adds a row to each of them, in the same write
-//! (docs/develop/decisions/0057).
-//!
-//! May use: `change`, `lookup`, `schema`.
-
-pub(crate) mod note;
-pub(crate) mod queues;

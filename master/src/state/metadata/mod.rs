@@ -1,9 +1,0 @@
-//! What commands keep up to date beside names and chunks: the totals and quotas of directories, and extended
-//! attributes.
-//!
-//! May use: `change`, `events`, `lookup`, `schema`.
-
-pub(crate) mod directory_sums;
-pub(crate) mod extended_attributes;
-pub(crate) mod quota;
-pub(crate) mod version_origins;

@@ -1,0 +1,44 @@
+//! A restored or recovered group of masters is a new incarnation: it honours nothing that its predecessors gave out in the
+//! lost period (docs/develop/decisions/0076).
+
+use gfs_proto::id::MasterId;
+
+use crate::change::Change;
+use crate::locks;
+use crate::lookup::read;
+use crate::schema::command::{INCARNATIONS_LEVEL, LOCKS_LEVEL};
+use crate::schema::format::{Incarnation, system};
+use crate::schema::reply::{Applied, Rejected};
+use crate::schema::table::{Table, View};
+
+pub fn current(view: &dyn View) -> Result<Option<Incarnation>, Rejected> {
+    read::row(view, Table::System, &system::INCARNATION)
+}
+
+/// Whether clients must wait before they use the content of files, or take locks.
+pub fn is_restoring(view: &dyn View) -> Result<bool, Rejected> {
+    Ok(current(view)?.is_some_and(|incarnation| incarnation.is_restoring))
+}
+
+/// Ids were skipped, and the sessions ended, just before.
+pub(crate) fn begin(change: &mut Change<'_>, former: &[(MasterId, String)]) -> Result<Applied, Rejected> {
+    if change.level() >= LOCKS_LEVEL {
+        locks::void_unknown_marks(change)?;
+    }
+    if change.level() >= INCARNATIONS_LEVEL {
+        let incarnation =
+            Incarnation { began_at: change.date(), is_restoring: true, former: former.to_vec() };
+        change.put_system_row(system::INCARNATION.to_vec(), &incarnation);
+    }
+    Ok(Applied::Done {})
+}
+
+pub(crate) fn end_restore(change: &mut Change<'_>) -> Result<Applied, Rejected> {
+    if let Some(incarnation) = current(change.view())? {
+        change.put_system_row(
+            system::INCARNATION.to_vec(),
+            &Incarnation { is_restoring: false, ..incarnation },
+        );
+    }
+    Ok(Applied::Done {})
+}
