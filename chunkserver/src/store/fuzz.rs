@@ -18,6 +18,7 @@ use super::formats::records::{
     PartHead, Record, TABLE_HEADER_BYTES, TableEntry, TableHeader, parse_part, put_part,
 };
 use super::log::segment::{Replay, Segment, segment_path};
+use super::log::sizes::SegmentSizes;
 use super::paths::{chunk_directory, chunk_file_name};
 use crate::store::disk::chunk_table::Slot;
 use image::{Image, images, repaired};
@@ -172,7 +173,7 @@ pub(crate) fn disk(data: &[u8]) {
     let opening = Recovery {
         files: &machine,
         directory: Path::new("/disk"),
-        segment_bytes: image::SEGMENT_BYTES,
+        segment_sizes: SegmentSizes::new(&image::options()),
         boot_id: if dice.below(4) > 0 { image.boot_id.clone() } else { "another boot".into() },
         single_threaded: true,
         has_links: false,

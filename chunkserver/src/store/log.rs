@@ -1,6 +1,6 @@
 //! The log of one disk: records of all chunks, made durable together (group commit: drain the queue, one
-//! write, one fdatasync). It consists of segments of fixed size that are filled with zeros once and then
-//! reused, so that a sync writes nothing but the records.
+//! write, one fdatasync). It consists of segments that are filled with zeros once and then
+//! reused, so that a sync writes nothing but the records. Segments are added as needed ([`sizes`]).
 //!
 //! Space is reserved before a chunk is locked ([`Log::reserve`]), so no thread waits for space while it holds
 //! a chunk's lock. Otherwise a checkpoint, which frees space but has to lock every chunk, could wait for
@@ -9,6 +9,7 @@
 mod options;
 mod reservation;
 pub(crate) mod segment;
+pub(crate) mod sizes;
 mod without_thread;
 
 use std::collections::VecDeque;
@@ -23,6 +24,7 @@ use super::formats::records::{ALIGN, HEAD_BYTES, PartHead, part_bytes, put_part}
 use super::log::segment::Segment;
 use super::types::error::{Error, Result};
 use reservation::{Refusal, max_record_bytes};
+use sizes::SegmentSizes;
 use without_thread::InlineWriter;
 
 pub(crate) use options::{AppendOptions, FirstFailure, RecordCallback, SyncLevel};
@@ -65,7 +67,7 @@ struct Queue {
 }
 
 struct SharedLogState {
-    segment_bytes: u64,
+    sizes: SegmentSizes,
     life: u64,
     failure: FirstFailure,
     /// Held only briefly, never while waiting for the disk or another lock.
@@ -91,8 +93,7 @@ pub(crate) struct LogOptions {
     pub(crate) life: u64,
     pub(crate) next_sequence: u64,
     pub(crate) segments: Vec<Arc<Segment>>,
-    pub(crate) segment_bytes: u32,
-    pub(crate) segments_max: u32,
+    pub(crate) sizes: SegmentSizes,
     pub(crate) failure: FirstFailure,
     pub(crate) want_room: Box<dyn Fn() + Send + Sync>,
     /// The functions that a log without a thread calls. `None` if the log has a thread.
@@ -102,15 +103,14 @@ pub(crate) struct LogOptions {
 impl Log {
     /// Starts the log on empty segments. At least one is needed.
     pub(crate) fn start(start: LogOptions) -> Result<Self> {
-        let segment_bytes = u64::from(start.segment_bytes);
         let mut free = VecDeque::from(start.segments);
         let current = free.pop_front().ok_or(Error::Closed)?;
         let queue = Queue {
             entries: VecDeque::new(),
             next_sequence: start.next_sequence,
             reserved_bytes: 0,
+            current_left: current.bytes(),
             current,
-            current_left: segment_bytes,
             free,
             full: VecDeque::new(),
             written: start.next_sequence - 1,
@@ -120,7 +120,7 @@ impl Log {
             refused: None,
         };
         let shared = Arc::new(SharedLogState {
-            segment_bytes,
+            sizes: start.sizes,
             life: start.life,
             failure: start.failure,
             queue: Mutex::new(queue),
@@ -128,7 +128,7 @@ impl Log {
             room: Condvar::new(),
             progress: Condvar::new(),
         });
-        let cost_max = segment_bytes * u64::from(start.segments_max.max(2) - 1);
+        let cost_max = start.sizes.recyclable_bytes(start.sizes.count_max());
         let writer = Writer { shared: shared.clone(), inline: start.inline.is_some(), buffer: Vec::new() };
         let (thread, inline_writer) = match start.inline {
             None => {
@@ -155,7 +155,7 @@ impl Log {
         head: Vec<u8>,
         AppendOptions { data, sync_level, done }: AppendOptions,
     ) -> u64 {
-        let cost = max_record_bytes(head.len() + data.len(), self.shared.segment_bytes);
+        let cost = max_record_bytes(head.len() + data.len(), self.shared.sizes);
         let mut queue = self.shared.queue.lock();
         let sequence = queue.next_sequence;
         queue.next_sequence += 1;
@@ -205,12 +205,10 @@ impl Log {
     /// Whether more than half of the space is used, so that a checkpoint is due.
     pub(crate) fn wants_checkpoint(&self) -> bool {
         let queue = self.shared.queue.lock();
-        let segments = (queue.full.len() + queue.free.len() + 1) as u64;
-        queue.free_bytes(self.shared.segment_bytes) * 2 < segments * self.shared.segment_bytes
+        queue.free_bytes() * 2 < self.shared.sizes.total_bytes(queue.segment_count())
     }
     pub(crate) fn segment_count(&self) -> usize {
-        let queue = self.shared.queue.lock();
-        queue.full.len() + queue.free.len() + 1
+        self.shared.queue.lock().segment_count()
     }
     pub(crate) fn add_segment(&self, segment: Arc<Segment>) {
         self.shared.queue.lock().free.push_back(segment);
@@ -331,7 +329,7 @@ impl Writer {
                 if left < buffered + (HEAD_BYTES + ALIGN) as u64 {
                     self.flush(&segment, left)?;
                     segment = self.sync_and_await_next_segment(&segment, entry.sequence, part > 0)?;
-                    left = self.shared.segment_bytes;
+                    left = segment.bytes();
                     continue;
                 }
                 let fits = usize::try_from(left - buffered).unwrap_or(usize::MAX) - HEAD_BYTES;
@@ -356,7 +354,7 @@ impl Writer {
         // End with an all-zero record head, which hides the remains of older records. Recovery can then tell the
         // end of the log from a damaged record (see `segment::ends_clean`). The next write overwrites this head.
         let end = self.buffer.len();
-        let padded = padded_bytes(self.shared.segment_bytes - left, end).min(left);
+        let padded = padded_bytes(segment.bytes() - left, end).min(left);
         self.buffer.resize(usize::try_from(padded).unwrap_or(usize::MAX), 0);
         self.flush(&segment, left)?;
         left -= end as u64;
@@ -372,7 +370,7 @@ impl Writer {
             return Ok(());
         }
         assert!(self.buffer.len() as u64 <= left, "a write must end within its segment");
-        segment.write(&self.buffer, self.shared.segment_bytes - left)
+        segment.write(&self.buffer, segment.bytes() - left)
     }
 
     /// Switches to the next segment. Syncs the full one first: a record is never durable before earlier ones.
@@ -402,7 +400,7 @@ impl Writer {
         // `recycle_segments_before` frees segments from the front, so they must be in order.
         assert!(queue.full.back().is_none_or(|(_, earlier)| *earlier <= last));
         queue.full.push_back((full, last));
-        queue.current_left = self.shared.segment_bytes;
+        queue.current_left = segment.bytes();
         Ok(segment)
     }
 

@@ -15,6 +15,7 @@ use crate::store::disk::work_queue::{Job, LAZY_PERIOD, WorkQueue};
 use crate::store::formats::records::{Meta, Record};
 use crate::store::log::AppendOptions;
 use crate::store::log::segment::{Segment, segment_path};
+use crate::store::log::sizes::SegmentSizes;
 use crate::store::types::error::{Error, Result};
 use crate::store::types::ticket::Completion;
 
@@ -267,10 +268,11 @@ fn checkpoint_and_log_marks(disk: &Arc<Disk>, room_wanted: bool) {
 /// Adds a segment if the limit allows it. Otherwise frees segments by a checkpoint.
 fn make_room_in_log(disk: &Arc<Disk>) -> Result<()> {
     let count = disk.log.segment_count();
+    let sizes = SegmentSizes::new(&disk.options);
     let mut refused = None;
-    if count < disk.options.segments as usize {
+    if count < sizes.count_max() {
         let path = segment_path(&disk.directory, count);
-        match Segment::create(&*disk.files, path, disk.options.segment_bytes) {
+        match Segment::create(&*disk.files, path, sizes.bytes_of(count)) {
             Ok(segment) => {
                 disk.log.add_segment(Arc::new(segment));
                 return Ok(());
@@ -278,8 +280,7 @@ fn make_room_in_log(disk: &Arc<Disk>) -> Result<()> {
             Err(error) => refused = Some(error),
         }
     }
-    // A checkpoint frees all segments but the current one.
-    let spare_bytes = (count as u64 - 1) * u64::from(disk.options.segment_bytes);
+    let spare_bytes = sizes.recyclable_bytes(count);
     if spare_bytes > 0 {
         fault::at("store::room::before_checkpoint");
         checkpoint::checkpoint(disk, checkpoint::CheckpointKind::Periodic)?;

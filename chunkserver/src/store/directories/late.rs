@@ -16,6 +16,7 @@ use crate::store::disk::state::Disk;
 use crate::store::disk::watched_files::STALLED;
 use crate::store::files::Files;
 use crate::store::formats::table;
+use crate::store::log::sizes::SegmentSizes;
 use crate::store::types::error::{Error, Result};
 use crate::store::types::options::Options;
 
@@ -84,7 +85,7 @@ impl Store {
             let recovery = Recovery {
                 files: &*files,
                 directory: path,
-                segment_bytes: options.segment_bytes,
+                segment_sizes: SegmentSizes::new(options),
                 boot_id: files
                     .boot_id()
                     .map_err(|error| Error::failed(path, "reading the boot id", &error))?,

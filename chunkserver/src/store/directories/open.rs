@@ -34,6 +34,7 @@ use crate::store::formats::identity::IdentityFile;
 use crate::store::formats::records::Meta;
 use crate::store::formats::stamp_history::History;
 use crate::store::formats::table;
+use crate::store::log::sizes::{SEGMENT_BYTES_MIN, SegmentSizes};
 use crate::store::log::{InlineHooks, Log, LogOptions};
 use crate::store::parallel::for_each_in_parallel;
 use crate::store::paths::{chunk_directory, pack_directory};
@@ -46,9 +47,6 @@ pub(crate) const LOCK_NAME: &str = "lock";
 /// Files that show that a directory belongs to a master (`master/raft/src/identity.rs`).
 const MASTER_IDENTITY: &str = "identity.json";
 const MASTER_LOCK: &str = "LOCK";
-/// Minimum size of a log segment. One record can take a quarter of this size, and the log must still have room for
-/// what a checkpoint needs.
-const SEGMENT_BYTES_MIN: u32 = 64 * 1024;
 /// Maximum number of disks that are recovered at the same time. Each recovery reads segments of a log into memory.
 const RECOVERIES: usize = 4;
 
@@ -181,7 +179,7 @@ fn recover_disks(
         let opening = Recovery {
             files: &*found.directory.files,
             directory: &found.directory.path,
-            segment_bytes: options.segment_bytes,
+            segment_sizes: SegmentSizes::new(options),
             boot_id: boot_id.to_owned(),
             life: found.life,
             single_threaded: alone,
@@ -379,8 +377,7 @@ fn start_disk(
         life,
         next_sequence: recovered.next_sequence,
         segments: recovered.segments,
-        segment_bytes: options.segment_bytes,
-        segments_max: options.segments,
+        sizes: SegmentSizes::new(&options),
         failure: failure.clone(),
         want_room: Box::new(move || keeper.request_log_room()),
         inline,

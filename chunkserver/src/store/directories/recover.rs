@@ -30,6 +30,7 @@ use crate::store::formats::records::PackPlace;
 use crate::store::formats::records::{Change, Meta, Record, TableEntry, TableHeader};
 use crate::store::formats::table::{self, LoadedTables, TableWriter, Tables};
 use crate::store::log::segment::{Replay, Segment, segment_path};
+use crate::store::log::sizes::SegmentSizes;
 use crate::store::parallel::{SYNCS, for_each_in_parallel};
 use crate::store::paths::{chunk_directory, chunk_file_name, pack_directory, pack_path};
 use crate::store::types::content::Content;
@@ -52,7 +53,7 @@ pub(crate) struct RecoveredDisk {
 pub(crate) struct Recovery<'a> {
     pub(crate) files: &'a dyn Files,
     pub(crate) directory: &'a Path,
-    pub(crate) segment_bytes: u32,
+    pub(crate) segment_sizes: SegmentSizes,
     pub(crate) boot_id: String,
     /// Random id of the new log. It tells the log's records from those that earlier logs left in the same files.
     pub(crate) life: u64,
@@ -94,14 +95,13 @@ impl Recovery<'_> {
         let pack = |meta, last_sequence| IdleChunk::pack(&State { meta, last_sequence, ..State::default() });
         let loaded = table::load(self.files, self.directory, pack)?;
         let found = self.open_segments().map_err(failed)?;
-        let all: Vec<_> = found.iter().map(|(segment, _)| segment.clone()).collect();
         let header = loaded.as_ref().map(|loaded| loaded.header.clone());
         let mut replay = None;
         let mut chunks = ReplayedChunks::default();
         if let Some(LoadedTables { header, chunks: known }) = loaded {
             chunks.unchanged = known;
             if !header.clean {
-                replay = Some(self.replay_log(all, &header, &mut chunks)?);
+                replay = Some(self.replay_log(found.clone(), &header, &mut chunks)?);
             }
         }
         fault::try_at("store::recover::replayed").map_err(failed)?;
@@ -140,28 +140,31 @@ impl Recovery<'_> {
         Error::failed(self.directory, "recovering", error)
     }
 
-    fn open_segments(&self) -> io::Result<Vec<(Arc<Segment>, u64)>> {
+    fn open_segments(&self) -> io::Result<Vec<Arc<Segment>>> {
         let mut segments = Vec::new();
         for index in 0..SEGMENTS_MAX {
-            let Some((segment, bytes)) = Segment::open(self.files, self.directory, index)? else { break };
-            segments.push((Arc::new(segment), bytes));
+            let Some(segment) = Segment::open(self.files, self.directory, index)? else { break };
+            segments.push(Arc::new(segment));
         }
         Ok(segments)
     }
 
     /// Returns the old segments that the new log can reuse: those before the first one of another length.
     /// Removes the others. Makes a new segment if none can be reused.
-    fn reuse_or_replace_segments(&self, found: Vec<(Arc<Segment>, u64)>) -> io::Result<Vec<Arc<Segment>>> {
+    fn reuse_or_replace_segments(&self, found: Vec<Arc<Segment>>) -> io::Result<Vec<Arc<Segment>>> {
         let count = found.len();
-        let fitting = found.into_iter().take_while(|(_, bytes)| *bytes == u64::from(self.segment_bytes));
-        let mut kept: Vec<Arc<Segment>> = fitting.map(|(segment, _)| segment).collect();
+        let fits = |(index, segment): &(usize, Arc<Segment>)| {
+            segment.bytes() == u64::from(self.segment_sizes.bytes_of(*index))
+        };
+        let mut kept: Vec<Arc<Segment>> =
+            found.into_iter().enumerate().take_while(fits).map(|(_, segment)| segment).collect();
         // Remove the last segment first, so that a crash leaves no gap in the names.
         for index in (kept.len()..count).rev() {
             self.files.remove(&segment_path(self.directory, index))?;
         }
         if kept.is_empty() {
             let path = segment_path(self.directory, 0);
-            kept.push(Arc::new(Segment::create(self.files, path, self.segment_bytes)?));
+            kept.push(Arc::new(Segment::create(self.files, path, self.segment_sizes.bytes_of(0))?));
         }
         Ok(kept)
     }

@@ -17,7 +17,7 @@ use crate::store::formats::records::{ALIGN, HEAD_BYTES, TABLE_HEADER_BYTES, part
 use crate::store::{Durability, Mutation, Options, Result, Store};
 
 /// Bytes of a log segment.
-pub(super) const SEGMENT_BYTES: u32 = 64 * 1024;
+const SEGMENT_BYTES: u32 = 64 * 1024;
 
 /// A disk at one point in time.
 pub(super) struct Image {
@@ -38,10 +38,8 @@ pub(super) fn images() -> &'static [Image] {
     })
 }
 
-fn make(seed: u64, steps: u64, closed: bool) -> Result<Image> {
-    let memory = MemoryFiles::new(16 << 20);
-    let files: Arc<dyn Files> = Arc::new(memory.clone());
-    let options = Options {
+pub(super) fn options() -> Options {
+    Options {
         chunk_bytes_max: ChunkBytes::try_from(CHUNK_BYTES_MIN).unwrap_or(ChunkBytes::DEFAULT),
         segment_bytes: SEGMENT_BYTES,
         segments: 3,
@@ -49,7 +47,13 @@ fn make(seed: u64, steps: u64, closed: bool) -> Result<Image> {
         open_files: 8,
         add_directories: false,
         workers: gfs_proto::work::Workers::Threads,
-    };
+    }
+}
+
+fn make(seed: u64, steps: u64, closed: bool) -> Result<Image> {
+    let memory = MemoryFiles::new(16 << 20);
+    let files: Arc<dyn Files> = Arc::new(memory.clone());
+    let options = options();
     let random = SeededRandom::new(seed);
     let store = Store::open(&[PathBuf::from("/disk")], options, files.clone(), &random)?;
     let mut history = BTreeMap::new();

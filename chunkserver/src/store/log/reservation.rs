@@ -2,7 +2,7 @@
 
 use gfs_proto::net::blocking;
 
-use super::{ALIGN, HEAD_BYTES, Log, QUEUE_BYTES_MAX, Queue, SharedLogState};
+use super::{ALIGN, HEAD_BYTES, Log, QUEUE_BYTES_MAX, Queue, SegmentSizes, SharedLogState};
 use crate::store::types::error::{Error, Result};
 
 /// Reserved space in the log. Dropping it returns the unused rest.
@@ -19,15 +19,15 @@ pub(super) struct Refusal {
 }
 
 /// Maximum number of bytes that a record of this length takes in the log, including the heads of its parts.
-pub(super) fn max_record_bytes(bytes: usize, segment_bytes: u64) -> u64 {
-    let borders = 2 + bytes as u64 / segment_bytes.saturating_sub(HEAD_BYTES as u64).max(1);
+pub(super) fn max_record_bytes(bytes: usize, sizes: SegmentSizes) -> u64 {
+    let borders = 2 + bytes as u64 / u64::from(sizes.bytes_of(0)).saturating_sub(HEAD_BYTES as u64).max(1);
     bytes as u64 + borders * 2 * (HEAD_BYTES + ALIGN) as u64
 }
 
 impl Log {
     /// Waits for space for a record of this size. Must not be called with a chunk locked.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<LogPermit<'_>> {
-        let cost = max_record_bytes(bytes, self.shared.segment_bytes);
+        let cost = max_record_bytes(bytes, self.shared.sizes);
         if cost > self.cost_max {
             return Err(Error::Busy { what: "the log, which is too small for this record," });
         }
@@ -52,10 +52,10 @@ impl Log {
     /// Reserves without waiting. For the keeper thread, which makes room in the log and so must never wait for
     /// room.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Result<Option<LogPermit<'_>>> {
-        let cost = max_record_bytes(bytes, self.shared.segment_bytes);
+        let cost = max_record_bytes(bytes, self.shared.sizes);
         let mut queue = self.shared.queue.lock();
         self.shared.check_running(&queue)?;
-        if queue.reserved_bytes + cost > queue.free_bytes(self.shared.segment_bytes).min(QUEUE_BYTES_MAX) {
+        if queue.reserved_bytes + cost > queue.free_bytes().min(QUEUE_BYTES_MAX) {
             return Ok(None);
         }
         queue.reserved_bytes += cost;
@@ -69,7 +69,7 @@ impl Log {
         if queue.reserved_bytes > 0 && queue.reserved_bytes + cost > QUEUE_BYTES_MAX {
             return Ok(false);
         }
-        if queue.reserved_bytes + cost <= queue.free_bytes(self.shared.segment_bytes) {
+        if queue.reserved_bytes + cost <= queue.free_bytes() {
             queue.reserved_bytes += cost;
             return Ok(true);
         }
@@ -106,7 +106,11 @@ impl Drop for LogPermit<'_> {
 
 impl Queue {
     /// Bytes that can be written before a segment has to be recycled.
-    pub(super) fn free_bytes(&self, segment_bytes: u64) -> u64 {
-        self.current_left + self.free.len() as u64 * segment_bytes
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.current_left + self.free.iter().map(|segment| segment.bytes()).sum::<u64>()
+    }
+
+    pub(super) fn segment_count(&self) -> usize {
+        self.full.len() + self.free.len() + 1
     }
 }

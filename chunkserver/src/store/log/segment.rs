@@ -22,16 +22,17 @@ const WINDOW_BYTES: u64 = 1 << 20;
 pub(crate) struct Segment {
     path: PathBuf,
     file: Arc<dyn File>,
+    bytes: u64,
 }
 
 impl Segment {
     /// Makes a segment filled with zeros, durably.
     pub(crate) fn create(files: &dyn Files, path: PathBuf, bytes: u32) -> io::Result<Self> {
         fault::try_at("store::segment::before_create")?;
-        // Check the free space first. Otherwise a segment that does not fit would fill the disk, and other
-        // writes would fail meanwhile.
+        // A segment leaves as much free space as it takes. Otherwise it could fill the disk, and other writes would
+        // fail, such as the table of a checkpoint.
         if let Some(directory) = path.parent()
-            && files.space(directory)?.free_bytes < u64::from(bytes)
+            && files.space(directory)?.free_bytes < 2 * u64::from(bytes)
         {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -42,7 +43,7 @@ impl Segment {
             files.remove(&path).unwrap_or_default();
             return Err(error);
         }
-        Ok(Self { path, file })
+        Ok(Self { path, file, bytes: bytes.into() })
     }
 
     fn fill_with_zeros(files: &dyn Files, path: &Path, file: &dyn File, bytes: u32) -> io::Result<()> {
@@ -56,11 +57,15 @@ impl Segment {
         file.sync_all()?;
         path.parent().map_or(Ok(()), |directory| files.sync_directory(directory))
     }
-    /// Opens a segment, if there is one, and returns its length. If it is too short, its creation was interrupted.
-    pub(crate) fn open(files: &dyn Files, directory: &Path, index: usize) -> io::Result<Option<(Self, u64)>> {
+    /// Opens a segment, if there is one. If it is too short, its creation was interrupted.
+    pub(crate) fn open(files: &dyn Files, directory: &Path, index: usize) -> io::Result<Option<Self>> {
         let Some(file) = open_if_listed(files, directory, &segment_name(index))? else { return Ok(None) };
         let bytes = file.len()?;
-        Ok(Some((Self { path: segment_path(directory, index), file }, bytes)))
+        Ok(Some(Self { path: segment_path(directory, index), file, bytes }))
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> Result<()> {

@@ -639,7 +639,7 @@ fn failed_writes_leave_no_files_that_use_space() {
     store.create(handle(1), version(1)).unwrap();
     for serial in 1..=200 {
         if serial == 20 {
-            // The log needs a third segment, which does not fit. It then needs a checkpoint, which fits only
+            // The log needs a fifth segment, which does not fit. It then needs a checkpoint, which fits only
             // after the partial segment is removed. A quota does not show in the free space.
             memory.set_quota(used(&memory) + 100_000);
         }
@@ -649,9 +649,9 @@ fn failed_writes_leave_no_files_that_use_space() {
     let paths = memory.paths();
     assert!(!paths.iter().any(|path| path.ends_with("table.new")), "{paths:?}");
     let segments = paths.iter().filter(|path| path.to_string_lossy().contains("/log-"));
-    for segment in segments {
-        assert_eq!(memory.file_content(segment).unwrap().len(), 256 * 1024, "{}", segment.display());
-    }
+    let lengths_kib: Vec<_> =
+        segments.map(|segment| memory.file_content(segment).unwrap().len() >> 10).collect();
+    assert!([64, 64, 128, 256, 256, 256].starts_with(&lengths_kib), "{lengths_kib:?}");
 }
 
 #[test]

@@ -1,14 +1,14 @@
-//! A log that can't get all its segments because the disk is full.
+//! How a log grows, also if the disk is too full for all its segments.
 
 use super::*;
 
 const FULL: &str = "no space left on /disk";
 
-/// A store with segments of this size and one chunk of this length.
-fn with_segments(segment_bytes: u32, length: usize) -> (MemoryFiles, Store) {
+/// A store whose first two segments have this size, with one chunk of this length.
+fn with_segments(first_bytes: u32, length: usize) -> (MemoryFiles, Store) {
     let (memory, files) = memory();
     let chunk_bytes_max = ChunkBytes::parse(8 << 20).unwrap();
-    let options = Options { segment_bytes, chunk_bytes_max, ..options() };
+    let options = Options { segment_bytes: 16 * first_bytes, chunk_bytes_max, ..options() };
     let store = Store::open(&[directory()], options, files, &SeededRandom::new(1)).unwrap();
     store.create(handle(1), version(1)).unwrap();
     store.apply(handle(1), &append(1, pattern(length, 1))).unwrap().wait().unwrap();
@@ -21,6 +21,13 @@ fn overwrite(store: &Store, serial: u64, length: usize) -> Option<Result<(), Str
     let change = write(serial, 0, pattern(length, serial));
     let done = soon(move || store.apply(handle(1), &change).and_then(Ticket::wait));
     done.map(|result| result.map_err(|error| error.to_string()))
+}
+
+#[test]
+fn new_store_takes_a_few_mebibytes() {
+    let (memory, files) = memory();
+    let _store = Store::open(&[directory()], Options::default(), files, &SeededRandom::new(1)).unwrap();
+    assert!(used(&memory) < 5 << 20, "{}", used(&memory));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use super::background::checkpoint;
 use super::formats::records::Record;
 use super::log::AppendOptions;
 use super::*;
+use crate::store::log::sizes::SegmentSizes;
 
 #[test]
 fn written_bytes_survive_a_restart() {
@@ -504,13 +505,13 @@ fn a_full_disk_has_space_for_its_tables() {
     // Make all segments of the log now. The configured headroom would keep space for later ones, but it is 0
     // in this test.
     for _ in 0..1000 {
-        if disk.log.segment_count() == options().segments as usize {
+        if disk.log.segment_count() == SegmentSizes::new(&options()).count_max() {
             break;
         }
         disk.work.request_log_room();
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert_eq!(disk.log.segment_count(), options().segments as usize);
+    assert_eq!(disk.log.segment_count(), SegmentSizes::new(&options()).count_max());
     checkpoint::checkpoint(&disk, checkpoint::CheckpointKind::Periodic).unwrap();
     let space = files.space(&directory()).unwrap();
     memory.resize(space.total_bytes - space.free_bytes + 700_000);

@@ -8,8 +8,9 @@ use gfs_proto::work::Workers;
 pub struct Options {
     /// Largest chunk that is accepted.
     pub chunk_bytes_max: ChunkBytes,
+    /// Length of a full segment of a log. The first segments are shorter.
     pub segment_bytes: u32,
-    /// Maximum number of segments of one log.
+    /// Maximum length of one log, in full segments.
     pub segments: u32,
     /// Space on each disk that chunks may not use. It is needed for new log segments and for tables.
     pub headroom_bytes: u64,
