@@ -111,7 +111,7 @@ impl Master {
     }
 }
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::registry_server::Registry for Master {
     async fn register(
         &self,

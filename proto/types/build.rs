@@ -97,7 +97,25 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         builder = builder.message_attribute(format!(".gfs.v1.{message}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;
+    let path = std::path::Path::new(&std::env::var("OUT_DIR")?).join("gfs.v1.rs");
+    std::fs::write(&path, with_shared_unary_calls(&std::fs::read_to_string(&path)?))?;
     Ok(())
+}
+
+/// Makes the generated clients and servers use `src/wire/unary.rs`.
+fn with_shared_unary_calls(generated: &str) -> String {
+    const SERVE: &str = "let settings = crate::wire::unary::ServerSettings {
+            accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size
+        };
+        let res = crate::wire::unary::serve(method, req, settings, codec)";
+    const NEW_SERVER: &str = "let mut grpc = tonic::server::Grpc::new(codec)";
+    let generated = generated.replace("self.inner.unary(", "crate::wire::unary::call(&mut self.inner, ");
+    let mut parts = generated.split(NEW_SERVER);
+    let head = parts.next().unwrap_or_default().to_owned();
+    parts.fold(head, |text, part| match part.split_once("let res = grpc.unary(method, req)") {
+        Some((_, rest)) => text + SERVE + rest,
+        None => text + NEW_SERVER + part,
+    })
 }
 
 /// The source of the enum `Method`, with a variant for each pair of service and call.

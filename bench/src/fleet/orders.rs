@@ -56,7 +56,7 @@ pub(super) fn end_of_copy(receiver: &Machine, bytes: u32, limit: u64) -> Instant
     *end
 }
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl Chunkserver for Orders {
     async fn store_version(&self, request: Request<pb::StoreVersionRequest>) -> Reply<pb::StoreVersionReply> {
         let grant = self.check(request, |it| &it.head)?;

@@ -17,7 +17,7 @@ fn stored_handle(chunk: u64, index: u32) -> Result<u64, Error> {
     Ok(ShardHandle::new(ChunkHandle::from_raw(chunk), index).stored().raw())
 }
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl Shards for Orders {
     async fn make_shard(&self, request: Request<pb::MakeShardRequest>) -> Reply<pb::MakeShardReply> {
         let order = self.check(request, |it| &it.head)?;

@@ -18,7 +18,7 @@ const NOTES_MAX: usize = 256;
 
 type Reply<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl Service for ControlService {
     async fn store_version(&self, request: Request<pb::StoreVersionRequest>) -> Reply<pb::StoreVersionReply> {
         let request = request.into_inner();

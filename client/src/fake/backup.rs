@@ -11,7 +11,7 @@ use super::master::FakeMaster;
 
 type Answer<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[gfs_transport::boxed]
 impl Masters for FakeMaster {
     async fn next_leader(&self, _: Request<pb::NextLeaderRequest>) -> Answer<pb::NextLeaderReply> {
         Err(Status::unimplemented("not used in these tests"))
@@ -32,7 +32,7 @@ impl Masters for FakeMaster {
     type BackupStream = BoxStream<'static, Result<pb::BackupPart, Status>>;
 
     /// Sends a sign of life and two parts. A test can refuse each of the parts.
-    async fn backup(&self, _: Request<pb::BackupRequest>) -> Answer<Self::BackupStream> {
+    async fn backup(&self, _: Request<pb::BackupRequest>) -> Answer<<Self as Masters>::BackupStream> {
         self.call("backup", |_| Ok(())).await?;
         let part = |data: &'static str, last| {
             if let Verdict::Refuse(error) = self.fake.verdict(&format!("part {data}")) {

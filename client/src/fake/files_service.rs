@@ -122,7 +122,7 @@ impl FakeMaster {
     }
 }
 
-#[tonic::async_trait]
+#[gfs_transport::boxed]
 impl Files for FakeMaster {
     async fn look(&self, request: Request<pb::LookRequest>) -> Answer<pb::FileReply> {
         self.check_age()?;

@@ -152,7 +152,7 @@ pub(super) fn location(cluster: &Cluster, index: usize, handle: u64) -> pb::Chun
     }
 }
 
-#[tonic::async_trait]
+#[gfs_transport::boxed]
 impl Master for FakeMaster {
     async fn leader(&self, _: Request<pb::LeaderRequest>) -> Result<Response<pb::LeaderReply>, Status> {
         let verdict = self.fake.verdict(&format!("m{} leader", self.id));

@@ -20,7 +20,7 @@ impl FakeMaster {
     }
 }
 
-#[tonic::async_trait]
+#[gfs_transport::boxed]
 impl Drafts for FakeMaster {
     async fn begin(&self, request: Request<pb::BeginRequest>) -> Result<Response<pb::BeginReply>, Status> {
         self.check_drafts()?;

@@ -42,7 +42,7 @@ pub struct Admin {
 }
 
 /// Runs an operator's change. It has no request id, so after any error it is reported as possibly made.
-async fn run_admin_change<T>(path: &str, call: impl Future<Output = Result<T, Cause>>) -> Result<T> {
+async fn run_admin_change<T>(path: &str, call: impl Future<Output = Result<T, Cause>> + Send) -> Result<T> {
     run_change(path, async { call.await.inspect_err(|_| mark_in_doubt()) }).await
 }
 

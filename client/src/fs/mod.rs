@@ -48,6 +48,7 @@ mod tests;
 use std::sync::Arc;
 
 use futures::TryFutureExt;
+use futures::future::BoxFuture;
 use gfs_transport::outcome;
 use gfs_types::id::ClusterId;
 use gfs_types::size::ChunkBytes;
@@ -148,16 +149,24 @@ impl Gfs {
     }
 
     /// Makes a call that changes nothing, in the group that has this address.
-    async fn read_in_group<T, F>(&self, at: &At, call: impl Fn(Arc<Core>, At) -> F) -> Result<T>
+    async fn read_in_group<T: Send, F>(
+        &self,
+        at: &At,
+        call: impl Fn(Arc<Core>, At) -> F + Send + Sync,
+    ) -> Result<T>
     where
-        F: Future<Output = Result<T, Cause>>,
+        F: Future<Output = Result<T, Cause>> + Send,
     {
         run_read(&at.to_string(), self.core().route(at, Effect::Reads, call)).await
     }
     /// Makes a call that changes something, in the group that has this address.
-    async fn change_in_group<T, F>(&self, at: &At, call: impl Fn(Arc<Core>, At) -> F) -> Result<T>
+    async fn change_in_group<T: Send, F>(
+        &self,
+        at: &At,
+        call: impl Fn(Arc<Core>, At) -> F + Send + Sync,
+    ) -> Result<T>
     where
-        F: Future<Output = Result<T, Cause>>,
+        F: Future<Output = Result<T, Cause>> + Send,
     {
         run_change(&at.to_string(), self.core().route(at, Effect::Changes, call)).await
     }
@@ -193,21 +202,25 @@ impl Gfs {
 }
 
 /// Makes a call that changes something. If it fails, the error names `path`.
-fn run_change<T>(
-    path: &str,
-    call: impl Future<Output = Result<T, Cause>>,
-) -> impl Future<Output = Result<T>> {
-    // Boxed at once, to keep the callers' futures small.
-    let call = Box::pin(call);
-    async move {
-        let watch = outcome::Watch::default();
-        watch.observe(call).await.map_err(|cause| Error::from_change(cause, &watch).with_path(path))
-    }
+fn run_change<'a, T: 'a>(
+    path: &'a str,
+    call: impl Future<Output = Result<T, Cause>> + Send + 'a,
+) -> impl Future<Output = Result<T>> + 'a {
+    // Boxed at once. That keeps the callers' futures small, and the rest is compiled once for each `T`, not for each call.
+    run_watched(path, Box::pin(call))
+}
+
+async fn run_watched<T>(path: &str, call: BoxFuture<'_, Result<T, Cause>>) -> Result<T> {
+    let watch = outcome::Watch::default();
+    watch.observe(call).await.map_err(|cause| Error::from_change(cause, &watch).with_path(path))
 }
 
 /// Makes a call that changes nothing. If it fails, the error names `path`.
-fn run_read<T>(path: &str, call: impl Future<Output = Result<T, Cause>>) -> impl Future<Output = Result<T>> {
-    run_change(path, call).map_err(Error::without_effect)
+fn run_read<'a, T: 'a>(
+    path: &'a str,
+    call: impl Future<Output = Result<T, Cause>> + Send + 'a,
+) -> impl Future<Output = Result<T>> + 'a {
+    run_watched(path, Box::pin(call)).map_err(Error::without_effect)
 }
 
 /// Implements `IntoFuture` for a call with options, through its method `run`.

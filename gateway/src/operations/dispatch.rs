@@ -33,7 +33,7 @@ fn ok_response<T>(output: T) -> Answer<T> {
     Ok(S3Response::new(output))
 }
 
-#[async_trait::async_trait]
+#[gfs_proto::boxed]
 impl S3 for S3Api {
     async fn list_buckets(&self, request: S3Request<ListBucketsInput>) -> Answer<ListBucketsOutput> {
         ok_response(gateway_of(&request)?.list_buckets(&*context_of(&request)?, request.input).await?)

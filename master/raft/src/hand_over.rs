@@ -22,12 +22,14 @@ pub(super) fn handing_over_error() -> Error {
 
 impl Node {
     /// Asks this leader to hand over to another voter, without waiting. [`Node::leadership`] shows the result.
+    #[gfs_proto::boxed]
     pub async fn request_leadership_transfer(&self, id: MasterId) -> Result<()> {
         self.check_leading()?;
         self.inner.members.start_hand_over(id).await
     }
 
     /// Asks the best voter once to take over, and waits a moment for that.
+    #[gfs_proto::boxed]
     pub async fn hand_over_to_best_voter(&self) {
         if let Some(successor) = self.best_successor() {
             self.hand_over_to(successor).await;
@@ -36,6 +38,7 @@ impl Node {
 
     /// Keeps trying while the other voters are enough for an election. The successor must first sync its log and its vote,
     /// and rejects the request if syncing its log takes longer than an election timeout.
+    #[gfs_proto::boxed]
     pub async fn hand_over_before_stop(&self) {
         // Choose only once: a leader that hands over sends no heartbeats, so all voters soon look silent.
         let Some(successor) = self.best_successor() else { return };

@@ -81,6 +81,7 @@ pub(super) async fn ask_for_new_volume(
 }
 
 /// Tells the root group where a restored volume's only master is.
+#[gfs_proto::boxed]
 pub async fn announce_address(
     volume: &RestoredVolume,
     root_masters: &[String],

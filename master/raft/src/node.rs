@@ -185,6 +185,7 @@ pub(super) async fn propose(
 
 impl Node {
     /// Starts this node. With an empty directory it first creates or joins a cluster.
+    #[gfs_proto::boxed]
     pub async fn start(
         config: NodeConfig,
         start_mode: &StartMode,
@@ -199,6 +200,7 @@ impl Node {
     }
 
     /// Tells a master of the group before a restore that it is replaced. Fails unless it answers.
+    #[gfs_proto::boxed]
     pub async fn tell_replaced(&self, former: MasterId, address: &str) -> Result<()> {
         self.inner.members.network.tell_replaced(former.raw(), address, self.address()).await
     }
@@ -219,6 +221,7 @@ impl Node {
     /// [`Error::NotLeader`] with the leader's address, if known. [`Error::Busy`], [`Error::MastersFull`] and
     /// [`Error::TooLarge`] mean that the command was not appended. After [`Error::Unavailable`] the command
     /// may have been applied: repeat the call with the same request id.
+    #[gfs_proto::boxed]
     pub async fn propose(&self, proposal: Proposal) -> Result<(LogIndex, Result<Applied, Rejected>)> {
         let busy = |_| Error::Busy { what: "the queue of commands".into() };
         let _permit = self.inner.admission.try_acquire().map_err(busy)?;
@@ -254,6 +257,7 @@ impl Node {
     }
 
     /// Like [`Node::require_level`], for callers that must not wait for a silent master: that gives [`Error::NotUpgraded`], too.
+    #[gfs_proto::boxed]
     pub async fn require_level_now(&self, level: u32) -> Result<()> {
         if self.try_reach_cluster_version(level).await? {
             return Ok(());
@@ -283,6 +287,7 @@ impl Node {
 
     /// Raises the cluster version to the highest one that every master allows, as after an upgrade. Returns the
     /// cluster version afterwards.
+    #[gfs_proto::boxed]
     pub async fn raise_to_common_cluster_version(&self) -> Result<u32> {
         let (present, common) = (read::cluster_level(&self.view())?, self.common_level());
         if common > present {
@@ -337,6 +342,7 @@ impl Node {
     }
 
     /// On the leader: whether the master whose data directory has this uuid is a member.
+    #[gfs_proto::boxed]
     pub async fn is_member_by_uuid(&self, uuid: Uuid) -> Result<bool> {
         let index = self.leader_read_index().await?.index;
         self.until_applied(index).await?;
@@ -382,6 +388,7 @@ impl Node {
     }
 
     /// Keeps the cluster version from rising (`hold`), or lets it rise again. Returns the present version.
+    #[gfs_proto::boxed]
     pub async fn hold_version(&self, hold: bool) -> Result<u32> {
         let version = read::cluster_level(&self.view())?;
         let held = hold.then_some(version);
@@ -454,6 +461,7 @@ impl Node {
     }
 
     /// Why this master reaches no leader: the voters that don't answer it, or else `error`.
+    #[gfs_proto::boxed]
     pub async fn explain_lack_of_leader(&self, error: &Error) -> String {
         let others = self.membership().into_iter().filter(|member| member.voter && member.id != self.id());
         let name_if_silent = |member: Member| async move {
@@ -484,12 +492,14 @@ impl Node {
     /// # Errors
     /// [`Error::NotLeader`] if this node doesn't lead; [`Error::Unavailable`] if the join is unfinished:
     /// repeat the call.
+    #[gfs_proto::boxed]
     pub async fn join(&self, uuid: Uuid, address: &str, shadow: bool) -> Result<MasterId> {
         self.check_ids_are_safe()?;
         self.inner.members.join(uuid, address, shadow).await
     }
 
     /// Adds a member without a vote.
+    #[gfs_proto::boxed]
     pub async fn add_learner(&self, id: MasterId, address: &str, shadow: bool) -> Result<()> {
         self.inner.members.add_learner(id, address, shadow).await
     }
@@ -514,17 +524,20 @@ impl Node {
     }
 
     /// Waits until the group has removed this node. The process must then exit, but without an error.
+    #[gfs_proto::boxed]
     pub async fn until_removed(&self) {
         self.inner.members.removed_while_running.cancelled().await;
     }
 
     /// Waits until the node has failed permanently, for example after a disk error. The process must then exit.
+    #[gfs_proto::boxed]
     pub async fn until_failed(&self) -> Error {
         self.inner.until_failed().await
     }
 
     /// Hands over leadership if this node has it, stops, and closes the log. The state is closed when the
     /// last clone and the last view are dropped.
+    #[gfs_proto::boxed]
     pub async fn shutdown(&self) {
         self.hand_over_to_best_voter().await;
         self.stop_without_hand_over().await;

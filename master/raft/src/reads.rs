@@ -34,11 +34,13 @@ impl Node {
     ///
     /// # Errors
     /// [`Error::NotLeader`] or [`Error::Unavailable`] if no leader with a quorum answers.
+    #[gfs_proto::boxed]
     pub async fn read_index(&self) -> Result<LogIndex> {
         self.catch_up(Recency::Now).await
     }
 
     /// Like [`Node::read_index`], but usually without a round. Returns how old the state may have been at the call.
+    #[gfs_proto::boxed]
     pub async fn catch_up_routinely(&self) -> Result<Duration> {
         self.catch_up(Recency::Routine).await.map(|_| ROUTINE_AGE_MAX)
     }
@@ -98,11 +100,13 @@ impl Node {
 
     /// Confirms with a quorum that this node leads, and returns its commit index. Fails with [`Error::NotLeader`] if it
     /// doesn't lead, and with [`Error::Unavailable`] without a quorum.
+    #[gfs_proto::boxed]
     pub async fn leader_read_index(&self) -> Result<ReadIndex> {
         self.own_read_index(Recency::Now).await
     }
 
     /// Like [`Node::leader_read_index`], for callers that are so many that the rounds would never pause.
+    #[gfs_proto::boxed]
     pub async fn leader_read_index_for_crowd(&self) -> Result<ReadIndex> {
         self.confirm_read_index(Recency::Now, &self.inner.read_for_crowd).await
     }
@@ -193,6 +197,7 @@ impl Node {
 
     /// Answers `Peer.ReadIndex`, which every other master calls five times a second. Also records the caller's report:
     /// its wall clock, the masters' common time according to the caller, and the free space on its disk.
+    #[gfs_proto::boxed]
     pub async fn answer_read_index(&self, request: &pb::ReadIndexRequest) -> Result<pb::ReadIndexReply> {
         network::record_peer_report(&self.inner.clock, &self.inner.room, request);
         self.inner.network.record_fitness_report(request, self.applied_index());

@@ -150,7 +150,7 @@ impl RaftService {
     }
 }
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::raft_server::Raft for RaftService {
     async fn append(&self, request: Request<pb::RaftMessage>) -> Result<Response<pb::RaftMessage>, Status> {
         let closed = request.extensions().get::<Origin>().map(|origin| origin.closed.clone());

@@ -31,7 +31,7 @@ struct Yes {
     orders: Arc<Mutex<Vec<String>>>,
 }
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl Chunkserver for Yes {
     async fn store_version(
         &self,

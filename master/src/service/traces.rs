@@ -18,7 +18,7 @@ use super::{Answer, Service};
 /// Maximum number of spans in an answer.
 const NOTES_MAX: usize = 2000;
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::trails_server::Trails for Service {
     async fn tell(&self, request: Request<pb::TellRequest>) -> Answer<pb::TellReply> {
         self.leader.require_leadership()?;

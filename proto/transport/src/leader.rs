@@ -13,7 +13,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
 use gfs_types::error::{Error, Result, Retry};
 use gfs_types::id::ClusterId;
 use gfs_types::pb;
@@ -23,9 +22,8 @@ use gfs_types::volume::Volume;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use self::attempts::{Attempts, Failure};
+use self::attempts::Attempts;
 use crate::Environment;
-use crate::fault;
 use crate::net::{self, Net};
 use crate::retry::Backoff;
 use crate::trace::{Callee, SpanStore, TracedChannel};
@@ -194,28 +192,23 @@ impl MasterChannel {
     /// # Errors
     /// The first error that a repeat can't change, [`Error::DiskFull`], [`Error::MastersFull`], or
     /// [`Error::DeadlineExceeded`].
-    pub async fn call<T, F>(&self, timeout: Duration, mut call: impl FnMut(Master) -> F) -> Result<T>
+    pub async fn call<T: Send, F>(&self, timeout: Duration, mut call: impl FnMut(Master) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>> + Send,
     {
         let mut attempts = Attempts::new(self, timeout);
         loop {
-            let (attempt, master) = attempts.begin();
+            let ((attempt, master), mut answer) = (attempts.begin(), None);
             let asked = call(master);
             let asked = async {
-                fault::try_reach("client::request_sent").await?;
-                let value = asked.await?;
-                fault::try_reach("client::reply_received").await.map(|()| value)
+                answer = Some(asked.await?);
+                Ok(())
             };
-            let failure = match select(pin!(asked), attempts.until_given_up(&attempt)).await {
-                Either::Left((Ok(value), _)) => {
-                    attempts.note_success(&attempt);
-                    return Ok(value);
-                }
-                Either::Left((Err(error), _)) => Failure::Error(error),
-                Either::Right((failure, _)) => failure,
-            };
-            attempts.prepare_next(attempt, failure).await?;
+            let ended = attempts.run(&attempt, pin!(asked)).await;
+            match (ended, answer) {
+                (Ok(()), answer) => return answer.ok_or_else(|| Error::internal("a call ended without an answer")),
+                (Err(failure), _) => attempts.prepare_next(attempt, failure).await?,
+            }
         }
     }
 
@@ -247,7 +240,7 @@ impl MasterChannel {
 
     /// Makes a call that any master or shadow can answer, perhaps from an older state. Asks each master at most once,
     /// then the leader. At least half of the time is kept for the leader. `call` must change nothing.
-    pub async fn ask_any_then_leader<T, F>(
+    pub async fn ask_any_then_leader<T: Send, F>(
         &self,
         timeout: Duration,
         mut call: impl FnMut(Master) -> F,

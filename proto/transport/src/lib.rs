@@ -13,10 +13,8 @@ mod system;
 pub mod tls;
 pub mod trace;
 
-/// Makes an `async fn` return its future in a box, so that its body is compiled once, in its own crate. The body of a plain
-/// `async fn` is compiled again in every crate that awaits it, with that crate's level of optimisation. Functions that send a
-/// request have this attribute, and so have those that run a server.
-pub use async_recursion::async_recursion as boxed;
+/// Functions that send a request have this attribute, and so have those that run a server, and services.
+pub use gfs_macros::boxed;
 pub use system::{files, page_cache, random, task, work};
 
 /// A process's access to the outside world. Tests and the simulation replace it.

@@ -49,7 +49,7 @@ impl ShardService {
 
 type Reply<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl Shards for ShardService {
     async fn describe_chunk(
         &self,

@@ -257,12 +257,15 @@ impl File {
         run_change(&self.path, held.release()).await
     }
 
-    fn run_change<T>(&self, call: impl Future<Output = Result<T, Cause>>) -> impl Future<Output = Result<T>> {
+    fn run_change<'a, T: 'a>(
+        &'a self,
+        call: impl Future<Output = Result<T, Cause>> + Send + 'a,
+    ) -> impl Future<Output = Result<T>> {
         run_change(&self.path, call).map_err(|error| self.explain_not_found(error))
     }
-    pub(in crate::fs) fn run_read<T>(
-        &self,
-        call: impl Future<Output = Result<T, Cause>>,
+    pub(in crate::fs) fn run_read<'a, T: 'a>(
+        &'a self,
+        call: impl Future<Output = Result<T, Cause>> + Send + 'a,
     ) -> impl Future<Output = Result<T>> {
         run_read(&self.path, call)
             .or_else(|error| Box::pin(async { Err(self.explain_failed_read(error).await) }))

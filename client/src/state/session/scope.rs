@@ -65,7 +65,7 @@ impl Sessions {
     }
 
     /// Calls the leader of this group until it answers.
-    pub(crate) fn call_leader<T, F>(
+    pub(crate) fn call_leader<T: Send, F>(
         &self,
         timeout: Duration,
         call: impl FnMut(Master) -> F,

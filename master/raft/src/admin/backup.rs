@@ -89,6 +89,7 @@ async fn send_part(parts: &PartSender, data: Bytes, last: bool) -> Result<()> {
 
 impl Node {
     /// Sends a backup with everything that was acknowledged before the call.
+    #[gfs_proto::boxed]
     pub async fn send_backup(self, parts: &PartSender) -> Result<()> {
         let date = self.date().await;
         self.read_index().await?;

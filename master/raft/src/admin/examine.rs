@@ -8,6 +8,7 @@ use crate::{Member, Node};
 
 impl Node {
     /// Asks a member, which may be this master itself.
+    #[gfs_proto::boxed]
     pub async fn examine(
         &self,
         member: &Member,
@@ -23,6 +24,7 @@ impl Node {
     }
 
     /// Answers `Checks.Examine`, once this master has applied the command.
+    #[gfs_proto::boxed]
     pub async fn answer_examination(&self, question: pb::ExamineRequest) -> Result<pb::ExamineReply> {
         if question.master != self.id().raw() {
             return Err(Error::WrongServer { ours: self.id().raw(), theirs: question.master });

@@ -165,6 +165,7 @@ impl Node {
     ///
     /// # Errors
     /// [`Error::NotFound`]; [`Error::BadArgument`] if the member is silent or far behind; as [`Node::join`].
+    #[gfs_proto::boxed]
     pub async fn promote(&self, id: MasterId) -> Result<()> {
         self.check_ids_are_safe()?;
         let known = read::master(&self.view(), id)?;
@@ -177,6 +178,7 @@ impl Node {
     ///
     /// # Errors
     /// [`Error::NotFound`]; [`Error::BadArgument`] if the group would lose its quorum; as [`Node::join`].
+    #[gfs_proto::boxed]
     pub async fn remove(&self, id: MasterId) -> Result<()> {
         self.check_ids_are_safe()?;
         let known = read::master(&self.view(), id)?.is_some();
@@ -197,6 +199,7 @@ impl Node {
     /// # Errors
     /// [`Error::NotLeader`] if this node doesn't lead; [`Error::NotFound`]; [`Error::BadArgument`] if master
     /// `id` can't lead; [`Error::Unavailable`] if it did not take over in time.
+    #[gfs_proto::boxed]
     pub async fn transfer_leadership_to(&self, id: MasterId) -> Result<String> {
         let mut leadership = self.leadership();
         self.check_leading()?;

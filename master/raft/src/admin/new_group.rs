@@ -96,6 +96,7 @@ pub enum RestoredAccess {
 
 /// Creates the data directory of a new group's first master from a backup. Refuses a damaged backup and a directory in
 /// use. After an error, the same directory can be used for another attempt.
+#[gfs_proto::boxed]
 pub async fn restore_with_access(
     backup: impl Read + Send + 'static,
     dir: &Path,
@@ -170,12 +171,14 @@ fn restore_blocking(
 }
 
 /// Reads the data directory of a master without changing its state. Fails if the master is running.
+#[gfs_proto::boxed]
 pub async fn inspect_directory(dir: &Path, environment: &Environment) -> Result<StoppedMaster> {
     Ok(OpenedDirectory::open(dir, environment).await?.survivor)
 }
 
 /// Makes the master of this directory the only member of its group. The master keeps its state and gets a new id. Fails
 /// like [`inspect_directory`]; after a disk error, the call can be repeated.
+#[gfs_proto::boxed]
 pub async fn recover_from_directory(dir: &Path, environment: &Environment) -> Result<FoundedGroup> {
     let OpenedDirectory { mut data_dir, state, mut reader, survivor, term } =
         OpenedDirectory::open(dir, environment).await?;

@@ -36,7 +36,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// The calls of the `Peer` service that a group needs.
 struct Peer(Node);
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::peer_server::Peer for Peer {
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinReply>, Status> {
         let request = request.into_inner();

@@ -67,7 +67,7 @@ impl Authenticator for Service {
     }
 }
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::access_server::Access for Service {
     async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Answer<pb::IdentifyReply> {
         let policy = self.access.gate.policy();

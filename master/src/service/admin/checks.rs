@@ -19,7 +19,7 @@ use crate::service::{Answer, Service};
 /// Longest time between two backups that can be expected.
 const BACKUP_PERIOD_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::checks_server::Checks for Service {
     async fn status(&self, _: Request<pb::CheckStatusRequest>) -> Answer<pb::CheckStatus> {
         self.leader.require_leadership()?;

@@ -16,7 +16,7 @@ use tonic::{Code, Request, Response};
 use crate::service::audit::note_change;
 use crate::service::{Answer, Service};
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::diagnosis_server::Diagnosis for Service {
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> Answer<pb::Explanation> {
         Ok(Response::new(self.explain_page(request.into_inner()).await?))

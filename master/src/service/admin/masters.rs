@@ -21,7 +21,7 @@ const PARTS_MAX: usize = 4;
 /// How long the master waits for a slow client to receive the error of a failed backup.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::masters_server::Masters for Service {
     async fn next_leader(&self, request: Request<pb::NextLeaderRequest>) -> Answer<pb::NextLeaderReply> {
         let _permit = self.acquire_call_permit()?;
@@ -70,7 +70,7 @@ impl pb::masters_server::Masters for Service {
 
     type BackupStream = BoxStream<'static, Result<pb::BackupPart, Status>>;
 
-    async fn backup(&self, _: Request<pb::BackupRequest>) -> Answer<Self::BackupStream> {
+    async fn backup(&self, _: Request<pb::BackupRequest>) -> Answer<<Self as pb::masters_server::Masters>::BackupStream> {
         self.leader.require_leadership()?;
         let busy = || busy_error("the leader", "another request is reading the whole state");
         let turn = self.hashing.clone().try_acquire_owned().map_err(|_| busy())?;

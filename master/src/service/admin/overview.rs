@@ -37,7 +37,7 @@ const LEADERLESS_AFTER: Duration = Duration::from_secs(4);
 /// How long a master that stops waits for its disk to record that.
 const MARK_STOPPED_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::insight_server::Insight for Service {
     async fn overview(&self, _: Request<pb::OverviewRequest>) -> Answer<ClusterOverview> {
         Ok(Response::new(self.measure_as_leader().await?.overview.clone()))

@@ -35,7 +35,7 @@ const REPAIR_RATE_MIN: u64 = 1_000_000;
 /// Maximum number of files that the answer to `gfs ok-to-stop` names.
 const FILES_MAX: usize = 1000;
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::servers_server::Servers for Service {
     async fn list(&self, _: Request<pb::ListServersRequest>) -> Answer<pb::ListServersReply> {
         self.leader.require_leadership()?;

@@ -134,7 +134,7 @@ impl Drop for RecallGuard<'_> {
     }
 }
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::claims_server::Claims for Service {
     async fn claim(&self, request: Request<pb::ClaimRequest>) -> Answer<pb::ClaimReply> {
         let request = request.into_inner();

@@ -17,7 +17,7 @@ const DRAFTS_MAX: u32 = gfs_proto::limits::DRAFTS_MAX;
 /// This many drafts in a row get the same servers, so that each server stores them with one sync.
 const PLACED_TOGETHER: usize = 16;
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::drafts_server::Drafts for Service {
     async fn begin(&self, request: Request<pb::BeginRequest>) -> Answer<pb::BeginReply> {
         let request = request.into_inner();

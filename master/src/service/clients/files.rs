@@ -32,7 +32,7 @@ use crate::service::{Answer, CommittedCommand, Service, parse_request_id};
 /// How long setting a modification time waits for silent chunkservers.
 const EARLIER_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::files_server::Files for Service {
     async fn look(&self, request: Request<pb::LookRequest>) -> Answer<pb::FileReply> {
         Ok(Response::new(self.look_up(request.into_inner(), StateAge::Unchecked).await?))

@@ -47,7 +47,7 @@ pub(crate) fn page_limit(wanted: u32) -> usize {
     (if wanted == 0 { PAGE_DEFAULT } else { wanted.min(PAGE_MAX) }) as usize
 }
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::master_server::Master for Service {
     async fn leader(&self, _: Request<pb::LeaderRequest>) -> Answer<pb::LeaderReply> {
         let leadership = self.node.leadership().borrow().clone();

@@ -19,7 +19,7 @@ use tonic::{Request, Response};
 use crate::service::messages::attributes;
 use crate::service::{Answer, CommittedCommand, Service};
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::versions_server::Versions for Service {
     async fn configure(&self, request: Request<pb::ConfigureVersionsRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();

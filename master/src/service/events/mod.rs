@@ -17,7 +17,7 @@ use tonic::{Request, Response};
 use crate::service::messages::attributes;
 use crate::service::{Answer, Service};
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::events_server::Events for Service {
     async fn watch(&self, request: Request<pb::WatchDirectoryRequest>) -> Answer<pb::WatchDirectoryReply> {
         let at = attributes::parse_address(request.into_inner().at.as_ref())?;

@@ -20,7 +20,7 @@ use crate::cluster::Reign;
 use crate::service::messages::convert::unexpected_answer_error;
 use crate::service::{Answer, Service, parse_request_id};
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::locks_server::Locks for Service {
     async fn lock(&self, request: Request<pb::LockRequest>) -> Answer<pb::LockReply> {
         Ok(Response::new(self.take_lock(request.into_inner()).await?))

@@ -29,7 +29,7 @@ use crate::service::{Answer, Service, to_millis};
 /// session at least this long, because its last requests may still arrive (decision 0012).
 const REQUEST_TRAVEL_MAX: Duration = Duration::from_secs(60);
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::registry_server::Registry for Service {
     async fn register(&self, request: Request<pb::RegisterRequest>) -> Answer<pb::RegisterReply> {
         let request = request.into_inner();

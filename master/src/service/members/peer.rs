@@ -11,7 +11,7 @@ use crate::leader::busy_error;
 use crate::service::messages::convert;
 use crate::service::{Answer, Service};
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::peer_server::Peer for Service {
     async fn join(&self, request: Request<pb::JoinRequest>) -> Answer<pb::JoinReply> {
         let request = request.into_inner();

@@ -33,7 +33,7 @@ pub(super) struct VolumeMemory {
     reported: Mutex<reported::ReportedVolumes>,
 }
 
-#[tonic::async_trait]
+#[gfs_proto::boxed]
 impl pb::volumes_server::Volumes for Service {
     async fn list(&self, _: Request<pb::ListVolumesRequest>) -> Answer<pb::ListVolumesReply> {
         Ok(Response::new(self.list_volumes().await?))

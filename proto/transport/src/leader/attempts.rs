@@ -2,13 +2,15 @@
 //! compiled once instead of once for each kind of request.
 
 use std::collections::BTreeSet;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use gfs_types::error::{Error, Result, Retry};
 use gfs_types::time::Moment;
 
 use super::{LOG_TARGET, Master, MasterChannel, REQUEST_TIMEOUT};
+use crate::fault;
 use crate::retry::Backoff;
 
 /// How long a call is retried after "the masters' disks are full". That answer may be wrong for a moment after an
@@ -70,18 +72,32 @@ impl<'a> Attempts<'a> {
         (Attempt { address, lost, budget }, master)
     }
 
-    pub(super) fn until_given_up<'b>(&'b self, attempt: &'b Attempt) -> BoxFuture<'b, Failure> {
-        let channel = self.channel;
-        Box::pin(async move {
+    /// Waits for the answer to an attempt, or gives it up.
+    #[crate::boxed]
+    pub(super) async fn run(
+        &self,
+        attempt: &Attempt,
+        asked: Pin<&mut (dyn Future<Output = Result<()>> + Send)>,
+    ) -> Result<(), Failure> {
+        let asked = async {
+            fault::try_reach("client::request_sent").await?;
+            asked.await?;
+            fault::try_reach("client::reply_received").await
+        };
+        let given_up = async {
             tokio::select! {
                 biased;
                 () = tokio::time::sleep(attempt.budget) => Failure::TimedOut,
-                () = channel.until_overtaken(&attempt.address, attempt.lost.as_deref()) => Failure::Overtaken,
+                () = self.channel.until_overtaken(&attempt.address, attempt.lost.as_deref()) => Failure::Overtaken,
             }
-        })
+        };
+        match select(pin!(asked), pin!(given_up)).await {
+            Either::Left((answered, _)) => answered.map(|()| self.note_success(attempt)).map_err(Failure::Error),
+            Either::Right((failure, _)) => Err(failure),
+        }
     }
 
-    pub(super) fn note_success(&self, attempt: &Attempt) {
+    fn note_success(&self, attempt: &Attempt) {
         let mut shared = self.channel.shared.lock();
         shared.leader.get_or_insert_default().clone_from(&attempt.address);
         shared.busy = 0;
