@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use gfs_proto::Error;
 use gfs_proto::Retry;
-use gfs_proto::access::table::Method;
 use gfs_proto::access::{Call, CallNotes, Caller};
+use gfs_proto::method::{Audited, Method};
 use gfs_proto::path::FilePath;
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::time::{Clock, Moment, UnixMs};
@@ -31,16 +31,6 @@ const _: () = assert!(TEXT_CHARS_MAX > 2 * PATH_BYTES_MAX);
 const STRANGER_TEXT_CHARS_MAX: usize = 200;
 /// How long a master that stops waits for its last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// When a call is written to the audit log. Refused calls always are.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Audited {
-    Always,
-    /// Only with `--audit-reads`, or if the call's handler reports that it made a change.
-    AsLookup,
-    /// For routine background calls of clients and servers, such as heartbeats.
-    Never,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]

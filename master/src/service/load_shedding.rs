@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::access::table::Method;
+use gfs_proto::method::{Load, Method};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -38,8 +38,7 @@ impl LoadShedder {
     }
 
     pub(super) async fn admit(self: Arc<Self>, method: Method) -> Result<()> {
-        // A pause could cost their client its session, locks or delegations.
-        if matches!(method, Method::MasterRenewSession | Method::LocksWatch | Method::ClaimsWatch) {
+        if method.classes().load == Load::Renewal {
             self.queue.wait_for_turn().await;
             return Ok(());
         }

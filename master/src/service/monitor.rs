@@ -8,6 +8,7 @@ use gfs_plan::coding::Wait;
 use gfs_plan::health_checks::HeardVolume;
 use gfs_proto::access::table::{Allowed, Method};
 use gfs_proto::front_page::FrontPage;
+use gfs_proto::method::Load;
 use gfs_proto::monitor::{Monitored, gauge_value};
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 use gfs_proto::pb;
@@ -78,10 +79,7 @@ impl Monitored for Service {
     fn count_call(&self, method: Method, is_fault: bool) {
         // Idle clients make the other calls, too.
         if method.allowed() == Allowed::FileUsers
-            && !matches!(
-                method,
-                Method::MasterRenewSession | Method::ClaimsWatch | Method::LocksWatch | Method::EventsRead
-            )
+            && !matches!(method.classes().load, Load::Poll | Load::Renewal)
         {
             self.overview.own_traffic.count_call(is_fault);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use gfs_proto::access::table::Method;
+use gfs_proto::method::{Method, Restore};
 use gfs_proto::{Error, Result};
 use gfs_state::incarnation;
 use gfs_state::lookup::read;
@@ -12,34 +12,10 @@ use crate::service::Service;
 /// Maximum number of silent chunkservers that an error names.
 const NAMED_MAX: usize = 8;
 
-fn needs_restored_files(method: Method) -> bool {
-    use Method::*;
-    matches!(
-        method,
-        MasterLocate
-            | MasterFindLease
-            | MasterAddChunk
-            | MasterSnapshot
-            | MasterCheckChunks
-            | MasterListOrphans
-            | MasterReleaseOrphans
-            | VersionsReleaseOrphans
-            | VersionsLook
-            | FilesLook
-            | FilesLookAll
-            | FilesTruncate
-            | FilesSettle
-            | DraftsPublishInto
-            | ServersEstimateCoding
-            | ServersSurvey
-            | LocksLock
-    )
-}
-
 impl Service {
     // Guard used_before_restored: a reader would get chunks of different times, and a writer's chunk would hide a later one.
     pub(super) fn check_is_restored(&self, method: Method) -> Result<()> {
-        if self.is_restored.load(Ordering::Relaxed) || !needs_restored_files(method) {
+        if self.is_restored.load(Ordering::Relaxed) || method.classes().restore == Restore::Proceeds {
             return Ok(());
         }
         let view = self.node.view();

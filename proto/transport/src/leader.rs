@@ -206,7 +206,9 @@ impl MasterChannel {
             };
             let ended = attempts.run(&attempt, pin!(asked)).await;
             match (ended, answer) {
-                (Ok(()), answer) => return answer.ok_or_else(|| Error::internal("a call ended without an answer")),
+                (Ok(()), answer) => {
+                    return answer.ok_or_else(|| Error::internal("a call ended without an answer"));
+                }
                 (Err(failure), _) => attempts.prepare_next(attempt, failure).await?,
             }
         }

@@ -70,7 +70,10 @@ impl pb::masters_server::Masters for Service {
 
     type BackupStream = BoxStream<'static, Result<pb::BackupPart, Status>>;
 
-    async fn backup(&self, _: Request<pb::BackupRequest>) -> Answer<<Self as pb::masters_server::Masters>::BackupStream> {
+    async fn backup(
+        &self,
+        _: Request<pb::BackupRequest>,
+    ) -> Answer<<Self as pb::masters_server::Masters>::BackupStream> {
         self.leader.require_leadership()?;
         let busy = || busy_error("the leader", "another request is reading the whole state");
         let turn = self.hashing.clone().try_acquire_owned().map_err(|_| busy())?;

@@ -2,9 +2,9 @@
 //! a recent update. A root group with volumes refuses callers that would take its answer for the whole cluster's.
 
 use axum::http::HeaderMap;
-use gfs_proto::access::table::Method;
 use gfs_proto::id::MasterId;
 use gfs_proto::leader::CLUSTER_KEY;
+use gfs_proto::method::{Groups, Method};
 use gfs_proto::path::FilePath;
 use gfs_proto::volume::Group;
 use gfs_proto::{Error, Result};
@@ -15,75 +15,6 @@ use gfs_state::schema::volumes::OwnVolume;
 use super::serving_time;
 use crate::service::Service;
 use crate::service::messages::convert::volumes_serial_in;
-
-/// Whether the root group's answer to this call is only a part of the truth, or its change only a part of the work.
-fn concerns_all_groups(method: Method) -> bool {
-    use Method::*;
-    matches!(
-        method,
-        MasterClusterStatus
-            | MasterClusterDetails
-            | MasterListOrphans
-            | MasterReleaseOrphans
-            | VersionsReleaseOrphans
-            | MasterForgetServer
-            | MasterHoldVersion
-            | ServersList
-            | ServersDrain
-            | ServersCheckStop
-            | ServersEstimateCoding
-            | ServersSurvey
-            | ServersOrderDisks
-            | MastersBackup
-            | ChecksStatus
-            | ChecksCompareAll
-            | ChecksSetDeletions
-            | ChecksNoteBackup
-            | LocksList
-            | EventsListQueues
-            | InsightFullQuotas
-            | AccessChange
-            | AccessRemoveUser
-            | AccessRevoke
-    )
-}
-
-/// Whether only the root group takes this call. Volumes copy what it changes.
-fn is_for_root_group(method: Method) -> bool {
-    use Method::*;
-    matches!(
-        method,
-        AccessIdentify
-            | AccessPrepare
-            | AccessStatus
-            | AccessChange
-            | AccessPutUser
-            | AccessRenewUser
-            | AccessRemoveUser
-            | AccessListUsers
-            | AccessInvite
-            | AccessEnroll
-            | AccessRenew
-            | AccessCertifyHttps
-            | AccessRevoke
-            | MasterSetMinReplicas
-            | ServersMaintain
-            | ServersSetLostAfter
-            | ServersSetRepairRate
-            | VolumesList
-            | VolumesAdd
-            | VolumesAttach
-            | VolumesRemove
-            | VolumesAwaitUpdates
-    )
-}
-
-/// Whether a volume takes this call without a recent update: servers need it to bring the volume back.
-fn is_always_taken(method: Method) -> bool {
-    use Method::*;
-    matches!(method, VolumesUpdate | VolumesDescribe | VolumesRetire | PeerStateHash)
-        || (method.is_only_for_servers() && !is_for_root_group(method))
-}
 
 impl Service {
     /// The group of this master. Fails while a master that has just joined can't tell.
@@ -108,20 +39,21 @@ impl Service {
     }
 
     pub(in crate::service) fn admit_call(&self, method: Method, metadata: &HeaderMap) -> Result<()> {
-        if is_always_taken(method) {
+        let groups = method.classes().groups;
+        if groups == Groups::Always {
             return Ok(());
         }
         let Some(own) = self.own_volume()? else {
-            if !concerns_all_groups(method) {
+            if !matches!(groups, Groups::All | Groups::RootForAll) {
                 return Ok(());
             }
             return self.check_knows_volumes(volumes_serial_in(metadata));
         };
         // Guard volume_taken_for_cluster: only the root group's list tells a caller this cluster id.
-        if is_for_root_group(method) || !metadata.contains_key(CLUSTER_KEY) {
+        if matches!(groups, Groups::Root | Groups::RootForAll) || !metadata.contains_key(CLUSTER_KEY) {
             return Err(own.wrong_group_error());
         }
-        if matches!(method, Method::MasterLeader | Method::MastersNextLeader) {
+        if groups == Groups::Discovery {
             return Ok(());
         }
         self.check_may_serve(&own)

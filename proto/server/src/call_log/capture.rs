@@ -10,7 +10,7 @@ use gfs_transport::trace::trace_of_request;
 use gfs_types::error::Error;
 use gfs_types::frame::{Frame, Kind};
 use gfs_types::id::TraceId;
-use gfs_types::method::Method;
+use gfs_types::method::{Detail, Method};
 use gfs_types::pb::CallRecord;
 use gfs_types::time::machine_date_us;
 use http_body_util::BodyExt;
@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::detail::{Detail, detail_of};
 use super::format::BODY_BYTES_MAX;
 use super::messages::{messages_of, strip};
 use super::writer::CallLog;
@@ -112,7 +111,7 @@ pub(crate) async fn answer_and_log<F: Future<Output = Response<Body>>>(
     answer: impl FnOnce(Request<Body>) -> F,
 ) -> Response<Body> {
     let mut call = OpenCall::begin(log, method.name(), trace_of_request(request.headers()), peer);
-    (call.detail, call.prefix) = (detail_of(method), GRPC_PREFIX_BYTES);
+    (call.detail, call.prefix) = (method.classes().detail, GRPC_PREFIX_BYTES);
     if call.detail == Detail::Messages {
         call.messages = [Some(Vec::new()), Some(Vec::new())];
     }

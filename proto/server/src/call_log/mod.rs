@@ -4,7 +4,6 @@
 //! May use: `rotating_files`.
 
 mod capture;
-mod detail;
 mod format;
 mod merge;
 mod messages;

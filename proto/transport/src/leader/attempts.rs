@@ -92,7 +92,9 @@ impl<'a> Attempts<'a> {
             }
         };
         match select(pin!(asked), pin!(given_up)).await {
-            Either::Left((answered, _)) => answered.map(|()| self.note_success(attempt)).map_err(Failure::Error),
+            Either::Left((answered, _)) => {
+                answered.map(|()| self.note_success(attempt)).map_err(Failure::Error)
+            }
             Either::Right((failure, _)) => Err(failure),
         }
     }

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use futures::FutureExt;
 use gfs_types::error::Error;
-use gfs_types::method::Method;
+use gfs_types::method::{Load, Method, Traced};
 use gfs_types::pb::Served;
 use prost::Message;
 use tonic::body::Body;
@@ -70,7 +70,7 @@ impl Service<Request<Body>> for TracedChannel {
         {
             request.headers_mut().insert(TRACE_HEADER, value);
         }
-        let is_long = matches!(method, Some(Method::FilesBrowse | Method::FilesFind | Method::MasterList));
+        let is_long = method.is_some_and(|method| method.classes().load == Load::Listing);
         TracedAnswer { answer: self.channel.call(request), call, is_long }
     }
 }
@@ -108,7 +108,6 @@ pub fn trace_of_request(headers: &HeaderMap) -> Option<TraceId> {
 
 /// Runs the handler of a call under the trace of its request, and leaves a span. Calls without a trace id, such as
 /// heartbeats and those of Raft, get none.
-#[expect(clippy::wildcard_enum_match_arm, reason = "all other calls are traced if they have a trace id")]
 pub fn answer_with_span<F: Future<Output = Response<Body>>, H: FnOnce(Request<Body>) -> F>(
     span_store: Option<&Arc<SpanStore>>,
     method: Method,
@@ -116,17 +115,10 @@ pub fn answer_with_span<F: Future<Output = Response<Body>>, H: FnOnce(Request<Bo
     handler: H,
 ) -> impl Future<Output = Response<Body>> + use<F, H> {
     let trace_id = trace_of_request(request.headers());
-    let is_traced = match method {
-        Method::FilesLookAll | Method::FilesChangeAll | Method::DraftsPublishAll => true,
-        // These wait on purpose, or would only be spans about spans.
-        Method::ClaimsWatch
-        | Method::EventsRead
-        | Method::EventsListQueues
-        | Method::MastersNextLeader
-        | Method::TrailsCalls
-        | Method::TrailsTell => false,
-        Method::ChunkserverCalls => false,
-        _ => trace_id.is_some(),
+    let is_traced = match method.classes().traced {
+        Traced::Always => true,
+        Traced::WithId => trace_id.is_some(),
+        Traced::Never => false,
     };
     let timing = span_store
         .filter(|_| is_traced)

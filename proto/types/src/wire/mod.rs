@@ -6,5 +6,5 @@ pub mod buffer;
 pub mod frame;
 pub mod method;
 pub mod schema;
-pub(crate) mod unary;
 mod span;
+pub(crate) mod unary;

@@ -134,7 +134,11 @@ fn erase_reply<Out: Message + 'static>(answer: BoxFuture<Response<Out>, Status>)
     Box::pin(async move { Ok(answer.await?.map(|reply| Box::new(reply) as AnyMessage)) })
 }
 
-async fn serve_any<B>(handler: AnyHandler, request: http::Request<B>, settings: ServerSettings) -> http::Response<Body>
+async fn serve_any<B>(
+    handler: AnyHandler,
+    request: http::Request<B>,
+    settings: ServerSettings,
+) -> http::Response<Body>
 where
     B: codegen::Body + Send + 'static,
     B::Error: Into<StdError> + Send,
