@@ -39,6 +39,7 @@ pub use report::report;
 pub use runs::ledger::{Ledger, Sum, tally};
 pub use runs::matrix::{Mixes, Strikes, cells, missing_prerequisites, mixes};
 pub use runs::runner::{CONVERSIONS, Plan, check_file, run, run_at_least};
+pub use runs::scale::scale_of_seed;
 pub use scenarios::bit_rot::{RotReport, RotSpread, rot, rot_with};
 pub use scenarios::disk_errors::{DiskErrorCase, DiskErrorPlan, DiskErrorReport, disk_errors};
 pub use scenarios::fail_point_sweep::{ACTIONS, Cell, Sweep, sweep};

@@ -24,6 +24,13 @@ fn each_append_is_stored_once_despite_kills_and_cuts() {
 }
 
 #[test]
+fn code_of_large_clusters_stores_each_append_once() {
+    const SEED: u64 = 5;
+    assert_eq!(gfs_jepsen::scale_of_seed(SEED), Some(1000));
+    expect_good(&Site::open(Placement::Loopback).unwrap().0, "append", &["kill", "leader"], SEED);
+}
+
+#[test]
 fn small_files_keep_their_conditions_and_links() {
     expect_good(&Site::open(Placement::Loopback).unwrap().0, "files", &[], 1);
 }

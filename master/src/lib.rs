@@ -157,6 +157,7 @@ async fn check_and_make_node_config(
         Some(AuditConfig { directory: config.data.join("audit"), reads: config.audit_reads, headroom_bytes });
     let node_config = NodeConfig {
         connections_max,
+        scale: startup::scale::scale_thresholds()?,
         release,
         block_cache_bytes,
         audit,

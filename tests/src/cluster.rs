@@ -147,7 +147,11 @@ impl Cluster {
         Self::prepare_on(shape, hosts)?.start_prepared().await
     }
 
-    async fn start_prepared(mut self) -> Result<Self> {
+    /// Starts the servers of a cluster that was only prepared.
+    ///
+    /// # Errors
+    /// The cluster does not start.
+    pub async fn start_prepared(mut self) -> Result<Self> {
         if let Err(error) = self.come_up().await {
             // A panic about errors in the logs would hide this error.
             self.judge_elsewhere();

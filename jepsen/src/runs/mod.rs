@@ -6,3 +6,4 @@ pub(crate) mod converge;
 pub(crate) mod ledger;
 pub(crate) mod matrix;
 pub(crate) mod runner;
+pub(crate) mod scale;

@@ -29,6 +29,7 @@ use crate::interfaces::{self, Interfaces};
 use crate::nemesis::{CHUNKSERVERS, Draw, FAULTS, Fault, FaultCounts, Nemesis, STRUCK};
 use crate::report::report;
 use crate::runs::converge;
+use crate::runs::scale::scale_of_seed;
 use crate::workload::{
     Home, Rounds, STANDING_VOLUMES_MAX, Scene, Spread, Workload, all_workloads, without_rests,
 };
@@ -263,7 +264,11 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
     let shape = plan.shape(&faults)?;
     let inside = site.has(Needs::Inside).then(Inside::new).transpose()?;
     let hosts = inside.as_ref().map_or_else(|| site.hosts(), |inside| inside.hosts(site.hosts(), ""));
-    let mut cluster = Cluster::start_on(shape, hosts).await?;
+    let mut cluster = Cluster::prepare_on(shape, hosts)?;
+    if let Some(chunkservers) = scale_of_seed(plan.seed) {
+        cluster.set_variables(&[("GFS_SCALE", &chunkservers.to_string())]);
+    }
+    let mut cluster = cluster.start_prepared().await?;
     // The verdict lists the errors of servers, so the cluster doesn't check for them when it is dropped.
     cluster.judge_elsewhere();
     let directory = cluster.keep();

@@ -8,6 +8,7 @@ use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 
 use crate::fault;
+use crate::scale::ScaleThresholds;
 
 /// A session expires when its client has been silent for this long. Only simulations and fail-point tests use
 /// another value.
@@ -81,6 +82,7 @@ pub struct NodeConfig {
     pub headroom_bytes: Option<u64>,
     /// Maximum number of connections; further ones are closed at once.
     pub connections_max: usize,
+    pub scale: ScaleThresholds,
     /// Software release and commit, shown in the cluster's status.
     pub release: String,
     pub access: AccessConfig,
@@ -133,6 +135,7 @@ impl NodeConfig {
             // old ones are removed.
             headroom_bytes: Some(512 << 20),
             connections_max: CONNECTIONS_MAX,
+            scale: ScaleThresholds::default(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             access: AccessConfig::default(),
             audit: None,

@@ -28,6 +28,7 @@ mod new_volume;
 mod node;
 mod reads;
 pub mod reports;
+mod scale;
 mod service;
 mod start;
 mod storage;
@@ -56,6 +57,7 @@ pub use config::{
 pub use new_volume::RestoredVolume;
 pub use new_volume::announce_address;
 pub use node::Node;
+pub use scale::ScaleThresholds;
 pub use service::RaftService;
 pub use storage::failure::StoreFailure;
 pub use storage::store::ReadView;

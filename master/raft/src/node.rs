@@ -24,6 +24,7 @@ use super::membership::{self, Members, convert_write_error};
 use super::reports::clock::GroupClock;
 use super::reports::cluster_version::{self, VersionReport, VersionReports};
 use super::reports::disk_space::FreeSpace;
+use super::scale::ScaleThresholds;
 use super::service::RaftService;
 use super::start;
 use super::storage::failure::with_next_step;
@@ -60,6 +61,7 @@ pub(super) struct NodeInner {
     pub(super) raft: Raft,
     pub(super) cluster: ClusterId,
     pub(super) id: MasterId,
+    pub(super) scale: ScaleThresholds,
     pub(super) store: Arc<StateStore>,
     pub(super) log: Weak<log::SharedLog>,
     pub(super) log_while_open: Weak<()>,
@@ -212,6 +214,9 @@ impl Node {
 
     pub fn cluster(&self) -> ClusterId {
         self.inner.cluster
+    }
+    pub fn scale(&self) -> ScaleThresholds {
+        self.inner.scale
     }
 
     /// Appends a command to the log and applies it. The call can safely be repeated with the same request id.

@@ -332,6 +332,7 @@ async fn start_raft(
         raft,
         cluster,
         id,
+        scale: config.scale,
         store: state,
         log: log_shared,
         log_while_open,

@@ -43,6 +43,7 @@ use gfs_plan::margin::Spread;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, UnixMs};
+use gfs_raft::ScaleThresholds;
 use gfs_state::lookup::read;
 use gfs_state::{Chunk, View};
 
@@ -82,16 +83,13 @@ const _: () = assert!(DELETION_BACKLOG_LONG < DELETION_BACKLOG_MAX);
 /// If a server's deletions have failed for this long, its backlog no longer delays the removal of expired trash.
 /// An operator has to look at that server.
 pub(crate) const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
-/// With more chunkservers than this, the age of their figures matters less than the cost of their heartbeats.
-const CROWD: usize = 50;
-/// With more chunkservers than this, extra heartbeats and reports during a repair would take much of a core.
-const LARGE_CROWD: usize = 250;
 /// How often each server's count of recently placed replicas is halved, so that old placements fade.
 const RECENT_HALVING: Duration = Duration::from_secs(10);
 
 /// What the chunkservers have reported, and what the master concludes from these reports and the replicated state.
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
+    scale: ScaleThresholds,
     servers: ServerTable,
     /// Servers that may hold a replica or shard of a chunk that its row does not name. To find all pieces of
     /// a chunk, ask its members and these servers.
@@ -169,6 +167,10 @@ pub(crate) struct HeartbeatHead {
 }
 
 impl Cluster {
+    pub(crate) fn new(scale: ScaleThresholds) -> Self {
+        Self { scale, ..Self::default() }
+    }
+
     pub(crate) fn servers(&self) -> &ServerTable {
         &self.servers
     }
@@ -213,11 +215,11 @@ impl Cluster {
 
     /// Whether heartbeats take so much of a master's time that servers should send fewer and shorter ones.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.servers.len().max(self.scan.servers_in_state) > CROWD
+        self.servers.len().max(self.scan.servers_in_state) > self.scale.crowded_above
     }
 
     pub(crate) fn is_very_crowded(&self) -> bool {
-        self.servers.len().max(self.scan.servers_in_state) > LARGE_CROWD
+        self.servers.len().max(self.scan.servers_in_state) > self.scale.very_crowded_above
     }
 
     /// The first chunks from a handle on that these servers hold, or may hold without having reported them yet.

@@ -13,10 +13,6 @@ use super::Cluster;
 
 /// More rings give a lost server more sources for its repair, and make more sets of servers share chunks.
 const RINGS: u64 = 8;
-/// Number of candidates beyond the wanted replicas.
-const SPARE_CANDIDATES: usize = 9;
-/// Up to this many servers, all are candidates.
-const SMALL_CLUSTER: usize = 32;
 
 /// Each ring has all servers, sorted by another hash of their ids.
 #[derive(Debug, Default)]
@@ -81,7 +77,7 @@ impl Cluster {
         avoid: &BTreeSet<ServerId>,
         now: Moment,
     ) -> Vec<Candidate> {
-        if self.servers.len() <= SMALL_CLUSTER {
+        if self.servers.len() <= self.scale.neighbours_above {
             return self.placement_candidates(wanted.chunk_bytes, avoid, now);
         }
         let (goal, mut candidates, mut racks, mut good) =
@@ -93,7 +89,7 @@ impl Cluster {
                 racks.extend(self.servers.get(&id).map(|server| server.rack.as_str()));
             }
             candidates.push(candidate);
-            if good >= goal + SPARE_CANDIDATES && racks.len() >= goal.min(self.racks) {
+            if good >= goal + self.scale.spare_neighbours && racks.len() >= goal.min(self.racks) {
                 break;
             }
         }

@@ -60,7 +60,7 @@ impl Leader {
     pub(crate) fn new(node: Node, environment: &Environment) -> Arc<Self> {
         let clock = environment.clock.clone();
         let log = Arc::new(shared::interfaces::RaftLog { node: node.clone() });
-        let soft = Arc::new(SoftState::new(log.clone(), clock.clone()));
+        let soft = Arc::new(SoftState::new(log.clone(), clock.clone(), node.scale()));
         let orders = Arc::new(shared::grpc_orders::GrpcOrders::new(environment.net.clone()));
         let parts = LeaderParts::new(log, orders, soft.clone(), clock, node.cluster());
         let duties = Duties::new(parts.clone());

@@ -195,7 +195,7 @@ impl Stage {
         };
         let servers = Arc::new(Servers::default());
         let clock = Arc::new(StageClock { system: SystemClock::new(), ahead: Mutex::default() });
-        let soft = Arc::new(SoftState::new(log.clone(), clock.clone()));
+        let soft = Arc::new(SoftState::new(log.clone(), clock.clone(), Default::default()));
         let stage_clock: Arc<dyn Clock> = clock.clone();
         let parts = LeaderParts::new(log.clone(), servers.clone(), soft.clone(), stage_clock, CLUSTER);
         let reign = Self::reign(&clock, 1);
@@ -250,7 +250,7 @@ impl Stage {
     pub(super) fn fail_over(&mut self, count: u64) {
         self.reign.over.cancel();
         let clock: Arc<dyn Clock> = self.clock.clone();
-        self.soft = Arc::new(SoftState::new(self.log.clone(), clock.clone()));
+        self.soft = Arc::new(SoftState::new(self.log.clone(), clock.clone(), Default::default()));
         self.parts =
             LeaderParts::new(self.log.clone(), self.servers.clone(), self.soft.clone(), clock, CLUSTER);
         self.reign = Self::reign(&self.clock, self.reign.term.raw() + 1);

@@ -71,7 +71,7 @@ use clients::delegations::DelegationHolders;
 use load_shedding::LoadShedder;
 use locks::queues::LockQueues;
 use messages::refusal::Refusal;
-use overflow::{Incoming, OVERFLOW_FROM, Overflow};
+use overflow::{Incoming, Overflow};
 
 use crate::access::Access;
 use crate::leader::{Leader, LeaderParts, SoftState, busy_error, explain_if_frozen};
@@ -236,7 +236,7 @@ impl Service {
             connections_max,
             connections::SILENCE_MAX,
             self.heartbeat_link_server(services.clone()),
-            Overflow { from: OVERFLOW_FROM, connections: sender },
+            Overflow { from: self.node.scale().second_runtime_above + 1, connections: sender },
         );
         let serving = futures::future::try_join(
             serve_grpc(services.clone(), Box::pin(connections), &stop),

@@ -14,8 +14,6 @@ use tokio::sync::mpsc;
 
 use super::queued_close::QueuedClose;
 
-/// With fewer connections everything runs on one runtime, which wakes fewer threads.
-pub(super) const OVERFLOW_FROM: usize = 512;
 /// While all cores are busy, a thread for clients gets a third as much time as one for Raft.
 const NICENESS: i32 = 5;
 

@@ -5,3 +5,4 @@
 pub(crate) mod cache_size;
 pub(crate) mod config;
 pub(crate) mod existing_cluster;
+pub(crate) mod scale;

@@ -297,6 +297,7 @@ impl Server {
             block_cache_bytes: 1 << 20,
             checkpoint_every: plan.checkpoint_every,
             log_keep: plan.log_keep,
+            scale: plan.scale,
             // Fewer than a master can miss in a run.
             replay_entries_max: 200,
             // The machine's free space must not influence a run; fail points simulate full disks.

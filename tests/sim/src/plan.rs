@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use gfs_master::raft::ScaleThresholds;
 use gfs_proto::coding::Code;
 use gfs_proto::fault;
 use rand::rngs::StdRng;
@@ -88,6 +89,7 @@ pub(crate) struct Plan {
     pub(crate) moves: bool,
     pub(crate) shadows: usize,
     pub(crate) chunkservers: usize,
+    pub(crate) scale: ScaleThresholds,
     /// Number of data directories of each chunkserver.
     pub(crate) disks: usize,
     pub(crate) chunk_bytes: u64,
@@ -179,6 +181,12 @@ fn liar(seed: u64, masters: usize) -> Option<String> {
     (masters >= 3 && dice.random_bool(0.5)).then(|| format!("master-{}", dice.random_range(1..=masters)))
 }
 
+/// A second runtime has real threads, so only the fault runs try it.
+fn scale(seed: u64) -> ScaleThresholds {
+    let lowered = ScaleThresholds::as_if(gfs_jepsen::scale_of_seed(seed).unwrap_or_default());
+    ScaleThresholds { second_runtime_above: ScaleThresholds::default().second_runtime_above, ..lowered }
+}
+
 /// Whether masters move, in a quarter of the seeds.
 fn moves(seed: u64) -> bool {
     StdRng::seed_from_u64(seed ^ 0x30E5).random_bool(0.25)
@@ -248,6 +256,7 @@ impl Plan {
             moves: moves(seed),
             shadows: usize::from(dice.random_range(0..4) == 0),
             chunkservers: dice.random_range(4..=6),
+            scale: scale(seed),
             disks: dice.random_range(1..=2),
             chunk_bytes: pick(dice, &[1, 1, 1, 2]) << 20,
             replication: 3,
@@ -398,6 +407,18 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_six_seeds_lower_each_threshold_of_scale() {
+        let scales: Vec<_> = (7..13).map(|seed| Plan::draw(seed, Duration::ZERO).scale).collect();
+        let passed = |scale: &ScaleThresholds| {
+            [scale.neighbours_above, scale.crowded_above, scale.very_crowded_above]
+                .iter()
+                .filter(|limit| **limit < 4)
+                .count()
+        };
+        assert_eq!(scales.iter().map(passed).collect::<BTreeSet<_>>(), BTreeSet::from([0, 1, 2, 3]));
+    }
 
     #[test]
     fn only_fail_points_and_bad_disks_may_end_a_server() {

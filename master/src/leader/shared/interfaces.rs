@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use gfs_proto::id::{ChunkHandle, LogIndex, RequestId, ServerId};
 use gfs_proto::time::{Clock, Moment};
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::ScaleThresholds;
 use gfs_raft::{ChangedChunks, Node};
 use gfs_state::lookup::read;
 use gfs_state::{Applied, Command, Proposal, Rejected, Server, View, incarnation};
@@ -168,9 +169,9 @@ struct TrackedCluster {
 }
 
 impl SoftState {
-    pub(crate) fn new(log: Arc<dyn Log>, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(log: Arc<dyn Log>, clock: Arc<dyn Clock>, scale: ScaleThresholds) -> Self {
         let touched = log.subscribe_to_changed_chunks();
-        let inner = Mutex::new(TrackedCluster { cluster: Cluster::default(), touched });
+        let inner = Mutex::new(TrackedCluster { cluster: Cluster::new(scale), touched });
         Self { started: clock.moment(), log, clock, inner }
     }
 
