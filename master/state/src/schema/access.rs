@@ -7,7 +7,7 @@ use gfs_proto::access::{Confinement, Fingerprint, Mode, User, UserKind};
 use gfs_proto::id::{LogIndex, Uuid};
 use gfs_proto::time::UnixMs;
 
-use crate::schema::codec::{Encodable, record, tagged};
+use crate::schema::codec::{Encodable, record, tagged, versioned};
 use crate::schema::reply::Rejected;
 
 /// Maximum numbers of revoked keys and of monitors (users that read metrics). Every server stores both lists, and
@@ -173,65 +173,65 @@ record! {
     }
 }
 
-tagged! {
+versioned! {
     pub enum AccessChange {
         /// Gives the cluster its keys, unless it has some. `servers` need no invitation for their first certificate.
-        1 Prepare {
+        1 Prepare since 7 {
             authority: Authority,
             pass_root: SecretBytes,
             is_closed: bool,
             servers: Vec<Uuid>,
         }
-        2 SetClosed {
+        2 SetClosed since 7 {
             is_closed: bool,
             open_metrics: bool,
         }
-        3 SetPlainData {
+        3 SetPlainData since 7 {
             is_plain: bool,
         }
-        4 RaisePassEpoch {
+        4 RaisePassEpoch since 7 {
             by: u64,
         }
         /// Begins a CA rotation. Does nothing while an earlier rotation is unfinished.
-        5 AddAuthority {
+        5 AddAuthority since 7 {
             authority: Authority,
         }
         /// Finishes a CA rotation. Does nothing if there is only one CA.
-        6 DropOldAuthority {
+        6 DropOldAuthority since 7 {
             pass_root: SecretBytes,
         }
         /// Adds or replaces a user. The id in `user` is ignored: the state assigns one.
-        7 PutUser {
+        7 PutUser since 7 {
             user: User,
             token: Fingerprint,
             replace: bool,
         }
-        8 RemoveUser {
+        8 RemoveUser since 7 {
             name: String,
         }
-        9 Invite {
+        9 Invite since 7 {
             secret: Fingerprint,
             for_masters: bool,
         }
         /// Records a chunkserver's public key, before the server gets a certificate for it.
-        10 NoteKey {
+        10 NoteKey since 7 {
             uuid: Uuid,
             key: Fingerprint,
             proof: KeyProof,
         }
         /// Revokes the keys of a server. Also ends all invitations for chunkservers.
-        11 Revoke {
+        11 Revoke since 7 {
             uuid: Uuid,
         }
         /// Records that a token was saved with the new CA of a rotation.
-        12 ConfirmAuthority {
+        12 ConfirmAuthority since 9 {
             token: Fingerprint,
             authority: Fingerprint,
         }
         /// Ends all invitations, and revokes the keys of chunkservers that are no members.
-        13 EndInvitations {}
+        13 EndInvitations since 9 {}
         /// Changes only the date at which a token expires. It keeps its id, and so its sessions and locks.
-        14 RenewUser {
+        14 RenewUser since 18 {
             name: String,
             expires: Option<UnixMs>,
         }

@@ -386,6 +386,39 @@ macro_rules! tagged {
 }
 pub(crate) use tagged;
 
+/// Like `tagged!`, for what older masters must not find in the log: each name is followed by `since VERSION`, the first
+/// cluster version that has it.
+macro_rules! versioned {
+    ($(#[$meta:meta])* pub enum $name:ident {
+        $($(#[$variant_meta:meta])* $tag:literal $variant:ident since $version:literal {
+            $($(#[$field_meta:meta])* $field:ident: $type:ty,)*
+        })*
+    }) => {
+        $crate::schema::codec::tagged! {
+            $(#[$meta])*
+            pub enum $name {
+                $($(#[$variant_meta])* $tag $variant { $($(#[$field_meta])* $field: $type,)* })*
+            }
+        }
+        $(const _: () = assert!(
+            $crate::schema::command::LEVEL.checked_sub($version).is_some(),
+            concat!("raise LEVEL to the cluster version of ", stringify!($variant))
+        );)*
+        impl $name {
+            pub(crate) fn first_version(&self) -> u32 {
+                match self {
+                    $(Self::$variant { .. } => $version,)*
+                }
+            }
+            /// Every tag in use, with the name of its variant and its first cluster version.
+            #[cfg(test)]
+            #[allow(dead_code, reason = "only those of the commands are compared with recorded logs")]
+            pub(crate) const VERSIONS: &[(u8, &str, u32)] = &[$(($tag, stringify!($variant), $version),)*];
+        }
+    };
+}
+pub(crate) use versioned;
+
 /// A field of a sparse struct. A field with its default value is left out.
 pub(crate) trait SparseField: Default + PartialEq {
     /// Appends the encoding of a value other than the default.

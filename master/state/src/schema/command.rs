@@ -1,6 +1,7 @@
 //! Commands to the replicated state. The leader resolves everything that depends on time, randomness or soft
 //! state before it proposes a command (GFS §2.6.3; traps T31).
 
+mod declaration;
 mod levels;
 mod properties;
 mod text;
@@ -28,6 +29,7 @@ use crate::schema::forms::Form;
 use crate::schema::locks::HolderInfo;
 use crate::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow};
 
+use declaration::{Effect, commands};
 pub use levels::*;
 
 record! {
@@ -57,11 +59,11 @@ impl Proposal {
     }
 }
 
-tagged! {
-    /// A command. Tags are persisted in the log.
+commands! {
+    /// A command: its tag, which is persisted in the log, its name, its first cluster version, and its `Effect`.
     pub enum Command {
         /// Initialises an empty state for a new cluster; a repeat for the same cluster changes nothing.
-        1 Bootstrap {
+        1 Bootstrap since 0, Keeps {
             /// The cluster's id, drawn when the cluster is created.
             cluster: ClusterId,
             /// Size of every chunk.
@@ -80,36 +82,36 @@ tagged! {
             address: String,
         }
         /// Opens a client session. The session's id is computed from this command's log index.
-        2 OpenSession {
+        2 OpenSession since 0, Keeps {
             /// Random number chosen by the client. A repeated command has the same number and returns the same session.
             nonce: [u8; 16],
         }
         /// Keeps a session alive.
-        3 RenewSession {
+        3 RenewSession since 0, Keeps {
             client: ClientId,
         }
         /// Removes expired sessions, at most `limit` in one command.
-        4 ExpireSessions {
+        4 ExpireSessions since 0, Keeps {
             limit: u32,
         }
-        5 Mkdir {
+        5 Mkdir since 0, Grows {
             path: FilePath,
             /// Also makes missing parent directories; an existing directory is no error.
             parents: bool,
         }
-        6 Create {
+        6 Create since 0, Grows {
             path: FilePath,
             /// Wanted replicas of the file's chunks; 0 is the cluster's default.
             replication: u32,
         }
         /// Moves a file or directory into the trash in one step, whatever its size (GFS §4.4).
-        7 Delete {
+        7 Delete since 0, Keeps {
             path: FilePath,
             /// Whether a directory that is not empty may be deleted.
             recursive: bool,
         }
         /// Moves a file or directory in one step, whatever its size.
-        8 Rename {
+        8 Rename since 0, Keeps {
             source: FilePath,
             target: FilePath,
             /// Whether a file or empty directory at the target may be replaced. It then moves to the trash in
@@ -117,26 +119,26 @@ tagged! {
             replace: bool,
         }
         /// Restores a deleted entry before it expires.
-        9 Undelete {
+        9 Undelete since 0, Keeps {
             /// The entry's id, from the list of the trash.
             entry: EntryId,
             /// The new path; the name must be free.
             target: FilePath,
         }
         /// Makes a deleted entry expire now, so that it is collected (GFS §4.4).
-        10 Expedite {
+        10 Expedite since 0, Deletes {
             /// The entry's id, from the list of the trash.
             entry: EntryId,
         }
         /// Removes expired entries from the trash, in bounded steps.
-        11 CollectTrash {
+        11 CollectTrash since 0, Deletes {
             /// Maximum number of rows (chunks of files, names in directories) to work through.
             limit: u32,
         }
         /// Appends a chunk to a file that has `expected_count` chunks. If another client has already added a
         /// chunk at this index, returns that chunk (traps T10). The state assigns the handle. The new chunk
         /// is empty, and has a pending grant of version 1.
-        12 AddChunk {
+        12 AddChunk since 0, Grows {
             file: EntryId,
             /// The index of the new chunk.
             expected_count: u32,
@@ -146,7 +148,7 @@ tagged! {
             primary: ServerId,
         }
         /// First commit of a grant: raises the version (protocol.md, Grant 1).
-        13 PrepareGrant {
+        13 PrepareGrant since 0, Keeps {
             handle: ChunkHandle,
             /// Compare-and-set: the command is refused unless the chunk still has this version.
             expected_version: ChunkVersion,
@@ -163,7 +165,7 @@ tagged! {
         }
         /// Second commit of a grant: all members have adopted the content, and all other servers have stopped
         /// serving reads of the chunk (protocol.md, Grant 5). A repeat is harmless.
-        14 ConfirmGrant {
+        14 ConfirmGrant since 0, Keeps {
             handle: ChunkHandle,
             /// The version of the pending grant: compare-and-set.
             version: ChunkVersion,
@@ -171,14 +173,14 @@ tagged! {
             lease_expires_at: UnixMs,
         }
         /// Extends leases. Skips chunks whose version has changed meanwhile, or whose lease has been revoked.
-        15 ExtendLeases {
+        15 ExtendLeases since 0, Keeps {
             /// Chunk and version of each lease.
             leases: Vec<(ChunkHandle, ChunkVersion)>,
             /// The new end of the leases. A lease is never shortened.
             expires_at: UnixMs,
         }
         /// Adds a chunkserver to the cluster, or updates its address.
-        16 RegisterServer {
+        16 RegisterServer since 0, Keeps {
             /// Identity of the server's data directories: the same identity gets the same id.
             uuid: Uuid,
             /// "host:port". An empty address removes the server: a separate command for that would need a new cluster
@@ -188,13 +190,13 @@ tagged! {
             rack: String,
         }
         /// Stores the list of a chunkserver's data directories. Needs cluster version 1.
-        40 NoteDirectories {
+        40 NoteDirectories since 1, Keeps {
             server: ServerId,
             /// The server's process and directories.
             directories: ServerDirectories,
         }
         /// Gives a joining master its id, or updates its address.
-        17 RegisterMaster {
+        17 RegisterMaster since 0, Keeps {
             /// Identity of the master's directory: the same identity gets the same id.
             uuid: Uuid,
             /// "host:port".
@@ -204,16 +206,16 @@ tagged! {
         }
         /// Makes a copy of a file or a small tree that shares all chunks (GFS §3.4; docs/develop/decisions/0013). A
         /// larger tree is refused: the leader then proposes [`Command::BeginSnapshot`].
-        18 Snapshot {
+        18 Snapshot since 0, Grows {
             source: FilePath,
             /// Path of the copy; the name must be free.
             target: FilePath,
         }
         /// Reserves a handle for the copy of a chunk.
-        19 ReserveChunk {}
+        19 ReserveChunk since 0, Keeps {}
         /// Replaces a shared chunk of a file by the file's own copy, whose replicas exist already. Clients can't
         /// write the copy until the shared chunk has a new version, which stops readers that cached its location.
-        20 CopyChunk {
+        20 CopyChunk since 0, Keeps {
             file: EntryId,
             index: ChunkIndex,
             /// The shared chunk that the leader saw at this index: compare-and-set.
@@ -227,7 +229,7 @@ tagged! {
         }
         /// Begins to build a snapshot that is too large for one command (docs/develop/decisions/0014). Until the
         /// snapshot is finished, names below the source can't change.
-        21 BeginSnapshot {
+        21 BeginSnapshot since 0, Grows {
             source: FilePath,
             /// Path of the copy; the name must be free now and when the build is complete.
             target: FilePath,
@@ -235,13 +237,13 @@ tagged! {
             request: RequestId,
         }
         /// Copies the next names and chunks of a large snapshot. The last of these commands makes the copy visible.
-        22 BuildSnapshot {
+        22 BuildSnapshot since 0, Grows {
             /// Id of the copy, which identifies the build.
             root: EntryId,
             limit: u32,
         }
         /// Cancels the snapshot that is being built.
-        23 AbandonSnapshot {
+        23 AbandonSnapshot since 0, Keeps {
             /// Id of the copy, which identifies the build.
             root: EntryId,
             /// The chunk whose lease can't be revoked; 0 if the reason is that the masters' disks are nearly full.
@@ -250,7 +252,7 @@ tagged! {
         /// An operator accepts a partial replica as the content of a chunk that has no whole replica
         /// (docs/develop/decisions/0020). Prepares a grant whose only member is the server of this replica. Data may
         /// be missing from the chunk afterwards.
-        24 AcceptReplica {
+        24 AcceptReplica since 0, Keeps {
             handle: ChunkHandle,
             /// The version that the operator has seen: compare-and-set.
             expected_version: ChunkVersion,
@@ -258,17 +260,17 @@ tagged! {
             server: ServerId,
         }
         /// Ends a session that its client no longer needs.
-        25 CloseSession {
+        25 CloseSession since 0, Keeps {
             client: ClientId,
         }
         /// Allows the commands of a cluster version, once every master knows them.
-        26 RaiseLevel {
+        26 RaiseLevel since 1, Keeps {
             level: u32,
         }
         /// Second commit of a grant that the leader made on its own, not for a writer (protocol.md, Older
         /// replicas). Until a client gets the lease, the content can't change, so replicas of former members may
         /// stay up to date.
-        27 ConfirmUnasked {
+        27 ConfirmUnasked since 1, Keeps {
             handle: ChunkHandle,
             /// The version of the pending grant: compare-and-set.
             version: ChunkVersion,
@@ -281,7 +283,7 @@ tagged! {
         /// First commit of a grant whose base may include former members, if their replicas are still up to
         /// date (protocol.md, Older replicas). The grant allows no mutations: first, readers that have cached
         /// the chunk's old location must be refused, or they could miss the next write (traps T15).
-        28 PrepareOlder {
+        28 PrepareOlder since 1, Keeps {
             handle: ChunkHandle,
             /// Compare-and-set: the command is refused unless the chunk still has this version.
             expected_version: ChunkVersion,
@@ -293,24 +295,24 @@ tagged! {
         }
         /// As [`Command::AcceptReplica`], for a server that is not a confirmed member. Its replica may lack
         /// everything that was written since the server was last a member.
-        29 AcceptOlder {
+        29 AcceptOlder since 1, Keeps {
             handle: ChunkHandle,
             /// The version that the operator has seen: compare-and-set.
             expected_version: ChunkVersion,
             server: ServerId,
         }
         /// Sets how many replicas are enough to write a chunk (docs/develop/decisions/0009).
-        30 SetMinReplicas {
+        30 SetMinReplicas since 1, Keeps {
             replicas: u32,
         }
         /// Skips ids, so that new ids are higher than all used ones. This is the first command after a restart of all
         /// masters, because their state may have been restored from an older copy (docs/develop/decisions/0026).
-        31 SkipIds {}
+        31 SkipIds since 1, Keeps {}
         /// An operator declares all orphans (replicas that restored masters don't know) to be garbage.
-        32 ReleaseSkipped {}
+        32 ReleaseSkipped since 1, Deletes {}
         /// Takes back a chunkserver that is missing in a restored state, because the server registered after
         /// the state was copied.
-        33 ReadmitServer {
+        33 ReadmitServer since 1, Keeps {
             server: ServerId,
             /// Identity of the server's data directories.
             uuid: Uuid,
@@ -321,7 +323,7 @@ tagged! {
         }
         /// Makes a file, directory, link or special file. This and the following commands, up to tag 70, need cluster
         /// version 2.
-        50 Make {
+        50 Make since 2, Grows {
             /// The place and name of the new entry. The name must be free.
             at: Address,
             kind: EntryKind,
@@ -330,13 +332,13 @@ tagged! {
             /// Attributes of the new entry.
             changes: Changes,
         }
-        51 Link {
+        51 Link since 2, Grows {
             at: Address,
             /// The new name, which must be free.
             target: Address,
         }
         /// Removes a name. If the entry has no other hard link, it moves to the trash, with everything below it.
-        52 Remove {
+        52 Remove since 2, Keeps {
             /// The name to remove. If it is a symbolic link, the link itself is removed.
             at: Address,
             /// Whether a directory that is not empty may be removed.
@@ -348,7 +350,7 @@ tagged! {
             condition: Condition,
         }
         /// Moves an entry to another directory or name, with all that is below it.
-        53 Move {
+        53 Move since 2, Keeps {
             /// The entry to move. If it is a symbolic link, the link itself is moved.
             source: Address,
             target: Address,
@@ -362,13 +364,13 @@ tagged! {
             /// Changes to the attributes of the moved entry.
             changes: Changes,
         }
-        54 Change {
+        54 Change since 2, Keeps {
             at: Address,
             condition: Condition,
             changes: Changes,
         }
         /// Sets or removes an extended attribute.
-        55 SetExtended {
+        55 SetExtended since 2, Grows {
             at: Address,
             name: String,
             /// The value of the attribute; `None` removes the attribute.
@@ -378,7 +380,7 @@ tagged! {
         }
         /// Updates files that clients have written: lengths, modification times and change counters. Ignores
         /// chunks without a [`WatchedChunk`](crate::WatchedChunk) row.
-        56 NoteWrites {
+        56 NoteWrites since 2, Keeps {
             /// For each chunk, a report from one of its whole replicas.
             writes: Vec<WriteReport>,
             /// Whether the leases had ended before the replicas reported. If so, the reports are final, and
@@ -387,7 +389,7 @@ tagged! {
         }
         /// Makes a file shorter. The removed chunks stay in a hidden file for a while, so that the leader can
         /// raise their versions: chunkservers then refuse readers that have cached the chunks' locations.
-        57 Truncate {
+        57 Truncate since 2, Keeps {
             /// The file. The leader must first end all leases on its chunks.
             file: EntryId,
             /// The new length, at most the present one. Files get longer only by writing.
@@ -397,37 +399,37 @@ tagged! {
             cut: Option<TruncatedCopy>,
         }
         /// Keeps a file readable and writable for a session, even after the file's last name is removed.
-        58 Hold {
+        58 Hold since 2, Keeps {
             file: EntryId,
             client: ClientId,
         }
         /// Ends a session's hold on a file. The end of the session has the same effect.
-        59 Release {
+        59 Release since 2, Keeps {
             file: EntryId,
             client: ClientId,
         }
         /// A step of the upgrade to cluster version 2. Counts existing entries in the totals (entries and bytes) of the
         /// directories above them. For a file of unknown length, marks its last chunk so that a replica is asked
         /// for the length.
-        60 Fill {
+        60 Fill since 2, Keeps {
             /// Maximum number of rows to read.
             limit: u32,
         }
         /// Applies a file's changed number of replicas to those of its chunks that still have the old number.
-        61 FollowGoal {
+        61 FollowGoal since 2, Keeps {
             /// Maximum number of chunks to change.
             limit: u32,
         }
         /// Reserves handles for drafts of new files, and gives up reserved handles that no file uses
         /// (protocol.md, Small files).
-        62 OpenDrafts {
+        62 OpenDrafts since 2, Keeps {
             /// Number of handles to reserve; may be 0.
             count: u32,
             /// The reserved ranges of handles to give up, each named by its first handle.
             given_up: Vec<ChunkHandle>,
         }
         /// Makes a file whose content is already on chunkservers.
-        63 Publish {
+        63 Publish since 2, Grows {
             at: Address,
             /// Whether an existing file may be replaced. The old file loses this name, as if the name had been removed.
             replace: bool,
@@ -443,30 +445,30 @@ tagged! {
         }
         /// Records that a client may write a chunk, so that the masters track the file's length and times. Must be
         /// applied before a client gets a lease, unless a [`WatchedChunk`](crate::WatchedChunk) row exists.
-        64 ExpectWrites {
+        64 ExpectWrites since 2, Keeps {
             file: EntryId,
             index: ChunkIndex,
             /// The chunk that the leader saw at this index: compare-and-set.
             handle: ChunkHandle,
         }
         /// Starts or ends a drain or maintenance of a chunkserver. `None` leaves that setting unchanged.
-        65 PlanServer {
+        65 PlanServer since 2, Keeps {
             server: ServerId,
             drains: Option<bool>,
             /// Until when the server is in maintenance; 0 ends the maintenance.
             maintenance_until: Option<UnixMs>,
         }
         /// Sets how long a chunkserver may be silent before its replicas are replaced.
-        66 SetLostAfter {
+        66 SetLostAfter since 2, Keeps {
             lost_after_ms: u64,
         }
         /// Sets how many bytes per second each chunkserver copies for repairs.
-        70 SetRepairRate {
+        70 SetRepairRate since 2, Keeps {
             /// Maximum rate of sending. The same limit applies to receiving.
             bytes_per_second: u64,
         }
         /// Gives an empty file its content, which is already on chunkservers.
-        71 PublishInto {
+        71 PublishInto since 3, Grows {
             /// The file. It must not have a chunk yet.
             file: EntryId,
             /// Length of the content in bytes.
@@ -478,19 +480,19 @@ tagged! {
         }
         /// Lets only one session add names to a directory, and reserves ids for its new files. This and the
         /// following commands, up to tag 79, need cluster version 4.
-        72 Claim {
+        72 Claim since 4, Grows {
             directory: EntryId,
             client: ClientId,
             /// Number of ids to reserve; may be 0.
             ids: u32,
         }
         /// Ends a session's delegations.
-        73 Unclaim {
+        73 Unclaim since 4, Keeps {
             client: ClientId,
             directories: Vec<EntryId>,
         }
         /// Makes a file with a reserved id. Its content is already on chunkservers.
-        74 Add {
+        74 Add since 4, Grows {
             /// The address of the new file. The name must be free.
             at: Address,
             /// The reserved id.
@@ -505,7 +507,7 @@ tagged! {
         }
         /// After the masters were restored from a backup: replaces a chunk that no longer exists by a copy of it
         /// that was made after the backup. Needs cluster version 5.
-        80 ReplaceLost {
+        80 ReplaceLost since 5, Deletes {
             file: EntryId,
             index: ChunkIndex,
             /// The lost chunk that the leader saw at this index: compare-and-set. From cluster version 16 on, 0 adds a chunk
@@ -520,7 +522,7 @@ tagged! {
             is_last: bool,
         }
         /// Like [`Command::Move`], with a condition on the moved entry. Needs cluster version 6.
-        81 MoveIf {
+        81 MoveIf since 6, Keeps {
             source: Address,
             source_condition: Condition,
             target: Address,
@@ -531,48 +533,48 @@ tagged! {
             changes: Changes,
         }
         /// Changes who may use the cluster. Needs cluster version 7.
-        82 ChangeAccess {
+        82 ChangeAccess since 7, Keeps {
             change: AccessChange,
         }
         /// Like [`Command::OpenSession`], for a user whose rights follow from owners and modes. Needs cluster version
         /// 7.
-        85 OpenUserSession {
+        85 OpenUserSession since 7, Keeps {
             nonce: [u8; 16],
             actor: Actor,
         }
         /// Makes files whose content is already on chunkservers. A file that can't be made, for example because its
         /// name is taken, is left out. Needs cluster version 8.
-        86 PublishAll {
+        86 PublishAll since 8, Grows {
             files: Vec<Framed<SmallFile>>,
         }
         /// Changes nothing. Each master keeps its state at this log index for some seconds, so that the leader can
         /// compare them (docs/develop/decisions/0050). This and the following commands, up to tag 92, need cluster
         /// version 10.
-        87 Compare {
+        87 Compare since 10, Keeps {
             /// Whether each master also checks its cache of rows.
             with_cache: bool,
         }
         /// Stores how far the masters have compared their rows.
-        88 NoteRound {
+        88 NoteRound since 10, Keeps {
             round: Round,
             /// Whether a round has just ended in which no row broke an invariant.
             was_flawless: bool,
         }
         /// Raises the alarm, or adds faults to it. Without faults, an operator stops the deletions.
-        89 StopDeletions {
+        89 StopDeletions since 10, Keeps {
             faults: Vec<Fault>,
         }
         /// An operator ends the alarm.
-        90 ResumeDeletions {}
+        90 ResumeDeletions since 10, Keeps {}
         /// Stores the command's date as that of the last backup.
-        91 NoteBackup {}
-        92 SetBackupPeriod {
+        91 NoteBackup since 10, Keeps {}
+        92 SetBackupPeriod since 10, Keeps {
             /// 0 if no backup is expected.
             period_ms: u64,
         }
         /// Adds a lock to those of a session, with its user's rights. This and the next two commands need cluster
         /// version 11.
-        93 Lock {
+        93 Lock since 11, Keeps {
             client: ClientId,
             target: LockTarget,
             range: LockRange,
@@ -581,62 +583,62 @@ tagged! {
             about: HolderInfo,
         }
         /// Gives back a session's locks on these targets, except for the listed ranges.
-        94 Unlock {
+        94 Unlock since 11, Keeps {
             client: ClientId,
             kept: Vec<(LockTarget, Vec<LockRange>)>,
             changes_mark: bool,
         }
         /// Removes locks of a session that has ended. No chunkserver may take its writes any more.
-        95 FreeLocks {
+        95 FreeLocks since 11, Keeps {
             client: ClientId,
         }
         /// In the root group: lists a volume, or gives it other masters. This and the next four commands need cluster
         /// version 12.
-        96 AddVolume {
+        96 AddVolume since 12, Keeps {
             volume: VolumeRow,
         }
         /// In the root group: sets the state and the masters of a volume. One that leaves the tree loses its stub.
-        97 ChangeVolume {
+        97 ChangeVolume since 12, Keeps {
             /// The row that the leader has seen: compare-and-set.
             before: VolumeRow,
             state: VolumeState,
             masters: Vec<(MasterId, String)>,
         }
         /// Turns a group that has just been created into a volume.
-        98 BecomeVolume {
+        98 BecomeVolume since 12, Keeps {
             new: NewVolume,
         }
         /// In a volume: one call of an update from the root group.
-        99 FollowRoot {
+        99 FollowRoot since 12, Keeps {
             position: RootPosition,
             news: RootNews,
         }
         /// An empty volume refuses all names from now on.
-        100 RetireVolume {}
+        100 RetireVolume since 12, Keeps {}
         /// Sets whether a directory keeps versions, and its lock. This and the next four commands need cluster version
         /// 13.
-        101 SetVersions {
+        101 SetVersions since 13, Keeps {
             at: Address,
             versioning: Option<Versioning>,
             lock: Option<ObjectLock>,
         }
         /// Adds a delete marker, whether or not a file has the name.
-        102 MarkDeleted {
+        102 MarkDeleted since 13, Grows {
             at: Address,
         }
         /// Removes one version of a path. If it was the latest, the next one takes its place.
-        103 RemoveVersion {
+        103 RemoveVersion since 13, Keeps {
             at: Address,
             version: VersionId,
             options: VersionRemoval,
         }
         /// Makes an old version the current file.
-        104 RestoreVersion {
+        104 RestoreVersion since 13, Keeps {
             at: Address,
             /// `None`: the file that was deleted last.
             version: Option<VersionId>,
         }
-        105 Retain {
+        105 Retain since 13, Keeps {
             at: Address,
             /// `None`: the current file.
             version: Option<VersionId>,
@@ -644,7 +646,7 @@ tagged! {
         }
         /// Begins to keep the events below a directory, or notes that they are still wanted. This and the next three
         /// commands need cluster version 13.
-        110 OpenQueue {
+        110 OpenQueue since 13, Grows {
             directory: EntryId,
             /// Empty for watchers.
             webhook: String,
@@ -653,12 +655,12 @@ tagged! {
             /// The limit for all events of this group.
             bytes_max: u64,
         }
-        111 CloseQueue {
+        111 CloseQueue since 13, Keeps {
             directory: EntryId,
             webhook: String,
         }
         /// A gateway takes or keeps the duty to send a queue, and drops the events that it has sent.
-        112 NoteDelivery {
+        112 NoteDelivery since 13, Keeps {
             directory: EntryId,
             webhook: String,
             sender: u64,
@@ -669,46 +671,46 @@ tagged! {
             made_up_for: u64,
         }
         /// Removes queues and events that nobody will read, in bounded steps.
-        113 TrimEvents {}
+        113 TrimEvents since 13, Keeps {}
         /// Like [`Command::Undelete`], but makes missing directories as they were. This and the following commands need
         /// cluster version 16.
-        114 PutBack {
+        114 PutBack since 16, Keeps {
             entry: EntryId,
             target: FilePath,
             /// Restores a removed version as an old version of `target`, not as its current file.
             as_old_version: bool,
         }
         /// Notes that a session begins to remove a directory file by file.
-        115 BeginRemoval {
+        115 BeginRemoval since 16, Keeps {
             directory: EntryId,
             client: ClientId,
         }
         /// Voids the locks of the lost period. Only `gfs restore` and `gfs master recover` apply this, before the new group has
         /// a log, so it works at any cluster version.
-        116 BeginIncarnation {
+        116 BeginIncarnation since 16, Keeps {
             /// The masters of the former group, with their addresses.
             former: Vec<(MasterId, String)>,
         }
         /// The files have the chunks that they got in the lost period.
-        117 EndRestore {}
+        117 EndRestore since 16, Keeps {}
         /// Drops rows that were saved for a large snapshot which has ended.
-        120 DropSavedRows {
+        120 DropSavedRows since 17, Keeps {
             limit: u32,
         }
         /// Changes the attributes of several entries. A change that is refused is left out, and so is a second change of
         /// the same entry. Needs cluster version 18.
-        130 ChangeAll {
+        130 ChangeAll since 18, Keeps {
             parts: Vec<Framed<AttributeChange>>,
         }
         /// First commit of a grant that names shards, or turns a coded chunk back. This and the following commands need
         /// cluster version 20.
-        131 PrepareForm {
+        131 PrepareForm since 20, Keeps {
             handle: ChunkHandle,
             expected_version: ChunkVersion,
             form: Form,
         }
         /// Like [`Command::PrepareForm`], for the pieces that restored masters have found (decision 0102).
-        132 RestoreForm {
+        132 RestoreForm since 20, Keeps {
             handle: ChunkHandle,
             expected_version: ChunkVersion,
             form: Form,
