@@ -43,7 +43,7 @@ impl Release {
         all
     };
 
-    /// The newest release of those that the usual tests have.
+    /// The newest release of those that the usual tests have. It has the newest cluster version in the table.
     pub fn previous() -> Self {
         Self::ALL[Self::ALL.iter().take_while(|release| !release.is_tested_by_default()).count()]
     }
@@ -265,7 +265,18 @@ mod tests {
         let table =
             Release::ALL.map(|release| (release.number(), release.cluster_version(), release.commit()));
         assert_eq!(rows, table, "tests/releases/releases.txt differs from CHANGELOG.md");
-        assert!(Release::previous().is_tested_by_default());
+    }
+
+    #[test]
+    fn usual_tests_have_the_newest_released_cluster_version() {
+        let (previous, newest) = (Release::previous(), Release::ALL[0]);
+        assert_eq!(
+            previous.cluster_version(),
+            newest.cluster_version(),
+            "mark {newest:?} as default in releases.txt"
+        );
+        let stored = format!("tests/releases/{}.tar.zst", previous.commit());
+        assert!(workspace().join(&stored).exists(), "keep clusters of {previous:?} as {stored}");
     }
 
     #[test]

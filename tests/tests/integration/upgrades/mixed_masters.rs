@@ -62,6 +62,11 @@ async fn masters_of_two_releases_have_the_same_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn masters_of_cluster_version_15_have_the_same_state() {
+    compare_with_masters_of(Release::with_cluster_version(15)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn masters_of_the_previous_release_have_the_same_state() {
     compare_with_masters_of(Release::previous()).await;
 }

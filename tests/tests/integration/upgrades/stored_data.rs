@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use gfs_tests::{Cluster, Hosts, Loopback, PortReservation, Shape, eventually, require, unpack_old_data};
+use gfs_tests::{
+    Cluster, Hosts, Loopback, PortReservation, Release, Shape, eventually, require, unpack_old_data,
+};
 
 use super::release_at;
 use crate::s3::keys::{Gateway, Key};
@@ -210,6 +212,11 @@ async fn open(commit: &str, state: &str) {
         check_bucket_settings(&cluster).await;
         run_once(&cluster, "put -q /proc/version /vol1/new", &[]);
     }
+    if let Some(stored) = report.text("coded") {
+        let forms =
+            |chunks: &str| -> Vec<_> { chunks.lines().map(|line| line.contains("(coded 2+1")).collect() };
+        assert_eq!(forms(&run_once(&cluster, "chunks /coded/large", &[])), forms(&stored));
+    }
     if secured {
         let token = saved.join("closed.alice");
         let cat = |path| cluster.run_gfs(&["--token-file", token.to_str().unwrap(), "cat", path]).unwrap();
@@ -256,6 +263,21 @@ async fn check_bucket_settings(cluster: &Cluster) {
         assert!(answer.contains(part), "{setting}: {answer}");
     }
     gateway.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopped_cluster_of_the_previous_release_opens_whole() {
+    open(Release::previous().commit(), "clean").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_cluster_of_the_previous_release_opens_whole() {
+    open(Release::previous().commit(), "killed").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn secured_cluster_of_the_previous_release_opens_whole() {
+    open(Release::previous().commit(), "closed").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
