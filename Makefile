@@ -3,7 +3,7 @@ CARGO ?= cargo
 # For rustc's allocator: our large crates take gigabytes. It is not exported, because it would change what benchmarks compare.
 HUGE_PAGES = MALLOC_CONF=thp:always
 # --locked takes the versions from Cargo.lock. Programs are named by --bin, not by their package: cargo would choose the
-# features of dependencies for that package alone. People and tests use one profile (Cargo.toml).
+# features of dependencies for that package alone. Cargo.toml says who uses which profile.
 BUILD = $(HUGE_PAGES) $(CARGO) build --locked --release
 RUN = $(CARGO) run --locked --release --quiet --bin
 UNIT_TESTS = $(CARGO) test --locked --release --lib
@@ -31,7 +31,8 @@ Build and try
   make docs             the manual as a searchable site, in target/site
 
 Check a change
-  make test             unit and integration tests of every component; ONLY="WORD.." for Rust tests with these names
+  make test             unit and integration tests of every component
+                        ONLY="WORD.." builds and runs just the Rust tests with these names, CRATE=gfs-raft those of a crate
   make test-all         also the slow tests; with TESTS=slow, only those
   make releases         builds earlier releases from the history; without them the upgrade tests are skipped
   make verify           formatting, style, lints, licences and documentation; changes nothing
@@ -101,8 +102,12 @@ python:
 hadoop:
 	@hadoop/build
 
-demo: setup
+demo:
+	@echo "== step 1 of 3: a C++ compiler, libclang and RocksDB"
+	@$(MAKE) --no-print-directory setup
+	@echo "== step 2 of 3: compiling gfs"
 	$(BUILD) --config .ci/demo.toml --bin gfs --bin demo
+	@echo "== step 3 of 3: the demo"
 	@GFS_BIN=$(TARGET)/release/gfs $(TARGET)/release/demo
 
 # DESTDIR is for packages: the files go below it.
@@ -133,7 +138,7 @@ docs:
 # JOBS is the number of tests that run at a time. STORIES and UNITS are other names of it.
 export JOBS ?= $(or $(STORIES),$(UNITS))
 test: setup-tests
-	@tests/run $(if $(ONLY),only $(ONLY),quick)
+	@CRATE=$(CRATE) tests/run $(if $(ONLY)$(CRATE),only $(ONLY),quick)
 
 TESTS ?= all
 test-all: setup-tests
@@ -147,7 +152,7 @@ test-in-volume: setup-tests
 
 # `make test` repeats the same cases.
 test-random: setup
-	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-master state::tests
+	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-state tests::
 
 test-releases: setup-tests
 	@tests/releases/build --all
@@ -155,7 +160,7 @@ test-releases: setup-tests
 
 # Writes tests/releases/new.log, which later releases must apply with the same results.
 record-logs: setup
-	@tests/run ignored record_logs
+	$(CARGO) test --locked --package gfs-state --lib record_logs -- --ignored
 
 release-check:
 	@tests/release-check $(CHECKS)
@@ -197,7 +202,7 @@ posix: setup-tests build
 
 # $(call lint,PROGRAM,ARGUMENTS) runs a program that .ci/setup may have been unable to install.
 lint = if command -v $(1) >/dev/null; then $(1) $(2); else tests/prerequisites/skip $(1) "needs the program $(1)"; fi
-SCRIPTS = .ci/run .ci/rustc .ci/setup tests/run tests/release-check tests/runner/one-test tests/runner/results.sh
+SCRIPTS = .ci/run .ci/rustc .ci/setup tests/run tests/release-check tests/runner/find-tests tests/runner/one-test tests/runner/results.sh
 SCRIPTS += tests/prerequisites/skip tests/releases/build tests/s3_clients/ceph deploy/check-install deploy/run-tour docs/site/build
 SCRIPTS += hadoop/build hadoop/install hadoop/run
 # What `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses clippy's results instead of checking our crates again.
@@ -277,7 +282,7 @@ acceptance: setup-tests build
 	$(JEPSEN) run --workload locks --nemesis holder-cut-10s --time 90s
 	$(JEPSEN) run --workload locks --nemesis holder-cut-60s --time 270s
 	$(JEPSEN) run --workload locks --nemesis holder-freeze-60s --time 135s
-	PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-master state::tests
+	PROPTEST_CASES=5000 $(UNIT_TESTS) --package gfs-state tests::
 	@tests/run ignored large_clusters_of_earlier_releases dead_for_ten_minutes snapshot_of_a_million_files
 
 across-features: setup-tests

@@ -82,7 +82,8 @@ def lines_to_change(files: list[str], base: str) -> dict[str, set[int] | None]:
             hunks = re.findall(r"^@@ \S+ \+(\d+),?(\d*)", git("diff", "-U0", base, "--", file), re.MULTILINE)
             lines[file] = {int(first) - 1 + at for first, count in hunks for at in range(int(count or 1))}
     product = re.compile(
-        r"(proto/\w+|master|chunkserver|client|gateway|mount|page|cli)/src/(?!.*\b(tests|fake|fuzz)\b).*\.rs"
+        r"(proto/(?!macros)\w+|master(/\w+)?|chunkserver|client|gateway|mount|page|cli)"
+        r"/src/(?!.*\b(tests|fake|fuzz)\b).*\.rs"
     )
     return {file: wanted for file, wanted in lines.items() if product.fullmatch(file)}
 
@@ -102,10 +103,10 @@ def load_results(mutants: list[Mutant], again: bool) -> Results:
 def build_tests(mutants: list[Mutant], results: Results, integration: list[str]) -> tuple[Path, list[Test]]:
     """Returns `gfs`, the unit tests of the crates that have mutants, and the named integration tests."""
     copy = FOLDER / "checkout"
-    if not copy.exists() and (TARGET / "release").exists():
+    if not copy.exists() and (TARGET / "debug").exists():
         # The dependencies need not be compiled again.
         (copy / "target").mkdir(parents=True)
-        subprocess.run(["cp", "-a", "--reflink=auto", TARGET / "release", copy / "target"], check=True)
+        subprocess.run(["cp", "-a", "--reflink=auto", TARGET / "debug", copy / "target"], check=True)
     [gfs] = build(copy, mutants, results.refused, ["build", "--keep-going", "--bin=gfs"])
     # With the program among the packages, the dependencies keep their features.
     arguments = ["test", "--no-run", "--lib", "--package=gfs"] + (

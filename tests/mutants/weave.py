@@ -23,7 +23,7 @@ SWITCH = {
     "proto/transport/src/lib.rs": b"extern crate gfs_types as gfs_proto;\n",
     "proto/server/src/lib.rs": b"extern crate gfs_types as gfs_proto;\n",
     "proto/src/lib.rs": b"pub use gfs_types::switch;\n",
-    "client/src/lib.rs": b"#[cfg(not(test))]\nextern crate gfs_types as gfs_proto;\n",
+    "client/src/lib.rs": b"extern crate gfs_types as gfs_proto;\n",
 }
 # What surrounds the `match` that takes the place of a node, unless that is an expression.
 BRACKETS = {"block": ("{", "}"), "expression_statement": (" ", ";")}
@@ -140,8 +140,7 @@ def build(copy: Path, mutants: list[Mutant], refused: set[str], arguments: list[
 
     Returns cargo's messages about the programs that it has built.
     """
-    command = [os.environ.get("CARGO", "cargo"), *arguments, "--locked", "--release", "--quiet"]
-    command += ["--config=.ci/mutants.toml", "--config=profile.release.debug=false", "--message-format=json"]
+    command = [os.environ.get("CARGO", "cargo"), *arguments, "--locked", "--quiet", "--message-format=json"]
     # A target folder of its own: cargo takes the crates of two checkouts in one folder for the same.
     environment = os.environ | {"CARGO_TARGET_DIR": str(copy / "target"), "CARGO_INCREMENTAL": "1"}
     # Each round but the last drops a mutant.

@@ -45,7 +45,7 @@ pub fn program(name: &str) -> Result<PathBuf> {
     }
     let executable = std::env::current_exe()?;
     let folder = executable.parent().context("this executable has no directory")?;
-    // Test executables are in target/release/deps, programs in target/release.
+    // Test executables are in target/PROFILE/deps, programs in target/PROFILE.
     let folder = if folder.ends_with("deps") { folder.parent().unwrap_or(folder) } else { folder };
     if let (Some(cargo), Some(root)) = (std::env::var_os("CARGO"), workspace()) {
         // Build the program in the profile of this executable. Don't pass `--package`: cargo would then

@@ -14,7 +14,7 @@ use super::help_groups::GROUPS;
 const PAGES: [&str; 1] = ["configuration.md"];
 const BEGIN: &str = "<!-- generated from: ";
 const END: &str = "<!-- end -->";
-const RENEW: &str = "UPDATE_EXPECT=1 cargo test --release --package gfs-cli --lib manual";
+const RENEW: &str = "UPDATE_EXPECT=1 cargo test --package gfs-cli --lib manual";
 const INTRODUCTION: &str = "\
 # Reference
 

@@ -60,8 +60,7 @@ pub use node::Node;
 pub use scale::ScaleThresholds;
 pub use service::RaftService;
 pub use storage::failure::StoreFailure;
-pub use storage::store::ReadView;
-pub use test_hooks::SpoiledPlace;
+pub use storage::store::{ReadView, SpoiledPlace};
 #[cfg(test)]
 use tests::fault;
 

@@ -6,15 +6,7 @@ use std::time::Duration;
 use gfs_state::Table;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::Node;
-
-/// Where a test spoils a row.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-pub enum SpoiledPlace {
-    Database,
-    Cache,
-}
+use crate::{Node, SpoiledPlace};
 
 #[doc(hidden)]
 impl Node {

@@ -6,6 +6,7 @@
 #[allow(unreachable_pub, reason = "the file is public in its own crate")]
 #[path = "../../../proto/transport/src/fault/list.rs"]
 mod fail_points;
+mod features;
 mod layers;
 mod metrics;
 mod test_suite;

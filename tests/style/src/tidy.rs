@@ -294,26 +294,6 @@ fn each_cluster_version_has_a_release_number_of_its_own() {
     assert!(rows[1..].iter().all(|row| row.0 != release), "raise the version in Cargo.toml");
 }
 
-/// The crates that a build of these packages compiles, each with its features. No package stands for the default members.
-fn crates_with_features(packages: &[&str]) -> BTreeSet<String> {
-    let mut cargo = std::process::Command::new(env!("CARGO"));
-    cargo
-        .args(["tree", "--locked", "--edges=normal,build", "--prefix=none", "--format={p} {f}"])
-        .args(packages);
-    let output = cargo.current_dir(workspace()).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8_lossy(&output.stdout)
-        .lines()
-        .map(|line| line.trim_end_matches(" (*)").to_owned())
-        .collect()
-}
-
-#[test]
-fn wheel_compiles_no_crate_a_second_time() {
-    let others = &crates_with_features(&["--package=gfs-python"]) - &crates_with_features(&[]);
-    assert!(others.is_empty(), "give these the workspace's features in python/Cargo.toml: {others:#?}");
-}
-
 /// The sources that may have fail points.
 fn sources_with_fail_points() -> Vec<(String, String)> {
     let files = [

@@ -40,6 +40,7 @@ pub(crate) use checkpoint::{
 };
 pub(crate) use checkpoint::{clean_up_and_open_checkpoint, open_checkpoint};
 pub(crate) use comparisons::Comparisons;
+pub use comparisons::SpoiledPlace;
 use flush::BackgroundFlush;
 use row_cache::RowCache;
 use server_rows::CurrentServerRows;

@@ -1,7 +1,7 @@
 //! Measures how long each command of a snapshot blocks the log, for a tree with a million files on the real
 //! database.
 //!
-//! Run `cargo test -p gfs-master --lib a_million_files -- --ignored --nocapture`. `GFS_FILES` sets the number
+//! Run `cargo test --release -p gfs-raft --lib a_million_files -- --ignored --nocapture`. `GFS_FILES` sets the number
 //! of files.
 
 #![allow(clippy::print_stdout, reason = "the measurement prints its results")]

@@ -12,7 +12,6 @@ use gfs_state::{MemoryState, Overlay, Table, comparison};
 use parking_lot::Mutex;
 
 use super::{ReadView, RowCache, StateStore};
-use crate::SpoiledPlace;
 
 /// Maximum number of kept states. The leader's sweep begins one comparison a second.
 const KEPT_MAX: usize = 16;
@@ -144,6 +143,14 @@ fn page_reply(view: &ReadView, from: &pb::RowKey, each_row: bool) -> Result<pb::
         reply.row_checksums = rows.collect();
     }
     Ok(reply)
+}
+
+/// Where a test spoils a row.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum SpoiledPlace {
+    Database,
+    Cache,
 }
 
 impl StateStore {

@@ -149,7 +149,7 @@ async fn gateway(cluster: &Cluster, token: &Path) -> Round {
     })
 }
 
-/// The Python of `GFS_PYTHON`, or of the environment in which `python/run test` has installed the wheel.
+/// The Python of `GFS_PYTHON`, or of the environment into which this installs the wheel.
 struct PythonSdk;
 
 impl PythonSdk {
@@ -161,6 +161,11 @@ impl PythonSdk {
 
 impl Prerequisite for PythonSdk {
     fn obstacle(&self) -> Option<String> {
+        if std::env::var_os("GFS_PYTHON").is_none() {
+            let installed =
+                Command::new(gfs_tests::workspace().join("python/run")).arg("install").output().unwrap();
+            assert!(installed.status.success(), "{installed:?}");
+        }
         // Don't import the package: a broken one must fail the test.
         let probe = "import importlib.util, sys; sys.exit(not importlib.util.find_spec('gfs'))";
         let is_installed = Self::command().args(["-c", probe]).output().is_ok_and(|ran| ran.status.success());
