@@ -51,6 +51,10 @@ fn options() -> Options {
         workers: Workers::Threads,
     }
 }
+/// The first segment of the log takes 256 KiB. Until that is half full, the log neither grows nor causes syncs of its own.
+fn options_with_long_log() -> Options {
+    Options { segment_bytes: 4 << 20, ..options() }
+}
 fn directory() -> PathBuf {
     PathBuf::from("/disk")
 }

@@ -7,10 +7,8 @@ use super::*;
 /// Enough chunks that a checkpoint syncs several in parallel.
 const CHUNKS: u64 = 64;
 
-/// The first segment of this store's log takes all records of a test. So the keeper has no cause to sync files.
 fn open_in(files: &Arc<dyn Files>, seed: u64) -> Result<Store> {
-    let options = Options { segment_bytes: 4 << 20, ..options() };
-    Store::open(&[directory()], options, files.clone(), &SeededRandom::new(seed))
+    Store::open(&[directory()], options_with_long_log(), files.clone(), &SeededRandom::new(seed))
 }
 
 /// Chunks whose bytes are all in the log, and whose files are not synced. The first sync of the first chunk

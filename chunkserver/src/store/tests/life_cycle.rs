@@ -70,8 +70,9 @@ fn log_segments_are_reused() {
         let last = store.read(handle(1), 180_000, 65_000).unwrap();
         assert_eq!(last.data, pattern(65_000, serial), "round {round}");
     }
-    let logs = memory.paths().into_iter().filter(|path| path.to_string_lossy().contains("/log-")).count();
-    assert!(logs <= 4, "{logs} segments");
+    let segments = memory.paths().into_iter().filter(|path| path.to_string_lossy().contains("/log-"));
+    let log_bytes: usize = segments.map(|path| memory.file_content(&path).unwrap().len()).sum();
+    assert!(log_bytes <= 4 * options().segment_bytes as usize, "{log_bytes}");
 }
 
 #[test]

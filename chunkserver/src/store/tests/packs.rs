@@ -95,7 +95,9 @@ fn disk_without_inodes_is_full_and_starts_again() {
 #[test]
 fn small_drafts_share_a_file_and_need_one_sync_each() {
     let (memory, files) = memory();
-    let store = open_with_packs(&files, 1);
+    let store =
+        Store::open(&[directory()], options_with_long_log(), files.clone(), &SeededRandom::new(1)).unwrap();
+    store.allow_packs().unwrap();
     let before = memory.sync_count();
     let contents = [1, 4096, 4097, 64 << 10].map(|length| pattern(length, 1));
     (1..).zip(&contents).for_each(|(chunk, data)| put(&store, chunk, data).unwrap());

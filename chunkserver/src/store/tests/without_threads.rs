@@ -35,7 +35,8 @@ async fn a_mutation_is_durable_after_the_simulated_delay() {
 #[tokio::test(start_paused = true)]
 async fn waiting_appends_to_many_chunks_share_one_sync() {
     let (memory, files) = memory();
-    let store = open_inline(&files);
+    let options = Options { workers: inline().workers, ..options_with_long_log() };
+    let store = Store::open(&[directory()], options, files.clone(), &SeededRandom::new(1)).unwrap();
     for chunk in 1..=16 {
         store.create(handle(chunk), version(1)).unwrap();
     }
