@@ -24,6 +24,7 @@ impl Server {
         let survives = flags & bug::primary_survives_restart != 0 && self.role == Role::Active;
         self.role = if survives { Role::Active } else { Role::None };
         self.plan = if survives { self.log } else { 0 };
+        self.was_primary = false;
         self.valid = false;
         self.answer = false;
         if flags & bug::restart_is_clean != 0 {
@@ -109,6 +110,7 @@ impl State {
         let grant = &mut self.grants[version as usize];
         let x = &mut self.servers[i];
         x.previous = if flags & bug::version_not_durable != 0 { x.version } else { 0 };
+        x.was_primary |= x.role == Role::Active && x.commit < length(x.log);
         x.version = version;
         x.role = Role::None;
         x.plan = 0;
@@ -172,6 +174,7 @@ impl State {
         x.log = grant.adopt;
         x.adopted = x.version;
         x.synced = length(x.log);
+        x.was_primary = false;
         x.commit = x.commit.min(length(x.log));
         // The primary tells the members if it knows that all of the content is committed.
         if x.commit == length(x.log) {
@@ -190,6 +193,7 @@ impl State {
         x.adopted = x.version;
         x.synced = length(x.log);
         x.partial = false;
+        x.was_primary = false;
         x.commit = x.commit.min(length(x.log));
         self.reply_adopted(i);
     }

@@ -14,6 +14,7 @@
 //! locks                    a lock that passes to another host, in a similar model
 //! reports                  reports that outlast an epoch, and are examined later, likewise
 //! lookups                  lookups that rely on a recent confirmation of the leader, likewise
+//! appends                  appends across the border of a chunk, beside records and extensions, likewise
 //! blocks                   damaged and unreadable blocks, and their repair, likewise
 //! code [GRANTS]            erasure coding, with late orders, lost disks and restored masters, likewise
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
@@ -45,6 +46,7 @@
     reason = "the program prints its results, and its numbers have only a few bits"
 )]
 
+mod appends;
 mod blocks;
 mod chunk_content;
 mod coding;
@@ -219,6 +221,10 @@ fn continued_reports() -> bool {
     judge(&[&[RIGHT], reports::BUGS].concat(), &["right"], reports::explore)
 }
 
+fn appends_at_a_border() -> bool {
+    judge(&[&[RIGHT], appends::BUGS].concat(), &["right"], appends::explore)
+}
+
 fn damaged_blocks() -> bool {
     judge(&[&[RIGHT], blocks::BUGS].concat(), &["right"], blocks::explore)
 }
@@ -261,6 +267,7 @@ fn main() {
         Some("locks") => host_locks(),
         Some("reports") => continued_reports(),
         Some("lookups") => lookups_without_a_round(),
+        Some("appends") => appends_at_a_border(),
         Some("blocks") => damaged_blocks(),
         Some("code") => erasure_coding(word(1).and_then(|grants| grants.parse().ok()).unwrap_or(3)),
         Some("walk") => {
@@ -273,7 +280,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | blocks | code [GRANTS] | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | appends | blocks | code [GRANTS] | walk SECONDS [SEED]"
             );
             false
         }
@@ -324,6 +331,11 @@ mod tests {
     #[test]
     fn claims_are_safe_and_every_seeded_bug_is_caught() {
         assert!(directory_delegations());
+    }
+
+    #[test]
+    fn appends_are_safe_and_every_seeded_bug_is_caught() {
+        assert!(appends_at_a_border());
     }
 
     #[test]

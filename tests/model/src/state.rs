@@ -49,8 +49,9 @@ pub(crate) struct Server {
     // in memory, lost in a restart
     pub(crate) role: Role,
     pub(crate) plan: Log, // the content with which the primary started, then all records that it has ordered
-    pub(crate) valid: bool, // validated: may serve reads
-    pub(crate) answer: bool, // a heartbeat answer that validates this server is under way
+    pub(crate) was_primary: bool, // had uncommitted records as the active primary, and has adopted nothing since
+    pub(crate) valid: bool,       // validated: may serve reads
+    pub(crate) answer: bool,      // a heartbeat answer that validates this server is under way
 }
 
 /// One prepared grant, with every message ever sent about it.
@@ -282,7 +283,7 @@ impl State {
         mix((self.forwards >> 64) as u64);
         for x in &self.servers {
             mix(u64::from(x.log) << 32 | u64::from(x.plan));
-            let flags = [x.partial, x.dead, x.lost, x.is_heir, x.valid, x.answer]
+            let flags = [x.partial, x.dead, x.lost, x.is_heir, x.was_primary, x.valid, x.answer]
                 .iter()
                 .fold(0, |acc, &f| acc << 1 | u8::from(f));
             mix(pack(&[

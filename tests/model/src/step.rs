@@ -446,7 +446,7 @@ impl Steps<'_> {
         }
         let active = x.role == Role::Active;
         let serves = x.valid || active && self.is(bug::unfenced_primary_reads);
-        if serves && (active || x.commit == length(x.log) || self.is(bug::dirty_read)) {
+        if serves && (active || x.was_primary || x.commit == length(x.log) || self.is(bug::dirty_read)) {
             let value = if self.is(bug::dirty_read) { x.log } else { prefix(x.log, x.commit) };
             self.shown(Action::Read { server: i }, value, true, |_| ());
         }
