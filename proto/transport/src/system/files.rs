@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
+use rustix::fs::{AtFlags, StatxFlags};
 
 use crate::random::{Random, SystemRandom};
 
@@ -274,6 +275,13 @@ fn read_directly(path: &Path, buffer: &mut [u8], offset: u64) -> io::Result<usiz
     const ALIGN: usize = 4096;
     let direct = rustix::fs::OFlags::DIRECT.bits().cast_signed();
     let file = fs::OpenOptions::new().read(true).custom_flags(direct).open(path)?;
+    // Some filesystems take the flag and still use the page cache, as ext4 does with `data=journal`.
+    let about = rustix::fs::statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
+    if about.is_ok_and(|about| {
+        about.stx_mask & StatxFlags::DIOALIGN.bits() != 0 && about.stx_dio_offset_align == 0
+    }) {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
     let length = buffer.len().next_multiple_of(ALIGN);
     let mut memory = vec![0; length + ALIGN];
     let start = memory.as_ptr().addr().wrapping_neg() % ALIGN;
