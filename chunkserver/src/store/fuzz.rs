@@ -95,11 +95,12 @@ pub(crate) fn segment(data: &[u8]) {
         assert!(segment.write(&bytes, 0).is_ok());
         segments.push(Arc::new(segment));
     }
-    let Ok(Ok(mut replay)) = Replay::scan(segments, LIFE, from) else { return };
+    let Ok(mut replay) = Replay::scan(segments, LIFE, from) else { return };
     let mut expected = from;
     while let Ok(Some((sequence, record))) = replay.next_record() {
-        assert_eq!(sequence, expected, "the records have a gap");
-        expected += 1;
+        let follows_loss = sequence > expected && replay.first_lost.is_some_and(|lost| lost <= expected);
+        assert!(sequence == expected || follows_loss, "the records have a gap that is not reported");
+        expected = sequence + 1;
         let mut parts = put.range((sequence, 0)..=(sequence, u16::MAX)).map(|(_, parts)| parts);
         if parts.clone().all(|copies| copies.len() == 1) {
             let mut whole = Vec::new();
@@ -178,6 +179,7 @@ pub(crate) fn disk(data: &[u8]) {
         single_threaded: true,
         has_links: false,
         life: 99,
+        failures: Default::default(),
     };
     if let Ok(recovered) = opening.recover() {
         examine(image, &machine, &recovered, repairs);

@@ -21,6 +21,7 @@ mod compact;
 mod copy;
 mod crash;
 mod damage;
+mod damaged_metadata;
 mod detach;
 mod draft;
 mod duplicate_replicas;

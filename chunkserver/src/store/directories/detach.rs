@@ -13,7 +13,7 @@ use crate::store::formats::identity::{self, IdentityFile};
 use crate::store::types::error::{Error, Result};
 
 /// The files that [`detach`] may make.
-pub(crate) const FILES_OF_DETACH: [&str; 2] = [identity::NAME, LOCK_NAME];
+pub(crate) const FILES_OF_DETACH: [&str; 3] = [identity::NAME, identity::NAME_OF_COPY, LOCK_NAME];
 
 /// Detaches a directory, durably. `forget_keys` is called first, while no server can use the directory. Repeating the
 /// call does no harm.

@@ -91,6 +91,7 @@ impl Store {
                     .map_err(|error| Error::failed(path, "reading the boot id", &error))?,
                 life: random.bits64(),
                 single_threaded: false,
+                failures: Default::default(),
                 has_links: directory.identity.as_ref().is_some_and(|identity| identity.has_links),
             };
             recovery.recover().map(|_| true)

@@ -133,8 +133,7 @@ pub(crate) fn open(
         // Write the identity files only after every directory has its first checkpoint. A directory with an
         // identity but no checkpoint must then have been emptied; an interrupted first start can't leave it like
         // that.
-        let is_saved = directory.identity.as_ref() == Some(&identity);
-        let saved = if is_saved { Ok(()) } else { identity.save(&**files, &path) };
+        let saved = identity.save_if_changed(&**files, &path);
         let saved =
             saved.and_then(|()| directory.mark_restored_and_add_stamp(&**files, &mut recovered, stamp));
         let started =
@@ -184,6 +183,7 @@ fn recover_disks(
             life: found.life,
             single_threaded: alone,
             has_links: found.identity.has_links,
+            failures: Mutex::default(),
         };
         found.recovered = opening.recover();
         Ok::<_, Infallible>(())
@@ -257,6 +257,7 @@ impl LockedDirectory {
             left.push((handle, adopted));
         }
         self.history.set_restored_replicas(left);
+        self.history.may_have_lost_writes |= recovered.may_have_lost_writes;
         self.history.add_start_stamp(stamp);
         let saved = self.history.save(files, &self.path);
         saved.map_err(|error| Error::failed(&self.path, "writing the history", &error))
@@ -429,10 +430,12 @@ fn start_disk(
         names_synced: Mutex::new(0),
         space_granted: AtomicU64::new(0),
         lacks_inodes: AtomicBool::new(false),
+        may_have_lost_writes: directory.history.may_have_lost_writes,
         history: Mutex::new(directory.history),
         stamped_at: AtomicU64::new(recovered.next_sequence),
         lock: Mutex::new(Some(directory.lock)),
     });
+    disk.restore_marks_of_wrong_shards();
     let threads = threads::start(&disk).map_err(|error| Error::failed(&path, "starting threads", &error))?;
     Ok((disk, threads))
 }

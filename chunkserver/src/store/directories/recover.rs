@@ -6,21 +6,25 @@
 //! bytes are cut off. Then everything is synced and a full table is written, which replaces the old log. After a
 //! crash during the recovery, the next start repeats it.
 //!
-//! An error is no reason to give up a byte. If a file that needs the log can't be opened or read, the recovery fails,
-//! and the log stays for the next start. Any other such file is only flagged, to be verified later.
+//! One error is no reason to give up a byte. If a file that needs the log can't be used, the recovery begins again. If that
+//! file fails again while the tables and the log can be read, only its replica is flagged, to be verified later. If many
+//! files do, the recovery fails, and the log stays for the next start.
+//!
+//! Damage in the log costs only the replicas whose records are lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gfs_proto::fault;
 use gfs_proto::id::ClientId;
 use gfs_proto::id::{ChunkHandle, Serial};
 use gfs_proto::size::{BLOCK_BYTES, CHUNK_BYTES_MAX};
+use parking_lot::Mutex;
 
 use super::chunk_file_names::ChunkFileNames;
-use crate::store::disk::chunk::State;
+use crate::store::disk::chunk::{LentBlocks, State};
 use crate::store::disk::chunk_table::{ChunkTable, PAGE_CHUNKS, Slot};
 use crate::store::disk::idle_chunk::IdleChunk;
 use crate::store::disk::pack::list_packs;
@@ -40,6 +44,8 @@ use crate::store::types::error::{Error, Result, is_device_error, is_disk_full};
 const SEGMENTS_MAX: usize = 100;
 /// How often a file is opened or read before the recovery fails.
 const ATTEMPTS: usize = 3;
+/// If more files fail, the fault is that of the disk.
+const FAILED_FILES_MAX: usize = 8;
 
 /// A recovered disk, before its threads start.
 pub(crate) struct RecoveredDisk {
@@ -48,6 +54,8 @@ pub(crate) struct RecoveredDisk {
     pub(crate) tables: Tables,
     pub(crate) next_sequence: u64,
     pub(crate) generation: u64,
+    /// Whether acknowledged writes may be missing without a trace. The replicas in question have no commit mark.
+    pub(crate) may_have_lost_writes: bool,
 }
 
 pub(crate) struct Recovery<'a> {
@@ -61,6 +69,8 @@ pub(crate) struct Recovery<'a> {
     pub(crate) single_threaded: bool,
     /// Whether replicas may share files.
     pub(crate) has_links: bool,
+    /// How many attempts each chunk file or pack has failed.
+    pub(crate) failures: Mutex<BTreeMap<PathBuf, u32>>,
 }
 
 /// Which data is known to have survived the end of the previous process.
@@ -71,6 +81,8 @@ struct SurvivedData {
     /// Whether the whole log has survived. If not, its last records may be lost. They may have been durable,
     /// and may belong to any chunk.
     log: bool,
+    /// Whether a durable record is missing for certain.
+    lacks_record: bool,
 }
 
 #[derive(Default)]
@@ -86,11 +98,49 @@ struct ReplayedChunk {
     created: bool,
     /// The file is missing, too short, or could not be opened.
     unreadable: bool,
+    /// A record of this chunk is lost, so its later changes can't be applied.
+    lacks_record: bool,
 }
 
 impl Recovery<'_> {
     /// Recovers a disk. A disk without tables is a new one.
     pub(crate) fn recover(&self) -> Result<RecoveredDisk> {
+        loop {
+            let before = self.failures.lock().clone();
+            let recovered = self.attempt_recovery();
+            let after = self.failures.lock();
+            // A file fails at most twice, so this ends.
+            if recovered.is_ok() || *after == before || after.len() > FAILED_FILES_MAX {
+                return recovered;
+            }
+        }
+    }
+
+    /// Does something with a file that the log has changes for. `None` if the file is given up.
+    fn with_needed_file<T>(
+        &self,
+        path: &Path,
+        work: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<Option<T>> {
+        match work() {
+            Err(error) if is_device_error(&error) => {
+                if self.is_given_up(path) {
+                    tracing::warn!(path = %path.display(), %error, "recovering a file failed: its replicas count as damaged");
+                    return Ok(None);
+                }
+                *self.failures.lock().entry(path.to_owned()).or_default() += 1;
+                let advice = "start the server again when the disk works";
+                Err(io::Error::new(error.kind(), format!("{}: {error}: {advice}", path.display())))
+            }
+            done => done.map(Some),
+        }
+    }
+
+    fn is_given_up(&self, path: &Path) -> bool {
+        self.failures.lock().get(path).is_some_and(|failures| *failures > 1)
+    }
+
+    fn attempt_recovery(&self) -> Result<RecoveredDisk> {
         let failed = |error| self.recovery_error(&error);
         let pack = |meta, last_sequence| IdleChunk::pack(&State { meta, last_sequence, ..State::default() });
         let loaded = table::load(self.files, self.directory, pack)?;
@@ -113,6 +163,9 @@ impl Recovery<'_> {
             .remove_unused_files(&chunks, &names)
             .map_err(failed)?
             .max(header.as_ref().map_or(1, |header| header.generation));
+        let may_have_lost_writes = replay.as_ref().is_some_and(|replay| {
+            !replay.ends_clean || replay.first_lost.is_some() || chunks.has_unsynced_acks()
+        });
         let chunks =
             self.restore_chunk_files(chunks, replay.as_mut(), &names, page_cache_survived).map_err(failed)?;
         let beyond = replay.as_ref().map_or(1, |replay| replay.next_unused_sequence);
@@ -133,7 +186,7 @@ impl Recovery<'_> {
         let segments = self.reuse_or_replace_segments(found).map_err(failed)?;
         let tables =
             Tables { number, life: self.life, boot_id: self.boot_id.clone(), full_bytes, changes_bytes: 0 };
-        Ok(RecoveredDisk { chunks, segments, tables, next_sequence, generation })
+        Ok(RecoveredDisk { chunks, segments, tables, next_sequence, generation, may_have_lost_writes })
     }
 
     fn recovery_error(&self, error: &io::Error) -> Error {
@@ -178,15 +231,19 @@ impl Recovery<'_> {
         let damaged =
             || Error::Damaged { disk: self.directory.display().to_string(), what: "the log".into() };
         let failed = |error| self.recovery_error(&error);
-        let scanned = Replay::scan(segments, header.life, header.log_from).map_err(failed)?;
-        let mut replay = scanned.map_err(|_| damaged())?;
+        let mut replay = Replay::scan(segments, header.life, header.log_from).map_err(failed)?;
+        if let Some(sequence) = replay.first_lost {
+            tracing::error!(disk = %self.directory.display(), sequence, "damaged log found: a replica may lack its last writes. \
+                Other replicas repair it; check the disk, and run `gfs fsck`");
+        }
         // The records may be in the page cache only. Make them durable before changing or removing chunk files
         // because of them: otherwise a power cut could lose a record but keep its effect on the file
         // (guard logged_first).
         replay.make_durable()?;
         while let Some((sequence, bytes)) = replay.next_record().map_err(failed)? {
             let record = Record::decode(&mut &bytes[..]).ok_or_else(damaged)?;
-            chunks.replay(sequence, record).ok_or_else(damaged)?;
+            let follows_loss = replay.first_lost.is_some_and(|lost| lost < sequence);
+            chunks.replay(sequence, record, follows_loss).ok_or_else(damaged)?;
         }
         Ok(replay)
     }
@@ -215,12 +272,15 @@ impl Recovery<'_> {
         names: &ChunkFileNames,
         page_cache_survived: bool,
     ) -> io::Result<ChunkTable> {
-        let mut survived = SurvivedData { page_cache: page_cache_survived, log: true };
+        let mut survived = SurvivedData { page_cache: page_cache_survived, log: true, lacks_record: false };
+        // Guard sent_and_overwritten: the kernel may still be sending blocks for the process that was killed.
+        let is_all_lent = replay.is_some() && page_cache_survived;
         if let Some(replay) = replay {
-            survived.log = replay.ends_clean;
+            survived.lacks_record = replay.first_lost.is_some();
+            survived.log = replay.ends_clean && !survived.lacks_record;
             self.write_logged_data(&mut chunks.changed, replay)?;
         }
-        if !survived.log {
+        if !survived.log && !survived.lacks_record {
             tracing::info!(disk = %self.directory.display(), "the log ends with an unfinished or damaged record");
         }
         self.sync_touched_packs(&chunks.changed)?;
@@ -244,7 +304,11 @@ impl Recovery<'_> {
                 self.recover_chunk_file(*handle, chunk, survived)
             })?;
             for (handle, ReplayedChunk { meta, created, .. }) in page {
-                table.insert_idle(handle, &State { meta, created, ..State::default() });
+                let lent_blocks = match is_all_lent && created {
+                    true => LentBlocks::Lent(0..meta.content.length / BLOCK_BYTES),
+                    false => LentBlocks::None,
+                };
+                table.insert_idle(handle, &State { meta, created, lent_blocks, ..State::default() });
             }
         }
         self.files.sync_directory(&chunk_directory(self.directory))?;
@@ -256,7 +320,8 @@ impl Recovery<'_> {
         let touched = chunks.values().filter(|chunk| chunk.touched);
         let touched: BTreeSet<u64> = touched.filter_map(|chunk| Some(chunk.meta.packed?.pack)).collect();
         for pack in &touched {
-            self.open_needed_file(&pack_path(self.directory, *pack), Open::Existing)?.sync_all()?;
+            let path = pack_path(self.directory, *pack);
+            self.with_needed_file(&path, || self.open_needed_file(&path, Open::Existing)?.sync_all())?;
         }
         if touched.is_empty() { Ok(()) } else { self.files.sync_directory(&pack_directory(self.directory)) }
     }
@@ -277,17 +342,23 @@ impl Recovery<'_> {
         chunk: &mut ReplayedChunk,
         survived: SurvivedData,
     ) -> io::Result<()> {
-        let generation = chunk.meta.generation;
-        let path = || chunk_directory(self.directory).join(chunk_file_name(handle, generation));
-        let file = match (chunk.created, chunk.touched || !chunk.pending.is_empty()) {
-            (false, _) => None,
-            (true, true) => Some(self.open_needed_file(&path(), Open::Existing)?),
-            (true, false) => self.open_chunk_file(&path())?,
+        if !chunk.created {
+            chunk.keep_valid_changes(handle, None, survived)?;
+            return chunk.cut_and_sync(None, self.has_links, survived);
+        }
+        let path = chunk_directory(self.directory).join(chunk_file_name(handle, chunk.meta.generation));
+        let is_needed = chunk.touched || !chunk.pending.is_empty();
+        let unneeded = if is_needed { None } else { self.open_chunk_file(&path)? };
+        let recover = || {
+            let file = if is_needed { Some(self.open_needed_file(&path, Open::Existing)?) } else { unneeded };
+            chunk.unreadable |= file.is_none();
+            chunk.keep_valid_changes(handle, file.as_deref(), survived)?;
+            chunk.cut_and_sync(file.as_deref(), self.has_links, survived)
         };
-        chunk.unreadable |= chunk.created && file.is_none();
-        let kept = chunk.keep_valid_changes(handle, file.as_deref(), survived);
-        kept.and_then(|()| chunk.cut_and_sync(file.as_deref(), self.has_links))
-            .map_err(|error| needed_file_error(&path(), error))
+        if self.with_needed_file(&path, recover)?.is_none() {
+            chunk.keep_changes_unverified(survived);
+        }
+        Ok(())
     }
 
     /// Writes data from the log into the chunk files, in log order.
@@ -317,7 +388,8 @@ impl Recovery<'_> {
             let Some(chunk) = chunks.get_mut(&handle).filter(|_| data.len() == length as usize) else {
                 continue;
             };
-            self.open_needed_file(&path, Open::Create)?.write_at(data, offset.into())?;
+            let write = || self.open_needed_file(&path, Open::Create)?.write_at(data, offset.into());
+            chunk.unreadable |= self.with_needed_file(&path, write)?.is_none();
             chunk.touched = true;
         }
         Ok(())
@@ -325,7 +397,7 @@ impl Recovery<'_> {
 
     /// Opens a file that the log has changes for.
     fn open_needed_file(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
-        with_retries(|| self.files.open(path, how)).map_err(|error| needed_file_error(path, error))
+        with_retries(|| self.files.open(path, how))
     }
 
     /// Opens a chunk's file. `None` if it can't be opened: then only this replica is affected, not the disk.
@@ -366,14 +438,6 @@ fn with_retries<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         Err(error) if is_device_error(&error) => call(),
         other => other,
     })
-}
-
-fn needed_file_error(path: &Path, error: io::Error) -> io::Error {
-    if !is_device_error(&error) {
-        return error;
-    }
-    let advice = "start the server again when the disk works; if only this file stays unreadable, move it out of the directory";
-    io::Error::new(error.kind(), format!("{}: {error}: {advice}", path.display()))
 }
 
 /// Applies one record. `None` if it is invalid although its checksum matches.
@@ -445,7 +509,8 @@ struct ReplayedChunks {
 }
 
 impl ReplayedChunks {
-    fn replay(&mut self, sequence: u64, record: Record) -> Option<()> {
+    /// `follows_loss` says that an earlier record is missing.
+    fn replay(&mut self, sequence: u64, record: Record, follows_loss: bool) -> Option<()> {
         match &record {
             Record::Forget { clients } => {
                 self.forgotten.extend(clients.iter().map(|client| (*client, sequence)))
@@ -461,7 +526,20 @@ impl ReplayedChunks {
                 }
             }
         }
+        if follows_loss
+            && let Record::Change(change) = &record
+            && let Some(chunk) = self.changed.get_mut(&change.handle).filter(|chunk| chunk.as_of < sequence)
+            && !(chunk.is_followed_by(change) && chunk.meta.version == chunk.meta.adopted)
+        {
+            chunk.lacks_record = true;
+        }
         replay_record(&mut self.changed, sequence, record)
+    }
+
+    /// Whether any mutation was acknowledged before its sync. A disk can lose power while its machine runs on.
+    fn has_unsynced_acks(&self) -> bool {
+        self.changed.values().any(|chunk| chunk.has_unsynced_acks)
+            || self.unchanged.values().any(|idle| idle.head().meta.has_unsynced_acks)
     }
 
     fn unpack(&self, idle: &IdleChunk) -> ReplayedChunk {
@@ -504,11 +582,18 @@ impl ReplayedChunk {
         }
     }
 
-    fn replay_change(&mut self, sequence: u64, change: Change) -> Option<()> {
+    fn is_followed_by(&self, change: &Change) -> bool {
         let last = self.pending.last().map_or(self.meta.content.serial, |pending| pending.serial);
         let follows = change.serial == last.next() && change.generation == self.meta.generation;
         let before = self.pending.last().map_or(self.meta.content.length, |pending| pending.chunk_length);
-        if !follows || self.meta.packed.is_some() || !is_consistent_change(&change, before) {
+        follows && self.meta.packed.is_none() && is_consistent_change(change, before)
+    }
+
+    fn replay_change(&mut self, sequence: u64, change: Change) -> Option<()> {
+        if self.lacks_record {
+            return Some(());
+        }
+        if !self.is_followed_by(&change) {
             return None;
         }
         self.has_unsynced_acks |= change.acked_unsynced;
@@ -539,7 +624,7 @@ impl ReplayedChunk {
         file: Option<&dyn File>,
         survived: SurvivedData,
     ) -> io::Result<()> {
-        let pending = std::mem::take(&mut self.pending);
+        let pending = self.pending.clone();
         self.touched |= !pending.is_empty() && file.is_some();
         let mut lost = 0;
         let mut kept = self.meta.clone();
@@ -565,26 +650,50 @@ impl ReplayedChunk {
             }
             tracing::info!(%handle, lost, "dropping mutations lost from the page cache: none was acknowledged as synced");
         }
+        self.pending.clear();
+        self.set_flags(survived, lost > 0);
+        Ok(())
+    }
+
+    /// For a file that can't be used. Its checksums tell later which blocks it has.
+    fn keep_changes_unverified(&mut self, survived: SurvivedData) {
+        let applied = self.meta.content.serial;
+        self.pending
+            .iter()
+            .filter(|change| change.serial > applied)
+            .for_each(|change| self.meta.apply(change));
+        self.unreadable = true;
+        self.set_flags(survived, false);
+    }
+
+    fn set_flags(&mut self, survived: SurvivedData, has_dropped_changes: bool) {
         // Guard power_cut_ignored: acknowledged bytes may have been lost with the page cache.
-        self.meta.partial |= self.has_unsynced_acks && (!survived.page_cache || lost > 0);
+        self.meta.partial |= self.has_unsynced_acks && (!survived.page_cache || has_dropped_changes);
+        self.meta.partial |= self.lacks_record;
         self.meta.has_unsynced_acks = false;
         self.meta.corrupt |= self.unreadable;
         let content = &self.meta.content;
         // Guard restart_is_clean: after a power cut, or if the end of the log is damaged, a committed
         // mutation may be missing without a trace. Then the commit mark proves nothing.
-        let complete = survived.page_cache && survived.log && lost == 0;
+        let complete = survived.page_cache && survived.log && !has_dropped_changes && !self.has_unsynced_acks;
         self.meta.commit_mark = self.meta.commit_mark.filter(|mark| complete && *mark <= content.serial);
-        Ok(())
     }
 
     /// Cuts the file to the content's length, and syncs it.
-    fn cut_and_sync(&mut self, file: Option<&dyn File>, has_links: bool) -> io::Result<()> {
+    fn cut_and_sync(
+        &mut self,
+        file: Option<&dyn File>,
+        has_links: bool,
+        survived: SurvivedData,
+    ) -> io::Result<()> {
         let length = u64::from(self.meta.content.length);
         match file {
             Some(file) => {
                 let found = with_retries(|| file.len())?;
                 // Guard shared_file_cut: the further bytes may be those of another replica.
                 if found > length && !(has_links && with_retries(|| file.link_count())? > 1) {
+                    // The record of these bytes may be the lost one.
+                    self.meta.partial |= survived.lacks_record;
                     file.set_len(length)?;
                     self.touched = true;
                 }

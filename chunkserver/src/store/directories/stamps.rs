@@ -7,10 +7,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, Uuid};
+use gfs_proto::size::BLOCK_BYTES;
 
 use crate::store::Store;
 use crate::store::disk::state::Disk;
-use crate::store::formats::stamp_history::History;
+use crate::store::formats::stamp_history::{History, WrongShard};
 use crate::store::types::error::{Error, Result};
 
 /// How long the server, when it registers, waits for a directory's list of stamps while that list is being saved.
@@ -60,6 +61,14 @@ impl Store {
         Ok(any)
     }
 
+    /// Whether a damaged log or a loss of power may have taken mutations from a replica. The recovery has then dropped its commit mark, and only a
+    /// primary brings that back.
+    pub fn may_lack_last_mutations(&self, handle: ChunkHandle) -> bool {
+        self.find(handle).is_ok_and(|(disk, chunk)| {
+            disk.may_have_lost_writes && chunk.replica_state().commit_mark.is_none()
+        })
+    }
+
     /// Handles a data directory that is an older copy: it lacks `stamp`, which the masters know. Durably marks its
     /// replicas as restored, so that they serve nothing until a grant has compared them with other members. Adds
     /// `stamp` to the directory's stamps, and returns the handles of its chunks.
@@ -86,8 +95,33 @@ impl Store {
 }
 
 impl Disk {
+    fn wrong_shards(&self) -> Vec<WrongShard> {
+        let describe = |handle: ChunkHandle| {
+            let generation = self.chunk(handle)?.state.lock().meta.generation;
+            Some(WrongShard {
+                handle: handle.raw(),
+                generation,
+                first_block: self.damaged.of(handle).iter().next()?,
+            })
+        };
+        self.damaged.with_wrong_hash().into_iter().filter_map(describe).collect()
+    }
+
+    /// Without its mark, a wrong shard would pass its verification after a start.
+    pub(super) fn restore_marks_of_wrong_shards(&self) {
+        let marks = self.history.lock().wrong_shards.clone();
+        for WrongShard { handle, generation, first_block } in marks {
+            let Some(chunk) = self.chunk(ChunkHandle::from_raw(handle)) else { continue };
+            let mut state = chunk.state.lock();
+            if state.meta.generation == generation {
+                let blocks = first_block..state.length().div_ceil(BLOCK_BYTES);
+                self.mark_wrong_hash(&chunk, &mut state, blocks);
+            }
+        }
+    }
+
     /// Applies `change` to the directory's stamps. Saves them, along with the list of replicas marked as restored.
-    fn change_and_save_history(
+    pub(in crate::store) fn change_and_save_history(
         &self,
         newly_restored: &[ChunkHandle],
         change: impl FnOnce(&mut History),
@@ -100,6 +134,7 @@ impl Disk {
             .filter_map(|handle| self.replica_state_of(handle))
             .filter(|replica| replica.restored);
         history.set_restored_replicas(restored.map(|replica| (replica.handle, replica.adopted)).collect());
+        history.wrong_shards = self.wrong_shards();
         change(&mut history);
         let saved = history.save(&*self.files, &self.directory);
         saved.map_err(|error| self.handle_write_error("writing the history", &error))

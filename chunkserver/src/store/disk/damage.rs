@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -81,6 +82,11 @@ impl DamagedReplicas {
             && self.known.lock().replicas.get(&handle).is_some_and(|damage| damage.has_wrong_hash)
     }
 
+    pub(crate) fn with_wrong_hash(&self) -> Vec<ChunkHandle> {
+        let known = self.known.lock();
+        known.replicas.iter().filter(|(_, damage)| damage.has_wrong_hash).map(|(handle, _)| *handle).collect()
+    }
+
     /// Has no effect on a shard without bad blocks.
     pub(crate) fn set_wrong_hash(&self, handle: ChunkHandle, is_wrong: bool) {
         if let Some(damage) = self.known.lock().replicas.get_mut(&handle) {
@@ -150,6 +156,12 @@ pub(crate) fn unreadable_up_to(length: u32) -> BadBlocks {
 }
 
 impl Disk {
+    /// Counts these blocks of a locked shard as corrupt, although they match their checksums.
+    pub(crate) fn mark_wrong_hash(&self, chunk: &Arc<Chunk>, state: &mut State, blocks: Range<u32>) {
+        self.set_bad_blocks(chunk, state, BadBlocks { corrupt: blocks.collect(), ..BadBlocks::default() });
+        self.damaged.set_wrong_hash(chunk.handle, true);
+    }
+
     /// Records the bad blocks of a locked replica. Its flag is written to the log later.
     pub(crate) fn set_bad_blocks(&self, chunk: &Arc<Chunk>, state: &mut State, bad: BadBlocks) {
         // Guard error_is_damage: an error neither sets the flag nor clears it.

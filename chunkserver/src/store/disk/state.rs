@@ -104,6 +104,8 @@ pub(crate) struct Disk {
     pub(crate) lacks_inodes: AtomicBool,
     /// Held while the history file is written.
     pub(crate) history: Mutex<History>,
+    /// As in the history, whose lock may be held for long.
+    pub(crate) may_have_lost_writes: bool,
     /// The log's next sequence number when the directory's stamp (the id that tells it from older copies) was last
     /// renewed. If the log is still at this number, no chunk has changed since, and no renewal is needed.
     pub(crate) stamped_at: AtomicU64,

@@ -22,10 +22,12 @@ use serde::{Deserialize, Serialize};
 use super::records::{
     FORMAT, FORMAT_WITHOUT_LINKS, FORMAT_WITHOUT_PACKS, FORMAT_WITHOUT_SHARDS, FORMAT_WITHOUT_VOLUMES,
 };
-use crate::store::files::{File, Files, open_if_listed};
+use super::second_copy;
+use crate::store::files::{File, Files, Open};
 use crate::store::types::error::{Error, Result};
 
 pub(crate) const NAME: &str = "identity";
+pub(crate) const NAME_OF_COPY: &str = "identity.copy";
 const TEMPORARY: &str = "identity.new";
 const TITLE: &str = "gfs-chunkserver";
 /// Enough for all volumes with the longest paths and addresses.
@@ -120,10 +122,28 @@ impl IdentityFile {
 
     pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<Self>> {
         let failed = |error: io::Error| Error::failed(directory, "reading the identity", &error);
-        let Some(file) = open_if_listed(files, directory, NAME).map_err(failed)? else { return Ok(None) };
+        if !files.list(directory).map_err(failed)?.iter().any(|name| name == NAME) {
+            return Ok(None);
+        }
+        second_copy::read_either(&directory.join(NAME), |path| Self::read(files, directory, path)).map(Some)
+    }
+
+    fn read(files: &dyn Files, directory: &Path, path: &Path) -> Result<Self> {
+        let failed = |error: io::Error| Error::failed(directory, "reading the identity", &error);
+        let file = files.open(path, Open::Existing).map_err(failed)?;
         let mut bytes = vec![0; usize::try_from(file.len().map_err(failed)?.min(BYTES_MAX)).unwrap_or(0)];
         let read = file.read_at(&mut bytes, 0).map_err(failed)?;
-        Self::parse(directory, &bytes[..read]).map(Some)
+        Self::parse(directory, &bytes[..read])
+    }
+
+    /// Writes the identity if the file is damaged or says something else. Renews its copy, which an older release may have left.
+    pub(crate) fn save_if_changed(&self, files: &dyn Files, directory: &Path) -> Result<()> {
+        let path = directory.join(NAME);
+        if !Self::read(files, directory, &path).is_ok_and(|saved| saved == *self) {
+            return self.save(files, directory);
+        }
+        second_copy::write(files, &path);
+        Ok(())
     }
 
     pub(crate) fn parse(directory: &Path, bytes: &[u8]) -> Result<Self> {
@@ -184,9 +204,15 @@ impl IdentityFile {
         let content = |file: &dyn File| {
             Ok(Self { number: file.inode_number()?, ..self.clone() }.encode()?.into_bytes())
         };
-        let before_rename = || fault::try_at("store::identity::before_rename");
-        replace_file_in(files, &directory.join(NAME), &directory.join(TEMPORARY), content, before_rename)
-            .map_err(|error| Error::failed(directory, "writing the identity", &error))
+        let path = directory.join(NAME);
+        let before_rename = || {
+            second_copy::remove(files, &path)?;
+            fault::try_at("store::identity::before_rename")
+        };
+        replace_file_in(files, &path, &directory.join(TEMPORARY), content, before_rename)
+            .map_err(|error| Error::failed(directory, "writing the identity", &error))?;
+        second_copy::write(files, &path);
+        Ok(())
     }
 }
 

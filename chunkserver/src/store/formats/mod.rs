@@ -6,5 +6,6 @@ pub(crate) mod checksums;
 pub(crate) mod health;
 pub(crate) mod identity;
 pub(crate) mod records;
+pub(crate) mod second_copy;
 pub(crate) mod stamp_history;
 pub(crate) mod table;

@@ -36,6 +36,20 @@ pub(crate) struct History {
     /// Replicas that may be outdated because this directory was restored from an older copy, as pairs of chunk and
     /// adopted version. An entry no longer applies once its replica has adopted another version.
     restored: Vec<(u64, u64)>,
+    /// Whether a recovery could not rule out that acknowledged writes are lost. Older releases drop this field and the next.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_have_lost_writes: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) wrong_shards: Vec<WrongShard>,
+}
+
+/// A shard that has right checksums, but a wrong SHA-256.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct WrongShard {
+    pub(crate) handle: u64,
+    /// The shard that replaces it has another one.
+    pub(crate) generation: u64,
+    pub(crate) first_block: u32,
 }
 
 impl History {

@@ -2,7 +2,7 @@
 //! position can be reused.
 //!
 //! A full table has all chunks, the tables after it only the changed ones. Each is written to a temporary
-//! file, synced, and renamed.
+//! file, synced, and renamed. Then it gets a [second copy](second_copy).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,6 +14,7 @@ use gfs_proto::files::create_temporary;
 use gfs_proto::id::ChunkHandle;
 
 use super::records::{TABLE_HEADER_BYTES, TableEntry, TableHeader};
+use super::second_copy;
 use crate::store::files::{File, Files, Open};
 use crate::store::formats::records::Meta;
 use crate::store::types::error::{Error, Result};
@@ -88,13 +89,14 @@ impl<'a> TableWriter<'a> {
         {
             tracing::debug!(disk = %self.directory.display(), %error, "could not remove old tables");
         }
+        second_copy::write(self.files, &path);
         Ok(self.at)
     }
 }
 
 fn remove_tables_before(files: &dyn Files, directory: &Path, number: u64) -> io::Result<()> {
     for name in files.list(directory)? {
-        if table_number(&name).is_some_and(|other| other < number) {
+        if table_number(name.trim_end_matches(second_copy::SUFFIX)).is_some_and(|other| other < number) {
             files.remove(&directory.join(name))?;
         }
     }
@@ -116,7 +118,7 @@ pub(crate) fn load<T>(
     let mut tables = Vec::new();
     for number in numbers.into_iter().rev() {
         let path = directory.join(table_name(number));
-        let header = read_header(files, &path)?;
+        let header = second_copy::read_either(&path, |path| read_header(files, path))?;
         let expected = tables.last().is_none_or(|newer: &TableHeader| newer.number == number + 1);
         if header.number != number || !expected {
             return Err(damaged_table_error(&path));
@@ -183,17 +185,15 @@ fn merge_tables<T>(
 ) -> Result<LoadedTables<T>> {
     let mut chunks = BTreeMap::new();
     for header in tables.iter().rev() {
-        read_entries(
-            files,
-            &directory.join(table_name(header.number)),
-            header.entries,
-            |TableEntry { handle, as_of, meta }| {
-                match meta {
-                    Some(meta) => chunks.insert(handle, keep(meta, as_of)),
-                    None => chunks.remove(&handle),
-                };
-            },
-        )?;
+        // The copy passes the same entries on once more.
+        let mut take = |TableEntry { handle, as_of, meta }| {
+            match meta {
+                Some(meta) => chunks.insert(handle, keep(meta, as_of)),
+                None => chunks.remove(&handle),
+            };
+        };
+        let path = directory.join(table_name(header.number));
+        second_copy::read_either(&path, |path| read_entries(files, path, header.entries, &mut take))?;
     }
     tables
         .into_iter()

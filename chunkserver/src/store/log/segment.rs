@@ -106,7 +106,7 @@ struct PartPosition {
     length: u32,
 }
 
-/// The records that the previous process wrote to the log, in order and without gaps. They all have the same
+/// The records that the previous process wrote to the log, in order. They all have the same
 /// `life`: a random id that is chosen each time the log is opened.
 pub(crate) struct Replay {
     segments: Vec<Arc<Segment>>,
@@ -118,26 +118,20 @@ pub(crate) struct Replay {
     /// Whether the log ends cleanly ([`ends_clean`]). Otherwise its last records may be lost, even if they
     /// were durable.
     pub(crate) ends_clean: bool,
+    /// The first record that was durable, but is damaged. Later records are replayed without it.
+    pub(crate) first_lost: Option<u64>,
     window: Vec<u8>,
     window_at: (u32, u64),
 }
-
-/// The log is damaged before its end: a durable record is missing.
-#[derive(Debug)]
-pub(crate) struct MissingDurableRecord;
 
 impl Replay {
     /// Finds the log's records from sequence number `from` on. Ignores records with another `life` (the random id of
     /// one opening of the log).
     ///
     /// Each part of a record has a checksum, so the parts that are found are intact. The log ends before the first
-    /// missing record. If a later record says that the missing one was durable, the log is damaged, not just cut
+    /// missing record, unless a later record says that it was durable. Then the log is damaged, not just cut
     /// short by the crash (trap T32).
-    pub(crate) fn scan(
-        segments: Vec<Arc<Segment>>,
-        life: u64,
-        from: u64,
-    ) -> io::Result<Result<Self, MissingDurableRecord>> {
+    pub(crate) fn scan(segments: Vec<Arc<Segment>>, life: u64, from: u64) -> io::Result<Self> {
         let mut places = Vec::new();
         let mut beyond = from;
         let mut durable = 0;
@@ -158,36 +152,21 @@ impl Replay {
             });
         }
         places.sort_unstable_by_key(|place| (place.sequence, place.part));
-        let mut expected = (from, 0_u32);
-        let mut whole = 0;
-        for (index, place) in places.iter().enumerate() {
-            let part = u32::from(place.part);
-            if (place.sequence, part) != expected {
-                break;
-            }
-            expected = if place.last { (place.sequence + 1, 0) } else { (place.sequence, part + 1) };
-            if place.last {
-                whole = index + 1;
-            }
-        }
-        let end = places[..whole].last().map_or(from, |place| place.sequence + 1);
-        if durable >= end {
-            return Ok(Err(MissingDurableRecord));
-        }
-        places.truncate(whole);
+        let (places, first_lost) = whole_records(&places, from, durable);
         let last = places.last();
         let last = last.map(|place| (place.segment, place.offset + part_bytes(place.length as usize) as u64));
         let (last_segment, last_end) = last.unwrap_or(before.1);
         let ends_clean = ends_clean(&segments, last_segment, last_end)?;
-        Ok(Ok(Self {
+        Ok(Self {
             segments,
             places,
             next: 0,
             next_unused_sequence: beyond,
             ends_clean,
+            first_lost,
             window: Vec::new(),
             window_at: (0, 0),
-        }))
+        })
     }
 
     /// Makes the valid records durable. They are written again: after a failed sync the kernel considers
@@ -238,6 +217,29 @@ impl Replay {
         record.extend_from_slice(piece.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
+}
+
+/// The parts of the records to replay, and the first durable record that is not among them.
+fn whole_records(places: &[PartPosition], from: u64, durable: u64) -> (Vec<PartPosition>, Option<u64>) {
+    let (mut kept, mut next, mut first_lost) = (Vec::new(), from, None);
+    for parts in places.chunk_by(|one, other| one.sequence == other.sequence) {
+        let sequence = parts[0].sequence;
+        let is_in_place = |(index, place): (usize, &PartPosition)| {
+            usize::from(place.part) == index && place.last == (index + 1 == parts.len())
+        };
+        if !parts.iter().enumerate().all(is_in_place) {
+            continue;
+        }
+        if sequence > next {
+            if sequence - 1 > durable {
+                break;
+            }
+            first_lost.get_or_insert(next);
+        }
+        kept.extend_from_slice(parts);
+        next = sequence.saturating_add(1);
+    }
+    (kept, first_lost.or((durable >= next).then_some(next)))
 }
 
 /// Whether the log ends cleanly: its last record is followed by zeros or by an old record. Anything else may

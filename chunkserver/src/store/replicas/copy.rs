@@ -72,7 +72,7 @@ pub(crate) fn copy(
         None => Content { block_crcs: content.block_crcs.clone(), requests: Requests::default(), ..content },
     };
     kept.requests = options.requests_of_copy(&content.requests, target.handle);
-    if options.length.is_none()
+    if kept.length == content.length
         && let Some(made) = store.link(source, target, &kept)?
     {
         return Ok(made);

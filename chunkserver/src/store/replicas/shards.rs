@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
 
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
@@ -63,13 +62,11 @@ impl Store {
         let (disk, chunk) = self.find_on_working_disk(handle)?;
         let mut state = chunk.state.lock();
         if !state.removed {
-            disk.set_bad_blocks(
-                &chunk,
-                &mut state,
-                BadBlocks { corrupt: blocks.collect(), ..BadBlocks::default() },
-            );
-            disk.damaged.set_wrong_hash(handle, true);
+            disk.mark_wrong_hash(&chunk, &mut state, blocks);
         }
+        drop(state);
+        // If this fails, the next renewal of the stamp stores the mark.
+        disk.change_and_save_history(&[], |_| ()).unwrap_or_default();
         Ok(())
     }
 

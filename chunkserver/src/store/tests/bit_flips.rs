@@ -95,12 +95,16 @@ fn judge(end: End, memory: &MemoryFiles, path: &Path, known: &BTreeMap<u64, Vec<
     let files: Arc<dyn Files> = Arc::new(memory.clone());
     let store = match open_in(&files, 9) {
         Ok(store) => store,
-        // The flipped bit was found, and the disk is not used.
-        Err(Error::DiskFailed { .. } | Error::NewerFormat { .. } | Error::WrongDirectory { .. }) => return,
+        // The number of the format has no checksum.
+        Err(Error::NewerFormat { .. }) => return,
         Err(error) => panic!("{end:?} {path:?}: {error}"),
     };
     for (chunk, known) in known {
-        let Some(now) = image(&store, *chunk) else { panic!("{end:?} {path:?}: c{chunk} is gone") };
+        let log = path.to_string_lossy().contains("log-");
+        let Some(now) = image(&store, *chunk) else {
+            assert!(log && end == End::Killed, "{end:?} {path:?}: c{chunk} is gone");
+            continue;
+        };
         let newest = known.last().unwrap();
         if now.content == newest.content {
             assert_eq!(now.state.version, newest.state.version, "{end:?} {path:?}: wrong version");
@@ -120,10 +124,11 @@ fn judge(end: End, memory: &MemoryFiles, path: &Path, known: &BTreeMap<u64, Vec<
         // A damaged end of the log looks like records that were never finished. The replica then has an
         // earlier state. It must have no commit mark, so that it serves no reads before the primary was
         // asked.
-        let log = path.to_string_lossy().contains("log-");
         assert!(log && end != End::Closed, "{end:?} {path:?}: unexpected content: {now:?}");
         assert!(
-            known.iter().any(|one| one.content == now.content && one.bytes == now.bytes),
+            known
+                .iter()
+                .any(|one| one.content == now.content && (one.bytes == now.bytes || now.state.partial)),
             "{end:?} {path:?}: the replica never had this content"
         );
         assert_eq!(now.state.commit_mark, None, "{end:?} {path:?}: the replica claims to be complete");

@@ -70,11 +70,12 @@ fn flipped_bits_in_metadata_are_found_or_harmless() {
         memory.flip_bit(path, random.below(bits.max(1)));
         match open_in(&files, 4) {
             // The last batch of the log may look torn: no later record proves that it was durable.
-            Ok(store) => {
+            Ok(store) if store.state(handle(1)).is_ok_and(|state| !state.partial) => {
                 let found = whole(&store, handle(1)).unwrap();
                 assert!(found == all || (round % 2 == 1 && found == all[..before]), "{path:?}");
             }
-            Err(Error::DiskFailed { .. } | Error::NewerFormat { .. } | Error::WrongDirectory { .. }) => {}
+            Ok(_) => assert!(round % 2 == 1 && path.ends_with("log-00"), "{path:?}"),
+            Err(Error::NewerFormat { .. }) => {}
             Err(error) => panic!("{path:?}: {error}"),
         }
     }
@@ -151,14 +152,10 @@ fn a_chunk_file_that_fails_once_does_not_stop_the_disk() {
 }
 
 #[test]
-fn a_file_that_stays_unreadable_stops_a_start_only_if_it_needs_the_log() {
+fn a_file_that_stays_unreadable_does_not_stop_a_start() {
     let bytes = pattern(1000, 1);
     let (memory, files) = killed(std::slice::from_ref(&bytes));
     let fail = || memory.inject(Fault::new(&[FileOperation::Open], Errno::IO).in_paths("/chunks/"));
-    fail();
-    let refused = open_in(&files, 2).map(drop).unwrap_err().to_string();
-    assert!(refused.contains("/disk/chunks/0000000000000001-") && refused.contains("move it"), "{refused}");
-    memory.end_faults();
     open_in(&files, 3).unwrap().close().unwrap();
     fail();
     let store = open_in(&files, 4).unwrap();
@@ -409,14 +406,15 @@ fn a_failed_disk_loses_only_its_own_chunks() {
     store.create(handle(1), version(1)).unwrap();
     store.close().unwrap();
     drop(store);
-    let table =
-        memory.paths().into_iter().find(|path| path.to_string_lossy().starts_with("/b/table")).unwrap();
-    memory.flip_bit(&table, 77);
+    let mut tables = memory.paths();
+    tables.retain(|path| path.to_string_lossy().starts_with("/b/table"));
+    let flip_both_copies = || tables.iter().for_each(|table| memory.flip_bit(table, 77));
+    flip_both_copies();
     let store = open().unwrap();
     assert_eq!(store.disks().iter().filter(|disk| disk.failure.is_some()).count(), 1);
     assert!(store.create(handle(1), version(2)).is_ok());
     store.close().unwrap();
-    memory.flip_bit(&table, 77);
+    flip_both_copies();
     // The disk returns with the old replica, which is removed.
     drop(store);
     let store = open().unwrap();

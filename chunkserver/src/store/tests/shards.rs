@@ -135,6 +135,9 @@ fn right_checksums_do_not_clear_a_wrong_hash() {
     put(&store, shard(), 1, &pattern(200_000, 1)).unwrap();
     store.mark_wrong_hash(shard(), 1..4).unwrap();
     assert_eq!(store.verify(shard()).unwrap(), [1, 2, 3]);
+    store.close().unwrap();
+    let store = open_in(&files, 2).unwrap();
+    assert_eq!(store.verify(shard()).unwrap(), [1, 2, 3]);
     store.forget_wrong_hash(shard());
     assert!(store.verify(shard()).unwrap().is_empty());
 }

@@ -1,0 +1,118 @@
+//! One damaged file never closes a disk, and never makes a replica look more complete than it is.
+
+use gfs_memory_files::{Fault, FileOperation};
+use rustix::io::Errno;
+
+use super::*;
+
+const CHUNKS: u64 = 12;
+
+/// A store that was killed after three appends to each chunk. `before_last` is called before the last of these rounds.
+fn killed(before_last: impl FnOnce(&Store)) -> (MemoryFiles, Arc<dyn Files>) {
+    let (memory, files) = memory();
+    let store = open_in(&files, 1).unwrap();
+    let round = |serial| {
+        for chunk in 1..=CHUNKS {
+            store.apply(handle(chunk), &append(serial, record(chunk, serial))).unwrap().wait().unwrap();
+            store.set_commit_mark(handle(chunk), version(1), Serial::from_raw(serial)).unwrap();
+        }
+    };
+    for chunk in 1..=CHUNKS {
+        store.create(handle(chunk), version(1)).unwrap();
+    }
+    round(1);
+    round(2);
+    before_last(&store);
+    round(3);
+    memory.die_after(0);
+    drop(store);
+    memory.kill();
+    (memory, files)
+}
+
+fn record(chunk: u64, serial: u64) -> Bytes {
+    pattern(100, 10 * chunk + serial)
+}
+
+fn is_whole(store: &Store, chunk: u64) -> bool {
+    let all = [1, 2, 3].map(|serial| record(chunk, serial)).concat();
+    whole(store, handle(chunk)).is_ok_and(|bytes| bytes == all)
+        && !store.state(handle(chunk)).unwrap().partial
+}
+
+#[test]
+fn second_copies_replace_the_identity_and_each_table() {
+    let kind = background::checkpoint::CheckpointKind::Periodic;
+    let (original, _) =
+        killed(|store| background::checkpoint::checkpoint(&store.inner.disks[0], kind).unwrap());
+    let mut names: Vec<String> = original.paths().iter().map(|path| path.display().to_string()).collect();
+    names.retain(|name| (name.contains("table-") || name.contains("identity")) && !name.contains('.'));
+    assert_eq!(names.len(), 3);
+    for name in names {
+        let memory = original.duplicate();
+        let files: Arc<dyn Files> = Arc::new(memory.clone());
+        let last_bit = |path: &str| memory.file_content(path.as_ref()).unwrap().len() as u64 * 8 - 1;
+        memory.flip_bit(name.as_ref(), last_bit(&name));
+        let store = open_in(&files, 2).unwrap();
+        assert!((1..=CHUNKS).all(|chunk| is_whole(&store, chunk)), "{name}");
+        store.close().unwrap();
+        drop(store);
+        // The start has repaired the file.
+        memory.flip_bit("/disk/identity.copy".as_ref(), last_bit("/disk/identity.copy"));
+        assert!(is_whole(&open_in(&files, 3).unwrap(), 1), "{name}");
+    }
+}
+
+#[test]
+fn damaged_log_record_costs_only_its_replica() {
+    for serial in 1..=3 {
+        let (memory, files) = killed(|_| ());
+        let log = directory().join("log-00");
+        let (bytes, lost) = (memory.file_content(&log).unwrap(), record(5, serial));
+        memory.flip_bit(&log, 8 * bytes.windows(lost.len()).position(|bytes| bytes == lost).unwrap() as u64);
+        let store = open_in(&files, 2).unwrap();
+        assert!((1..=CHUNKS).all(|chunk| is_whole(&store, chunk) == (chunk != 5)), "{serial}");
+        assert!(
+            store.state(handle(5)).unwrap().partial && store.may_lack_last_mutations(handle(5)),
+            "{serial}"
+        );
+    }
+}
+
+#[test]
+fn unusable_file_costs_only_its_replica() {
+    for operation in [FileOperation::Open, FileOperation::Write] {
+        let (memory, files) = killed(|_| ());
+        memory.inject(Fault::new(&[operation], Errno::IO).in_paths("/chunks/0000000000000005-"));
+        let store = open_in(&files, 2).unwrap();
+        assert!((1..=CHUNKS).all(|chunk| store.state(handle(chunk)).unwrap().corrupt == (chunk == 5)));
+        memory.end_faults();
+        assert!((1..=CHUNKS).all(|chunk| is_whole(&store, chunk)), "{operation:?}");
+    }
+}
+
+#[test]
+fn many_unusable_files_keep_the_log_for_the_next_start() {
+    let (memory, files) = killed(|_| ());
+    memory.cut_power(&SeededRandom::new(1));
+    memory.inject(Fault::new(&[FileOperation::Open], Errno::IO).in_paths("/chunks/0"));
+    let refused = open_in(&files, 2).map(drop).unwrap_err().to_string();
+    assert!(refused.contains("/disk/chunks/0") && refused.contains("when the disk works"), "{refused}");
+    memory.end_faults();
+    let store = open_in(&files, 3).unwrap();
+    assert!((1..=CHUNKS).all(|chunk| is_whole(&store, chunk)));
+}
+
+#[test]
+fn unsynced_writes_are_compared_after_any_crash() {
+    let (_, files) = killed(|store| {
+        store.create(handle(99), version(1)).unwrap();
+        for serial in 1..=2 {
+            let unsynced = Mutation { durability: Durability::Replicated, ..append(serial, record(9, 9)) };
+            store.apply(handle(99), &unsynced).unwrap().wait().unwrap();
+            store.set_commit_mark(handle(99), version(1), Serial::from_raw(serial)).unwrap();
+        }
+    });
+    let store = open_in(&files, 2).unwrap();
+    assert_eq!([99, 1].map(|chunk| store.may_lack_last_mutations(handle(chunk))), [true, false]);
+}
