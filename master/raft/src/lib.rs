@@ -33,6 +33,7 @@ mod service;
 mod start;
 mod storage;
 mod tasks;
+mod term_scope;
 mod test_hooks;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -61,6 +62,7 @@ pub use scale::ScaleThresholds;
 pub use service::RaftService;
 pub use storage::failure::StoreFailure;
 pub use storage::store::{ReadView, SpoiledPlace};
+pub use term_scope::within_term;
 #[cfg(test)]
 use tests::fault;
 

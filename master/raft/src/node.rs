@@ -14,6 +14,7 @@ use gfs_state::lookup::read;
 use gfs_state::{Applied, Command, Master as MasterRow, Proposal, Rejected};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, RaftError};
+use openraft::impls::ProgressResponder;
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +34,8 @@ use super::storage::poison::Poison;
 use super::storage::state_machine::Notifiers;
 use super::storage::store::{ReadView, StateStore};
 use super::storage::types;
-use super::storage::types::{EncodedProposal, Metrics, Raft, TypeConfig};
+use super::storage::types::{EncodedProposal, LogLeader, Metrics, Raft, TypeConfig};
+use super::term_scope::bound_term;
 use super::timers::LeaderContact;
 use super::transport::network::Network;
 use super::transport::shared_rounds::RequestCoalescer;
@@ -154,6 +156,15 @@ pub(super) async fn propose(
     raft: &Raft,
     proposal: &Proposal,
 ) -> Result<(LogIndex, Result<Applied, Rejected>)> {
+    propose_in(None, raft, proposal).await
+}
+
+/// Like [`propose`], but only in this Raft term, if there is one.
+async fn propose_in(
+    term: Option<u64>,
+    raft: &Raft,
+    proposal: &Proposal,
+) -> Result<(LogIndex, Result<Applied, Rejected>)> {
     let bytes = proposal.encode();
     if bytes.len() > PROPOSAL_BYTES_MAX {
         let limit = PROPOSAL_BYTES_MAX as u64;
@@ -161,8 +172,14 @@ pub(super) async fn propose(
     }
     fault::try_reach("raft::propose::before").await?;
     let is_established = is_established_leader(&raft.metrics().borrow_watched());
-    let write =
-        cancel_safe(raft, |raft| async move { raft.client_write(EncodedProposal(bytes.into())).await });
+    let proposal = EncodedProposal(bytes.into());
+    let write = cancel_safe(raft, |raft| async move {
+        let Some(term) = term else { return raft.client_write(proposal).await };
+        // Guard proposed_in_later_term
+        let (responder, answer) = ProgressResponder::complete_only();
+        raft.write(proposal).with_leader(LogLeader::new(term)).responder(responder).await?;
+        answer.await.map_err(|_| Fatal::Stopped)?.map_err(RaftError::APIError)
+    });
     let written = tokio::time::timeout(PROPOSE_TIMEOUT, write)
         .await
         .map_err(|_| Error::unavailable("the command was not committed in time: its outcome is unknown"))?;
@@ -237,7 +254,8 @@ impl Node {
         // Guard level: a master stops at a command that it doesn't know, so none may enter the log too early.
         self.require_level(proposal.command.required_level()).await?;
         let waiting = trail::waiting(Place::Commit);
-        let decided = propose(&self.inner.raft, &proposal).await;
+        let term = bound_term().map(|term| self.inner.network.restart.raft_term_of(term));
+        let decided = propose_in(term, &self.inner.raft, &proposal).await;
         self.end_wait_for_masters(waiting);
         decided
     }

@@ -36,6 +36,10 @@ impl IdSkipState {
     pub(crate) fn term_for_chunkservers(&self, raft_term: u64) -> Term {
         Term::from_raw(self.first_id().saturating_add(raft_term))
     }
+    /// The reverse. A term from before the last skip of ids gives one that is long over.
+    pub(crate) fn raft_term_of(&self, term: Term) -> u64 {
+        term.raw().saturating_sub(self.first_id())
+    }
     /// The first id after the last skipped ids.
     pub(crate) fn first_id(&self) -> u64 {
         self.first_id.load(Ordering::Relaxed)

@@ -1,9 +1,13 @@
 //! Sorts the failures of the stores by what has to happen next. RocksDB and openraft pass errors on only as text.
 
+use std::fs::File;
+use std::io;
 use std::path::Path;
 
-/// RocksDB's words for a write or a sync that failed (`env/io_posix.cc`).
-const WRITES: [&str; 8] = [
+/// RocksDB's words for a write or a sync that failed (`env/io_posix.cc`, `file/writable_file_writer.h`), and ours.
+const WRITES: [&str; 10] = [
+    SYNC_FAILED,
+    "Writer has previous error",
     "While appending to file",
     "While pwrite",
     "While ftruncate",
@@ -13,6 +17,7 @@ const WRITES: [&str; 8] = [
     "While fsync",
     "While sync_file_range",
 ];
+const SYNC_FAILED: &str = "a sync has failed";
 /// How RocksDB and the standard library quote an error of the system. RocksDB may call that a corruption, too.
 const SYSTEM_ERRORS: [&str; 3] = ["IO error", "(os error ", "Can't access"];
 const DAMAGE: [&str; 3] = ["Corruption", "is damaged", "the log lacks entry"];
@@ -44,6 +49,11 @@ impl StoreFailure {
             Self::Other
         }
     }
+}
+
+/// Syncs a file of the stores. Its error ends the process, as those of RocksDB's syncs do.
+pub(crate) fn sync_file(file: &File) -> io::Result<()> {
+    file.sync_all().map_err(|error| io::Error::new(error.kind(), format!("{SYNC_FAILED}: {error}")))
 }
 
 /// Adds the next step to the text of an error of the stores in the data directory `dir`.
@@ -94,6 +104,8 @@ mod tests {
             ),
             ("when Write Snapshot: Permission denied (os error 13)", StoreFailure::Access),
             ("Corruption: block checksum mismatch: stored = 1, computed = 2", StoreFailure::Damage),
+            ("IO error: Writer has previous error.", StoreFailure::Write),
+            ("a sync has failed: Input/output error (os error 5)", StoreFailure::Write),
             ("a thread panicked", StoreFailure::Other),
         ] {
             let advised = with_next_step(error, Path::new("/d"));

@@ -317,6 +317,24 @@ impl SharedLog {
         let durable = self.vote.lock().as_ref() == Some(vote);
         durable && self.newest_vote.lock().as_ref() == Some(vote)
     }
+    /// Stops this master if these entries of the leader take the place of committed ones. That happens only if a majority has lost
+    /// entries that their disks had synced. This log is then the last copy, and must stay as it is.
+    // Guard committed_overwritten
+    pub(crate) fn check_leader_has_committed_entries(
+        &self,
+        mut ids: impl Iterator<Item = LogId>,
+    ) -> io::Result<()> {
+        let Some(committed) = *self.committed.lock() else { return Ok(()) };
+        match ids.find(|id| id.leader_id > committed.leader_id && id.index <= committed.index) {
+            None => Ok(()),
+            Some(other) => Err(self.poison.record_failure(format!(
+                "the leader lacks acknowledged changes that this master has, at least the log entries {} to {}: the disk of \
+                 another master has lost data. Keep this directory. To get these changes back and give up the later ones, stop all \
+                 masters, and run `gfs master recover` on it. To give them up, start this master with an empty directory and --join",
+                other.index, committed.index
+            ))),
+        }
+    }
     /// Whether this entry is in the log and on the disk.
     pub(crate) fn has_durable_entry(&self, id: LogId) -> io::Result<bool> {
         if let Some(has) = self.tail.read().has_durable_entry(id) {

@@ -286,7 +286,7 @@ pub(crate) fn current_live_directory(dir: &Path) -> io::Result<Option<String>> {
 
 /// Syncs a directory, which makes its names durable.
 pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
+    super::failure::sync_file(&File::open(path)?)
 }
 
 impl StateStore {

@@ -675,3 +675,17 @@ async fn master_stops_at_a_cluster_version_of_a_later_release() {
     let error = first.node.until_failed().await.to_string();
     assert!(error.contains("start this master with the newer release"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn work_of_an_earlier_term_proposes_nothing() {
+    let first = start(bootstrap()).await;
+    let earlier = first.node.leadership().borrow().term;
+    let group = [first.kill().await.restart().await];
+    make(&group, "leads").await;
+    let node = &group[0].node;
+    let term = node.leadership().borrow().term;
+    // Guard proposed_in_later_term
+    assert!(crate::within_term(earlier, node.propose(mkdir("late"))).await.is_err());
+    crate::within_term(term, node.propose(mkdir("in-time"))).await.unwrap().1.unwrap();
+    assert!(exists(node, "in-time") && !exists(node, "late"));
+}

@@ -20,6 +20,7 @@ use rocksdb::{DB, Options};
 use super::install::PreparedState;
 use super::{CURRENT, DeletableDir, column_family_names, load_applied, sync_dir};
 use crate::storage::codec::{self, SnapshotMetaRow};
+use crate::storage::failure::sync_file;
 use crate::storage::types::SnapshotMeta;
 
 const LOG_TARGET: &str = "gfs_master::raft::storage::store::checkpoint";
@@ -107,7 +108,7 @@ impl CheckpointHandle {
             let target = path.join(&file.name);
             if !is_table_file(&file.name) || fs::hard_link(&source, &target).is_err() {
                 fs::copy(&source, &target)?;
-                File::open(&target)?.sync_all()?;
+                sync_file(&File::open(&target)?)?;
             }
         }
         sync_dir(path)
@@ -156,7 +157,7 @@ pub(super) fn sync_and_write_manifest(
             Some(crc) if is_table_file(&name) => *crc,
             _ => checksum(&file)?,
         };
-        file.sync_all()?;
+        sync_file(&file)?;
         files.push(CheckpointFile { name, length, crc });
     }
     write_manifest(path, &meta, &files)?;
