@@ -222,7 +222,13 @@ impl Bench {
             given_up: dice.below(8) == 0,
             entry_count: dice.index(200_000),
         };
-        let request = Request { id, kind, offset, length: 1 + dice.small_number() % 100_000 };
+        let request = Request {
+            id,
+            kind,
+            offset,
+            length: 1 + dice.small_number() % 100_000,
+            only_extends: dice.below(8) == 0,
+        };
         match self.replica.decide_request(asked, request, recorded) {
             Ok(Decision::Ordered(order) | Decision::Seal(order)) => {
                 assert!(

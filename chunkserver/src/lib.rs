@@ -174,7 +174,7 @@ async fn serve(
     tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
     tasks.spawn(masters::stamp_renewal::run_stamp_renewal(server.clone(), stop.clone()));
     let shards = ShardService::for_server(groups.clone(), data.buffer().clone());
-    let orders = with_batches(ControlService(groups.clone())).add_service(shards);
+    let orders = with_batches(ControlService(groups.clone(), data.buffer().clone())).add_service(shards);
     accept_connections(listener, orders, &groups, &data, &stop).await;
     let ended = async { while tasks.join_next().await.is_some() {} };
     if tokio::time::timeout(END_TIMEOUT, ended).await.is_err() {

@@ -375,7 +375,7 @@ impl Cluster {
             ..Default::default()
         };
         let reply = self.control(primary).await.reconcile(request).await?.into_inner();
-        let request = pb::ActivateRequest { head, handle: CHUNK.raw(), version };
+        let request = pb::ActivateRequest { head, handle: CHUNK.raw(), version, ends_appends: false };
         self.control(primary).await.activate(request).await?;
         Ok(reply)
     }

@@ -135,6 +135,11 @@ impl PushBuffer {
         Ok(payload)
     }
 
+    /// Like [`Self::find`], and drops the data.
+    pub(crate) fn take(&self, handle: ChunkHandle, data: DataId) -> Result<Payload> {
+        self.find(handle, data).inspect(|_| self.remove(handle, data))
+    }
+
     /// Drops data whose mutation has been applied.
     pub(crate) fn remove(&self, handle: ChunkHandle, data: DataId) {
         self.inner.lock().remove((handle, data));

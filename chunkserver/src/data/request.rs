@@ -33,6 +33,8 @@ pub(crate) struct WriteRequest {
     pub(crate) data: Option<DataId>,
     /// The mark of the client's session while it has locks, or 0.
     pub(crate) lock_mark: u64,
+    /// The write is left out if the chunk reaches its end already.
+    pub(crate) only_extends: bool,
     /// How long the client waits for the answer.
     pub(crate) timeout: Duration,
 }
@@ -146,6 +148,7 @@ pub(super) fn parse_write(frame: &Frame) -> Result<WriteRequest> {
         durability: parse_durability(meta.durability)?,
         data,
         lock_mark: meta.lock_mark,
+        only_extends: meta.only_extends,
         timeout: timeout_of(&frame.head),
     })
 }

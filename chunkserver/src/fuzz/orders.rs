@@ -163,7 +163,7 @@ impl Stage {
                 })
                 .await
                 .map(drop),
-            3 => server.activate(&pb::ActivateRequest { head, handle, version }),
+            3 => server.activate(&pb::ActivateRequest { head, handle, version, ends_appends: false }),
             4 => server.exclude(&pb::ExcludeRequest { head, handle, version }).map(drop),
             5 => {
                 let other = pb::GarbageReplica { handle: number(dice, 4), version_max: version };
@@ -177,16 +177,30 @@ impl Stage {
                 let (copy, copy_version) = (number(dice, 4), number(dice, 8));
                 let length = dice.coin().then(|| u32::try_from(dice.below(2000)).unwrap_or_default());
                 let (file, index) = (number(dice, 2), u32::try_from(dice.below(9)).unwrap_or_default());
-                let request =
-                    pb::CopyReplicaRequest { head, handle, version, copy, copy_version, length, file, index };
+                let request = pb::CopyReplicaRequest {
+                    head,
+                    handle,
+                    version,
+                    copy,
+                    copy_version,
+                    length,
+                    file,
+                    index,
+                    appended: None,
+                };
                 let source = before.iter().find(|state| state.handle.raw() == handle);
                 let is_new = before.iter().all(|state| state.handle.raw() != copy);
-                server.copy_replica(&request).map(|length| {
-                    let now = server.store.state(ChunkHandle::from_raw(handle)).ok();
-                    assert_eq!(now.as_ref(), source, "a copy changed its source");
-                    let wanted = request.length.or_else(|| source.map(|source| source.length));
-                    assert!(!is_new || Some(length) == wanted);
-                })
+                server
+                    .copy_replica(
+                        &request,
+                        &crate::data::PushBuffer::new(server.environment.clock.clone(), 0),
+                    )
+                    .map(|length| {
+                        let now = server.store.state(ChunkHandle::from_raw(handle)).ok();
+                        assert_eq!(now.as_ref(), source, "a copy changed its source");
+                        let wanted = request.length.or_else(|| source.map(|source| source.length));
+                        assert!(!is_new || Some(length) == wanted);
+                    })
             }
             7 => server.inspect_replica(&pb::InspectReplicaRequest { head, handle, place: dice.coin() }).map(
                 |found| {
@@ -253,6 +267,7 @@ impl Stage {
         self.sequence += 1;
         let bytes = Bytes::copy_from_slice(dice.bytes(64));
         let request = WriteRequest {
+            only_extends: false,
             lock_mark: 0,
             handle: ChunkHandle::from_raw(handle),
             version: ChunkVersion::from_raw(version),

@@ -63,7 +63,14 @@ impl RegistrationStatus {
             }
             Err(Error::WrongCluster { .. }) if state.foreign_masters.len() < self.masters => {}
             Err(error @ (Error::WrongCluster { .. } | Error::WrongServer { .. })) => {
-                tracing::error!(master, %error, "a master refused this chunkserver");
+                let advice = match matches!(error, Error::WrongServer { .. }) {
+                    true => {
+                        ": its id belongs to another one. If the masters were restored from a backup, run \
+                        `gfs detach-disk` on each of its directories, and start it again"
+                    }
+                    false => "",
+                };
+                tracing::error!(master, %error, "a master refused this chunkserver{advice}");
                 if state.answer.get_or_insert_with(|| Err(error.clone())).is_err() {
                     self.end.cancel();
                 }

@@ -96,6 +96,9 @@ pub(crate) struct Replica {
     readable_from: ChunkVersion,
     /// At the primary: the source of the content that all members adopt at this version.
     source: Option<ContentSource>,
+    /// This server was the active primary until it stored a new version, and has adopted nothing since. So it still knows that
+    /// none of its uncommitted mutations was acknowledged or read.
+    was_primary: bool,
 }
 
 /// Identifies the content that all members adopt, by the source replica's last adopted version and its number of
@@ -135,6 +138,7 @@ impl Replica {
             validation,
             readable_from: held.version,
             source: None,
+            was_primary: false,
         }
     }
 
@@ -169,6 +173,11 @@ impl Replica {
             Role::Active(primary) => Some(primary),
             Role::None | Role::Collecting | Role::Reconciled => None,
         }
+    }
+
+    /// Whether nothing beyond the position that this replica knows to be committed was acknowledged or read.
+    pub(crate) fn knows_commit(&self) -> bool {
+        self.primary().is_some() || self.was_primary
     }
 
     fn version_mismatch_error(&self, asked: ChunkVersion) -> Error {
@@ -235,6 +244,7 @@ impl Replica {
     ) {
         assert!(held.version == grant.version);
         let counts = grant.accepts_as_source(self.us, &held);
+        self.was_primary = self.knows_commit() && participation == Participation::Base;
         // Any role at the old version ends. Only the grant's primary gets a new one, if its replica is usable.
         self.role = match participation {
             _ if grant.primary != self.us || !counts => Role::None,
@@ -298,6 +308,8 @@ impl Replica {
         // Guard committed_before_confirm: adopted content doesn't count as committed before the primary is
         // active. The exception is content that was known to be committed before and has not changed.
         let known = same && self.progress.is_all_committed();
+        // Guard former_primary_after_adopting: the new primary may commit more from now on.
+        self.was_primary = false;
         self.summary = held;
         self.progress = CommitProgress::starting_at(held.end, CommitState::committed_if(known));
     }
@@ -374,8 +386,16 @@ impl Replica {
         self.role = Role::None;
         self.grant = None;
         self.source = None;
+        self.was_primary = false;
         self.validation.is_draft = false;
         self.progress = CommitProgress::starting_at(held.end, CommitState::Committed);
+    }
+
+    /// Makes the active primary of this version refuse appends, as if the chunk were sealed.
+    pub(crate) fn end_appends(&mut self, version: ChunkVersion) {
+        if let Some(primary) = self.primary_mut(version) {
+            primary.end_appends();
+        }
     }
 
     /// Orders no more mutations until the next grant.
@@ -392,6 +412,7 @@ impl Replica {
         }
         self.validation.void_until = Some(now);
         self.validation.excluded = self.validation.excluded.max(version);
+        self.was_primary = false;
         self.role = Role::None;
         Ok(())
     }
@@ -541,12 +562,11 @@ impl Replica {
         }
         // Guard unfenced_primary_reads: the primary too serves reads only while it is validated.
         self.check_validated_within(query.max_age.max(VALIDITY), fence, now)?;
-        let active = self.primary().is_some();
         let progress = &self.progress;
         let committed = progress.committed_position();
         // Guard dirty_read: while mutations that touch the range are in flight, only the primary knows what
         // is committed.
-        let current = active || query.asked || progress.is_all_committed();
+        let current = self.knows_commit() || query.asked || progress.is_all_committed();
         match committed {
             Some(position) if !current && progress.is_range_committed(query.offset, query.length) => {
                 Ok(ReadDecision::Yes(position))

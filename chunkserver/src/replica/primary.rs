@@ -69,6 +69,8 @@ pub(crate) struct Request {
     /// First byte of a write.
     pub(crate) offset: u32,
     pub(crate) length: u32,
+    /// The write is left out if the chunk reaches its end already.
+    pub(crate) only_extends: bool,
 }
 
 /// The state that the primary keeps during a grant.
@@ -83,6 +85,8 @@ pub(crate) struct Primary {
     missing: BTreeMap<Serial, BTreeSet<ServerId>>,
     committed: Serial,
     sealed: Option<Serial>,
+    /// Whether the file has a later chunk. An append would then land in its middle.
+    has_successor: bool,
     us: ServerId,
     /// Members that failed, in the order of their failures.
     failed: Vec<FailedMember>,
@@ -109,6 +113,7 @@ impl Primary {
             missing: BTreeMap::new(),
             committed: Serial::default(),
             sealed: sealed.then(Serial::default),
+            has_successor: false,
             us,
             failed: Vec::new(),
             verdict_taken: false,
@@ -153,9 +158,14 @@ impl Primary {
         verdict
     }
 
+    pub(super) fn end_appends(&mut self) {
+        self.has_successor = true;
+    }
+
     /// The serial of the seal, if the chunk is closed to appends.
     pub(crate) fn seal_serial(&self) -> Option<Serial> {
-        self.sealed
+        // A successor needs no stored seal, which would turn a hole at the end of this chunk into padding.
+        self.sealed.or(self.has_successor.then(Serial::default))
     }
 
     /// The result of a request, if it was applied to the chunk.
@@ -184,7 +194,7 @@ impl Primary {
         recorded: StoredRequest,
         end: super::ChunkPosition,
     ) -> Result<Decision, Error> {
-        let Request { id, kind, offset, length } = request;
+        let Request { id, kind, offset, length, only_extends } = request;
         // A sync may be repeated without harm, so its id is not kept.
         if kind != MutationKind::Sync
             && let Some(outcome) = self.request_outcome(id, recorded)?
@@ -213,6 +223,10 @@ impl Primary {
             MutationKind::Write if !fits(offset) => {
                 Err(Error::bad_argument("the write goes past the end of the chunk"))
             }
+            // Guard extension_overwrites: another client has written these bytes. The answer waits for their commit.
+            MutationKind::Write if only_extends && offset + length <= end.length => {
+                Ok(Decision::Known(Outcome { offset, serial: end.serial }))
+            }
             // A sealed chunk still accepts writes at an offset. The seal only ends appends, which continue in
             // the next chunk.
             MutationKind::Write if room => Ok(Decision::Ordered(order(kind, offset, Some(id)))),
@@ -222,7 +236,7 @@ impl Primary {
             MutationKind::Append if length > record_max => {
                 Err(Error::TooLarge { what: "record".into(), size: length.into(), limit: record_max.into() })
             }
-            MutationKind::Append => match self.sealed {
+            MutationKind::Append => match self.seal_serial() {
                 Some(seal) => Ok(Decision::Sealed(seal)),
                 None if room && fits(end.length) => Ok(Decision::Ordered(order(kind, end.length, Some(id)))),
                 None => Ok(Decision::Seal(without_data(MutationKind::Seal))),

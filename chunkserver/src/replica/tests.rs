@@ -210,8 +210,11 @@ impl Bench {
                     _ => (MutationKind::Sync, 0, 0),
                 };
                 let recorded = recorded(&self.recorded, id);
-                let decision =
-                    replica.decide_request(here, Request { id, kind, offset, length }, recorded)?;
+                let decision = replica.decide_request(
+                    here,
+                    Request { id, kind, offset, length, only_extends: false },
+                    recorded,
+                )?;
                 if let Decision::Ordered(order) | Decision::Seal(order) = &decision {
                     replica.record_ordered(order);
                     self.recorded.extend(order.request.map(|id| (id, order.offset)));

@@ -2,17 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId, Uuid};
+use gfs_proto::id::{
+    ChunkHandle, ChunkIndex, ChunkVersion, DataId, EntryId, RequestId, Serial, ServerId, Uuid,
+};
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::{Error, Result, fault, pb};
 use parking_lot::Mutex;
 
+use crate::data::PushBuffer;
 use crate::replica::{CommitState, Grant, Participation, Replica};
 use crate::requests::trace;
 use crate::state::change_journal::Change;
 use crate::state::chunk::{State, summary_of};
 use crate::state::server::Chunkserver;
-use crate::store::{CopyOptions, Lineage, Membership, Requests, VersionedChunk};
+use crate::store::{
+    CopyOptions, Durability, FIRST_RESERVED_CLIENT, Lineage, Membership, Mutation, Requests, VersionedChunk,
+};
 
 impl Chunkserver {
     /// Grant step 2: stores the version durably. The server loses any role that it had at an older version.
@@ -72,6 +77,7 @@ impl Chunkserver {
             only_damaged,
             adopted: held.adopted.raw(),
             serial: held.end.serial.raw(),
+            doubted_length: self.store.may_lack_last_mutations(handle).then_some(held.end.length),
         })
     }
 
@@ -88,6 +94,9 @@ impl Chunkserver {
             let replica = state.replica(handle)?;
             let is_new = replica.primary().is_none();
             replica.activate(version)?;
+            if request.ends_appends {
+                replica.end_appends(version);
+            }
             if is_new {
                 trace::log_became_primary(handle, version);
             }
@@ -114,13 +123,15 @@ impl Chunkserver {
     /// Copies a replica locally, for a file that is about to be written (GFS §3.4) or that is truncated. The
     /// copy serves no reads before a heartbeat answer validates it. Waits for the disk, but never locks a
     /// chunk for the whole copy.
-    pub(crate) fn copy_replica(&self, request: &pb::CopyReplicaRequest) -> Result<u32> {
+    pub(crate) fn copy_replica(&self, request: &pb::CopyReplicaRequest, pushed: &PushBuffer) -> Result<u32> {
         self.check_order_and_note_term(request.head.clone())?;
         let source = VersionedChunk {
             handle: parse_chunk_handle(request.handle)?,
             version: ChunkVersion::from_raw(request.version),
         };
         let (VersionedChunk { handle: copy, version }, options) = self.parse_copy(source.handle, request)?;
+        let appended =
+            request.appended.as_ref().map(|meta| self.append_for_copy(request, meta, pushed)).transpose()?;
         // An earlier copy is loaded first, and stays loaded meanwhile.
         let earlier = self.find_chunk(copy);
         let _only_one = CopyInProgress::begin(&self.copying, copy)?;
@@ -128,6 +139,13 @@ impl Chunkserver {
             chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
         }
         let made = self.store.copy(source, VersionedChunk { handle: copy, version }, options);
+        let made = made.and_then(|made| match &appended {
+            Some(mutation) if made.serial < mutation.serial => {
+                self.store.apply(copy, mutation)?.wait()?;
+                self.store.state(copy)
+            }
+            Some(_) | None => Ok(made),
+        });
         let made = made.inspect_err(|_| self.delete_failed_copy(copy, version));
         let made = summary_of(&made.map_err(|error| self.to_wire_error(&error))?);
         self.with_chunk_or_create(copy, |state| {
@@ -142,6 +160,36 @@ impl Chunkserver {
         })?;
         tracing::debug!(handle = %source.handle, %copy, length = made.end.length, "replica copied");
         Ok(made.end.length)
+    }
+
+    /// The first mutation of a copy: the bytes that a client has pushed for the original.
+    fn append_for_copy(
+        &self,
+        order: &pb::CopyReplicaRequest,
+        meta: &pb::WriteMeta,
+        pushed: &PushBuffer,
+    ) -> Result<Mutation> {
+        let handle = ChunkHandle::from_raw(order.handle);
+        let request = meta.request.map(RequestId::from).filter(|id| id.client < FIRST_RESERVED_CLIENT);
+        let (Some(request), Some(data)) = (request, DataId::from_slice(&meta.data_id)) else {
+            return Err(Error::bad_argument("the append lacks its request id or the id of its data"));
+        };
+        let data = pushed.take(handle, data)?.bytes;
+        let offset = self.store.state(handle).map_err(|error| self.to_wire_error(&error))?.length;
+        if order.length != Some(offset) || data.len() != meta.length as usize {
+            return Err(Error::Changed { what: handle.to_string() });
+        }
+        Ok(Mutation {
+            version: ChunkVersion::from_raw(order.copy_version),
+            serial: Serial::default().next(),
+            kind: pb::MutationKind::Append,
+            offset,
+            data,
+            block_crcs: Vec::new(),
+            request: Some(request),
+            first_unacked: 0,
+            durability: Durability::Synced,
+        })
     }
 
     /// The copy that an order asks for.
@@ -210,7 +258,9 @@ impl Chunkserver {
                 corrupt_blocks: bad.corrupt.count(),
                 unreadable_blocks: bad.unreadable.count(),
                 committed_length: committed.map(|committed| committed.length),
-                committed_serial: replica.primary().and(committed).map(|committed| committed.serial.raw()),
+                committed_serial: committed
+                    .filter(|_| replica.knows_commit())
+                    .map(|committed| committed.serial.raw()),
                 ..Default::default()
             })
         });

@@ -8,10 +8,11 @@ use gfs_proto::pb::chunkserver_server::Chunkserver as Service;
 use gfs_proto::trail::{self, Place, keep_worst};
 use tonic::{Request, Response, Status};
 
+use crate::data::PushBuffer;
 use crate::state::groups::Groups;
 
 #[derive(Clone, Debug)]
-pub(crate) struct ControlService(pub(crate) Arc<Groups>);
+pub(crate) struct ControlService(pub(crate) Arc<Groups>, pub(crate) Arc<PushBuffer>);
 
 /// Maximum number of spans in an answer. The leader joins the answers of all chunkservers.
 const NOTES_MAX: usize = 256;
@@ -51,7 +52,8 @@ impl Service for ControlService {
 
     async fn copy_replica(&self, request: Request<pb::CopyReplicaRequest>) -> Reply<pb::CopyReplicaReply> {
         let server = self.0.for_order(request.get_ref().handle)?.clone();
-        let copy = move || server.copy_replica(&request.into_inner());
+        let pushed = self.1.clone();
+        let copy = move || server.copy_replica(&request.into_inner(), &pushed);
         let _waiting = trail::waiting(Place::Disk);
         let length = self.0.root.environment.workers.run(copy).await??;
         Ok(Response::new(pb::CopyReplicaReply { length }))

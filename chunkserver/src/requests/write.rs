@@ -465,8 +465,8 @@ fn to_replica_request(request: &WriteRequest) -> Result<Request> {
     {
         return Err(Error::bad_argument("the mutation has no request id"));
     }
-    let WriteRequest { kind, offset, length, .. } = *request;
-    Ok(Request { id: request.request, kind, offset, length })
+    let WriteRequest { kind, offset, length, only_extends, .. } = *request;
+    Ok(Request { id: request.request, kind, offset, length, only_extends })
 }
 
 fn to_store_mutation(

@@ -49,7 +49,7 @@ impl Cluster {
             ..Default::default()
         };
         let reply = self.control(server).await.reconcile(reconcile).await?.into_inner();
-        let activate = pb::ActivateRequest { head, handle, version };
+        let activate = pb::ActivateRequest { head, handle, version, ends_appends: false };
         self.control(server).await.activate(activate).await?;
         Ok(reply)
     }

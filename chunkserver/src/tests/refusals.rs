@@ -134,7 +134,8 @@ async fn reconciliation_succeeds_only_if_all_members_adopt() {
 
 /// Asks server 1 whether it is the active primary of version 1.
 async fn is_active(cluster: &Cluster) -> Result<()> {
-    let request = pb::ActivateRequest { head: Cluster::head(1), handle: CHUNK.raw(), version: 1 };
+    let request =
+        pb::ActivateRequest { head: Cluster::head(1), handle: CHUNK.raw(), version: 1, ends_appends: false };
     cluster.control(1).await.activate(request).await.map(drop).map_err(Error::from)
 }
 

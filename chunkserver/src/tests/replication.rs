@@ -131,7 +131,8 @@ async fn restarted_primary_keeps_its_data_but_not_its_role() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     // Neither a late activation nor a repeated order makes the server primary again.
-    let request = pb::ActivateRequest { head: Cluster::head(1), handle: CHUNK.raw(), version: 1 };
+    let request =
+        pb::ActivateRequest { head: Cluster::head(1), handle: CHUNK.raw(), version: 1, ends_appends: false };
     assert!(cluster.control(1).await.activate(request).await.is_err());
     cluster.grant(2, &[1, 2], &[1, 2]).await.unwrap();
     assert_eq!(cluster.append(1, &under(2, &again), b"more").await.unwrap().offset, 4);

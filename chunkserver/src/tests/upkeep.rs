@@ -54,7 +54,9 @@ pub(crate) fn lead(server: &Chunkserver, handle: u64) {
         ..Default::default()
     };
     server.store_version(request).unwrap();
-    server.activate(&pb::ActivateRequest { head: Cluster::head(1), handle, version: 1 }).unwrap();
+    server
+        .activate(&pb::ActivateRequest { head: Cluster::head(1), handle, version: 1, ends_appends: false })
+        .unwrap();
 }
 
 /// Appends ten bytes to a chunk in the store.

@@ -114,7 +114,7 @@ impl Cluster {
         let (mut control, head) = (self.control(primary).await, group.head(primary));
         let request = pb::ReconcileRequest { head: head.clone(), handle, version, ..Default::default() };
         control.reconcile(request).await.unwrap();
-        control.activate(pb::ActivateRequest { head, handle, version }).await.unwrap();
+        control.activate(pb::ActivateRequest { head, handle, version, ends_appends: false }).await.unwrap();
     }
 
     /// Makes chunk 1 of a group on server 1, with the group's path as its content. Session 1 of the group writes it.

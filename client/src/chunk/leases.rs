@@ -146,11 +146,11 @@ impl Core {
         while index.raw() >= seen() {
             if seen() >= part_end && index.raw().saturating_sub(seen()) as usize > ADDED_AT_A_TIME {
                 part_end = seen().saturating_add(HOLE_PART_CHUNKS).min(index.raw());
-                self.try_add_chunks_together(file, part_end, timeout).await?;
+                self.try_add_chunks_together(file, part_end, index, timeout).await?;
                 continue;
             }
             // If another client was faster, the master returns that client's chunk, maybe a later one (trap T10).
-            if let Some(lease) = self.add_chunk(file, seen(), timeout).await?
+            if let Some(lease) = self.add_chunk(file, seen(), index, timeout).await?
                 && lease.index == index
             {
                 return Ok(Some(lease));
@@ -162,8 +162,15 @@ impl Core {
     /// Adds chunks until the file has `count`, with overlapping grants. Stops early if a request has overtaken the one before
     /// it: an older leader refuses that at once, and a newer one after a short wait.
     #[gfs_transport::boxed]
-    async fn try_add_chunks_together(&self, file: &FileState, count: u32, timeout: Duration) -> Result<()> {
-        let adds = stream::iter(file.chunk_count()..count).map(|index| self.add_chunk(file, index, timeout));
+    async fn try_add_chunks_together(
+        &self,
+        file: &FileState,
+        count: u32,
+        last: ChunkIndex,
+        timeout: Duration,
+    ) -> Result<()> {
+        let adds =
+            stream::iter(file.chunk_count()..count).map(|index| self.add_chunk(file, index, last, timeout));
         match adds.buffered(ADDED_AT_A_TIME).map_ok(drop).try_collect().await {
             Err(Error::BadArgument { .. }) => Ok(()),
             added => added,
@@ -239,14 +246,25 @@ impl Core {
             .ok_or_else(|| Error::internal("a master answered without a lease"))
     }
 
-    /// Adds the chunk at index `count`. Returns `None` if the chunk exists already and has no lease now.
+    /// Adds the chunk at index `count`, on the way to `last`. Returns `None` if the chunk exists already and has no lease now.
     #[gfs_transport::boxed]
-    async fn add_chunk(&self, file: &FileState, count: u32, timeout: Duration) -> Result<Option<Arc<Lease>>> {
+    async fn add_chunk(
+        &self,
+        file: &FileState,
+        count: u32,
+        last: ChunkIndex,
+        timeout: Duration,
+    ) -> Result<Option<Arc<Lease>>> {
         let id = file.id.raw();
         let (reply, asked_at) = self
             .sessions
             .change_once(timeout, |mut master, request| {
-                let message = pb::AddChunkRequest { request: Some(request), file: id, expected_count: count };
+                let message = pb::AddChunkRequest {
+                    request: Some(request),
+                    file: id,
+                    expected_count: count,
+                    last_index: last.raw(),
+                };
                 let asked_at = self.now();
                 async move {
                     master.add_chunk(message).await.map(|response| response.map(|reply| (reply, asked_at)))

@@ -63,6 +63,8 @@ pub(crate) struct PendingMutation {
     pub(crate) payload: Payload,
     pub(crate) durability: pb::Durability,
     pub(crate) path: DataPath,
+    /// The write is left out if the chunk reaches its end already.
+    pub(crate) only_extends: bool,
     /// Id under which the data was pushed. After a new grant most members still have the data, and the
     /// primary sends it to the others.
     pub(crate) pushed: Option<DataId>,
@@ -87,6 +89,7 @@ impl PendingMutation {
             payload,
             durability,
             path: DataPath::Chain,
+            only_extends: false,
             pushed: None,
             waited: Duration::ZERO,
             sent: false,
@@ -362,6 +365,9 @@ impl PendingMutation {
         self.sent = true;
         let was_in_doubt = self.request.set_in_doubt(self.kind != MutationKind::Sync);
         let reply = match self.kind {
+            MutationKind::Write if self.only_extends => {
+                links.extend(primary, &mutation, self.payload.offset, &source, timeout).await
+            }
             MutationKind::Write => {
                 links.write(primary, &mutation, self.payload.offset, &source, timeout).await
             }

@@ -314,6 +314,13 @@ impl Files for FakeMaster {
         .await
     }
 
+    async fn append_across(
+        &self,
+        _: Request<pb::AppendAcrossRequest>,
+    ) -> Result<Response<pb::FileReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn settle(&self, request: Request<pb::SettleRequest>) -> Answer<pb::FileReply> {
         self.check_age()?;
         let pb::SettleRequest { request, file, index, handle, length, .. } = request.into_inner();

@@ -339,7 +339,7 @@ impl Master for FakeMaster {
         &self,
         request: Request<pb::AddChunkRequest>,
     ) -> Result<Response<pb::AddChunkReply>, Status> {
-        let pb::AddChunkRequest { request, file, expected_count } = request.into_inner();
+        let pb::AddChunkRequest { request, file, expected_count, .. } = request.into_inner();
         self.change_once(&format!("add_chunk {expected_count}"), request, |cluster| {
             let count = cluster.writable(file)?.len();
             if count == expected_count as usize {

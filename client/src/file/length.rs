@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gfs_transport::leader::Files;
 use gfs_types::id::ChunkIndex;
+use gfs_types::size::ByteOffset;
 use gfs_types::{Error, Result, pb};
 
 use crate::chunk::leases::{CUTS_MAX, LocatedChunks};
@@ -100,6 +101,33 @@ async fn length_from_masters_or_chunks(core: &Core, file: &FileState) -> Result<
 /// The end of the last of `chunk_count` chunks that contains data. With `located`, the masters' latest answer, no chunk
 /// is read from a location that was cached before that answer.
 async fn end_of_data(
+    core: &Core,
+    file: &FileState,
+    seen: FileEnd,
+    chunk_count: u32,
+    located: Option<LocatedChunks>,
+) -> Result<u64> {
+    let mut length = search_end_backwards(core, file, seen, chunk_count, located).await?;
+    // Guard length_from_two_moments: an append across this border may have come after the look at the next chunk.
+    for _ in 0..CUTS_MAX {
+        let Some((next, 0)) = core.chunk_bytes.locate(ByteOffset::from_raw(length)).filter(|_| length > 0)
+        else {
+            break;
+        };
+        let located = core.locate_chunks(file, ChunkIndex::from_raw(next.raw() - 1), core.timeout()).await?;
+        if located.chunk_count <= next.raw() {
+            break;
+        }
+        let again =
+            search_end_backwards(core, file, file.known_end(), located.chunk_count, Some(located)).await?;
+        if std::mem::replace(&mut length, again) == again {
+            break;
+        }
+    }
+    Ok(length)
+}
+
+async fn search_end_backwards(
     core: &Core,
     file: &FileState,
     seen: FileEnd,

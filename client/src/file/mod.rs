@@ -2,6 +2,7 @@
 //!
 //! May use: `values`, `state`, `namespace`, `chunk`.
 
+mod border_lock;
 pub(crate) mod directory_usage;
 pub(crate) mod hold_open;
 pub(crate) mod length;

@@ -146,7 +146,9 @@ pub(crate) async fn read_full_piece(
     // shorter than the piece: its unwritten rest reads as zeros (traps T13, T39).
     let end = file.known_end();
     let ends_here = end.length <= start.saturating_add(core.chunk_bytes.raw().into());
-    let bytes = if ends_here { piece.within + piece.length } else { 0 };
+    // The end may lie before that of the piece if the file was truncated since the read began.
+    let in_chunk = u32::try_from(end.length.saturating_sub(start)).unwrap_or(u32::MAX);
+    let bytes = if ends_here { in_chunk.min(piece.within + piece.length) } else { 0 };
     let known = AcknowledgedBytes { bytes, handle: end.handle };
     let bytes = read_piece_with(core, file, piece, known, patience).await?.bytes;
     if bytes.len() == piece.length as usize {

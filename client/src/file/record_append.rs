@@ -31,12 +31,14 @@ pub(crate) enum AppendOutcome {
     WrittenAt(u32),
     /// The record was not written, and never will be.
     NotWritten,
+    /// The record is not there, and the chunk is gone, or a copy that takes appends has replaced it.
+    Reopened,
 }
 
 impl OpenFile {
     /// Appends one record whole and exactly once, at an offset that the system chooses (GFS §3.3). Returns
     /// this offset. The record may be at most a quarter of a chunk long. Several clients may append at the
-    /// same time. Don't mix appends with writes at offsets in one file.
+    /// same time. Don't mix appends with writes past the end of one file.
     pub(crate) async fn append(&self, record: Bytes) -> Result<u64> {
         self.append_via(record, DataPath::Chain).await
     }
@@ -108,29 +110,37 @@ impl OpenFile {
                 durability.into(),
             );
             unit.path = path;
-            let sealed = match queue.commit(&self.core, &self.state, unit).await {
+            match queue.commit(&self.core, &self.state, unit).await {
                 Ok(reply) => {
                     self.state.add_write(index, queue.grant().handle, reply.committed_length);
                     return Ok(self.record_append_and_get_offset(&queue, reply.offset, length));
                 }
-                Err(error @ Error::Sealed { .. }) => error,
-                Err(Error::NotFound { .. }) if index.raw() >= self.state.chunk_count() && cuts < CUTS_MAX => {
-                    // Another client has truncated the file. If an earlier attempt had written the record, it
-                    // was cut off too: append it at the new end.
+                Err(Error::Sealed { .. }) => {}
+                Err(Error::NotFound { .. }) if cuts < CUTS_MAX => {
+                    // Another client has truncated the file, or has removed an empty chunk. If an earlier attempt had written
+                    // the record, it was cut off too: append it at the new end.
                     cuts += 1;
+                    self.core.refresh_chunk_count(&self.state, self.core.timeout()).await?;
                     index = self.chunk_to_try_first().await?;
                     continue;
                 }
                 Err(error) => return Err(error),
-            };
+            }
             // Guard next_without_asking: an earlier attempt may have written the record into this chunk, so
             // ask its primary before trying the next chunk.
-            let outcome = self.ask_append_outcome(index, request.id(), &sealed).await;
+            let outcome = self.ask_append_outcome(index, request.id()).await;
             match outcome.inspect_err(|_| mark_in_doubt())? {
                 AppendOutcome::WrittenAt(offset) => {
                     return Ok(self.record_append_and_get_offset(&queue, offset, length));
                 }
                 AppendOutcome::NotWritten => index = self.find_or_add_chunk_after(index).await?,
+                AppendOutcome::Reopened if cuts < CUTS_MAX => {
+                    cuts += 1;
+                    index = index.min(ChunkIndex::from_raw(self.state.chunk_count().saturating_sub(1)));
+                }
+                AppendOutcome::Reopened => {
+                    return Err(Error::Busy { what: format!("the end of file {}", self.id()) });
+                }
             }
         }
     }
@@ -191,7 +201,6 @@ impl OpenFile {
         &self,
         index: ChunkIndex,
         request: RequestId,
-        sealed: &Error,
     ) -> Result<AppendOutcome> {
         let mut backoff = self.core.backoff();
         let mut failed: Option<Arc<Lease>> = None;
@@ -204,6 +213,12 @@ impl OpenFile {
                 None => self.core.lease_or_add_new_chunk(&self.state, index, timeout).await,
                 Some(lease) => self.core.replace_failed_lease(&self.state, lease, None, timeout).await,
             };
+            if matches!(lease, Err(Error::NotFound { .. }))
+                && self.core.refresh_chunk_count(&self.state, timeout).await.is_ok()
+                && index.raw() >= self.state.chunk_count()
+            {
+                return Ok(AppendOutcome::Reopened);
+            }
             // Until the primary answers, the outcome of earlier attempts is unknown.
             let lease = lease.map_err(|error| backoff.deadline_error(&error))?;
             let links = self.core.links.showing(&lease.passes);
@@ -212,7 +227,7 @@ impl OpenFile {
                 Ok(outcome) => match outcome.offset {
                     Some(offset) => return Ok(AppendOutcome::WrittenAt(offset)),
                     None if outcome.sealed => return Ok(AppendOutcome::NotWritten),
-                    None => backoff.pause(sealed).await?,
+                    None => return Ok(AppendOutcome::Reopened),
                 },
                 Err(error) => {
                     backoff.pause(&error).await?;

@@ -2,27 +2,38 @@
 
 use bytes::Bytes;
 use gfs_transport::leader::Files;
+use gfs_types::frame::Payload;
 use gfs_types::{Result, pb};
 
 use crate::file::open_file::OpenFile;
 use crate::values::attributes::Attributes;
 
 impl OpenFile {
-    /// Shortens the file, or lengthens it with zeros, and returns its attributes.
-    ///
-    /// A lengthened file gets all its chunks at once, which takes time if there are thousands. Don't lengthen
-    /// a file while other programs write beyond its end.
+    /// Lengthens the file with zeros if it is shorter, and returns its attributes. No byte that another client writes meanwhile is
+    /// changed. The file gets all its chunks at once, which takes time if there are thousands.
+    #[gfs_transport::boxed]
+    pub(crate) async fn extend(&self, length: u64) -> Result<Attributes> {
+        if length > self.len().await? { self.write_last_zero(length).await } else { self.attributes().await }
+    }
+
+    async fn write_last_zero(&self, length: u64) -> Result<Attributes> {
+        // Add the chunks before the write. This may take long, and must not use up the write's timeout.
+        let (last, within) = self.locate_offset(length - 1)?;
+        self.core.lease_or_regrow_file(&self.state, last, self.core.timeout()).await?;
+        let mut zero = self.new_write(Payload::new(within, Bytes::from_static(&[0]))).await?;
+        zero.only_extends = true;
+        self.commit_write(last, zero).await?;
+        match self.try_report_length().await {
+            Some(attributes) => Ok(attributes),
+            None => self.attributes().await,
+        }
+    }
+
+    /// Shortens the file, or lengthens it as [`Self::extend`] does, and returns its attributes.
     #[gfs_transport::boxed]
     pub(crate) async fn truncate(&self, length: u64) -> Result<Attributes> {
         if length > self.len().await? {
-            // Add the chunks before the write. This may take long, and must not use up the write's timeout.
-            let (last, _) = self.locate_offset(length - 1)?;
-            self.core.lease_or_regrow_file(&self.state, last, self.core.timeout()).await?;
-            self.write_at(length - 1, Bytes::from_static(&[0])).await?;
-            if let Some(attributes) = self.try_report_length().await {
-                return Ok(attributes);
-            }
-            return self.attributes().await;
+            return self.write_last_zero(length).await;
         }
         let file = self.id().raw();
         let call = |mut files: Files, request| async move {

@@ -1,65 +1,54 @@
 //! Appends without padding, like POSIX `O_APPEND`, for files that other programs read as plain bytes.
 //!
-//! Records are appended to the last chunk with data. If a record does not fit, the chunk is sealed and takes
-//! no more appends. One client at a time then writes its record across the border to the next chunk. Later
-//! appends go to that next chunk.
+//! Records are appended to the last chunk with data. If a record does not fit, the chunk is sealed, and the leader appends the
+//! record across the border (docs/develop/protocol.md, Appends without padding). Later appends go to the next chunk.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use gfs_transport::outcome::mark_in_doubt;
 use gfs_types::frame::Payload;
-use gfs_types::id::{ChunkIndex, EntryId};
+use gfs_types::id::{ChunkIndex, DataId, RequestId};
 use gfs_types::pb::MutationKind;
-use gfs_types::time::Moment;
-use gfs_types::{Error, Result};
+use gfs_types::{Error, Result, pb};
 
-use crate::chunk::mutations::{PendingMutation, UnsyncedMutations};
+use crate::chunk::leases::CUTS_MAX;
+use crate::chunk::mutations::{ATTEMPT_TIMEOUT, PendingMutation, UnsyncedMutations};
 use crate::file::open_file::OpenFile;
 use crate::file::read::UNIT_BYTES;
 use crate::file::record_append::AppendOutcome;
+use crate::state::core::unimplemented_to_not_upgraded;
+use crate::state::file_state::FileEnd;
 use crate::state::session::DataRequestIdGuard;
-use crate::values::address::At;
-use crate::values::changes::{Condition, New, RemoveOptions};
-use crate::values::unfinished_names::unfinished_name;
+use gfs_transport::leader::Master;
 
-/// How long a client may take to write across a chunk border before it gives up.
-const CROSSING_MS_MAX: u64 = 10_000;
-/// How long one client may hold a [`BorderLock`] before others may break it. Its holder has given up by then.
-const TURN_MAX: Duration = Duration::from_millis(2 * CROSSING_MS_MAX);
 /// How many times one append may start again because other clients have moved on to the next chunk, or have
 /// truncated the file.
-const ROUNDS_MAX: u32 = 64;
+const ROUNDS_MAX: u32 = 256;
 
 /// Data to append without padding. If [`File::append_repeatable`](crate::fs::File::append_repeatable) fails, call it
 /// again with the same value: the data is stored once, however many attempts there were.
 #[derive(Debug)]
 pub struct Appending {
-    data: Bytes,
+    pub(super) data: Bytes,
     /// All attempts have the same request id.
     request: Option<Arc<DataRequestIdGuard>>,
     /// The chunk that may have the data, because an attempt there had no answer.
     tried: Option<ChunkIndex>,
-    /// The offset at which the data may be, because a write across a chunk border had no answer.
-    crossed: Option<u64>,
+    /// The offset at which the data may be, because a write under the lock of earlier releases had no answer.
+    pub(super) written_under_lock: Option<u64>,
 }
 
 impl Appending {
     /// Data that no attempt has sent yet.
     pub fn new(data: Bytes) -> Self {
-        Self { data, request: None, tried: None, crossed: None }
+        Self { data, request: None, tried: None, written_under_lock: None }
     }
     /// The data.
     pub fn data(&self) -> &Bytes {
         &self.data
     }
-}
-
-/// The right to write across a chunk border: a lock file in the cluster, which one client at a time can create.
-struct BorderLock {
-    at: At,
-    id: EntryId,
 }
 
 impl OpenFile {
@@ -83,27 +72,70 @@ impl OpenFile {
             return Ok(offset);
         }
         let request = self.reuse_or_begin_request(append).await?;
+        let (mut backoff, mut cuts) = (self.core.backoff(), 0);
         for _ in 0..ROUNDS_MAX {
             let index = match append.tried {
                 Some(index) => index,
                 None => self.last_chunk_with_data().await?,
             };
-            match self.append_to_chunk(index, &request, append).await {
+            match self.append_in_or_after(index, &request, append).await {
                 Ok(Some(offset)) => return Ok(offset),
+                Ok(None) if append.tried.is_some() => backoff.pause(&self.end_is_busy()).await?,
                 Ok(None) => {}
-                // Another client has truncated the file: look for its new end.
-                Err(Error::NotFound { .. }) if index.raw() >= self.state.chunk_count() => {
-                    append.tried = None;
+                // Another client has truncated the file, or has removed an empty chunk: look for the end again.
+                Err(Error::NotFound { .. }) if cuts < CUTS_MAX => {
+                    cuts += 1;
+                    self.core.refresh_chunk_count(&self.state, self.core.timeout()).await?;
+                    append.tried = append.tried.filter(|tried| tried.raw() < self.state.chunk_count());
                     self.state.forget_end();
-                    continue;
                 }
                 Err(error) => return Err(error),
             }
-            if let Some(offset) = self.try_append_across_border(index, append).await? {
-                return Ok(offset);
-            }
         }
-        Err(Error::Busy { what: format!("the end of file {}, where other clients write,", self.id()) })
+        Err(self.end_is_busy())
+    }
+
+    fn end_is_busy(&self) -> Error {
+        Error::Busy { what: format!("the end of file {}, where other clients write,", self.id()) }
+    }
+
+    /// One attempt. `None` if the end of the file is elsewhere by now.
+    async fn append_in_or_after(
+        &self,
+        index: ChunkIndex,
+        request: &Arc<DataRequestIdGuard>,
+        append: &mut Appending,
+    ) -> Result<Option<u64>> {
+        let was_tried = append.tried.is_some();
+        if let Some(offset) = self.append_to_chunk(index, request, append).await? {
+            return Ok(Some(offset));
+        }
+        let length = self.len().await?;
+        let start = self.core.chunk_bytes.start_of(index).raw();
+        if !(start..=start + u64::from(self.core.chunk_bytes.raw())).contains(&length) {
+            // Guard crossing_not_asked_again: the new bytes may be those of an earlier attempt, which has succeeded just now.
+            if was_tried && length > start {
+                self.core.cache.purge(self.id());
+                if let Some(offset) = self.append_to_chunk(index, request, append).await? {
+                    return Ok(Some(offset));
+                }
+            }
+            append.tried = None;
+            self.state.forget_end();
+            return Ok(None);
+        }
+        match self.try_append_across(length, request.id(), append).await {
+            Err(Error::NotUpgraded { .. }) if !was_tried => self.try_append_under_lock(length, append).await,
+            // Ask the chunk once more before the attempt counts as failed.
+            Err(Error::NotUpgraded { .. }) => match self.append_to_chunk(index, request, append).await? {
+                Some(offset) => Ok(Some(offset)),
+                None => {
+                    append.tried = None;
+                    self.try_append_under_lock(length, append).await
+                }
+            },
+            crossed => Ok(crossed?.then_some(length)),
+        }
     }
     /// The request id for the attempts to append this data.
     async fn reuse_or_begin_request(&self, append: &mut Appending) -> Result<Arc<DataRequestIdGuard>> {
@@ -154,14 +186,14 @@ impl OpenFile {
                 Ok(Some(self.record_append_and_get_offset(&queue, reply.offset, length)))
             }
             // An earlier attempt may have written the record.
-            Err(sealed @ Error::Sealed { .. }) => {
-                let outcome = self.ask_append_outcome(index, request.id(), &sealed).await;
+            Err(Error::Sealed { .. }) => {
+                let outcome = self.ask_append_outcome(index, request.id()).await;
                 match outcome.inspect_err(|_| mark_in_doubt())? {
                     AppendOutcome::WrittenAt(offset) => {
                         Ok(Some(self.record_append_and_get_offset(&queue, offset, length)))
                     }
-                    AppendOutcome::NotWritten => {
-                        append.tried = None;
+                    AppendOutcome::NotWritten | AppendOutcome::Reopened => {
+                        append.tried = tried_before;
                         Ok(None)
                     }
                 }
@@ -170,97 +202,73 @@ impl OpenFile {
         }
     }
 
-    /// Writes a record across the border after chunk `index`, which is sealed. Returns `None` if other
-    /// clients have already written to the next chunk.
-    async fn try_append_across_border(
+    /// Lets the leader append the data at `offset`, in one step for all readers. False if the file may not end there any more; the
+    /// chunk of `offset` then tells whether an attempt has succeeded.
+    #[gfs_transport::boxed]
+    async fn try_append_across(
         &self,
-        index: ChunkIndex,
+        offset: u64,
+        request: RequestId,
         append: &mut Appending,
-    ) -> Result<Option<u64>> {
-        let crossing = async {
-            let length = self.len().await?;
-            if self.locate_offset(length.saturating_sub(1))?.0 != index {
-                return Ok(None);
-            }
-            append.crossed = Some(length);
-            self.write_at(length, append.data.clone()).await?;
-            Ok(Some(length))
-        };
-        self.with_border_lock(crossing).await
-    }
-    /// Checks the outcome of an earlier, unanswered write across a chunk border, and completes it if it is partial.
-    /// Returns its offset, or `None` if it did not happen.
-    async fn resume_border_write(&self, append: &mut Appending) -> Result<Option<u64>> {
-        let Some(offset) = append.crossed else { return Ok(None) };
-        let data = append.data.clone();
-        let size = append.data.len() as u64;
-        let crossing = async {
-            let length = self.len().await?;
-            let present = if length > offset { self.read_at(offset, size).await? } else { Bytes::new() };
-            if present == data {
-                return Ok(Some(offset));
-            }
-            // Complete the write only if the file ends with a prefix of our data: other bytes there are another
-            // client's.
-            let is_ours = length >= offset && length - offset < size && data.starts_with(&present);
-            if is_ours {
-                self.write_at(offset, data).await?;
-            }
-            Ok(is_ours.then_some(offset))
-        };
-        let found = self.with_border_lock(crossing).await?;
-        append.crossed = found;
-        Ok(found)
-    }
-    /// Runs a call while no other client writes across a chunk border of this file.
-    async fn with_border_lock<T: Send>(&self, crossing: impl Future<Output = Result<T>> + Send) -> Result<T> {
-        let turn = self.take_border_lock().await?;
-        // Boxed to keep the callers' futures small.
-        let crossed = tokio::time::timeout(Duration::from_millis(CROSSING_MS_MAX), Box::pin(crossing)).await;
-        let mine = RemoveOptions::new().forever().only_if(Condition::is(turn.id));
-        if let Err(error) = self.core.remove(&turn.at, mine).await {
-            tracing::debug!(path = %turn.at, %error, "can't remove the lock: appends wait until it expires");
+    ) -> Result<bool> {
+        let (index, within) = self.locate_offset(offset)?;
+        let mut tail = append.data.clone();
+        let head = tail.split_to(tail.len().min((self.core.chunk_bytes.raw() - within) as usize));
+        let mut parts = vec![self.push_to_members(index, head).await?];
+        if !tail.is_empty() {
+            parts.push(self.push_to_members(index.next(), tail).await?);
         }
-        crossed.unwrap_or_else(|_| {
-            mark_in_doubt();
-            let last = format!("can't write a record across a chunk border of file {}", self.id());
-            Err(Error::DeadlineExceeded { waited_ms: CROSSING_MS_MAX, last })
-        })
+        let message = pb::AppendAcrossRequest {
+            request: None,
+            file: self.id().raw(),
+            offset,
+            append: Some(request.into()),
+            parts,
+        };
+        let call = |master: Master, request| {
+            let message = pb::AppendAcrossRequest { request: Some(request), ..message.clone() };
+            async move { unimplemented_to_not_upgraded(master.files().append_across(message).await) }
+        };
+        self.core.sessions.mark_for_write()?;
+        // Set before the attempt, because the caller may drop this call and repeat it.
+        let tried_before = append.tried.replace(index);
+        let crossed = self.core.sessions.change_once(self.core.timeout(), call).await;
+        if matches!(crossed, Err(Error::NotUpgraded { .. })) {
+            append.tried = tried_before;
+        }
+        self.core.cache.purge(self.id());
+        let reply = match crossed {
+            Err(Error::Changed { .. }) => return Ok(false),
+            reply => reply?,
+        };
+        let rev = reply.rev;
+        self.state.forget_end();
+        self.state.update_chunk_count(self.core.attributes_from_reply(reply)?.chunk_count, rev);
+        let length = offset + append.data.len() as u64;
+        self.state.update_end(FileEnd {
+            length,
+            index: self.locate_offset(length - 1)?.0,
+            ..FileEnd::default()
+        });
+        Ok(true)
     }
 
-    /// Creates the file's lock file. Waits while another client has it, and breaks the lock after [`TURN_MAX`].
-    async fn take_border_lock(&self) -> Result<BorderLock> {
-        let (name, group) = (unfinished_name(self.id().raw()), self.core.group);
-        // Guard border_lock_in_volume: a volume takes no names in the root.
-        let at = match group.is_root() {
-            true => At::from(format!("/{name}")),
-            false => At::from((group.top_directory(), name.as_str())),
-        };
-        let mut backoff = self.core.backoff();
-        let mut holder: Option<(EntryId, Moment)> = None;
-        loop {
-            let taken = match self.core.make_entry(at.clone(), New::file()).await {
-                Ok(made) => return Ok(BorderLock { at, id: made.id }),
-                Err(taken @ Error::AlreadyExists { .. }) => taken,
-                Err(error) => return Err(error),
-            };
-            let now = self.core.now();
-            match self.core.attributes(&at).await {
-                Ok(other) => {
-                    let since = holder.filter(|(id, _)| *id == other.id).map_or(now, |(_, since)| since);
-                    holder = Some((other.id, since));
-                    if now.since(since) >= TURN_MAX {
-                        let old = RemoveOptions::new().forever().only_if(Condition::is(other.id));
-                        match self.core.remove(&at, old).await {
-                            Ok(()) | Err(Error::NotFound { .. } | Error::Changed { .. }) => continue,
-                            Err(error) => return Err(error),
-                        }
-                    }
-                }
-                Err(Error::NotFound { .. }) => continue,
-                Err(error) => return Err(error),
+    /// Sends data to each member of a chunk, so that they need not reach each other. The leader leaves out those that lack it.
+    async fn push_to_members(&self, index: ChunkIndex, data: Bytes) -> Result<pb::PushedPart> {
+        let lease = self.core.lease_or_add_new_chunk(&self.state, index, self.core.timeout()).await?;
+        let id = DataId::from_bytes(self.core.environment.random.bits128());
+        let (links, payload) = (&self.core.links.showing(&lease.passes), &Payload::new(0, data));
+        let handle = lease.handle;
+        let members = lease.replicas.iter().map(|member| async move {
+            if let Err(error) = links.push(&[member.to_peer()], handle, id, payload, ATTEMPT_TIMEOUT).await {
+                tracing::debug!(%handle, server = %member.id, %error, "can't push an append");
             }
-            backoff.pause(&taken).await?;
-        }
+        });
+        join_all(members).await;
+        Ok(pb::PushedPart {
+            handle: handle.raw(),
+            data_id: id.bytes().to_vec().into(),
+            length: payload.length(),
+        })
     }
 }

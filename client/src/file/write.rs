@@ -53,10 +53,18 @@ impl OpenFile {
             writer.write(&data).await?;
             return writer.finish_without_length_report().await.map(drop);
         }
-        let durability = self.core.options.durability;
+        self.commit_write(index, self.new_write(Payload::new(within, data)).await?).await
+    }
+
+    pub(super) async fn new_write(&self, payload: Payload) -> Result<PendingMutation> {
         let request = self.core.sessions.begin_data_request().await?;
-        let unit =
-            PendingMutation::new(request, MutationKind::Write, Payload::new(within, data), durability.into());
+        Ok(PendingMutation::new(request, MutationKind::Write, payload, self.core.options.durability.into()))
+    }
+
+    pub(super) async fn commit_write(&self, index: ChunkIndex, unit: PendingMutation) -> Result<()> {
+        let durability = self.core.options.durability;
+        let end = self.core.chunk_bytes.start_of(index).raw()
+            + u64::from(unit.payload.offset + unit.payload.length());
         let mut queue = UnsyncedMutations::new(index);
         let reply = queue.commit(&self.core, &self.state, unit).await?;
         self.state.add_write(queue.index, queue.grant().handle, reply.committed_length);

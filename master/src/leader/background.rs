@@ -9,7 +9,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::task::every;
 use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::{Error, Result, fault};
-use gfs_raft::Node;
+use gfs_raft::{Node, within_term};
 use gfs_state::admin::checks::are_deletions_stopped;
 use gfs_state::admin::version_upgrade::FILL_ROWS_MAX;
 use gfs_state::chunks::lease::LEASES_PER_COMMAND_MAX;
@@ -186,7 +186,7 @@ impl Duties {
         macro_rules! ticking {
             ($name:literal, $period:expr, $tick:expr) => {
                 every($name, $period, reign.over.clone(), move || {
-                    duties.health.watch($name, async move { $tick })
+                    duties.health.watch($name, within_term(reign.term, async move { $tick }))
                 })
             };
         }
@@ -213,7 +213,10 @@ impl Duties {
             ticking!("build", BUILD_PERIOD, parts.snapshots.continue_large_snapshot(reign).await),
             ticking!("expiry", EXPIRY_PERIOD, duties.expire_trash_sessions_and_plans().await),
             ticking!("writes", WRITES_PERIOD, parts.lengths.record_reported_writes().await),
-            ticking!("lengths", WRITES_PERIOD, parts.lengths.record_final_lengths_or_revoke(reign).await),
+            ticking!("lengths", WRITES_PERIOD, {
+                parts.lengths.record_final_lengths_or_revoke(reign).await?;
+                parts.lengths.revoke_idle_leases_of_single_replicas(reign)
+            }),
             ticking!("lost", LOST_PERIOD, replace_lost_chunks(&parts.context, reign).await),
             ticking!("restore", FILES_PERIOD, finish_restore(&parts.context, reign).await),
             ticking!("former", FORMER_MASTERS_PERIOD, stop_former_masters(&parts.context, node).await),
@@ -273,7 +276,7 @@ impl Duties {
         self.log.propose(Command::ExtendLeases { leases, expires_at }).await?.map(drop).map_err(Error::from)
     }
 
-    /// The leases whose file still exists. Leases in a deleted tree are left to expire (docs/develop/decisions/0015).
+    /// The leases whose file still exists (docs/develop/decisions/0015).
     fn leases_of_writable_files(
         &self,
         extensions: BTreeMap<ChunkHandle, ChunkVersion>,
@@ -395,6 +398,7 @@ impl Duties {
         let is_over = |row: &Server| row.plans.maintenance_until.is_some_and(|until| until <= now);
         let maintained = self.soft.with(|cluster, _, _| cluster.servers_in_maintenance().clone());
         for server in maintained {
+            let _turn = self.parts.server_plans.lock().await;
             let row = read::server(&*self.log.view(), server)?;
             if !row.as_ref().is_some_and(is_over) {
                 continue;

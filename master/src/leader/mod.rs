@@ -33,6 +33,7 @@ use crate::cluster::{Cluster, Reign};
 use background::Duties;
 
 pub(crate) use background::lease_extension_threshold;
+pub(crate) use files::append_across::AppendAcross;
 pub(crate) use files::truncate::Truncation;
 pub(crate) use leases::client_leases::{ClientLease, FailureHint};
 pub(crate) use leases::copy_on_write::ChunkPosition;

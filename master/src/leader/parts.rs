@@ -36,6 +36,8 @@ pub(crate) struct LeaderParts {
     pub(crate) unlinks: Unlinks,
     pub(crate) drafts: DraftHandles,
     pub(crate) decisions: OperatorDecisions,
+    /// Held from the check of a drain or a maintenance to its command, so that no other one comes in between.
+    pub(crate) server_plans: tokio::sync::Mutex<()>,
 }
 
 impl LeaderParts {
@@ -69,6 +71,7 @@ impl LeaderParts {
             snapshots: Snapshots::new(context(), grants.clone(), writers.clone()),
             unlinks: Unlinks::new(context(), grants.clone(), writers.clone()),
             decisions: OperatorDecisions::new(context(), grants.clone(), lengths.clone()),
+            server_plans: tokio::sync::Mutex::default(),
             drafts: DraftHandles::new(context()),
             context: context(),
             servers,

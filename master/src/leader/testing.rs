@@ -63,7 +63,7 @@ impl PlainLog {
         *self.now.lock() = now;
     }
     fn check_not_lost(&self, command: &Command) -> Result<()> {
-        let adds_copy = matches!(command, Command::CopyChunk { .. } | Command::Truncate { .. });
+        let adds_copy = matches!(command, Command::CopyChunk { .. } | Command::TruncateFrozen { .. });
         if adds_copy && *self.loses_copies.lock() {
             Err(gfs_proto::Error::unavailable("no quorum"))
         } else {

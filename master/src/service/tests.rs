@@ -202,7 +202,7 @@ async fn master_serves_clients_and_survives_garbage() {
     let huge = pb::StatRequest { path: "/".to_owned() + &"x".repeat(100_000), ..Default::default() };
     assert!(master.stat(huge).await.is_err());
     // The client learns that there are too few chunkservers.
-    let add = pb::AddChunkRequest { request: id(client, 3), file: file.id, expected_count: 0 };
+    let add = pb::AddChunkRequest { request: id(client, 3), file: file.id, expected_count: 0, last_index: 0 };
     let error = Error::from(master.add_chunk(add).await.unwrap_err());
     assert_eq!(error, Error::NotEnoughServers { wanted: 2, alive: 0 });
     stage.end().await;
@@ -381,7 +381,7 @@ async fn only_members_of_a_new_chunk_are_validated() {
     let mut master = MasterClient::new(stage.channel());
     let create = pb::CreateRequest { request: id(client, 1), path: "/f".into(), replication: 0 };
     let file = master.create(create).await.unwrap().into_inner().entry.unwrap().id;
-    let add = pb::AddChunkRequest { request: id(client, 2), file, expected_count: 0 };
+    let add = pb::AddChunkRequest { request: id(client, 2), file, expected_count: 0, last_index: 0 };
     let add = async |mut master: MasterClient<Channel>| master.add_chunk(add).await;
     let added = stage.patiently(add).await.unwrap();
     let lease = added.lease.unwrap();
@@ -392,7 +392,7 @@ async fn only_members_of_a_new_chunk_are_validated() {
     assert_eq!(orders, ["activate v1", "store v1", "store v1", "store v1"]);
 
     // A second request to add this chunk gets the same chunk and its running lease.
-    let request = pb::AddChunkRequest { request: id(client, 3), file, expected_count: 0 };
+    let request = pb::AddChunkRequest { request: id(client, 3), file, expected_count: 0, last_index: 0 };
     let second = master.add_chunk(request).await.unwrap().into_inner();
     assert_eq!((second.index, second.lease.unwrap().handle), (0, lease.handle));
     let locate = pb::LocateRequest { file, count: 10, ..Default::default() };

@@ -9,7 +9,7 @@ use super::admin::{access, checks, own_volume, registration, version_upgrade, vo
 use super::change::Change;
 use super::chunks::lease::{self, BaseMembers};
 use super::chunks::{
-    add_chunk, copy_on_write, forms, replace_lost, set_replication, truncate, write_tracking,
+    add_chunk, append_across, copy_on_write, forms, replace_lost, set_replication, truncate, write_tracking,
 };
 use super::events::queues::{self, DeliveryReport};
 use super::lookup::{path_walk, permissions, read};
@@ -332,6 +332,16 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         }
         Command::NoteWrites { writes, is_final } => write_tracking::apply_reports(change, writes, *is_final),
         Command::Truncate { file, length, cut } => truncate::truncate(change, *file, *length, cut.as_ref()),
+        Command::TruncateFrozen { file, length, cut, frozen } => {
+            truncate::truncate_frozen(change, *file, *length, cut.as_ref(), frozen)
+        }
+        Command::AppendAcross { file, length, copies, frozen } => {
+            append_lock::check_not_locked(change.view(), *file, change.now())?;
+            append_across::append_across(change, *file, *length, copies, frozen)
+        }
+        Command::ConfirmRevocation { handle, version, sources, length } => {
+            lease::confirm_revocation(change, *handle, *version, sources, *length)
+        }
         Command::Hold { file, client } => held_files::hold_file(change, *file, *client),
         Command::Release { file, client } => held_files::release_file(change, *file, *client),
         Command::Fill { limit } => version_upgrade::add_old_entries_to_sums(change, *limit),

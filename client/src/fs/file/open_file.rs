@@ -204,13 +204,21 @@ impl File {
         self.run_change(self.inner.append_record(payload)).await
     }
     /// Makes the file shorter, or longer with zeros at its end. A longer file gets all its chunks at once, which takes
-    /// time if there are thousands. Don't lengthen a file while other programs write beyond its end.
+    /// time if there are thousands.
     ///
     /// # Errors
     /// As [`File::write_at`].
     pub async fn truncate(&self, length: u64) -> Result<Attributes> {
         self.run_change(self.inner.truncate(length)).await
     }
+    /// Makes the file longer, with zeros, if it is shorter than `length`. It never cuts off or changes what other clients write.
+    ///
+    /// # Errors
+    /// As [`File::write_at`].
+    pub async fn extend(&self, length: u64) -> Result<Attributes> {
+        self.run_change(self.inner.extend(length)).await
+    }
+
     /// Waits until the writes through this file are on the disks of all replicas, and its attributes are exact. Data is
     /// on the disks when a write returns, unless the connection was made with another
     /// [`Durability`](crate::fs::Durability).

@@ -28,10 +28,19 @@ pub(super) async fn list_files(fs: &Gfs, path: &str) -> Result<Vec<LogFile>> {
     let Some((directory, name)) = parsed.split() else {
         return Err(Cause::IsADirectory { path: path.to_owned() }.into());
     };
-    let listed = match fs.list(directory.as_str()).prefix(name).extended(ORDER).await {
+    let mut listed = match fs.list(directory.as_str()).prefix(name).extended(ORDER).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         listed => listed?,
     };
+    // Appends follow a link with the log's name, so readers do.
+    if let Some(link) = listed.iter_mut().find(|entry| entry.name == name && entry.is_symlink()) {
+        match fs.attributes(path).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            target => *link = Attributes { name: link.name.clone(), parent: link.parent, ..target? },
+        }
+        let id = link.id;
+        listed.retain(|entry| entry.id != id || entry.name == name);
+    }
     let files = listed.into_iter().filter(|entry| entry.is_file() && belongs_to_log(&entry.name, name));
     let mut files: Vec<_> =
         files.map(|entry| LogFile { age: age_of(&entry), is_current: entry.name == name, entry }).collect();

@@ -32,9 +32,6 @@ const ASKED_MAX: usize = 2048;
 const ASKED_AT_ONCE: usize = 64;
 /// Maximum number of leases that one step revokes because no replica can tell its chunk's committed length.
 const REVOKED_MAX: usize = 64;
-/// How many chunks at the end of a file are checked when its exact length is needed. Earlier chunks were
-/// written so long ago that their lengths are known.
-const LAST_CHUNKS: u32 = 64;
 
 #[derive(Default)]
 struct WriteReports {
@@ -44,6 +41,8 @@ struct WriteReports {
     recorded: BTreeMap<ChunkHandle, Point>,
     /// Where the next search for ended leases starts.
     searched: ChunkHandle,
+    /// The same for idle leases.
+    searched_idle: ChunkHandle,
 }
 
 /// Learns from chunkservers what clients have written, and records it in the state.
@@ -189,12 +188,11 @@ impl Lengths {
     fn last_chunks_with_uncertain_length(&self, file: EntryId) -> Result<Vec<Chunk>> {
         let view = self.context.log.view();
         let entry = read::file_by_id(&*view, file)?;
-        let from = ChunkIndex::from_raw(entry.chunk_count.saturating_sub(LAST_CHUNKS));
-        let chunks = read::file_chunks(&*view, file, from, LAST_CHUNKS as usize)?.into_iter();
         let mut uncertain = Vec::new();
-        for (_, chunk) in chunks {
-            if write_tracking::watched_chunks(&*view, chunk.handle, 1)?.items.first() == Some(&chunk.handle) {
-                uncertain.push(chunk);
+        for index in write_tracking::chunks_from_recorded_end(&*view, &entry)?.map(ChunkIndex::from_raw) {
+            let handle = read::file_chunk(&*view, file, index)?;
+            if write_tracking::watched_chunks(&*view, handle, 1)?.items.first() == Some(&handle) {
+                uncertain.push(read::chunk(&*view, handle)?);
             }
         }
         Ok(uncertain)
@@ -304,7 +302,7 @@ impl Lengths {
                     if unclear < REVOKED_MAX =>
                 {
                     unclear += 1;
-                    self.grants.start_grant(reign, handle, GrantOptions::read_only())?;
+                    self.grants.start_grant(reign, handle, GrantOptions::new(false))?;
                 }
                 Ok(None) => {}
                 Err(error) => tracing::debug!(%handle, %error, "chunk length not known yet"),
@@ -316,6 +314,31 @@ impl Lengths {
             fault::try_reach("leader::before_settle").await?;
             let writes = self.reports_of_unchanged_chunks(writes);
             self.context.log.propose(Command::NoteWrites { writes, is_final: true }).await??;
+        }
+        Ok(())
+    }
+
+    /// A lease that has run out stays in the chunk's row, and revoking it needs a replica. So a single server that is down would block
+    /// every snapshot above its files.
+    pub(crate) fn revoke_idle_leases_of_single_replicas(&self, reign: &Reign) -> Result<()> {
+        if self.context.soft.with(|cluster, _, _| cluster.servers().len()) < 2 {
+            return Ok(());
+        }
+        let mut started = 0;
+        for _ in 0..ASKED_MAX / REVOKED_MAX {
+            let ended = self.writers.take_ended_leases(&mut self.reports.lock().searched_idle, REVOKED_MAX);
+            for chunk in ended.into_iter().filter_map(|handle| self.context.chunk(handle).ok()) {
+                if chunk.members.len() == 1
+                    && chunk.lease.is_some()
+                    && !self.writers.may_have_writer(reign, &chunk)
+                {
+                    started += 1;
+                    self.grants.start_grant(reign, chunk.handle, GrantOptions::new(false))?;
+                }
+            }
+            if started >= REVOKED_MAX || self.reports.lock().searched_idle == ChunkHandle::default() {
+                break;
+            }
         }
         Ok(())
     }

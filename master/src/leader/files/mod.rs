@@ -2,6 +2,7 @@
 //!
 //! May use: `grants`, `leases`, `shared`.
 
+pub(crate) mod append_across;
 pub(crate) mod draft_handles;
 pub(crate) mod lengths;
 pub(crate) mod snapshot;

@@ -6,11 +6,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, RequestId, ServerId};
-use gfs_proto::{Error, Result, fault};
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, RequestId, ServerId};
+use gfs_proto::{Error, Result, fault, pb};
 use gfs_state::chunks::truncate::TAIL_CHUNKS_MAX;
 use gfs_state::lookup::read;
-use gfs_state::schema::command::TruncatedCopy;
+use gfs_state::schema::command::{PRECONDITIONS_LEVEL, TruncatedCopy};
 use gfs_state::{Applied, Command, Entry};
 
 use super::lengths::Lengths;
@@ -39,11 +41,11 @@ pub(crate) struct Truncation {
 }
 
 pub(crate) struct Truncations {
-    context: Arc<Context>,
-    grants: Arc<Grants>,
-    copies: Arc<Copies>,
+    pub(super) context: Arc<Context>,
+    pub(super) grants: Arc<Grants>,
+    pub(super) copies: Arc<Copies>,
     lengths: Arc<Lengths>,
-    writers: Arc<Writers>,
+    pub(super) writers: Arc<Writers>,
     /// The running truncations by request id, so that a repeated request waits for the one that it started.
     running: SharedTasks<RequestId, CommandOutcome>,
 }
@@ -66,13 +68,22 @@ impl Truncations {
         reign: &Reign,
         truncation: Truncation,
     ) -> Result<CommandOutcome> {
-        let Truncation { request, file, .. } = truncation;
         let truncations = self.clone();
         let own_reign = reign.clone();
-        let work = async move {
-            let decided = truncations.shorten_in_steps(&own_reign, truncation).await;
-            decided.inspect_err(|error| tracing::debug!(%file, %error, "truncation failed"))
-        };
+        let work = async move { truncations.shorten_in_steps(&own_reign, truncation).await };
+        self.run_once(reign, truncation.request, truncation.file, work.boxed()).await
+    }
+
+    /// Runs the work for a request, or waits for the work that an earlier attempt has started.
+    pub(super) async fn run_once(
+        &self,
+        reign: &Reign,
+        request: ClientRequest,
+        file: EntryId,
+        work: BoxFuture<'static, Result<CommandOutcome>>,
+    ) -> Result<CommandOutcome> {
+        let work =
+            work.inspect_err(move |error| tracing::debug!(%file, %error, "can't change the end of a file"));
         let outcome =
             self.running.join_or_spawn(reign, request.id, |running| running >= TRUNCATIONS_MAX, work);
         let outcome =
@@ -87,10 +98,9 @@ impl Truncations {
     /// Shortens a file in as many steps as it takes. Only the last step answers the client's request.
     async fn shorten_in_steps(&self, reign: &Reign, truncation: Truncation) -> Result<CommandOutcome> {
         let Truncation { request, file, length } = truncation;
-        let uncut = Command::Truncate { file, length, cut: None };
         // If this request was executed before, only return its stored result: cutting again could remove newer data.
         if read::stored_reply(&*self.context.log.view(), request.id.client, request.id.sequence)?.is_some() {
-            return self.context.log.propose_request(request, uncut).await;
+            return self.context.log.propose_request(request, self.command_for_repeat(truncation)?).await;
         }
         let _block = self.writers.block_leases(BTreeSet::from([file]));
         if length > 0 || read::file_by_id(&*self.context.log.view(), file)?.length().is_none() {
@@ -101,38 +111,34 @@ impl Truncations {
             let entry = read::file_by_id(&*self.context.log.view(), file)?;
             let Some(step) = TruncationStep::next(&entry, length, chunk_bytes) else {
                 // There is nothing to cut off, so no chunk needs freezing: just propose the command.
-                return self.context.log.propose_request(request, uncut).await;
+                return self
+                    .context
+                    .log
+                    .propose_request(request, self.truncation_command(file, length, None, Vec::new())?)
+                    .await;
             };
             let from = ChunkIndex::from_raw(step.kept - u32::from(step.rest > 0));
             let count = entry.chunk_count.saturating_sub(from.raw()) as usize;
             let chunks = read::file_chunks(&*self.context.log.view(), file, from, count)?;
-            let frozen =
-                self.grants.freeze_chunks(reign, chunks.iter().map(|(_, chunk)| chunk.handle)).await?;
+            let handles: Vec<ChunkHandle> = chunks.iter().map(|(_, chunk)| chunk.handle).collect();
+            let frozen = self.grants.freeze_chunks(reign, handles.iter().copied()).await?;
+            let versions = frozen.versions_of(&handles)?;
             let cut = match chunks.first().filter(|_| step.rest > 0) {
                 Some((index, chunk)) => {
                     let position = ChunkPosition { file, index: *index };
-                    Some(self.copy_first_bytes(reign, chunk.handle, &frozen, step.rest, position).await?)
+                    Some(
+                        self.copy_first_bytes(reign, chunk.handle, &frozen, step.rest, position, None)
+                            .await?,
+                    )
                 }
                 None => None,
             };
             fault::try_reach("leader::before_truncate").await?;
             let is_last = step.length == length;
-            let since = self.context.clock.moment();
-            let command = Command::Truncate { file, length: step.length, cut: cut.clone() };
-            let decided = if is_last {
-                self.context.log.propose_request(request, command).await
-            } else {
-                self.context.log.propose(command).await.map(|applied| (Default::default(), applied))
-            };
-            match (cut, &decided) {
-                (Some(cut), Err(Error::Unavailable { .. })) => self.copies.release_handle_later(cut.copy),
-                (Some(cut), _) => {
-                    self.copies.release_handle(cut.copy);
-                    self.copies.start_detaching_copy(reign, cut.copy);
-                    self.copies.record_copy_holders(cut.copy, &cut.members, since);
-                }
-                (None, _) => {}
-            }
+            let command = self.truncation_command(file, step.length, cut.clone(), versions)?;
+            let decided = self
+                .propose_with_copies(reign, Some(request).filter(|_| is_last), command, cut.as_slice())
+                .await;
             drop(frozen);
             match decided? {
                 (_, Ok(Applied::Truncated { .. })) if !is_last => {}
@@ -140,24 +146,75 @@ impl Truncations {
             }
         }
     }
-    /// Copies the first bytes of a frozen chunk on each of its members.
-    async fn copy_first_bytes(
+    /// The command that fetches the stored answer of a request. The first attempt may have come before an upgrade.
+    pub(crate) fn command_for_repeat(
+        &self,
+        Truncation { request, file, length }: Truncation,
+    ) -> Result<Command> {
+        let earlier = Command::Truncate { file, length, cut: None };
+        let stored = read::stored_reply(&*self.context.log.view(), request.id.client, request.id.sequence)?;
+        if stored.is_some_and(|stored| stored.command == earlier.tag()) {
+            return Ok(earlier);
+        }
+        self.truncation_command(file, length, None, Vec::new())
+    }
+
+    fn truncation_command(
+        &self,
+        file: EntryId,
+        length: u64,
+        cut: Option<TruncatedCopy>,
+        frozen: Vec<(ChunkHandle, ChunkVersion)>,
+    ) -> Result<Command> {
+        Ok(match read::cluster_level(&*self.context.log.view())? >= PRECONDITIONS_LEVEL {
+            true => Command::TruncateFrozen { file, length, cut, frozen },
+            false => Command::Truncate { file, length, cut },
+        })
+    }
+
+    /// Proposes a command that gives these copies to a file.
+    pub(super) async fn propose_with_copies(
+        &self,
+        reign: &Reign,
+        request: Option<ClientRequest>,
+        command: Command,
+        copies: &[TruncatedCopy],
+    ) -> Result<CommandOutcome> {
+        let since = self.context.clock.moment();
+        let decided = match request {
+            Some(request) => self.context.log.propose_request(request, command).await,
+            None => self.context.log.propose(command).await.map(|applied| (Default::default(), applied)),
+        };
+        for TruncatedCopy { copy, members, .. } in copies {
+            if matches!(decided, Err(Error::Unavailable { .. })) {
+                self.copies.release_handle_later(*copy);
+            } else {
+                self.copies.release_handle(*copy);
+                self.copies.start_detaching_copy(reign, *copy);
+                self.copies.record_copy_holders(*copy, members, since);
+            }
+        }
+        decided
+    }
+
+    /// Copies the first bytes of a frozen chunk on each of its members, and appends pushed data to them.
+    pub(super) async fn copy_first_bytes(
         &self,
         reign: &Reign,
         old: ChunkHandle,
         frozen: &FrozenChunks,
         length: u32,
         position: ChunkPosition,
+        appended: Option<&pb::WriteMeta>,
     ) -> Result<TruncatedCopy> {
-        let version = frozen.chunks.get(&old).and_then(|gate| *gate.arrived.borrow());
-        let version = version.ok_or(Error::NoReplica { handle: old })?;
+        let version = frozen.content_of(old)?.version;
         let chunk = self.context.chunk(old)?;
         let pending = chunk.pending.as_ref().filter(|pending| pending.version == version);
         let pending = pending.ok_or(Error::GrantPending { handle: old })?;
         let holders = pending.members.iter().copied().filter(|server| chunk.members.contains(server));
         let holders: Vec<ServerId> = holders.collect();
         let copy = self.copies.reserve_handle().await?;
-        let original = CopySource { chunk: &chunk, version, length: Some(length), position };
+        let original = CopySource { chunk: &chunk, version, length: Some(length), position, appended };
         let copied = self.copies.copy_replicas(reign, original, copy, &holders).await;
         let members = copied.inspect_err(|_| self.copies.release_handle(copy))?;
         Ok(TruncatedCopy { old, version, copy, members })

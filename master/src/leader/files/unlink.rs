@@ -4,10 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::{StreamExt, stream};
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use gfs_state::lookup::read;
+use gfs_state::namespace::snapshot_cut::{LeaseSearch, WATCHED_PAGE_ROWS};
 use gfs_state::{Chunk, Rejected};
 use parking_lot::Mutex;
 
@@ -22,6 +24,8 @@ use crate::leader::shared::context::Context;
 const WAITED_MAX: usize = 10_000;
 /// Number of chunks of a file that are read at once.
 const CHUNKS_PAGE: usize = 1000;
+/// Number of files of a deleted tree whose leases are ended at the same time.
+const ENDED_AT_ONCE: usize = 64;
 
 pub(crate) struct Unlinks {
     context: Arc<Context>,
@@ -62,6 +66,40 @@ impl Unlinks {
         };
         let has_ended = self.start_or_check_lease_wait(file, &left);
         if has_ended { Ok(block) } else { Err(Error::GrantPending { handle }) }
+    }
+
+    /// Ends the leases of a deleted file, or of the files below a deleted directory, unless a session keeps them open.
+    pub(crate) async fn end_leases_if_deleted(&self, reign: &Reign, entry: EntryId) -> Result<()> {
+        let has_files = {
+            let view = self.context.log.view();
+            read::entry(&*view, entry).is_ok_and(|found| found.is_directory())
+                && !read::is_empty(&*view, entry)
+        };
+        let files = if has_files { self.leased_files_below(entry).await? } else { BTreeSet::from([entry]) };
+        let end = |file| async move {
+            if !read::has_path_or_is_held(&*self.context.log.view(), file)? {
+                self.end_and_block_leases(reign, file).await?;
+            }
+            Ok(())
+        };
+        // All are tried, so that the waits for unreachable servers run side by side.
+        let ended: Vec<Result<()>> =
+            stream::iter(files).map(end).buffer_unordered(ENDED_AT_ONCE).collect().await;
+        ended.into_iter().collect()
+    }
+
+    async fn leased_files_below(&self, directory: EntryId) -> Result<BTreeSet<EntryId>> {
+        let (mut search, mut files) = (LeaseSearch::new(directory), BTreeSet::new());
+        while !search.is_done() {
+            {
+                let view = self.context.log.view();
+                for handle in search.next_page(&*view, WATCHED_PAGE_ROWS)? {
+                    files.insert(read::chunk(&*view, handle)?.file);
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(files)
     }
 
     /// Revokes the leases of a file, also those that have run out, and gives out no new one until the returned `LeaseBlock`

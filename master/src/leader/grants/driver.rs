@@ -15,6 +15,7 @@ use gfs_proto::{Error, Result, fault, pb};
 use gfs_raft::reports::cluster_version::BEFORE_FILES;
 use gfs_state::chunks::write_tracking;
 use gfs_state::lookup::read;
+use gfs_state::schema::command::PRECONDITIONS_LEVEL;
 use gfs_state::{Applied, Chunk, CodedForm, Command, PendingGrant, Point, Rejected};
 use parking_lot::Mutex;
 
@@ -23,6 +24,7 @@ use super::fence::wait_for_exclusions;
 use super::forms::tracking::FormChanges;
 use super::forms::{PlacedShard, WantedForm};
 use super::freeze::FreezeGates;
+use super::lone_member::{check_no_write_is_published, may_lack_writes};
 use super::older_replicas::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
 use super::restored_forms::command_for_newest_content;
@@ -70,6 +72,15 @@ pub(crate) struct EarlierAttempts {
     pub(super) failed_shards: BTreeSet<PlacedShard>,
     /// A pending grant that must not be resumed.
     unusable_version: Option<ChunkVersion>,
+}
+
+/// What the members of a grant have adopted.
+#[derive(Default)]
+pub(super) struct AdoptedContent {
+    /// The points (version and mutation count) with the same content. A left-out replica at one of them stays usable until a
+    /// client gets the lease.
+    pub(super) sources: Vec<Point>,
+    pub(super) length: u32,
 }
 
 /// The confirmed members that a grant leaves out, and that may have current replicas.
@@ -184,7 +195,7 @@ impl GrantDriver {
         }
         if !self.can_resume(&chunk, options, past) {
             let older = self.older.find_usable(reign, &chunk, options, avoid).await?;
-            match self.prepare_grant(&chunk, options, avoid, &older).await {
+            match self.prepare_grant(reign, &chunk, options, avoid, &older).await {
                 // There are too few servers for writes, so make a grant that only allows reads.
                 Err(Setback::End(error @ Error::NotEnoughServers { .. }))
                     if chunk.confirmed != ChunkVersion::NONE =>
@@ -193,7 +204,7 @@ impl GrantDriver {
                         return Err(Setback::End(error));
                     }
                     let read_only = GrantOptions { writer: false, for_client: false, ..options.clone() };
-                    self.prepare_grant(&chunk, &read_only, avoid, &older).await?;
+                    self.prepare_grant(reign, &chunk, &read_only, avoid, &older).await?;
                     self.complete_pending_grant(reign, handle, &read_only).await?;
                     return Err(Setback::End(error));
                 }
@@ -238,6 +249,7 @@ impl GrantDriver {
     /// not confirmed members, but whose replicas hold all acknowledged data.
     async fn prepare_grant(
         &self,
+        reign: &Reign,
         chunk: &Chunk,
         options: &GrantOptions,
         avoid: &BTreeSet<ServerId>,
@@ -260,6 +272,9 @@ impl GrantDriver {
             Ok::<_, Error>(choice)
         })?;
         let ChosenMembers { members, base, primary } = choice;
+        if members.len() == 1 && !writer && !options.decides_writes {
+            check_no_write_is_published(&self.context, reign, chunk, primary).await?;
+        }
         assert!(base.iter().chain([&primary]).all(|server| members.contains(server)));
         assert!(if fresh { base.is_empty() } else { base.contains(&primary) });
         assert!(!fresh || older.is_empty(), "a chunk that was never confirmed has no older replicas");
@@ -316,13 +331,13 @@ impl GrantDriver {
         }
         self.store_version_on_all(reign, &chunk, &pending, readers).await?;
         fault::try_reach("grant::stored").await?;
-        let mut sources = Vec::new();
+        let mut content = AdoptedContent::default();
         if !pending.fresh {
             let fences = async {
                 wait_for_exclusions(&self.context, reign, &chunk, &pending, denied_since).await;
                 Ok(())
             };
-            sources = futures::try_join!(self.reconcile_members(reign, &chunk, &pending), fences)?.0;
+            content = futures::try_join!(self.reconcile_members(reign, &chunk, &pending), fences)?.0;
             fault::try_reach("grant::reconciled").await?;
         }
         // Guard cut_with_some_left_out: a truncation of the chunk makes its grant wait here, before the confirm. A
@@ -332,12 +347,12 @@ impl GrantDriver {
             chunk.changes_form() || chunk.members.iter().any(|server| !pending.members.contains(server));
         // Guard cut_with_readers_kept: nor does a grant wait that began before the truncation, and has kept the readers.
         if !pending.writer && !leaves_out && readers == EarlierReaders::Refused {
-            self.gates.check_in_and_wait_if_frozen(handle, pending.version).await;
+            self.gates.check_in_and_wait_if_frozen(handle, pending.version, content.length).await;
         }
         if options.for_client {
-            sources.clear();
+            content.sources.clear();
         }
-        self.confirm_grant(&chunk, &pending, denied_since, sources).await?;
+        self.confirm_grant(&chunk, &pending, denied_since, content).await?;
         self.activate_primary(reign, &chunk, &pending).await
     }
 
@@ -414,6 +429,12 @@ impl GrantDriver {
         let has_whole = replies.iter().any(|reply| reply.as_ref().is_ok_and(|reply| !is_partial(reply)));
         let may_compare = has_whole
             || self.context.soft.with(|cluster, _, now| cluster.has_only_restored_replicas(chunk, now));
+        if let ([server], [Ok(reply)]) = (servers, &replies[..])
+            && pending.base == [*server]
+            && accepted.is_none()
+        {
+            self.check_lone_base(chunk, pending, reply)?;
+        }
         let (mut points, mut failed) = (Vec::new(), Vec::new());
         for (server, reply) in servers.iter().zip(replies) {
             match reply {
@@ -442,14 +463,30 @@ impl GrantDriver {
         if failed.is_empty() { Ok(points) } else { Err(Setback::Members(failed)) }
     }
 
-    /// Grant steps 3 and 4: the primary answers when every member has adopted the content. Returns the points (version
-    /// and mutation count) that a left-out replica must have reached to hold the same content.
+    /// Guard damaged_log_wins: a replica that may have lost acknowledged mutations is no base by itself while others may return.
+    fn check_lone_base(
+        &self,
+        chunk: &Chunk,
+        pending: &PendingGrant,
+        reply: &pb::StoreVersionReply,
+    ) -> Result<(), Setback> {
+        if decoded_form(chunk).is_some() || !may_lack_writes(&*self.context.log.view(), chunk, reply)? {
+            return Ok(());
+        }
+        match self.left_out_members(chunk, pending)? {
+            LeftOut { is_any_alive: true, .. } => Err(Setback::LacksBlocks(pending.version)),
+            LeftOut { may_have_blocks: true, .. } => Err(Error::NoReplica { handle: chunk.handle }.into()),
+            LeftOut { .. } => Ok(()),
+        }
+    }
+
+    /// Grant steps 3 and 4: the primary answers when every member has adopted the content.
     async fn reconcile_members(
         &self,
         reign: &Reign,
         chunk: &Chunk,
         pending: &PendingGrant,
-    ) -> Result<Vec<Point>, Setback> {
+    ) -> Result<AdoptedContent, Setback> {
         // Guard alone_unverified: if the base has only one member, that member must verify its checksums first, because
         // after the confirm the other replicas no longer count (docs/develop/decisions/0021).
         let alone = pending.base.len() == 1 && chunk.members.len() > 1;
@@ -469,7 +506,10 @@ impl GrantDriver {
             () = self.context.servers.wait_until_silent(pending.primary) => Err(Error::unavailable("the primary sends no heartbeats")),
         };
         match answer {
-            Ok(reply) => Ok(self.older.record_sources(chunk.handle, pending.version, &reply)),
+            Ok(reply) => Ok(AdoptedContent {
+                sources: self.older.record_sources(chunk.handle, pending.version, &reply),
+                length: reply.length,
+            }),
             // Guard late_activation: the primary restarted, and this version can't make it the primary again.
             Err(error @ Error::NotPrimary { .. }) => Err(Setback::Restarted(error)),
             Err(Error::Corrupt { .. }) if is_any_alive => Err(Setback::LacksBlocks(pending.version)),
@@ -515,14 +555,13 @@ impl GrantDriver {
         Ok(if pending.writer { 0 } else { rate })
     }
 
-    /// Grant step 5: commits the confirm. `sources` lists the points (version and mutation count) that have the same
-    /// content as the members. A left-out replica at one of these points stays usable until a client gets the lease.
+    /// Grant step 5: commits the confirm.
     pub(super) async fn confirm_grant(
         &self,
         chunk: &Chunk,
         pending: &PendingGrant,
         since: Moment,
-        sources: Vec<Point>,
+        AdoptedContent { sources, length }: AdoptedContent,
     ) -> Result<(), Setback> {
         let handle = chunk.handle;
         fault::try_reach("grant::before_confirm").await?;
@@ -530,7 +569,9 @@ impl GrantDriver {
         // Guard confirm_not_cas: the state refuses the confirm unless this version is still the pending one.
         let version = pending.version;
         let command =
-            if sources.is_empty() || check_cluster_version(&*self.context.log, BEFORE_FILES).is_err() {
+            if !pending.writer && read::cluster_level(&*self.context.log.view())? >= PRECONDITIONS_LEVEL {
+                Command::ConfirmRevocation { handle, version, sources, length }
+            } else if sources.is_empty() || check_cluster_version(&*self.context.log, BEFORE_FILES).is_err() {
                 Command::ConfirmGrant { handle, version, lease_expires_at }
             } else {
                 Command::ConfirmUnasked { handle, version, lease_expires_at, sources }

@@ -16,9 +16,15 @@ pub(crate) struct FreezeGates(Mutex<BTreeMap<ChunkHandle, Arc<FreezeGate>>>);
 
 /// A barrier at which the grant that revokes a lease waits between its prepare and its confirm.
 pub(crate) struct FreezeGate {
-    /// The new version, once all members of the chunk have stored and adopted it.
-    pub(crate) arrived: watch::Sender<Option<ChunkVersion>>,
+    /// Set once all members of the chunk have stored and adopted the new version.
+    pub(crate) arrived: watch::Sender<Option<FrozenContent>>,
     open: CancellationToken,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct FrozenContent {
+    pub(crate) version: ChunkVersion,
+    pub(crate) length: u32,
 }
 
 /// Chunks that nobody can read or write: the grants that revoke their leases pause until this value is dropped.
@@ -56,12 +62,28 @@ impl FreezeGates {
     /// Called by a revocation before its second commit: waits if the chunk is frozen.
     // Guard cut_before_store: a truncation changes the file only during this wait. By then every replica has the new
     // version, so it refuses readers that have cached the old version.
-    pub(crate) async fn check_in_and_wait_if_frozen(&self, handle: ChunkHandle, version: ChunkVersion) {
+    pub(crate) async fn check_in_and_wait_if_frozen(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        length: u32,
+    ) {
         let gate = self.0.lock().get(&handle).cloned();
         if let Some(gate) = gate {
-            gate.arrived.send_replace(Some(version));
+            gate.arrived.send_replace(Some(FrozenContent { version, length }));
             gate.open.cancelled().await;
         }
+    }
+}
+
+impl FrozenChunks {
+    pub(crate) fn content_of(&self, handle: ChunkHandle) -> Result<FrozenContent> {
+        self.chunks.get(&handle).and_then(|gate| *gate.arrived.borrow()).ok_or(Error::NoReplica { handle })
+    }
+
+    /// The versions of these chunks, for a command that needs them frozen.
+    pub(crate) fn versions_of(&self, handles: &[ChunkHandle]) -> Result<Vec<(ChunkHandle, ChunkVersion)>> {
+        handles.iter().map(|handle| Ok((*handle, self.content_of(*handle)?.version))).collect()
     }
 }
 

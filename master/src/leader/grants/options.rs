@@ -29,6 +29,8 @@ pub(crate) struct GrantOptions {
     /// A member that must not be the primary if another can: clients can't reach it, or it is busy sending copies.
     pub(crate) avoid_as_primary: Option<ServerId>,
     pub(crate) form: WantedForm,
+    /// Whether somebody needs the outcome of unacknowledged writes, even if only one member is left.
+    pub(crate) decides_writes: bool,
 }
 
 impl GrantOptions {
@@ -43,11 +45,12 @@ impl GrantOptions {
             for_client: false,
             avoid_as_primary: None,
             form: WantedForm::Present,
+            decides_writes: false,
         }
     }
     /// A grant that allows no writes. It revokes the lease, and makes the members equal and readable.
     pub(crate) fn read_only() -> Self {
-        Self::new(false)
+        Self { decides_writes: true, ..Self::new(false) }
     }
     pub(crate) fn writable() -> Self {
         Self::new(true)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result};
 use gfs_state::chunks::write_tracking;
@@ -136,6 +136,12 @@ impl Leases {
             let leased = self.find_or_grant_lease(reign, own, hint).await?;
             self.invalidate_older_replicas(&leased).await?;
             self.expect_writes(position, own).await?;
+            self.end_appends_before(reign, position).await?;
+            if position.index.next().raw()
+                < read::file_by_id(&*self.context.log.view(), position.file)?.chunk_count
+            {
+                self.end_appends(reign, own).await?;
+            }
             // Record the lease before `check_writable`, so that a deletion after that check finds the lease.
             self.writers.record_lease(own);
             self.check_writable(position.file, own)?;
@@ -156,6 +162,50 @@ impl Leases {
                 Err(Error::GrantPending { handle })
             }
             leased => leased,
+        }
+    }
+
+    /// Call this before the chunk at `position` is added, and again before it is written: the earlier chunk may get a lease in between.
+    pub(crate) async fn end_appends_before(&self, reign: &Reign, position: ChunkPosition) -> Result<()> {
+        let Some(index) = position.index.raw().checked_sub(1).map(ChunkIndex::from_raw) else {
+            return Ok(());
+        };
+        let earlier = read::file_chunks(&*self.context.log.view(), position.file, index, 1)?.pop();
+        let Some((_, Chunk { handle, .. })) = earlier else { return Ok(()) };
+        wait_for_grant(handle, self.end_appends(reign, handle)).await
+    }
+
+    // Guard append_before_successor: a client that has the lease would go on appending in the middle of the file.
+    async fn end_appends(&self, reign: &Reign, handle: ChunkHandle) -> Result<()> {
+        let chunk = self.context.chunk(handle)?;
+        // Whoever gets a lease from now on comes through `unshare_and_lease_chunk`.
+        if chunk.confirmed == ChunkVersion::NONE || !self.writers.may_have_writer(reign, &chunk) {
+            return Ok(());
+        }
+        let mut failed = BTreeSet::new();
+        match (&chunk.lease, &chunk.pending) {
+            (None, None) => return Ok(()),
+            (Some(lease), _) => {
+                match self.context.servers.end_appends(reign, lease.primary, handle, chunk.confirmed).await {
+                    // This primary orders nothing more.
+                    Ok(())
+                    | Err(
+                        Error::NotPrimary { .. }
+                        | Error::MemberFailed { .. }
+                        | Error::CutOff { .. }
+                        | Error::VersionMismatch { .. },
+                    ) => return Ok(()),
+                    Err(_) => failed.extend([lease.primary]),
+                }
+            }
+            (None, Some(_)) => {}
+        }
+        // Any new version ends the leases that clients have.
+        self.primaries.replace_primary(reign, handle, failed).await?;
+        if self.context.chunk(handle)?.confirmed > chunk.confirmed {
+            Ok(())
+        } else {
+            Err(Error::GrantPending { handle })
         }
     }
 

@@ -50,6 +50,8 @@ pub(crate) struct CopySource<'a> {
     pub(crate) length: Option<u32>,
     /// The file and index at which the copy replaces the original.
     pub(crate) position: ChunkPosition,
+    /// Pushed data that follows `length` in the copy.
+    pub(crate) appended: Option<&'a pb::WriteMeta>,
 }
 
 pub(crate) fn chunk_at(log: &dyn Log, position: ChunkPosition) -> Result<Chunk> {
@@ -219,7 +221,8 @@ impl Copies {
             .soft
             .with(|cluster, _, now| (cluster.usable_current_members(shared, &BTreeSet::new(), now), now));
         let holders: Vec<ServerId> = holders.into_iter().map(|(server, _)| server).collect();
-        let original = CopySource { chunk: shared, version: shared.version, length: None, position };
+        let original =
+            CopySource { chunk: shared, version: shared.version, length: None, position, appended: None };
         let members = self.copy_replicas(reign, original, copy, &holders).await?;
         let ChunkPosition { file, index } = position;
         let Chunk { handle: old, version, .. } = *shared;
@@ -256,7 +259,8 @@ impl Copies {
         copy: ChunkHandle,
         holders: &[ServerId],
     ) -> Result<Vec<ServerId>> {
-        let CopySource { chunk, version, length, position: ChunkPosition { file, index } } = original;
+        let CopySource { chunk, version, length, position: ChunkPosition { file, index }, appended } =
+            original;
         let request = pb::CopyReplicaRequest {
             head: None,
             handle: chunk.handle.raw(),
@@ -266,7 +270,9 @@ impl Copies {
             length,
             file: file.raw(),
             index: index.raw(),
+            appended: appended.cloned(),
         };
+        let expected = length.map(|length| length.saturating_add(appended.map_or(0, |meta| meta.length)));
         // Guard original_turned_back: the original stays coded. A write to a copy must not weaken or inflate a snapshot or a
         // locked version.
         if let Some(coded) = chunk.coded() {
@@ -280,10 +286,11 @@ impl Copies {
         let mut bad_block = None;
         for (server, copied) in holders.iter().zip(copied) {
             match copied {
-                Ok(copied) if length.is_none_or(|length| copied == length) => members.push(*server),
+                Ok(copied) if expected.is_none_or(|length| copied == length) => members.push(*server),
                 Ok(_) => {
-                    let what =
-                        format!("chunkserver {server} runs a release that can't truncate files: upgrade it");
+                    let what = format!(
+                        "chunkserver {server} runs a release that can't make this change: upgrade it"
+                    );
                     return Err(Error::NotUpgraded { what });
                 }
                 Err(Error::StaleTerm { .. }) => return Err(Error::NotLeader { leader: None }),

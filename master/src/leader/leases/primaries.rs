@@ -40,7 +40,9 @@ impl Primaries {
                     Err(others) => failed = others,
                 }
             }
-            self.replace_primary(reign, handle, failed).await
+            let options =
+                GrantOptions { decides_writes: true, ..self.options_for_new_primary(handle, failed)? };
+            self.grants.run_or_await_grant(reign, handle, options).await
         };
         wait_for_grant(handle, finding).await
     }
@@ -148,10 +150,18 @@ impl Primaries {
         handle: ChunkHandle,
         avoid: BTreeSet<ServerId>,
     ) -> Result<()> {
+        self.grants.run_or_await_grant(reign, handle, self.options_for_new_primary(handle, avoid)?).await
+    }
+
+    fn options_for_new_primary(
+        &self,
+        handle: ChunkHandle,
+        avoid: BTreeSet<ServerId>,
+    ) -> Result<GrantOptions> {
         let chunk = self.context.chunk(handle)?;
         let wall = self.context.clock.wall();
         let writer = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
         let writer = writer && is_file_writable(&*self.context.log, &chunk);
-        self.grants.run_or_await_grant(reign, handle, GrantOptions::new(writer).avoiding(avoid)).await
+        Ok(GrantOptions::new(writer).avoiding(avoid))
     }
 }

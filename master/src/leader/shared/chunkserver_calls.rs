@@ -88,7 +88,22 @@ impl Chunkservers {
         version: ChunkVersion,
     ) -> Reply<'_, ()> {
         let head = self.order_head(reign, primary);
-        let request = pb::ActivateRequest { head, handle: handle.raw(), version: version.raw() };
+        let request =
+            pb::ActivateRequest { head, handle: handle.raw(), version: version.raw(), ends_appends: false };
+        self.orders.activate(self.soft.address_of(primary), request)
+    }
+
+    /// Makes an active primary refuse appends, as if its chunk were sealed.
+    pub(crate) fn end_appends(
+        &self,
+        reign: &Reign,
+        primary: ServerId,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+    ) -> Reply<'_, ()> {
+        let head = self.order_head(reign, primary);
+        let request =
+            pb::ActivateRequest { head, handle: handle.raw(), version: version.raw(), ends_appends: true };
         self.orders.activate(self.soft.address_of(primary), request)
     }
 

@@ -152,6 +152,11 @@ impl Servers {
     }
 }
 
+/// The length of each replica on a server.
+fn length_on(server: ServerId) -> u32 {
+    10 * u32::try_from(server.raw()).unwrap()
+}
+
 fn not_primary(handle: u64, version: u64) -> Error {
     let (handle, version) = (ChunkHandle::from_raw(handle), ChunkVersion::from_raw(version));
     Error::NotPrimary { handle, version }
@@ -222,7 +227,12 @@ impl Orders for Servers {
             self.record(format!("{}: reconcile v{}{verified}", target.server, request.version));
             let source_version = self.version_before(target.server, request.handle, request.version);
             let source_serial = self.mutations.lock().get(&request.handle).copied().unwrap_or_default();
-            Ok(pb::ReconcileReply { source_version, source_serial, ..Default::default() })
+            Ok(pb::ReconcileReply {
+                source_version,
+                source_serial,
+                length: length_on(target.server),
+                sealed: false,
+            })
         })
     }
     fn activate(&self, target: ServerAddress, request: pb::ActivateRequest) -> BoxFuture<'_, Result<()>> {
@@ -297,7 +307,7 @@ impl Orders for Servers {
             };
             let version = self.stored.lock().iter().filter(of_it).map(|(_, version, _)| *version).max();
             let adopted = if mood == Mood::Emptied { 0 } else { version.unwrap_or_default() };
-            let length = 10 * u32::try_from(target.server.raw()).unwrap();
+            let length = length_on(target.server);
             Ok(pb::InspectReplicaReply {
                 present: version.is_some(),
                 version: version.unwrap_or_default(),

@@ -134,7 +134,7 @@ impl Service {
         if calling_actor().is_none() {
             return Ok(None);
         }
-        let Truncation { request, file, length } = truncation;
+        let Truncation { request, file, .. } = truncation;
         self.check_session_is_callers(request.id.client).await?;
         {
             let view = self.caller_view();
@@ -143,7 +143,7 @@ impl Service {
                 return Err(Refusal::at_rev(rejected, view.applied()));
             }
         }
-        let repeated = Command::Truncate { file, length, cut: None };
+        let repeated = self.parts.truncations.command_for_repeat(truncation)?;
         self.propose(Some(request.id), request.first_unacked, repeated).await.map(Some)
     }
 }

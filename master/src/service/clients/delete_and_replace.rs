@@ -6,12 +6,14 @@ use gfs_proto::id::{EntryId, RequestId};
 use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::path::FilePath;
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::within_term;
 use gfs_state::lookup::path_walk;
 use gfs_state::lookup::read;
 use gfs_state::schema::address::Address;
 use gfs_state::schema::command::UNDO_LEVEL;
 use gfs_state::{Applied, Command, Condition, Entry, Proposal, Rejected};
 
+use crate::cluster::Reign;
 use crate::leader::{LeaseBlock, explain_if_frozen};
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
@@ -28,10 +30,6 @@ impl Service {
     /// Executes a command that deletes or replaces the entry at an address. If a file loses its last name, and no
     /// session keeps it open, its leases end first (docs/develop/decisions/0015). The leases also end first if the command has
     /// a condition on the file's content.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "the other answers name no entry that has lost its name"
-    )]
     pub(crate) async fn end_leases_and_propose_unlink(
         &self,
         request: Option<pb::RequestId>,
@@ -39,6 +37,20 @@ impl Service {
         command: Command,
     ) -> Result<CommittedCommand, Refusal> {
         let reign = self.leader.require_leadership()?;
+        within_term(reign.term, self.unlink_in_reign(&reign, request, at, command)).await
+    }
+
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other answers name no entry that has lost its name"
+    )]
+    pub(super) async fn unlink_in_reign(
+        &self,
+        reign: &Reign,
+        request: Option<pb::RequestId>,
+        at: &Address,
+        command: Command,
+    ) -> Result<CommittedCommand, Refusal> {
         let named = Address { follow: false, ..at.clone() };
         let condition = command.condition();
         let file = if condition.change == 0 {
@@ -50,11 +62,11 @@ impl Service {
         };
         let file = self.file_if_command_is_allowed(file, request, &command).await?;
         let _block = match file {
-            Some(file) => Some(self.parts.unlinks.end_and_block_leases(&reign, file).await?),
+            Some(file) => Some(self.parts.unlinks.end_and_block_leases(reign, file).await?),
             None => None,
         };
         if let Some(file) = file.filter(|_| condition.change != 0) {
-            self.parts.lengths.record_latest_writes(&reign, file).await?;
+            self.parts.lengths.record_latest_writes(reign, file).await?;
         }
         let CommittedCommand { rev, applied } = self.propose_mutation(request, command).await?;
         // End the leases again: before the command was applied, the file may have got a new chunk, or another file may
@@ -115,13 +127,9 @@ impl Service {
         Ok(file.map(|file| file.id))
     }
 
-    /// Ends the leases of a file if it may no longer be written.
-    pub(crate) async fn end_leases_if_deleted(&self, file: EntryId) -> Result<()> {
-        let reign = self.leader.require_leadership()?;
-        if !read::has_path_or_is_held(&self.node.view(), file)? {
-            self.parts.unlinks.end_and_block_leases(&reign, file).await?;
-        }
-        Ok(())
+    /// Ends the leases of a file, or of the files below a directory, if they may no longer be written.
+    pub(crate) async fn end_leases_if_deleted(&self, entry: EntryId) -> Result<()> {
+        self.parts.unlinks.end_leases_if_deleted(&self.leader.require_leadership()?, entry).await
     }
 
     /// Revokes the leases of a file, and records its exact length. It gets no new lease until the result is dropped.

@@ -9,6 +9,7 @@ use gfs_proto::pattern::{PathPattern, Pattern};
 use gfs_proto::versions::VersionRule;
 use gfs_proto::{Error, Result, pb};
 use gfs_raft::ReadView;
+use gfs_raft::within_term;
 use gfs_state::chunks::write_tracking;
 use gfs_state::lookup::coding_rules::nearest_rule;
 use gfs_state::lookup::find::Search;
@@ -17,13 +18,14 @@ use gfs_state::lookup::read::NameFilter;
 use gfs_state::lookup::{path_permissions, path_walk, read, volumes};
 use gfs_state::metadata::directory_sums::{inherited_replication, nearest_trash_ms};
 use gfs_state::metadata::{extended_attributes, quota};
-use gfs_state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
+use gfs_state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL, PRECONDITIONS_LEVEL};
 use gfs_state::{Address, Applied, Command, Condition, Entry};
 use tonic::{Request, Response};
 
 use super::lookup::StateAge;
 use super::master::page_limit;
 use super::versions::removal_reply;
+use crate::leader::AppendAcross;
 use crate::leader::{ClientRequest, Truncation};
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
@@ -189,6 +191,29 @@ impl pb::files_server::Files for Service {
         }
         let (rev, decided) = self.parts.truncations.truncate_file(&reign, truncation).await?;
         crate::service::audit::note_index(rev);
+        let applied = decided.map_err(|rejected| Refusal::at_rev(rejected, rev))?;
+        self.file_reply(CommittedCommand { rev: rev.raw(), applied })
+    }
+
+    async fn append_across(&self, request: Request<pb::AppendAcrossRequest>) -> Answer<pb::FileReply> {
+        let pb::AppendAcrossRequest { request, file, offset, append, parts } = request.into_inner();
+        self.require_leader_at_version(PRECONDITIONS_LEVEL).await?;
+        let _permit = self.acquire_call_permit()?;
+        let reign = self.leader.require_leadership()?;
+        let first_unacked = request.map_or(0, |request| request.first_unacked);
+        let request = ClientRequest { id: parse_request_id(request)?, first_unacked };
+        let file = EntryId::from_raw(file);
+        self.note_write(file, format_args!("append to {file} at {offset}"));
+        self.check_session_is_callers(request.id.client).await?;
+        self.read_state(None, |view| permissions::check_file(view, file, DataUse::Write)).await?;
+        let part = |pb::PushedPart { handle, data_id, length }| {
+            (
+                ChunkHandle::from_raw(handle),
+                pb::WriteMeta { request: append, data_id, length, ..Default::default() },
+            )
+        };
+        let append = AppendAcross { request, file, offset, parts: parts.into_iter().map(part).collect() };
+        let (rev, decided) = self.parts.truncations.append_across(&reign, append).await?;
         let applied = decided.map_err(|rejected| Refusal::at_rev(rejected, rev))?;
         self.file_reply(CommittedCommand { rev: rev.raw(), applied })
     }
@@ -371,6 +396,7 @@ impl Service {
         let target = at.clone();
         let condition = attributes::parse_condition(request.condition);
         let changes = attributes::parse_changes_of_replacement(request.changes, self.cluster_version()?)?;
+        let reign = self.leader.require_leadership()?;
         let mut _no_leases = None;
         let command = if let Some(source_condition) = source_condition {
             self.node.require_level(MOVE_IF_LEVEL).await?;
@@ -379,7 +405,6 @@ impl Service {
             let command =
                 Command::MoveIf { source, source_condition, target, replace, condition, length, changes };
             if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
-                let reign = self.leader.require_leadership()?;
                 _no_leases = Some(self.parts.unlinks.end_and_block_leases(&reign, file).await?);
                 self.parts.lengths.record_latest_writes(&reign, file).await?;
             }
@@ -389,9 +414,9 @@ impl Service {
             Command::Move { source, target, replace, condition, length, changes }
         };
         let moved = if replace {
-            self.end_leases_and_propose_unlink(request.request, &at, command).await?
+            within_term(reign.term, self.unlink_in_reign(&reign, request.request, &at, command)).await?
         } else {
-            self.propose_mutation(request.request, command).await?
+            within_term(reign.term, self.propose_mutation(request.request, command)).await?
         };
         self.file_reply(moved)
     }

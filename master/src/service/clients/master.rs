@@ -261,7 +261,8 @@ impl pb::master_server::Master for Service {
             } else {
                 // For the quota, count all chunks before the new one as full. Otherwise `truncate -s 1T` would evade
                 // any quota.
-                let start = u64::from(expected_count) * u64::from(read::settings(view)?.chunk_bytes.raw());
+                let start = u64::from(expected_count.max(request.last_index))
+                    * u64::from(read::settings(view)?.chunk_bytes.raw());
                 let bytes = start.saturating_sub(entry.length().unwrap_or(start));
                 if bytes > 0 {
                     quota::check_growth(view, &entry, bytes)?;
@@ -274,6 +275,7 @@ impl pb::master_server::Master for Service {
             // The chunk exists, so no command is needed. This works even if the masters' disks are nearly full.
             Some((index, chunk)) => (index, chunk.handle),
             None => {
+                self.parts.leases.end_appends_before(&reign, ChunkPosition { file, index: wanted }).await?;
                 let (members, primary) = self.place_new_chunk(entry.replication, &[])?;
                 let command = Command::AddChunk { file, expected_count, members, primary };
                 let applied = self.propose_mutation(request.request, command).await?.applied;

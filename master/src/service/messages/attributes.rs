@@ -1,7 +1,7 @@
 //! Converts between the messages of the service `Files` and our own types.
 
 use gfs_proto::coding::Code;
-use gfs_proto::id::{ChunkIndex, EntryId};
+use gfs_proto::id::EntryId;
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::RetentionMode;
 use gfs_proto::{Error, Result, pb};
@@ -23,8 +23,6 @@ const EXTENDED_NAMES_MAX: usize = 4;
 /// Longest extended attribute that a directory listing returns. It is short, because one message holds
 /// thousands of entries.
 pub(crate) const PAGED_VALUE_BYTES_MAX: usize = 1024;
-/// The length of a file with more empty chunks at its end counts as inexact, so that a lookup reads few rows.
-const EMPTY_CHUNKS_MAX: u32 = 16;
 
 pub(crate) fn parse_address(at: Option<&pb::Address>) -> Result<Address> {
     let at = at.ok_or_else(|| Error::bad_argument("the request lacks the address of an entry"))?;
@@ -200,7 +198,7 @@ pub(crate) fn describe_committed_entry(view: &ReadView, entry: &Entry) -> pb::At
 
 /// Whether the length of an entry is exact. The entry must have been read from `view`.
 fn is_settled(view: &ReadView, entry: &Entry) -> Result<bool, Rejected> {
-    Ok(entry.length().is_some() && !may_have_unrecorded_writes(view, entry)?)
+    Ok(entry.length().is_some() && !write_tracking::may_have_unrecorded_growth(view, entry)?)
 }
 
 fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
@@ -293,26 +291,6 @@ pub(crate) fn add_extended(
         file.extended.extend(value.map(|value| pb::Extended { name: name.clone(), value: value.into() }));
     }
     Ok(())
-}
-
-/// Whether a client may have made a file longer since the masters stored its length. That length may end before the last
-/// chunk: a writer adds the chunks up to its own, and may fail before it writes.
-fn may_have_unrecorded_writes(view: &ReadView, entry: &Entry) -> Result<bool, Rejected> {
-    let Some(last) = entry.chunk_count.checked_sub(1).filter(|_| entry.is_file()) else { return Ok(false) };
-    let mut first = 0;
-    if last > 0 {
-        let full = entry.length().unwrap_or(0) / u64::from(read::settings(view)?.chunk_bytes.raw());
-        first = u32::try_from(full).map_or(last, |full| full.min(last));
-    }
-    if last - first > EMPTY_CHUNKS_MAX {
-        return Ok(true);
-    }
-    for index in (first..=last).map(ChunkIndex::from_raw) {
-        if write_tracking::expects_writes(view, read::file_chunk(view, entry.id, index)?, entry.id)? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Whether an entry meets the conditions of a search, apart from those on its name.

@@ -36,7 +36,7 @@ async fn written(stage: &Stage, yes: &Yes) -> (u64, u64, Vec<pb::Lease>) {
     let mut leases = Vec::new();
     for index in 0..2 {
         let request = id(client, 2 + u64::from(index));
-        let add = pb::AddChunkRequest { request, file, expected_count: index };
+        let add = pb::AddChunkRequest { request, file, expected_count: index, last_index: 0 };
         let add = async |mut master: MasterClient<Channel>| master.add_chunk(add).await;
         let added = stage.patiently(add).await.unwrap();
         // The returned log index must include the grant, so that the client never reads a state without the
@@ -85,9 +85,13 @@ async fn reported_failure_of_another_chunk_is_ignored() {
     };
     yes.orders.lock().clear();
     find(&stage, hint(leases[1].handle)).await.unwrap();
-    assert_eq!(*yes.orders.lock(), Vec::<String>::new(), "no chunkserver is asked");
+    assert_eq!(
+        std::mem::take(&mut *yes.orders.lock()),
+        ["activate v1"],
+        "the primary only hears of its successor"
+    );
     find(&stage, hint(leases[0].handle)).await.unwrap();
-    assert_eq!(*yes.orders.lock(), ["activate v1"], "the chunk's primary is asked");
+    assert_eq!(*yes.orders.lock(), ["activate v1"; 2], "the primary is also checked");
     stage.end().await;
 }
 
@@ -150,7 +154,7 @@ async fn outdated_handle_yields_the_current_chunk() {
 async fn early_chunk_waits_for_the_one_before_it() {
     let (stage, yes) = (Stage::new().await, Yes::default());
     let (client, file, _) = written(&stage, &yes).await;
-    let add = pb::AddChunkRequest { request: id(client, 4), file, expected_count: 3 };
+    let add = pb::AddChunkRequest { request: id(client, 4), file, expected_count: 3, last_index: 0 };
     let began = tokio::time::Instant::now();
     let refused =
         stage.patiently(async |mut master: MasterClient<Channel>| master.add_chunk(add).await).await;

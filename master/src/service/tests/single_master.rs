@@ -174,7 +174,8 @@ async fn new_leader_does_not_deny_an_existing_file() {
     let is_there = |alone: &Alone| read::file_by_id(&alone.node.view(), file).is_ok();
     assert!(!is_there(&alone), "the log is applied already, so this test proves nothing");
     let ask = async || {
-        let add = pb::AddChunkRequest { request: id(1, 1), file: file.raw(), expected_count: 0 };
+        let add =
+            pb::AddChunkRequest { request: id(1, 1), file: file.raw(), expected_count: 0, last_index: 0 };
         alone.service.add_chunk(Request::new(add)).await.map(drop).map_err(Error::from)
     };
     if let Ok(answer) = tokio::time::timeout(GLANCE, ask()).await {

@@ -13,7 +13,9 @@ use crate::chunks::copy_on_write;
 use crate::chunks::write_tracking;
 use crate::id_skip;
 use crate::lookup::{file_versions, read};
+use crate::schema::command::PRECONDITIONS_LEVEL;
 use crate::schema::command::VERSIONS_LEVEL;
+use crate::schema::command::WriteReport;
 use crate::schema::format::{AcceptedReplica, Chunk, Lease, PendingGrant, Point};
 use crate::schema::forms::CodedForm;
 use crate::schema::reply::{Applied, GrantRule, Limit, Rejected};
@@ -195,7 +197,7 @@ pub(crate) fn confirm_grant(
         // The grant is already confirmed: the leader repeats the command because it got no answer.
         return Ok(Applied::Confirmed { version });
     };
-    if pending.writer && chunk.coded().is_some() {
+    if pending.writer && (chunk.coded().is_some() || change.level() >= PRECONDITIONS_LEVEL) {
         write_tracking::watch_if_last_of_file(change, &chunk)?;
     }
     chunk.confirmed = version;
@@ -215,6 +217,24 @@ pub(crate) fn confirm_grant(
     };
     change.put_or_remove_older_points(handle, &older);
     Ok(Applied::Confirmed { version })
+}
+
+/// Second commit of a grant without a writer. It also records the length and the time of the chunk's files, so whoever finds a chunk
+/// read-only finds these exact.
+pub(crate) fn confirm_revocation(
+    change: &mut Change<'_>,
+    handle: ChunkHandle,
+    version: ChunkVersion,
+    sources: &[Point],
+    length: u32,
+) -> Result<Applied, Rejected> {
+    if chunk_at_version(change.view(), handle, version)?.pending.is_none_or(|pending| pending.writer) {
+        return confirm_grant(change, handle, version, UnixMs::default(), sources);
+    }
+    let confirmed = confirm_grant(change, handle, version, UnixMs::default(), sources)?;
+    let report = WriteReport { handle, point: Point { version, serial: 0 }, length };
+    write_tracking::apply_reports(change, &[report], true)?;
+    Ok(confirmed)
 }
 
 /// Updates `older`, the points at which a former member's replica is up to date, after a confirm. Adds `sources`,

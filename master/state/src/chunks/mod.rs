@@ -3,6 +3,7 @@
 //! May use: `change`, `events`, `id_skip`, `lookup`, `metadata`, `schema`.
 
 pub mod add_chunk;
+pub(crate) mod append_across;
 pub mod copy_on_write;
 pub mod forms;
 pub mod lease;

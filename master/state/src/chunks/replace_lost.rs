@@ -15,7 +15,7 @@ use crate::lookup::frozen;
 use crate::lookup::read;
 use crate::metadata::directory_sums;
 use crate::metadata::extended_attributes;
-use crate::schema::command::INCARNATIONS_LEVEL;
+use crate::schema::command::{INCARNATIONS_LEVEL, PRECONDITIONS_LEVEL};
 use crate::schema::format::Chunk;
 use crate::schema::reply::{Applied, GrantRule, Rejected};
 
@@ -45,6 +45,13 @@ pub(crate) fn replace_lost_chunk(
         && index.raw() == old.chunk_count;
     if !is_there && !is_added {
         return Err(Rejected::NoSuchChunk { handle: lost });
+    }
+    if is_last && change.level() >= PRECONDITIONS_LEVEL && index.raw().saturating_add(1) < old.chunk_count {
+        // A client has added this chunk since the restore, so it is not lost.
+        let last = read::file_chunk(change.view(), file, ChunkIndex::from_raw(old.chunk_count - 1))?;
+        if last.raw() >= read::first_id_after_skip(change.view())? {
+            return Err(Rejected::Changed { entry: file });
+        }
     }
     // The copy must be an orphan, made after the backup: then no other file has this chunk.
     if copy.is_shard() || !read::is_orphaned(change.view(), copy, ChunkVersion::NONE)? || members.is_empty() {

@@ -2,8 +2,10 @@
 
 use gfs_proto::id::{ChunkIndex, EntryId};
 
+use super::copy_on_write;
 use crate::change::Change;
 use crate::lookup::read;
+use crate::schema::command::PRECONDITIONS_LEVEL;
 use crate::schema::format::{Entry, system};
 use crate::schema::reply::{Applied, Rejected};
 use crate::schema::table::Table;
@@ -51,7 +53,10 @@ fn set_chunk_goals(
         let handle = read::file_chunk(change.view(), file.id, ChunkIndex::from_raw(index))?;
         let mut chunk = read::chunk(change.view(), handle).map_err(|_| Rejected::Damaged {})?;
         // Another file that shares the chunk may want more replicas.
-        let goal = if chunk.references > 1 { chunk.goal.max(file.replication) } else { file.replication };
+        let is_shared = chunk.references > 1
+            || (change.level() >= PRECONDITIONS_LEVEL
+                && copy_on_write::is_shared(change.view(), &chunk, file.id)?);
+        let goal = if is_shared { chunk.goal.max(file.replication) } else { file.replication };
         if chunk.goal != goal {
             chunk.goal = goal;
             change.put_chunk(&chunk);

@@ -12,6 +12,7 @@
 //! For a file of unknown length, the list also has the last chunk, with version 0 as its point.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 
@@ -22,7 +23,7 @@ use crate::lookup::read::{self, Page};
 use crate::metadata::directory_sums;
 use crate::metadata::extended_attributes;
 use crate::schema::codec::decode;
-use crate::schema::command::{INCARNATIONS_LEVEL, LATE_REPORTS_LEVEL, WriteReport};
+use crate::schema::command::{INCARNATIONS_LEVEL, LATE_REPORTS_LEVEL, PRECONDITIONS_LEVEL, WriteReport};
 use crate::schema::format::{self, Chunk, Entry, Point, WatchedChunk, system};
 use crate::schema::reply::{Applied, Limit, Rejected};
 use crate::schema::table::{Table, View};
@@ -35,6 +36,8 @@ const FILES_MAX: usize = 64;
 /// When a file's final length is set, at most this many of its last chunks are taken off the list of watched
 /// chunks. Earlier chunks were written long ago, so the leader has already taken them off.
 const UNWATCHED_MAX: u32 = 1024;
+/// A length counts as inexact if the file may end in more chunks than this, so that a lookup reads few rows.
+const ENDING_CHUNKS_MAX: usize = 17;
 /// Marks a chunk that is watched only because the length of its file is unknown.
 const UNKNOWN: Point = Point { version: ChunkVersion::NONE, serial: 0 };
 
@@ -119,7 +122,7 @@ pub(crate) fn watch_chunk(change: &mut Change<'_>, file: EntryId, index: ChunkIn
     }
 }
 
-/// Watches a chunk that a writer has turned back, if it ends its file. `ExpectWrites` comes one commit later, and masters that
+/// Watches a chunk that gets a lease, if it ends its file. `ExpectWrites` comes one commit later, and masters that
 /// are restored from a backup of that moment would otherwise never learn that the file has grown.
 pub(crate) fn watch_if_last_of_file(change: &mut Change<'_>, chunk: &Chunk) -> Result<(), Rejected> {
     let file = match read::file_by_id(change.view(), chunk.file) {
@@ -236,7 +239,9 @@ pub(crate) fn apply_reports(
         };
         // The lease may have been extended since the leader checked it.
         let is_over = chunk.lease.as_ref().is_none_or(|lease| lease.expires_at <= change.date());
-        let is_finished = is_final && is_over && chunk.pending.is_none();
+        // Guard final_report_overtaken: a new lease, a write and a revocation may all have come since the leader asked.
+        let is_overtaken = change.level() >= PRECONDITIONS_LEVEL && report.point.version < chunk.confirmed;
+        let is_finished = is_final && is_over && chunk.pending.is_none() && !is_overtaken;
         let after = ChunkHandle::from_raw(report.handle.raw().saturating_add(1));
         let from = system::first_watched_chunk_key(report.handle);
         let until = system::first_watched_chunk_key(after);
@@ -354,15 +359,39 @@ pub(crate) fn watch_if_length_unknown(change: &mut Change<'_>, file: &Entry) -> 
     }
 }
 
-/// The length of a file for its snapshot. If its last chunk is watched, the length may be outdated, so that of the snapshot is
-/// unknown until a replica reports it.
+/// The chunks in which a file may end: from the one with its recorded end on. There can be several, because a writer adds the
+/// chunks up to its own, and may fail before it writes.
+pub fn chunks_from_recorded_end(view: &dyn View, file: &Entry) -> Result<Range<u32>, Rejected> {
+    let last = file.chunk_count.saturating_sub(1);
+    if last == 0 {
+        return Ok(0..file.chunk_count);
+    }
+    let full = file.length().unwrap_or(0) / u64::from(read::settings(view)?.chunk_bytes.raw());
+    Ok(u32::try_from(full).map_or(last, |full| full.min(last))..file.chunk_count)
+}
+
+/// Whether a client may have made a file longer since the masters stored its length.
+pub fn may_have_unrecorded_growth(view: &dyn View, file: &Entry) -> Result<bool, Rejected> {
+    let mut chunks = chunks_from_recorded_end(view, file)?;
+    if chunks.len() > ENDING_CHUNKS_MAX {
+        return Ok(true);
+    }
+    chunks.try_fold(false, |found, index| {
+        Ok(found
+            || expects_writes(view, read::file_chunk(view, file.id, ChunkIndex::from_raw(index))?, file.id)?)
+    })
+}
+
+/// The length of a file for its snapshot. If it may be outdated, that of the snapshot is unknown until a replica reports it.
 pub(crate) fn final_length(view: &dyn View, file: &Entry) -> Result<Option<u64>, Rejected> {
     let Some(last) = file.chunk_count.checked_sub(1) else { return Ok(None) };
-    let handle = read::file_chunk(view, file.id, ChunkIndex::from_raw(last))?;
-    Ok(file
-        .more
-        .length
-        .filter(|_| view.get(Table::System, &system::watched_chunk_key(handle, file.id)).is_none()))
+    let is_outdated = if read::cluster_level(view)? >= PRECONDITIONS_LEVEL {
+        may_have_unrecorded_growth(view, file)?
+    } else {
+        let handle = read::file_chunk(view, file.id, ChunkIndex::from_raw(last))?;
+        view.get(Table::System, &system::watched_chunk_key(handle, file.id)).is_some()
+    };
+    Ok(file.more.length.filter(|_| !is_outdated))
 }
 
 /// Gives a snapshot with all its chunks the [`final_length`] of its original. The caller stores it.

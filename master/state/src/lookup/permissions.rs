@@ -47,7 +47,7 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::Delete { .. }
                 | Command::Rename { .. }
                 | Command::Undelete { .. }
-| Command::PutBack { .. }
+                | Command::PutBack { .. }
                 | Command::Expedite { .. }
                 | Command::AddChunk { .. }
                 | Command::Snapshot { .. }
@@ -62,6 +62,8 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::ChangeAll { .. }
                 | Command::SetExtended { .. }
                 | Command::Truncate { .. }
+                | Command::TruncateFrozen { .. }
+                | Command::AppendAcross { .. }
                 | Command::Hold { .. }
                 | Command::Release { .. }
                 | Command::Publish { .. }

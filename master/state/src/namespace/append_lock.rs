@@ -1,10 +1,12 @@
-//! The locks for appends across the border of a chunk (`client/src/file/unpadded_append.rs`). They are empty files in the root, or
+//! The locks for appends across the border of a chunk (`client/src/file/border_lock.rs`). They are empty files in the root, or
 //! in the top directory of a volume, where users may add no names.
 //! So whoever may write a file makes and removes its lock with full rights. The lock then
 //! belongs to root, and can't be used to store anything.
 
-use gfs_proto::id::EntryId;
+use gfs_proto::id::{ChunkHandle, EntryId};
+use gfs_proto::limits::BORDER_LOCK_LIFE;
 use gfs_proto::path::UNFINISHED_PREFIX;
+use gfs_proto::time::UnixMs;
 
 use crate::lookup::permissions::{self, DataUse};
 use crate::lookup::{read, volumes};
@@ -42,4 +44,14 @@ pub(crate) fn is_use_of_own_lock(view: &dyn View, command: &Command) -> bool {
         return is_own_lock(view, at) && *changes == Changes::default();
     }
     matches!(command, Command::Remove { at, recursive: false, forever: true, .. } if is_own_lock(view, at))
+}
+
+/// Refuses an append across a border while a client of an earlier release may be writing one under its lock.
+pub fn check_not_locked(view: &dyn View, file: EntryId, now: UnixMs) -> Result<(), Rejected> {
+    let name = format!("{UNFINISHED_PREFIX}{:016x}", file.raw());
+    let Some(lock) = read::child_id(view, directory_of_locks(view)?, &name)? else { return Ok(()) };
+    if now.since(read::entry(view, lock)?.created_at) < BORDER_LOCK_LIFE {
+        return Err(Rejected::StillWritable { handle: ChunkHandle::default() });
+    }
+    Ok(())
 }

@@ -12,6 +12,7 @@ use crate::chunks::{copy_on_write, write_tracking};
 use crate::lookup::cut::{current, saved_key};
 use crate::lookup::{frozen, read};
 use crate::schema::codec::{decode, encode};
+use crate::schema::command::PRECONDITIONS_LEVEL;
 use crate::schema::format::{SnapshotBuild, SnapshotCut, system};
 use crate::schema::reply::{Applied, Rejected};
 use crate::schema::table::{Overlay, Row, Table, View};
@@ -80,10 +81,14 @@ pub(super) fn leased_chunks(
         // The lease before a pending grant works until a member has stored the new version.
         let may_be_written =
             chunk.lease.is_some() || (chunk.pending.is_some() && chunk.confirmed != ChunkVersion::NONE);
-        if may_be_written
-            && write_tracking::expects_writes(view, handle, file)?
-            && frozen::is_or_has_name_below(view, file, source)?
-        {
+        // A file of unknown length can be written, too.
+        let has_writer = || {
+            Ok::<_, Rejected>(
+                write_tracking::expects_writes(view, handle, file)?
+                    || (chunk.file == file && read::cluster_level(view)? >= PRECONDITIONS_LEVEL),
+            )
+        };
+        if may_be_written && has_writer()? && frozen::is_or_has_name_below(view, file, source)? {
             leased.push(handle);
         }
     }

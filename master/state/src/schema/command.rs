@@ -3,6 +3,7 @@
 
 mod declaration;
 mod levels;
+mod parts;
 mod properties;
 mod text;
 
@@ -21,7 +22,7 @@ use crate::schema::actor::Actor;
 use crate::schema::address::Address;
 use crate::schema::attributes::{Changes, Condition};
 use crate::schema::checks::{Fault, Round};
-use crate::schema::codec::{self, DecodeError, Framed, record, tagged};
+use crate::schema::codec::{self, DecodeError, Framed, record};
 use crate::schema::events::EventPosition;
 use crate::schema::file_versions::{ObjectLock, ProtectionChange, VersionRemoval};
 use crate::schema::format::{EntryKind, Point, ServerDirectories};
@@ -31,6 +32,7 @@ use crate::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow};
 
 use declaration::{Effect, commands};
 pub use levels::*;
+pub use parts::{AttributeChange, KindFilter, SmallFile, TruncatedCopy, WriteReport};
 
 record! {
     /// One entry of the operation log.
@@ -719,64 +721,31 @@ commands! {
             /// The server whose shard an operator has accepted, although its content is not the newest.
             accepted: Option<ServerId>,
         }
-    }
-}
-
-record! {
-    /// One part of [`Command::ChangeAll`].
-    pub struct AttributeChange {
-        at: Address,
-        changes: Changes,
-    }
-}
-
-record! {
-    /// One file of [`Command::PublishAll`].
-    pub struct SmallFile {
-        at: Address,
-        /// The reserved id of the file; `None` to assign one.
-        id: Option<EntryId>,
-        length: u64,
-        /// The handle of the only chunk; 0 if the file is empty.
-        handle: ChunkHandle,
-        /// The servers that have a whole replica of the chunk.
-        members: Vec<ServerId>,
-        changes: Changes,
-    }
-}
-
-tagged! {
-    /// The kinds of entries that a removal may remove.
-    pub enum KindFilter {
-        1 Any {}
-        2 Directory {}
-        /// Everything except directories.
-        3 File {}
-    }
-}
-
-record! {
-    /// A replica's report about a chunk that clients may have written.
-    #[derive(Copy)]
-    pub struct WriteReport {
-        handle: ChunkHandle,
-        /// The chunk's content: the version that the replica has adopted, and the number of mutations since.
-        point: Point,
-        /// The chunk's committed length.
-        length: u32,
-    }
-}
-
-record! {
-    /// A copy of the first bytes of a chunk, for a truncation.
-    pub struct TruncatedCopy {
-        /// The chunk that the copy replaces: compare-and-set.
-        old: ChunkHandle,
-        /// The version that was copied: compare-and-set.
-        version: ChunkVersion,
-        /// The reserved handle of the copy.
-        copy: ChunkHandle,
-        /// The servers that have copied the chunk: some of the confirmed members of the old chunk.
-        members: Vec<ServerId>,
+        /// Like [`Command::ConfirmUnasked`] for a grant without a writer, and also the chunk's final report.
+        133 ConfirmRevocation since 21, Keeps {
+            handle: ChunkHandle,
+            version: ChunkVersion,
+            sources: Vec<Point>,
+            /// The length of the content that the members have adopted.
+            length: u32,
+        }
+        /// Like [`Command::Truncate`], but refused if the file would lose a chunk that the leader has not frozen.
+        134 TruncateFrozen since 21, Keeps {
+            file: EntryId,
+            length: u64,
+            cut: Option<TruncatedCopy>,
+            /// The last chunks of the file, each with the version of its pending revocation: compare-and-set.
+            frozen: Vec<(ChunkHandle, ChunkVersion)>,
+        }
+        /// Appends to a file whose last chunk with data is sealed (protocol.md, Appends without padding).
+        135 AppendAcross since 21, Keeps {
+            file: EntryId,
+            /// The length of the file with the new bytes.
+            length: u64,
+            /// Copies with the new bytes, for the first one or two chunks in `frozen`. The others are empty, and are removed.
+            copies: Vec<TruncatedCopy>,
+            /// As in [`Command::TruncateFrozen`].
+            frozen: Vec<(ChunkHandle, ChunkVersion)>,
+        }
     }
 }

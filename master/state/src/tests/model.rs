@@ -219,6 +219,9 @@ impl Model {
             | Command::SetExtended { .. }
             | Command::NoteWrites { .. }
             | Command::Truncate { .. }
+            | Command::TruncateFrozen { .. }
+            | Command::AppendAcross { .. }
+            | Command::ConfirmRevocation { .. }
             | Command::Hold { .. }
             | Command::Release { .. }
             | Command::Fill { .. }

@@ -66,6 +66,14 @@ pub enum Source {
     Pushed(DataId, u32),
 }
 
+/// Where the bytes of a mutation go.
+#[derive(Clone, Copy)]
+enum Target {
+    At(u32),
+    AtIfShorter(u32),
+    End,
+}
+
 impl Links {
     /// Pushes data along a chain of servers: to the first, which forwards it to the next (GFS §3.2). Returns
     /// when all servers have the data.
@@ -125,7 +133,19 @@ impl Links {
         source: &Source,
         timeout: Duration,
     ) -> Result<pb::WriteReplyMeta> {
-        self.mutate(primary, Kind::Write, mutation, offset, source, timeout).await
+        self.mutate(primary, Target::At(offset), mutation, source, timeout).await
+    }
+
+    /// Like [`Self::write`], but the primary leaves the write out if the chunk reaches its end already.
+    pub async fn extend(
+        &self,
+        primary: &Peer,
+        mutation: &Mutation,
+        offset: u32,
+        source: &Source,
+        timeout: Duration,
+    ) -> Result<pb::WriteReplyMeta> {
+        self.mutate(primary, Target::AtIfShorter(offset), mutation, source, timeout).await
     }
 
     /// Asks the primary to append a record. The primary chooses the offset.
@@ -136,7 +156,7 @@ impl Links {
         source: &Source,
         timeout: Duration,
     ) -> Result<pb::WriteReplyMeta> {
-        self.mutate(primary, Kind::Append, mutation, 0, source, timeout).await
+        self.mutate(primary, Target::End, mutation, source, timeout).await
     }
 
     /// Asks the primary to make all earlier mutations durable on all members: an empty write.
@@ -147,24 +167,28 @@ impl Links {
         timeout: Duration,
     ) -> Result<pb::WriteReplyMeta> {
         let nothing = Source::Inline(Payload::default());
-        self.mutate(primary, Kind::Write, mutation, 0, &nothing, timeout).await
+        self.mutate(primary, Target::At(0), mutation, &nothing, timeout).await
     }
 
     async fn mutate(
         &self,
         primary: &Peer,
-        kind: Kind,
+        target: Target,
         mutation: &Mutation,
-        offset: u32,
         source: &Source,
         timeout: Duration,
     ) -> Result<pb::WriteReplyMeta> {
+        let (kind, offset) = match target {
+            Target::At(offset) | Target::AtIfShorter(offset) => (Kind::Write, offset),
+            Target::End => (Kind::Append, 0),
+        };
         let mut head = with_deadline(Head::new(kind, 0), timeout).of_chunk(mutation.handle, mutation.version);
         head.offset = offset;
         let mut meta = pb::WriteMeta {
             request: Some(pb::RequestId { first_unacked: mutation.first_unacked, ..mutation.request.into() }),
             durability: mutation.durability.into(),
             lock_mark: mutation.lock_mark,
+            only_extends: matches!(target, Target::AtIfShorter(_)),
             ..Default::default()
         };
         let (frame, _) = match source {

@@ -29,3 +29,5 @@ pub fn is_webhook_name(name: &str) -> bool {
 pub const COMMIT_WAIT: Duration = Duration::from_secs(1);
 /// How long a master waits for the server to which it relays a question.
 pub const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the lock file for an append across the border of a chunk counts. Its holder has given up by then.
+pub const BORDER_LOCK_LIFE: Duration = Duration::from_secs(20);

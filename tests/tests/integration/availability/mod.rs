@@ -2,6 +2,7 @@
 
 pub(crate) mod failover;
 pub(crate) mod kills_under_load;
+pub(crate) mod last_member;
 pub(crate) mod maintenance;
 pub(crate) mod master_disks;
 pub(crate) mod masters;

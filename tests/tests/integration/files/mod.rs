@@ -7,6 +7,7 @@ pub(crate) mod locks;
 pub(crate) mod object_locks;
 pub(crate) mod records;
 pub(crate) mod sdk;
+pub(crate) mod shared_ends;
 pub(crate) mod snapshots;
 pub(crate) mod transfers;
 pub(crate) mod trash;

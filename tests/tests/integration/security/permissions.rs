@@ -222,7 +222,10 @@ async fn users_disturb_neither_sessions_nor_writers_of_others() {
         .find_lease(pb::FindLeaseRequest { file, failed_version: before, ..Default::default() })
         .await
         .unwrap_err();
-    master.add_chunk(pb::AddChunkRequest { request: id(own, 5), file, expected_count: 0 }).await.unwrap_err();
+    master
+        .add_chunk(pb::AddChunkRequest { request: id(own, 5), file, expected_count: 0, last_index: 0 })
+        .await
+        .unwrap_err();
     // A request id that was answered gets its old answer, whatever the request names now.
     master
         .create(pb::CreateRequest { request: id(own, 6), path: "/bob/f".into(), replication: 0 })

@@ -14,7 +14,7 @@ use super::named_shards::choose_shards;
 use super::pieces::PieceOrders;
 use super::{PlacedShard, ShardChange, WantedForm};
 use crate::cluster::Reign;
-use crate::leader::grants::driver::{EarlierAttempts, GrantDriver, Setback};
+use crate::leader::grants::driver::{AdoptedContent, EarlierAttempts, GrantDriver, Setback};
 use crate::leader::grants::earlier_readers::EarlierReaders;
 use crate::leader::grants::fence::wait_for_exclusions;
 use crate::leader::grants::options::GrantOptions;
@@ -131,12 +131,13 @@ impl GrantDriver {
         wait_for_exclusions(&self.context, reign, chunk, pending, denied_since).await;
         // As for replicas, only a grant that leaves out nothing and has refused the readers waits for a truncation.
         if chunk.coded() == Some(coded) && readers == EarlierReaders::Refused {
-            self.gates.check_in_and_wait_if_frozen(chunk.handle, pending.version).await;
+            self.gates.check_in_and_wait_if_frozen(chunk.handle, pending.version, coded.length).await;
         }
         // The content is the same as before, so the new version must not count as a write to the file.
         let source = Point { version: chunk.confirmed, serial: 0 };
         let sources = if chunk.history.restored_content.is_none() { vec![source] } else { Vec::new() };
-        self.confirm_grant(chunk, pending, denied_since, sources).await
+        self.confirm_grant(chunk, pending, denied_since, AdoptedContent { sources, length: coded.length })
+            .await
     }
 
     /// Each member checks the description of its shards, and stores the pending version.

@@ -1,8 +1,11 @@
 //! Tests that a condition on a file counts all acknowledged writes.
 
+use gfs_state::Point;
 use gfs_state::chunks::write_tracking::expects_writes;
 use gfs_state::lookup::read;
+use gfs_state::schema::command::WriteReport;
 
+use crate::leader::grants::driver::LEASE;
 use crate::leader::tests::*;
 
 /// The change counter of the file.
@@ -46,8 +49,9 @@ async fn outdated_final_length_does_not_hide_a_later_write() {
     let (silent, written) = (stage.add_chunk_on(0, [4, 5, 6]), stage.add_chunk(1));
     for handle in [silent, written] {
         parts.leases.lease_chunk(reign, handle, None).await.unwrap();
-        parts.grants.revoke_lease(reign, handle).await.unwrap();
     }
+    stage.pass(2 * LEASE).await;
+    let before = changes(&stage);
     (4..=6).for_each(|server| stage.servers.set(server, Mood::Deaf));
     let mut recording = std::pin::pin!(parts.lengths.record_final_lengths_or_revoke(reign));
     assert!(futures::poll!(&mut recording).is_pending(), "one answer is there, and waits for the other");
@@ -55,10 +59,24 @@ async fn outdated_final_length_does_not_hide_a_later_write() {
 
     parts.leases.lease_chunk(reign, written, None).await.unwrap();
     stage.servers.write(written);
-    parts.grants.revoke_lease(reign, written).await.unwrap();
     stage.during(recording).await.0.unwrap();
     let is_watched = || expects_writes(&*stage.view(), written, stage.file).unwrap();
     assert!(is_watched(), "the write would never be recorded");
+    stage.pass(2 * LEASE).await;
     parts.lengths.record_final_lengths_or_revoke(reign).await.unwrap();
-    assert!(!is_watched());
+    assert!(!is_watched() && changes(&stage) > before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn final_length_of_an_earlier_version_ends_no_watch() {
+    let stage = Stage::new(4);
+    let handle = stage.leased_chunk().await;
+    let earlier = Point { version: stage.chunk(handle).confirmed, serial: 0 };
+    stage.servers.write(handle);
+    stage.parts.grants.run_or_await_grant(&stage.reign, handle, GrantOptions::writable()).await.unwrap();
+    stage.pass(2 * LEASE).await;
+    // Guard final_report_overtaken
+    let writes = vec![WriteReport { handle, point: earlier, length: 0 }];
+    stage.propose(Command::NoteWrites { writes, is_final: true }).unwrap();
+    assert!(expects_writes(&*stage.view(), handle, stage.file).unwrap());
 }

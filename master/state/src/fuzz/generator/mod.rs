@@ -5,6 +5,7 @@
 
 mod events;
 mod forms;
+mod frozen_ends;
 mod pick;
 mod recipes;
 mod versions;

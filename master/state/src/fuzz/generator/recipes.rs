@@ -17,7 +17,7 @@ use gfs_state::{
 
 use super::Scope;
 use super::pick::Pick;
-use super::volumes;
+use super::{frozen_ends, volumes};
 
 /// How often a command is made, relative to the others, and the function that makes it.
 type Recipe = (u64, fn(&mut Pick<'_, '_>) -> Command);
@@ -129,6 +129,8 @@ const OTHERS: &[Recipe] = &[
     (1, |pick| Command::FollowGoal { limit: pick.limit() }),
     (8, note_writes),
     (7, truncate),
+    (3, frozen_ends::confirm_revocation),
+    (6, frozen_ends::change_end),
     (3, |pick| {
         let (file, index, chunk) = pick.chunk_of_a_file();
         Command::ExpectWrites { file, index, handle: chunk.handle }
@@ -397,7 +399,7 @@ fn note_writes(pick: &mut Pick<'_, '_>) -> Command {
 }
 
 /// Reserves a handle first, if the copy of the last chunk would have none.
-fn truncate(pick: &mut Pick<'_, '_>) -> Command {
+pub(super) fn truncate(pick: &mut Pick<'_, '_>) -> Command {
     let Some(copy) = pick.reserved_handle() else { return Command::ReserveChunk {} };
     let file = pick.id_of_entry_that(|entry| entry.chunk_count > 0);
     let present = read::entry(pick.view, file).ok().and_then(|entry| entry.length()).unwrap_or_default();

@@ -28,8 +28,13 @@
 ///   The search for leases before the cut of a snapshot takes steps. Tokens can expire
 /// - 19: no new tags. The search before the cut of a snapshot lists the leases that it finds. `Release` frees the quota
 ///   of an expired file
-/// - 20: tags from 131 on. Directories can have an erasure code, and chunks can have shards
-pub const LEVEL: u32 = 20;
+/// - 20: tags 131 and 132. Directories can have an erasure code, and chunks can have shards
+/// - 21: tags 133 to 135. Final reports, replication changes, grants, snapshots and `ReplaceLost` check more
+pub const LEVEL: u32 = 21;
+
+/// From this cluster version on, commands check what the leader has seen, a revocation records the length of its chunk, and an
+/// append across the border of a chunk is one command.
+pub const PRECONDITIONS_LEVEL: u32 = 21;
 
 pub use gfs_proto::coding::CODING_LEVEL;
 

@@ -66,7 +66,8 @@ impl fmt::Display for Command {
             Self::ConfirmGrant { handle, version, .. } => {
                 write!(f, "confirm the grant of {handle} {version}")
             }
-            Self::ConfirmUnasked { handle, version, sources, .. } => {
+            Self::ConfirmUnasked { handle, version, sources, .. }
+            | Self::ConfirmRevocation { handle, version, sources, .. } => {
                 write!(f, "confirm the grant of {handle} {version} with the content of")?;
                 sources.iter().try_for_each(|Point { version, serial }| write!(f, " {version}/{serial}"))
             }
@@ -143,7 +144,10 @@ impl fmt::Display for Command {
                     if *is_final { "finished " } else { "" }
                 )
             }
-            Self::Truncate { file, length, .. } => write!(f, "truncate {file} to {length} bytes"),
+            Self::Truncate { file, length, .. } | Self::TruncateFrozen { file, length, .. } => {
+                write!(f, "truncate {file} to {length} bytes")
+            }
+            Self::AppendAcross { file, length, .. } => write!(f, "append to {file} up to {length} bytes"),
             Self::Hold { file, client } => write!(f, "hold {file} for {client}"),
             Self::Release { file, client } => write!(f, "end the hold of {client} on {file}"),
             Self::Fill { limit } => write!(f, "count older entries, up to {limit} rows"),

@@ -159,7 +159,18 @@ fn locks() -> Vec<Command> {
     .chain(commands_of_undo())
     .chain([change_all()])
     .chain(crate::tests::chunks::forms::golden_commands())
+    .chain(with_preconditions())
     .collect()
+}
+fn with_preconditions() -> [Command; 3] {
+    let cut =
+        TruncatedCopy { old: HANDLE, version: VERSION, copy: HANDLE, members: vec![ServerId::from_raw(2)] };
+    let frozen = vec![(HANDLE, VERSION)];
+    [
+        Command::ConfirmRevocation { handle: HANDLE, version: VERSION, sources: vec![POINT], length: 300 },
+        Command::TruncateFrozen { file: FILE, length: 300, cut: None, frozen: frozen.clone() },
+        Command::AppendAcross { file: FILE, length: 300, copies: vec![cut], frozen },
+    ]
 }
 fn change_all() -> Command {
     let changes = Changes { mode: Some(0o600), ..Changes::default() };
@@ -375,6 +386,9 @@ fn newer_commands_keep_their_golden_bytes() {
         ChangeAll            0182020a00042f612f6e010180030a00042f612f6e01018003
         PrepareForm          018301030102010201010101
         RestoreForm          01840103010101010101000500
+        ConfirmRevocation    018501010101ac02ac02
+        TruncateFrozen       018604ac0200010101
+        AppendAcross         018704ac02010101010102010101
     "#]]
     .assert_eq(&encoded);
 }

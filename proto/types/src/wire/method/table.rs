@@ -75,6 +75,7 @@ classes! {
     FilesChange                FileUsers    Always   Messages Own        Proceeds Request WithId;
     FilesChangeAll             FileUsers    Never    Messages Own        Proceeds Request Always;
     FilesTruncate              FileUsers    Always   Messages Own        Waits    Request WithId;
+    FilesAppendAcross          FileUsers    Never    Messages Own        Waits    Request WithId;
     FilesSettle                FileUsers    Never    Messages Own        Waits    Request WithId;
     FilesListExtended          FileUsers    AsLookup Messages Own        Proceeds Request WithId;
     FilesSetExtended           FileUsers    Always   Messages Own        Proceeds Request WithId;

@@ -151,6 +151,7 @@ async fn ask_by_id(it: &mut Caller, file: u64) {
         MasterFindLease FindLeaseRequest { file: file, reads: true }
         MasterLocate LocateRequest { file: file, count: 1 }
         FilesTruncate TruncateRequest { request: it.next(), file: file }
+        FilesAppendAcross AppendAcrossRequest { request: it.next(), file: file }
         FilesSettle SettleRequest { request: it.next(), file: file }
         FilesHold HoldRequest { request: it.next(), file: file }
         DiagnosisExplain ExplainRequest { file: file }
