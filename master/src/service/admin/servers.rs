@@ -7,6 +7,7 @@ use gfs_plan::drain_space::FreeSpace;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::within_term;
 use gfs_state::admin::checks::are_deletions_stopped;
 use gfs_state::lookup::file_versions;
 use gfs_state::lookup::read;
@@ -65,8 +66,9 @@ impl pb::servers_server::Servers for Service {
 
     async fn drain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::RevReply> {
         let pb::DrainRequest { server, cancel } = request.into_inner();
-        self.leader.require_leadership()?;
+        let reign = self.leader.require_leadership()?;
         let server = ServerId::from_raw(server);
+        let _turn = self.parts.server_plans.lock().await;
         let known = self.require_server(server).await?;
         if !cancel && !known.plans.drains {
             self.check_room_for_drain(server).await?;
@@ -76,7 +78,7 @@ impl pb::servers_server::Servers for Service {
             return Ok(Response::new(pb::RevReply { rev: self.node.applied_index().raw() }));
         }
         let command = Command::PlanServer { server, drains: Some(!cancel), maintenance_until: None };
-        let rev = self.propose(None, 0, command).await?.rev;
+        let rev = within_term(reign.term, self.propose(None, 0, command)).await?.rev;
         self.soft.with(|cluster, view, now| cluster.load_server_plans(view, now));
         if cancel {
             tracing::info!(%server, "an operator cancelled a drain");
@@ -94,6 +96,7 @@ impl pb::servers_server::Servers for Service {
         }
         self.leader.require_leadership()?;
         let server = ServerId::from_raw(server);
+        let _turn = self.parts.server_plans.lock().await;
         self.require_server(server).await?;
         let until =
             if duration.is_zero() { UnixMs::default() } else { self.node.date().await.plus(duration) };

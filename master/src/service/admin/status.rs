@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, MasterId, ServerId};
 use gfs_proto::{Error, Result, pb};
+use gfs_raft::within_term;
 use gfs_raft::{Member, ReadView};
 use gfs_state::lookup::read;
 use gfs_state::schema::command::LEVEL;
@@ -235,21 +236,25 @@ impl Service {
     /// Removes a lost chunkserver from the cluster. The state keeps the server without an address: chunks may
     /// still name it, and it gets its old id if it returns.
     pub(crate) async fn forget_lost_server(&self, request: pb::ForgetServerRequest) -> Result<pb::RevReply> {
-        self.leader.require_leadership()?;
+        let reign = self.leader.require_leadership()?;
         let id = ServerId::from_raw(request.server);
         let row = self.require_server(id).await?;
-        if self.soft.with(|cluster, _, now| cluster.is_alive(id, now)) {
-            return Err(Error::bad_argument(format!("{id} is alive: stop it first")));
-        }
+        let check_is_away = || match self.soft.with(|cluster, _, now| cluster.is_alive(id, now)) {
+            true => Err(Error::bad_argument(format!("{id} is alive: stop it first"))),
+            false => Ok(()),
+        };
+        check_is_away()?;
         if !request.give_up {
             self.check_has_no_last_replica(id).await?;
+            // That search takes long.
+            check_is_away()?;
         }
         // A volume only checks its own chunks. The change comes with the next update.
         if !self.group()?.is_root() {
             return Ok(pb::RevReply { rev: self.node.applied_index().raw() });
         }
         let command = Command::RegisterServer { uuid: row.uuid, address: String::new(), rack: row.rack };
-        let rev = self.propose(None, 0, command).await?.rev;
+        let rev = within_term(reign.term, self.propose(None, 0, command)).await?.rev;
         tracing::warn!(server = %id, address = row.address, "an operator removed a lost chunkserver");
         Ok(pb::RevReply { rev })
     }
