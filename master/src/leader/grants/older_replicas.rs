@@ -117,7 +117,10 @@ impl OlderReplicas {
                 tracing::debug!(handle = %chunk.handle, %server, replica.adopted, replica.serial, ?points, "older replica inspected");
                 // Only members have adopted the confirmed version, and each mutation since has needed all of them.
                 let was_a_members = has_content(&replica) && replica.adopted == chunk.confirmed.raw();
-                was_a_members && heirs.contains(server) || has_all_acknowledged_data(chunk, &points, &replica)
+                // Guard disk_lost_while_joining: the member may have adopted that version again on another disk, which then got the
+                // mutations.
+                let was_in_use = replica.serial > 0 || chunk.lease.is_none() || !points.is_empty();
+                was_a_members && was_in_use && heirs.contains(server) || has_all_acknowledged_data(chunk, &points, &replica)
             })
         });
         Ok(candidates)

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use gfs_plan::health::ReplicaState;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::{Error, Result, pb};
 use gfs_state::lookup::read;
@@ -47,13 +48,17 @@ impl OperatorDecisions {
         if chunk.confirmed == ChunkVersion::NONE {
             return refuse(format!("{handle} was never written: there is nothing to decide"));
         }
-        if let Some(other) = given_up.iter().find(|other| !members.contains(other) || **other == server) {
+        let points = read::older_points(&*self.context.log.view(), handle)?;
+        // A former member may have all data if no client has got a lease since.
+        let known = self.context.soft.with(|cluster, view, now| cluster.known_replicas(chunk, view, now));
+        let silent = known.iter().filter(|it| it.state == ReplicaState::Away && !points.is_empty());
+        let needed: BTreeSet<ServerId> = members.iter().copied().chain(silent.map(|it| it.server)).collect();
+        if let Some(other) = given_up.iter().find(|other| !needed.contains(other) || **other == server) {
             return refuse(format!("can't give up {other}: name a member of {handle} other than {server}"));
         }
-        let points = read::older_points(&*self.context.log.view(), handle)?;
         let mut older = false;
         let pending_base = chunk.pending.iter().flat_map(|pending| &pending.base);
-        let asked: BTreeSet<ServerId> = members.iter().chain(pending_base).copied().chain([server]).collect();
+        let asked: BTreeSet<ServerId> = needed.iter().chain(pending_base).copied().chain([server]).collect();
         let asked: Vec<ServerId> = asked.into_iter().collect();
         let replies = self.context.servers.inspect_replicas(reign, handle, &asked).await;
         let has_nothing = |(other, reply): (&ServerId, &Result<pb::InspectReplicaReply>)| {
@@ -83,7 +88,7 @@ impl OperatorDecisions {
                 }
                 Ok(_) => {}
                 Err(error) if *other == server => return Err(Error::unavailable(error)),
-                Err(_) if !is_member || given_up.contains(other) => {}
+                Err(_) if !needed.contains(other) || given_up.contains(other) => {}
                 Err(error) => {
                     return refuse(format!(
                         "{other} may have a whole replica of {handle} and does not answer ({error}): \

@@ -177,3 +177,18 @@ async fn decision_is_refused_while_a_former_member_recovers_the_chunk() {
     stage.servers.set(1, Mood::Dead);
     may_accept(&stage, handle, 2, &[]).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn silent_former_member_must_be_given_up() {
+    let stage = Stage::new(3);
+    let handle = stage.leased_chunk().await;
+    let whole = ReportedReplica { version: ChunkVersion::from_raw(1), ..ReportedReplica::default() };
+    (1..=3).for_each(|raw| stage.reports(raw, handle, whole, 2));
+    [1, 2].into_iter().for_each(|raw| stage.servers.set(raw, Mood::Dead));
+    stage.pass(Duration::from_secs(4)).await;
+    stage.parts.primaries.ensure_active_primary(&stage.reign, handle).await.unwrap_err();
+    assert_eq!(stage.chunk(handle).members, [server(3)]);
+    stage.servers.set(3, Mood::Partial);
+    assert!(may_accept(&stage, handle, 3, &[1]).await.unwrap_err().contains("--given-up s2"));
+    may_accept(&stage, handle, 3, &[1, 2]).await.unwrap();
+}
