@@ -1,15 +1,19 @@
 //! A restored or recovered group of masters is a new incarnation: it honours nothing that its predecessors gave out in the
 //! lost period (docs/develop/decisions/0076).
 
-use gfs_proto::id::MasterId;
+use gfs_proto::id::{MasterId, ServerId};
+use gfs_proto::volume::Group;
 
 use crate::change::Change;
 use crate::locks;
-use crate::lookup::read;
-use crate::schema::command::{INCARNATIONS_LEVEL, LOCKS_LEVEL};
+use crate::lookup::{read, volumes};
+use crate::schema::command::{INCARNATIONS_LEVEL, LOCKS_LEVEL, PRECONDITIONS_LEVEL};
 use crate::schema::format::{Incarnation, system};
 use crate::schema::reply::{Applied, Rejected};
 use crate::schema::table::{Table, View};
+
+/// More chunkservers than this rarely join between two backups. People read these ids, so they stay small.
+const SKIPPED_SERVER_IDS: u64 = 100;
 
 pub fn current(view: &dyn View) -> Result<Option<Incarnation>, Rejected> {
     read::row(view, Table::System, &system::INCARNATION)
@@ -24,6 +28,12 @@ pub fn is_restoring(view: &dyn View) -> Result<bool, Rejected> {
 pub(crate) fn begin(change: &mut Change<'_>, former: &[(MasterId, String)]) -> Result<Applied, Rejected> {
     if change.level() >= LOCKS_LEVEL {
         locks::void_unknown_marks(change)?;
+    }
+    // Volumes know servers that have joined after the backup, and would take a new one with the same id for them.
+    if change.level() >= PRECONDITIONS_LEVEL && volumes::group_with_range(change.view())? == Some(Group::ROOT)
+    {
+        let next = read::counters(change.view())?.next_server.raw();
+        change.mark_server_id_used(ServerId::from_raw(next.saturating_add(SKIPPED_SERVER_IDS - 1)))?;
     }
     if change.level() >= INCARNATIONS_LEVEL {
         let incarnation =

@@ -11,8 +11,9 @@ use crate::lookup::path_walk;
 use crate::lookup::permissions;
 use crate::lookup::read::{self, claiming_session};
 use crate::lookup::volumes;
+use crate::namespace::entries::NameSlot;
 use crate::schema::address::Address;
-use crate::schema::command::CLAIMS_LEVEL;
+use crate::schema::command::{CLAIMS_LEVEL, PRECONDITIONS_LEVEL};
 use crate::schema::file_versions::refusal;
 use crate::schema::reply::{Applied, Limit, Rejected};
 
@@ -54,7 +55,7 @@ pub(crate) fn may_use_id(change: &Change<'_>, id: EntryId) -> Result<bool, Rejec
     Ok(ranges.iter().any(|(first, end)| (*first..*end).contains(&id)))
 }
 
-fn check_not_delegated_to_other(
+pub(crate) fn check_not_delegated_to_other(
     change: &Change<'_>,
     directory: EntryId,
     asking: ClientId,
@@ -66,6 +67,22 @@ fn check_not_delegated_to_other(
         Ok(_) => Err(Rejected::Claimed { directory, client }),
         Err(Rejected::SessionExpired { .. }) => Ok(()),
         Err(damaged) => Err(damaged),
+    }
+}
+
+/// A large snapshot takes its name in its last step, which can't wait for the recall of a delegation.
+fn check_is_no_target_of_snapshot(
+    change: &Change<'_>,
+    directory: EntryId,
+    asking: ClientId,
+) -> Result<(), Rejected> {
+    let build = read::running_snapshot(change.view())?.filter(|_| change.level() >= PRECONDITIONS_LEVEL);
+    let Some(build) = build.filter(|build| build.request.client != asking) else { return Ok(()) };
+    match NameSlot::find_free(change, &Address::from(&build.target)) {
+        Ok(slot) if slot.parent == directory => {
+            Err(Rejected::Claimed { directory, client: build.request.client })
+        }
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 
@@ -89,6 +106,7 @@ pub(crate) fn delegate_directory(
         return Err(refusal(VersionRule::OnlyUploads, directory));
     }
     check_not_delegated_to_other(change, directory, client)?;
+    check_is_no_target_of_snapshot(change, directory, client)?;
     change.put_or_remove_delegation(directory, Some(client));
     let first = change.reserve_entry_ids(ids)?;
     if session.owner.actor.is_some() && ids > 0 {

@@ -23,14 +23,15 @@ use crate::metadata::directory_sums;
 use crate::metadata::extended_attributes;
 use crate::metadata::quota;
 use crate::namespace::cut_search::{self, Found};
+use crate::namespace::delegated_directories;
 use crate::namespace::entries::NameSlot;
 use crate::namespace::snapshot_cut;
 use crate::namespace::versions::{self, Arrival};
 use crate::schema::actor::Ownership;
 use crate::schema::address::Address;
 use crate::schema::attributes::Attributes;
-use crate::schema::command::CUT_LEVEL;
 use crate::schema::command::Command;
+use crate::schema::command::{CUT_LEVEL, PRECONDITIONS_LEVEL};
 use crate::schema::format::{self, Chunk, Entry, Place, SnapshotBuild, Sums, TrashRecord};
 use crate::schema::reply::{Applied, Rejected};
 use crate::schema::table::{Overlay, Table, View};
@@ -61,6 +62,7 @@ pub(crate) fn begin_snapshot(
         return Err(Rejected::Frozen { entry: last.source });
     }
     let (original, root) = make_root(change, (source, target), None)?;
+    check_not_delegated(change, &NameSlot::find_free(change, &Address::from(target))?, request)?;
     let owner = Ownership { actor: change.view().actor().cloned(), ..Ownership::default() };
     let build = SnapshotBuild {
         root,
@@ -206,8 +208,17 @@ fn check_target(change: &Change<'_>, build: &SnapshotBuild) -> Result<(), Reject
     let slot = NameSlot::find_free(change, &Address::from(&build.target))?;
     let entry = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
     permissions::check_add(change.view(), slot.directory()?, &build.target)?;
+    check_not_delegated(change, &slot, build.request)?;
     versions::check_arrival(change, (&slot.ancestors, &slot.name), &entry, Arrival::Brought)?;
     quota::check_move(change, &[], &slot.ancestors, &entry)
+}
+
+/// The steps are commands of the leader, so the client is that of the request.
+fn check_not_delegated(change: &Change<'_>, slot: &NameSlot, request: RequestId) -> Result<(), Rejected> {
+    if change.level() < PRECONDITIONS_LEVEL {
+        return Ok(());
+    }
+    delegated_directories::check_not_delegated_to_other(change, slot.parent, request.client)
 }
 
 /// Cancels a snapshot because a lease can't be revoked, or because the masters' disks are nearly full.

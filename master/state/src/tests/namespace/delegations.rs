@@ -4,7 +4,7 @@ use gfs_proto::id::{ChunkHandle, ClientId, EntryId, RequestId};
 use gfs_proto::time::UnixMs;
 
 use crate::lookup::read;
-use crate::schema::command::CLAIMS_LEVEL;
+use crate::schema::command::{CLAIMS_LEVEL, PRECONDITIONS_LEVEL};
 use crate::tests::script::{World, path};
 use crate::{Address, Applied, Changes, Command, Condition, EntryKind, KindFilter, Proposal, Rejected};
 
@@ -117,4 +117,23 @@ fn deleted_directory_leaves_no_delegation() {
     two.world.line("now 100000");
     two.world.line("collect 10");
     assert_eq!(read::claiming_session(&two.world.memory, two.directory).unwrap(), None);
+}
+
+#[test]
+fn large_snapshot_takes_no_name_in_a_delegated_directory() {
+    let mut two = Two::new();
+    let raise = Command::RaiseLevel { level: PRECONDITIONS_LEVEL };
+    two.world.apply(&Proposal::internal(UnixMs::default(), raise)).reply.unwrap();
+    two.world.line("mkdir /source");
+    let (directory, [holder, copier]) = (two.directory, two.sessions);
+    let begin = |two: &mut Two| {
+        let request = RequestId { client: copier, sequence: 100 };
+        let command = Command::BeginSnapshot { source: path("/source"), target: path("/d/copy"), request };
+        two.world.apply(&Proposal::internal(UnixMs::default(), command)).reply
+    };
+    two.claim(0).unwrap();
+    assert_eq!(begin(&mut two), Err(Rejected::Claimed { directory, client: holder }));
+    two.run(0, Command::Unclaim { client: holder, directories: vec![directory] }).unwrap();
+    begin(&mut two).unwrap();
+    assert_eq!(two.claim(0), Err(Rejected::Claimed { directory, client: copier }));
 }

@@ -285,3 +285,17 @@ fn search_names_each_volume_that_it_enters_once() {
     assert_eq!(find(&volume, Some("/*/*/f"), None), "/a/v/f");
     assert_eq!(leads_to(path_walk::look_up(&volume.memory, &at("/"))), "/");
 }
+
+#[test]
+fn restored_root_group_skips_server_ids_that_volumes_may_know() {
+    let mut root = root_group();
+    let skipped_by_restore = |root: &mut World| {
+        let next = |root: &World| read::counters(&root.memory).unwrap().next_server.raw();
+        let before = next(root);
+        root.run(Command::BeginIncarnation { former: Vec::new() }).unwrap();
+        next(root) - before
+    };
+    assert_eq!(skipped_by_restore(&mut root), 0);
+    root.add_volume(1, "/a/v");
+    assert_eq!(skipped_by_restore(&mut root), 100);
+}
