@@ -28,6 +28,10 @@ pub(crate) fn is_refused_change(error: &Error) -> bool {
     let is_protected = error.version_rule().is_some_and(VersionRule::is_protection);
     is_over_quota || is_full || is_protected || is_denied(error) || is_too_large(error) || is_not_found(error)
 }
+/// Whether the mount's token has expired or was revoked. A renewal ends that.
+pub(crate) fn is_token_refused(error: &Error) -> bool {
+    matches!(error.cause(), Some(Cause::NotLoggedIn { .. }))
+}
 /// Whether another host has taken the name, or has changed the file.
 pub(crate) fn is_conflict(error: &Error) -> bool {
     matches!(cause_of_refusal(error), Some(Cause::AlreadyExists { .. } | Cause::Changed { .. }))

@@ -24,22 +24,27 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum Hold {
     Held(File),
     Deleted,
-    /// The masters have refused, or have not answered in time.
+    /// The masters have not answered in time.
+    Late(LateHold),
+    /// The masters have refused.
     Failed,
 }
 
+/// A hold that is on its way. Once it has arrived, it keeps the file until this is dropped.
+pub(crate) type LateHold = tokio::task::JoinHandle<gfs_client::fs::Result<File>>;
+
 pub(crate) async fn try_hold(file: File) -> Hold {
     let id = file.id();
-    // In a task of its own, a hold that comes too late is released again.
-    let holding = tokio::spawn(async move { file.hold().await });
-    match tokio::time::timeout(HOLD_TIMEOUT, holding).await {
+    let mut holding = tokio::spawn(async move { file.hold().await });
+    match tokio::time::timeout(HOLD_TIMEOUT, &mut holding).await {
         Ok(Ok(Ok(held))) => Hold::Held(held),
         Ok(Ok(Err(error))) if is_not_found(&error) => Hold::Deleted,
         Ok(Ok(Err(error))) => {
             tracing::debug!(%id, %error, "can't hold a file");
             Hold::Failed
         }
-        Ok(Err(_)) | Err(_) => Hold::Failed,
+        Ok(Err(_)) => Hold::Failed,
+        Err(_) => Hold::Late(holding),
     }
 }
 

@@ -4,9 +4,19 @@ use fuser::{FileType, FopenFlags};
 use rustix::fs::OFlags;
 
 use crate::open_files::handles::Caching;
+use crate::open_files::inode::SaveScope;
 
 pub(super) fn to_open_flags(flags: i32) -> OFlags {
     OFlags::from_bits_retain(flags.cast_unsigned())
+}
+
+/// What each write must save. `O_SYNC` is `O_DSYNC` and one more bit, and rustix's `OFlags::DSYNC` has both.
+pub(super) fn sync_scope(how: OFlags) -> Option<SaveScope> {
+    if how.contains(OFlags::SYNC) {
+        Some(SaveScope::All)
+    } else {
+        how.intersects(OFlags::SYNC).then_some(SaveScope::Data)
+    }
 }
 
 /// How the kernel should cache an opened file. Files that are opened to append are not cached: the kernel

@@ -29,7 +29,7 @@ use crate::errno::{KernelResult, into_errno};
 use crate::fuse::capabilities::negotiate;
 use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
 use crate::fuse::dispatch::FuseHandler;
-use crate::fuse::flags::{cache_flags, file_type_of_mode, to_open_flags};
+use crate::fuse::flags::{cache_flags, file_type_of_mode, sync_scope, to_open_flags};
 use crate::fuse::lock_calls::KernelLock;
 use crate::fuse::reply::{
     GENERATION, forget_unsent, reply_attributes, reply_data, reply_empty, reply_entry, reply_xattr,
@@ -405,10 +405,7 @@ impl Filesystem for FuseHandler {
         // For `O_SYNC` and `O_DSYNC`, sync only direct writes here: after a cached write, the kernel calls
         // `fsync`.
         let is_direct = !is_page && opened.intersects(OFlags::APPEND | OFlags::DIRECT);
-        let synced = match (opened.contains(OFlags::SYNC), opened.contains(OFlags::DSYNC)) {
-            (true, _) => Some(SaveScope::All),
-            (false, is_data) => is_data.then_some(SaveScope::Data),
-        };
+        let synced = sync_scope(opened);
         let unprivileged = how.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         self.answer("write", caller, move |tree| async move {
             trail::with_timing(|timing| timing.add_bytes(length));

@@ -137,6 +137,7 @@ impl Handle {
     /// Buffers a write; appends if there is no offset. Refuses the data if earlier writes were lost.
     pub(crate) async fn write(&self, offset: Option<u64>, data: Bytes) -> KernelResult<()> {
         self.report_lost_writes(ReportingCall::Write)?;
+        self.file.check_token_is_taken().await?;
         let written = self.file.write(offset, data).await;
         // Shells and many other programs ignore an error of `close`. So while one is likely, `write` reports it.
         if written.is_ok() && self.file.expects_lack_of_space() {
@@ -236,6 +237,7 @@ impl OpenFiles {
             removed: Mutex::default(),
             distrusted: Mutex::default(),
             is_full: false.into(),
+            is_token_refused: false.into(),
         };
         Self {
             shared: Arc::new(shared),

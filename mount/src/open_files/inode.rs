@@ -28,6 +28,7 @@ use crate::attributes::update::AttributeUpdate;
 use crate::caches::directory_cache::DirectoryCache;
 use crate::caches::entry_paths::EntryNames;
 use crate::caches::kernel_invalidation::KernelCacheInvalidator;
+use crate::caches::pinned_files::LateHold;
 use crate::caches::timeouts::FRESH;
 use crate::errno::{KernelResult, into_errno, is_not_found};
 use crate::groups::Groups;
@@ -82,6 +83,8 @@ pub(crate) struct MountContext {
     pub(crate) distrusted: Mutex<Option<Instant>>,
     /// Set from a refusal for lack of space or quota until a write is saved again.
     pub(crate) is_full: AtomicBool,
+    /// Set from a save that failed for the token until the cluster takes the token again.
+    pub(crate) is_token_refused: AtomicBool,
 }
 
 impl MountContext {
@@ -130,6 +133,8 @@ struct FileUsage {
     changed_unseen: Option<Instant>,
     /// The hold at the masters that keeps the file usable after its last name is deleted.
     held: Option<File>,
+    /// A hold whose answer took too long to wait for.
+    late_hold: Option<LateHold>,
     /// When to hold the file, if it is open for reading.
     hold_at: Option<Instant>,
     /// Keeps the file readable until it is held.
@@ -308,7 +313,7 @@ impl Inode {
         usage.handles = usage.handles.saturating_sub(1);
         usage.closed = Some(Instant::now());
         if usage.handles == 0 {
-            (usage.copy, usage.hold_at) = (None, None);
+            (usage.copy, usage.hold_at, usage.late_hold) = (None, None, None);
         }
         usage.handles == 0
     }
@@ -407,6 +412,24 @@ impl Inode {
         Ok(truncated.is_some())
     }
 
+    /// Saves earlier writes, then makes the file at least this long. Another host may have made it longer than this mount knows.
+    pub(crate) async fn extend(&self, length: u64) -> KernelResult<()> {
+        let mut content = self.content.lock().await;
+        self.store(&mut content, SaveScope::All).await.map_err(into_errno)?;
+        check_hole(self.state.lock().length(), length)?;
+        let asked = Instant::now();
+        // Making a long hole takes minutes.
+        let extended =
+            stop_if_killed(self.file.extend(length)).await.ok_or(Errno::EINTR)?.map_err(into_errno)?;
+        let mut entry = self.file.report_length().await.map_err(into_errno)?.unwrap_or(extended);
+        entry.length = entry.length.max(Some(length));
+        let mut usage = self.usage.lock();
+        (usage.is_written, usage.pages) = (true, 0);
+        self.state.lock().mark_saved(&AttributeReport { entry, asked });
+        self.shared.directories.record_change(self.id);
+        Ok(())
+    }
+
     /// Buffers a change of attributes of a file that this mount has written, to save several in one request:
     /// `cp -a` and `tar` set several in a row. Returns false if the caller must save the change at once.
     pub(crate) async fn try_defer_update(self: &Arc<Self>, update: &AttributeUpdate) -> bool {
@@ -451,7 +474,7 @@ pub(crate) async fn truncate(file: &File, length: u64) -> KernelResult<Option<At
     let asked = Instant::now();
     let truncated = match length > before {
         // Making a long hole takes minutes.
-        true => stop_if_killed(file.truncate(length)).await.ok_or(Errno::EINTR)?,
+        true => stop_if_killed(file.extend(length)).await.ok_or(Errno::EINTR)?,
         false => file.truncate(length).await,
     };
     let truncated = truncated.map_err(into_errno)?;

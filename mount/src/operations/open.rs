@@ -115,6 +115,7 @@ impl Tree {
         match try_hold(file.clone()).await {
             Hold::Held(held) => Ok(Protection::Held(held)),
             Hold::Deleted => Err(Errno::ENOENT),
+            Hold::Late(hold) => Ok(Protection::HeldSoon(hold)),
             Hold::Failed => Ok(Protection::Trash),
         }
     }

@@ -115,8 +115,15 @@ impl Tree {
         let growth = end.saturating_sub(self.attributes(id, true).await?.attributes.size);
         if growth > 0 {
             self.check_fits_free_space(id, growth).await?;
-            let update = AttributeUpdate { length: Some(end), ..AttributeUpdate::default() };
-            self.set_attributes(id, update).await?;
+            self.confirm_stand_in(id).await?;
+            if !self.rights.is_full() {
+                self.prepare_restricted_update(
+                    id,
+                    &AttributeUpdate { length: Some(end), ..AttributeUpdate::default() },
+                )
+                .await?;
+            }
+            self.files.handle(handle)?.file.extend(end).await?;
         }
         Ok(())
     }

@@ -75,7 +75,7 @@ impl Tree {
             }
             match try_hold(self.fs.file_by_id(found.entry.id)).await {
                 Hold::Held(held) => self.pins.insert(held),
-                Hold::Failed => {}
+                Hold::Late(_) | Hold::Failed => {}
                 Hold::Deleted => continue,
             }
             return Ok(found);

@@ -133,22 +133,24 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
     };
     let is_unchanged = about.change != 0 && entry.change == about.change;
     if is_unchanged || (about.is_new && entry.length == Some(0)) {
-        let appended = match Box::pin(settle_unconfirmed_append(&file, kept)).await {
+        let missing = match Box::pin(settle_unconfirmed_append(&file, kept)).await {
             // A user may have permission to append to a file, but not to read it.
-            Err(error) if is_denied(&error) => kept.appended.clone(),
+            Err(error) if is_denied(&error) => Some(kept.appended.clone()),
             missing => missing?,
         };
-        write_kept(&file, &KeptChanges { appended, ..kept.clone() }).await?;
-        return Ok(RestoreOutcome::Stored);
+        if let Some(appended) = missing {
+            write_kept(&file, &KeptChanges { appended, ..kept.clone() }).await?;
+            return Ok(RestoreOutcome::Stored);
+        }
     }
     store_beside_file(fs, kept, Some(&entry)).await
 }
 
 /// Returns the appended bytes that the file still lacks. A chunkserver may have carried out the earlier mount's last
-/// append, whose request id has ended with that mount.
-async fn settle_unconfirmed_append(file: &File, kept: &KeptChanges) -> Result<Bytes> {
+/// append, whose request id has ended with that mount. `None` if others have appended too, so that nothing tells.
+async fn settle_unconfirmed_append(file: &File, kept: &KeptChanges) -> Result<Option<Bytes>> {
     let mut missing = kept.appended.clone();
-    let Some(UnconfirmedAppend { offset, length }) = kept.about.unconfirmed else { return Ok(missing) };
+    let Some(UnconfirmedAppend { offset, length }) = kept.about.unconfirmed else { return Ok(Some(missing)) };
     // A read doesn't wait for an append that is in flight, but a write is committed after it.
     if let Some(last) = offset.checked_sub(1) {
         let byte = file.read_at(last, 1).await?;
@@ -156,12 +158,16 @@ async fn settle_unconfirmed_append(file: &File, kept: &KeptChanges) -> Result<By
             file.write_at(last, byte).await?;
         }
     }
-    let present = file.read_at(offset, length).await?;
-    if present.len() as u64 == length && missing.starts_with(&present) {
-        // Only a writer reports the new length to the masters.
-        file.write_at(offset, missing.split_to(present.len())).await?;
+    let present = file.read_at(offset, length + 1).await?;
+    if present.is_empty() {
+        return Ok(Some(missing));
     }
-    Ok(missing)
+    if present.len() as u64 != length || !missing.starts_with(&present) {
+        return Ok(None);
+    }
+    // Only a writer reports the new length to the masters.
+    file.write_at(offset, missing.split_to(present.len())).await?;
+    Ok(Some(missing))
 }
 
 /// Creates a file that the masters never learnt of. If its name is taken, stores the changes under another name.

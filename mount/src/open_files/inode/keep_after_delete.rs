@@ -10,7 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::{Inode, MountContext};
-use crate::caches::pinned_files::{Hold, try_hold};
+use crate::caches::pinned_files::{Hold, LateHold, try_hold};
 use crate::errno::{KernelResult, into_errno, is_not_found};
 use crate::memory_limit::UNIT_BYTES;
 use crate::open_files::visible_attributes::ContentVersion;
@@ -29,6 +29,7 @@ pub(crate) const HOLD_PAUSE: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) enum Protection {
     Held(File),
+    HeldSoon(LateHold),
     /// A copy, until the file is held.
     Copied(ContentCopy),
     /// The trash, until the file is held.
@@ -72,6 +73,7 @@ impl Inode {
         usage.copy = None;
         match protection {
             Protection::Held(held) => usage.held = Some(held),
+            Protection::HeldSoon(hold) => _ = usage.late_hold.get_or_insert(hold),
             Protection::Copied(copy) => usage.copy = Some(copy),
             Protection::Trash => {}
         }
@@ -91,8 +93,9 @@ impl Inode {
         let mut usage = self.usage.lock();
         match hold {
             Hold::Held(held) => (usage.held, usage.copy) = (Some(held), None),
+            Hold::Late(hold) if usage.handles > 0 => _ = usage.late_hold.get_or_insert(hold),
             Hold::Deleted => usage.hold_at = None,
-            Hold::Failed => {}
+            Hold::Late(_) | Hold::Failed => {}
         }
     }
     /// Keeps the file usable, because this mount is about to remove its last name.

@@ -9,7 +9,7 @@ use gfs_client::fs::{Cause, Error, Result};
 use tokio::time::Instant;
 
 use super::{Inode, SaveScope};
-use crate::errno::{KernelResult, into_errno, is_not_found, is_refused_change, to_errno};
+use crate::errno::{KernelResult, into_errno, is_not_found, is_refused_change, is_token_refused, to_errno};
 use crate::open_files::visible_attributes::{AttributeReport, ContentVersion, UnsavedChanges};
 use crate::open_files::write_buffer::WriteBuffer;
 use crate::unsaved_on_disk::format::UnconfirmedAppend;
@@ -87,11 +87,12 @@ impl Inode {
     }
 
     /// Saves the file for `fsync` or `close`. After a failure the changes are dropped, and the next write, sync and
-    /// close of each handle report the loss. With `--fast-close` the changes are kept for the next attempt instead.
+    /// close of each handle report the loss. With `--fast-close`, or until a refused token is renewed, the changes are
+    /// kept for the next attempt instead.
     pub(crate) async fn save(&self, what: SaveScope) -> KernelResult<()> {
         let mut content = self.content.lock().await;
         let Err(error) = self.store(&mut content, what).await else { return Ok(()) };
-        if self.shared.closes_fast {
+        if self.shared.closes_fast || is_token_refused(&error) {
             self.retry_rescue_or_discard(&mut content, &error).await;
             return Err(to_errno(&error));
         }
@@ -159,6 +160,9 @@ impl Inode {
     pub(super) async fn store(&self, content: &mut WriteBuffer, what: SaveScope) -> Result<()> {
         let version = self.state.lock().content_version();
         let stored = self.try_store(content, what).await;
+        if stored.as_ref().is_err_and(is_token_refused) {
+            self.shared.is_token_refused.store(true, Ordering::Relaxed);
+        }
         let mut usage = self.usage.lock();
         match &stored {
             Ok(()) => (usage.retry, usage.queued) = (None, None),
@@ -278,6 +282,18 @@ impl Inode {
     pub(crate) fn expects_lack_of_space(&self) -> bool {
         !self.shared.closes_fast && self.shared.is_full.load(Ordering::Relaxed)
     }
+    /// Fails while the cluster refuses the mount's token, so that programs write nothing that can't be saved.
+    pub(crate) async fn check_token_is_taken(&self) -> KernelResult<()> {
+        if !self.shared.is_token_refused.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        match self.file.attributes().await {
+            Err(error) if is_token_refused(&error) => return Err(to_errno(&error)),
+            Ok(_) | Err(_) => self.shared.is_token_refused.store(false, Ordering::Relaxed),
+        }
+        Ok(())
+    }
+
     /// Notes what the result of storing data says about free space.
     pub(crate) fn note_space(&self, stored: KernelResult<()>) {
         if matches!(stored, Ok(()) | Err(Errno::EDQUOT | Errno::ENOSPC)) {

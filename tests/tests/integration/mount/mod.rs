@@ -1,5 +1,6 @@
 //! The FUSE mount.
 
+pub(crate) mod acknowledgements;
 pub(crate) mod kept_appends;
 pub(crate) mod kills;
 pub(crate) mod lifecycle;

@@ -25,9 +25,8 @@ struct Hosts {
 
 impl Hosts {
     async fn start(closed: bool) -> Self {
-        let cluster = Cluster::start_in_memory(Shape { closed, masters: 1, shadows: 0, ..Shape::default() })
-            .await
-            .unwrap();
+        let cluster =
+            Cluster::start(Shape { closed, masters: 1, shadows: 0, ..Shape::default() }).await.unwrap();
         let token = cluster.directory().join("alice.token");
         let mut flags = Vec::new();
         if closed {
