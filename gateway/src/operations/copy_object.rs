@@ -249,9 +249,12 @@ impl Gateway {
                 Some(Ok(())) => {
                     let opened = fs.open_with_attributes(&hidden, &[CONTENT, HEADERS, TAGS]).await;
                     let (file, copy) = opened.map_err(to_s3_error)?;
-                    if copy.modified != object.attributes.modified {
-                        // The source was replaced since the lookup. The newer object is as good, unless it is another version or there are
-                        // conditions.
+                    // Guard copy_of_another: an id is never used again, and each change raises the counter. Times can be set.
+                    let identity = |file: &Attributes| (file.id, file.change);
+                    let present = fs.attributes(source.address.path()).await;
+                    if !present.is_ok_and(|present| identity(&present) == identity(&object.attributes)) {
+                        // The source may have been replaced before the snapshot. The newer object is as good, unless it is another version or
+                        // there are conditions.
                         if request.has_conditions() || object.version.is_some() {
                             return Err(object_replaced());
                         }

@@ -81,7 +81,11 @@ impl Gateway {
         if let Some(id) = deletion.version
             && (has_versions().await? || id != VersionId::Null)
         {
-            return Box::pin(self.remove_version(context, &deletion, id)).await;
+            let deleted = Box::pin(self.remove_version(context, &deletion, id)).await?;
+            if deleted.has_removed || Box::pin(self.open_link_as_version(address, id)).await?.is_none() {
+                return Ok(deleted);
+            }
+            return self.remove_if_present(address, deletion.condition).await;
         }
         let mut deleted = self.remove_if_present(address, deletion.condition).await?;
         if !deleted.has_removed && has_versions().await? {

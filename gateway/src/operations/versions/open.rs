@@ -9,6 +9,7 @@ use crate::auth::request_context::Gateway;
 use crate::error::{failed_with, no_such_key, no_such_version, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{CONTENT, HEADERS, TAGS};
+use crate::mapping::symlinks::select_symlinks;
 use crate::mapping::versions::parse_version_id;
 use crate::operations::get_object::Object;
 use crate::operations::versions::old_versions::visible_old_versions;
@@ -53,6 +54,9 @@ impl Gateway {
             }
         }
         let Some(version) = self.find_version(address, Some(id)).await? else {
+            if let Some(object) = self.open_link_as_version(address, id).await? {
+                return Ok(Object { version: Some(id.to_string()), ..object });
+            }
             self.store.check_bucket(&address.bucket).await?;
             return Err(missing);
         };
@@ -64,6 +68,28 @@ impl Gateway {
         self.store.check_readable(&attributes)?;
         let file = self.store.fs.file_from_attributes(&attributes).map_err(to_s3_error)?;
         Ok(Object { version: Some(id.to_string()), ..Object::of_file(file, attributes).await? })
+    }
+
+    /// The target of a key that is a symbolic link, if `id` stands for it. A link has no versions, but lists and `HEAD` show it with
+    /// the id of its target.
+    pub(crate) async fn open_link_as_version(
+        &self,
+        address: &ObjectAddress,
+        id: VersionId,
+    ) -> S3Result<Option<Object>> {
+        let is_file_key = address.can_exist() && !address.is_directory();
+        if !is_file_key || select_symlinks(&self.store.fs, [address.path()].into()).await?.is_empty() {
+            return Ok(None);
+        }
+        match self.open_object(address).await {
+            Err(error) if matches!(error.code(), S3ErrorCode::NoSuchKey | S3ErrorCode::AccessDenied) => {
+                Ok(None)
+            }
+            opened => {
+                Ok(Some(opened?)
+                    .filter(|object| [VersionId::Null, object.attributes.version_id].contains(&id)))
+            }
+        }
     }
 
     /// A version of a key, or with `None` the latest one.

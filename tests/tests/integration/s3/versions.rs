@@ -69,3 +69,20 @@ async fn volumes_and_directories_above_buckets_have_versions() {
         operate(&cluster, &["user", "remove", "s3"]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_id_of_a_symbolic_link_can_be_read_and_deleted() {
+    let cluster = Cluster::start(closed()).await.unwrap();
+    let (s3, key) = (Gateway::start(&cluster).await, Key::new(&cluster, &[]));
+    let ask = |request: &str, flags: &[&str]| s3.ask(&key, request, flags);
+    assert_answer(&ask("PUT /builds", &[]), 200, "");
+    assert_answer(&ask("PUT /builds?versioning=", &ENABLE), 200, "");
+    assert_answer(&ask("PUT /builds/first", &["--data-binary", "content"]), 200, "");
+    operate(&cluster, &["ln", "-s", "first", "/builds/latest"]);
+    let read = ask("GET /builds/latest", &[]);
+    let id = read.lines().find_map(|line| line.strip_prefix("x-amz-version-id: ")).expect(&read);
+    assert_answer(&ask(&format!("GET /builds/latest?versionId={id}"), &[]), 200, "content");
+    assert_answer(&ask(&format!("DELETE /builds/latest?versionId={id}"), &[]), 204, "");
+    assert_answer(&ask("GET /builds/latest", &[]), 404, "NoSuchKey");
+    assert_answer(&ask("GET /builds/first", &[]), 200, "content");
+}
