@@ -107,6 +107,19 @@ pub(crate) async fn fill_in_length(fs: &Gfs, entry: &mut Attributes) -> Result<(
     Ok(())
 }
 
+/// Asks the chunkservers for the length of a file that is being written: the masters learn it a moment later. Their length stays if
+/// no answer comes soon.
+pub(crate) async fn include_latest_writes(fs: &Gfs, entry: &mut Attributes) {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+    if entry.is_file()
+        && !entry.settled
+        && entry.length.is_some()
+        && let Ok(Ok(length)) = tokio::time::timeout(TIMEOUT, fs.file_by_id(entry.id).len()).await
+    {
+        entry.length = Some(length);
+    }
+}
+
 pub(crate) fn kind_name(kind: Kind) -> &'static str {
     match kind {
         Kind::File => "file",

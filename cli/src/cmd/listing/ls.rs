@@ -16,6 +16,7 @@ use crate::cmd::versions;
 use crate::connection::reachability::{are_servers_reachable, is_leader_reachable};
 use crate::connection::session::Session;
 use crate::exit::{self, failed_with, usage_error};
+use crate::files::entry_json::include_latest_writes;
 use crate::files::entry_json::{EntryJson, fill_in_length};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
 use crate::files::patterns::{PathUse, expand_patterns};
@@ -154,10 +155,13 @@ impl Listing<'_> {
             Err(error) => return (String::new(), Err(error)),
         };
         let fs = &self.session.fs;
-        let entry = match fs.attributes(At::from(&path).itself()).await {
+        let mut entry = match fs.attributes(At::from(&path).itself()).await {
             Ok(entry) => entry,
             Err(error) => return (path, Err(error.into())),
         };
+        if self.args.long {
+            include_latest_writes(fs, &mut entry).await;
+        }
         let with_slash = |given: &String| given.ends_with('/') && normalize_path(given) == path;
         let follows = !self.args.directory && (!self.args.long || self.args.paths.iter().any(with_slash));
         let target = if follows && entry.is_symlink() {

@@ -7,6 +7,7 @@ use gfs_proto::text::{escape_controls, show_bytes};
 use crate::args::Stat;
 use crate::connection::reachability::servers_probe;
 use crate::connection::session::Session;
+use crate::files::entry_json::include_latest_writes;
 use crate::files::entry_json::{EntryJson, fill_in_length, kind_name, octal_mode};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
@@ -64,6 +65,7 @@ pub(crate) async fn run(session: &Session, args: &Stat) -> Result<()> {
     let paths = expand_patterns(fs, &args.paths, PathUse::Look).await?;
     for_each_path(paths, servers_probe(fs), async |path| {
         let mut entry = fs.attributes(At::from(path).itself()).await?;
+        include_latest_writes(fs, &mut entry).await;
         let measured = fill_in_length(fs, &mut entry).await;
         session.print(&EntryJson::new(path, &entry, true), || {
             let volume = fs.known_volumes().into_iter().find(|volume| volume.number == entry.volume());
