@@ -35,6 +35,14 @@ impl Failure {
         Self { kind: Kind::Other, message: message.into() }
     }
 
+    /// For a write to an open file. If that was deleted, it doesn't matter whether the write has arrived.
+    pub(crate) fn of_write(error: fs::Error) -> Self {
+        match error.kind() == ErrorKind::NotFound {
+            true => Self { kind: Kind::NotFound, message: error.to_string() },
+            false => error.into(),
+        }
+    }
+
     pub(crate) fn bug(what: impl Display) -> Self {
         Self::other(format!("internal error in the gfs connector: {what}"))
     }

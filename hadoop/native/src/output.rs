@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_client::fs::{ErrorKind, File, Gfs, Lock, Writer};
+use gfs_client::fs::{self, ErrorKind, File, Gfs, Lock, Writer};
 
 use crate::connection::without_reply;
 use crate::failure::{Failure, Result};
@@ -14,31 +14,79 @@ pub(crate) struct Output {
     fs: Gfs,
     file: File,
     writer: Writer,
-    /// Keeps appenders out. Most new files are closed soon, so they are locked only at their first sync.
+    /// Keeps appenders out. A new file is locked before its first bytes are sent, unless these are all and go in one step.
     lock: Option<Lock>,
+    /// The file as it was written before the lock. Its last report ends those writes for watchers.
+    before_lock: Option<File>,
 }
 
 impl Output {
-    pub(crate) async fn write(&mut self, data: Bytes) -> Result<()> {
-        Ok(self.writer.write_bytes(data).await?)
+    pub(crate) async fn write(&mut self, mut data: Bytes) -> Result<()> {
+        if self.writer.position() == 0 && !data.is_empty() {
+            if self.lock.is_none() {
+                self.lock_empty_file().await?;
+            } else {
+                // The creator of the file needs no lock to store it in one step, so an empty file may not be empty any more.
+                self.writer = self.file.writer(self.file.append(data.split_to(1)).await? + 1);
+            }
+        }
+        self.writer.write_bytes(data).await.map_err(Failure::of_write)
+    }
+
+    async fn take_lock(&self) -> fs::Result<Lock> {
+        self.fs.lock(self.file.id()).wait(Duration::ZERO).await.map_err(|error| error.named(self.file.path()))
+    }
+
+    async fn lock_empty_file(&mut self) -> Result<()> {
+        match self.take_lock().await {
+            Ok(lock) => self.continue_under(lock).await?,
+            Err(error) if error.kind() == ErrorKind::Locked => return Err(error.into()),
+            // Writing needs no locks, which an older cluster lacks, and which have limits.
+            Err(_) => {}
+        }
+        if self.file.len().await? > 0 {
+            let path = self.file.path();
+            return Err(Failure::other(format!(
+                "another program has appended to {path} since it was created"
+            )));
+        }
+        Ok(())
     }
 
     pub(crate) async fn sync(&mut self) -> Result<Reply> {
         if self.lock.is_none() {
-            let lock = self.fs.lock(self.file.id()).wait(Duration::ZERO).await;
-            self.lock = Some(lock.map_err(|error| error.named(self.file.path()))?);
+            self.continue_under(self.take_lock().await?).await?;
         }
-        self.writer.flush_data().await?;
+        self.writer.flush_data().await.map_err(Failure::of_write)?;
         without_reply(self.file.report_progress().await)
+    }
+
+    /// Only writes through the lock's connection are refused once another writer has taken the file over.
+    async fn continue_under(&mut self, lock: Lock) -> Result<()> {
+        self.writer.flush_data().await.map_err(Failure::of_write)?;
+        let mut seen = match self.file.report_progress().await? {
+            Some(seen) => seen,
+            None => self.file.attributes().await?,
+        };
+        // Errors of the file then name its whole path.
+        (seen.name, seen.parent) = (self.file.path().to_owned(), None);
+        self.before_lock = Some(std::mem::replace(&mut self.file, lock.fs().file_from_attributes(&seen)?));
+        self.writer = self.file.writer(self.writer.position());
+        self.lock = Some(lock);
+        Ok(())
     }
 
     pub(crate) async fn finish(&mut self, last: Bytes) -> Result<()> {
         let is_whole = self.writer.position() == 0;
         if !is_whole || self.file.try_write_whole(last.clone()).await?.is_none() {
             self.write(last).await?;
-            self.writer.flush_data().await?;
+            self.writer.flush_data().await.map_err(Failure::of_write)?;
             // `Writer::finish` waits only a second for this. Spark would skip the end of a file that is listed too short.
-            self.file.report_length().await?;
+            if self.file.report_length().await?.is_none()
+                && let Some(earlier) = &self.before_lock
+            {
+                earlier.report_length().await?;
+            }
             if self.writer.position() > self.fs.chunk_bytes().raw().into() {
                 // Records the writes to earlier chunks. Their heartbeats would change the modification time later, and YARN compares it.
                 self.fs.exact_version(self.file.id()).await?;
@@ -53,7 +101,7 @@ impl Output {
 }
 
 fn register(fs: &Gfs, file: File, offset: u64, lock: Option<Lock>) -> Reply {
-    let output = Output { fs: fs.clone(), writer: file.writer(offset), file, lock };
+    let output = Output { fs: fs.clone(), writer: file.writer(offset), file, lock, before_lock: None };
     Reply::new().number(handles::add(Object::Output(Box::new(output.into())))).number(offset)
 }
 

@@ -101,7 +101,20 @@ final class GfsInputStream extends FSInputStream
     if (available() == 0) {
       return -1;
     }
-    // Many programs take a short read for the end of the file, so the target is filled.
+    long start = position;
+    int targetStart = target.position();
+    try {
+      return fill(target);
+    } catch (IOException failure) {
+      // The caller learns of no bytes, so its next read must begin where this one did.
+      target.position(targetStart);
+      seek(start);
+      throw failure;
+    }
+  }
+
+  /** Many programs take a short read for the end of the file, so the target is filled. */
+  private int fill(ByteBuffer target) throws IOException {
     int wanted = upToEnd(position, target.remaining());
     for (int left = wanted; left > 0; ) {
       int count;
