@@ -42,6 +42,17 @@ fn mounts_and_s3_find_what_exists_while_others_delete() {
 }
 
 #[test]
+fn all_ways_to_lengthen_a_file_agree_despite_kills() {
+    expect_good(&Site::open(Placement::Loopback).unwrap().0, "ends", &["kill", "leader"], 2);
+}
+
+#[test]
+fn paused_mounts_and_the_sdk_lengthen_the_same_files() {
+    require!(Need::Root, Need::Fuse);
+    expect_good(&Site::open(Placement::Loopback).unwrap().0, "mounted-ends", &["mount-pause"], 2);
+}
+
+#[test]
 fn holders_of_locks_lose_no_increment() {
     // Without mounts, only the SDK takes locks.
     if let Some(why) = Need::Root.obstacle().or_else(|| Need::Fuse.obstacle()) {

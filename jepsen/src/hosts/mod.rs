@@ -93,8 +93,8 @@ impl Site {
     /// Whether the requirement of a fault is met.
     pub fn has(&self, needs: Needs) -> bool {
         match needs {
-            // `Workload::can_suffer` checks whether there are chunks, and holders of locks.
-            Needs::Nothing | Needs::Chunks => true,
+            // `Workload::can_suffer` checks whether there are chunks, mounts, and holders of locks.
+            Needs::Nothing | Needs::Chunks | Needs::Mounts => true,
             Needs::Network | Needs::Holders => self.network.is_some(),
             Needs::Disks => Disks::obstacle().is_none(),
             // If the program `gfs` is missing, the start of the servers reports it.

@@ -17,12 +17,14 @@ pub enum Needs {
     Chunks,
     /// Clients that take locks, on several hosts.
     Holders,
+    /// A workload that uses two mounts.
+    Mounts,
 }
 
 impl Needs {
     /// All requirements.
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Nothing, Self::Network, Self::Disks, Self::Inside, Self::Chunks, Self::Holders];
+    pub(crate) const ALL: [Self; 7] =
+        [Self::Nothing, Self::Network, Self::Disks, Self::Inside, Self::Chunks, Self::Holders, Self::Mounts];
 
     /// Says which requirement is not met, and how to meet it.
     pub(crate) fn missing(self) -> String {
@@ -32,6 +34,7 @@ impl Needs {
             Self::Disks => Disks::obstacle().unwrap_or_else(|| "servers need disks of their own".into()),
             Self::Inside => "servers must be built with the feature `faults` (`make faults` builds them; set GFS_BIN to their program)".into(),
             Self::Chunks => "the workload writes to no chunks".into(),
+            Self::Mounts => "only for the workloads `interfaces` and `mounted-ends`".into(),
             Self::Holders => "only for the workload `locks`, with mounts on hosts of their own (root, /dev/fuse, iproute2)".into(),
         }
     }

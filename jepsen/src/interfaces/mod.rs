@@ -16,6 +16,7 @@ use gfs_tests::{Cluster, Need, Prerequisite, eventually};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
+use crate::check::ends;
 use crate::check::interfaces::{Action, Interface};
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::Outcome;
@@ -60,6 +61,7 @@ fn tag_of(bytes: &[u8]) -> Option<u64> {
 pub(crate) struct Interfaces {
     first: PathBuf,
     second: PathBuf,
+    pub(crate) mount_processes: [Pid; 2],
     threads: Threads,
     gateway: Gateway,
 }
@@ -82,7 +84,8 @@ impl Interfaces {
         ensure!(key.status.success(), "{}", String::from_utf8_lossy(&key.stderr));
         let gateway = Gateway::new(&address, &key.stdout)?;
         eventually("the gateway answers", TIMEOUT, async || gateway.check().await).await?;
-        Ok(Self { first, second, threads: Threads::start(clients)?, gateway })
+        let mount_processes = [processes.id_of("mount-1")?, processes.id_of("mount-2")?];
+        Ok(Self { first, second, mount_processes, threads: Threads::start(clients)?, gateway })
     }
 
     pub(crate) async fn perform(&self, interface: Interface, action: Action) -> Outcome<Reply> {
@@ -92,6 +95,26 @@ impl Interfaces {
             Interface::S3 => self.gateway.perform(&action).await,
         }
     }
+
+    /// Makes a file longer through one of the mounts.
+    pub(crate) async fn lengthen(
+        &self,
+        mount: Interface,
+        name: String,
+        call: ends::Call,
+    ) -> Outcome<ends::Reply> {
+        let path = if mount == Interface::FirstMount { &self.first } else { &self.second }.join(name);
+        let calls = move || match mount::lengthen(&path, &call) {
+            Ok(()) => Outcome::Ok { value: ends::Reply::Done },
+            Err(error) => Outcome::Info { reason: error.to_string() },
+        };
+        self.threads.run(calls).await
+    }
+}
+
+/// Each third client has no mount.
+pub(crate) fn mount_of_client(number: u64) -> Option<Interface> {
+    [Interface::FirstMount, Interface::SecondMount].get((number % 3) as usize).copied()
 }
 
 /// The processes of the mounts and the gateway. They are killed when this value is dropped.

@@ -3,19 +3,21 @@
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::mem::MaybeUninit;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use nix::fcntl::OFlag;
 use nix::sched::{CloneFlags, unshare};
 use parking_lot::Mutex;
-use rustix::fs::{FileType, RawDir};
+use rustix::fs::{FallocateFlags, FileType, RawDir, fallocate};
 use tokio::sync::oneshot;
 
 use super::{content, tag_of};
+use crate::check::ends::{self, Way};
 use crate::check::interfaces::{Action, JOBS, TAKEN, TEMPORARY};
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::{Outcome, Refusal};
@@ -27,11 +29,7 @@ const LISTING_PAUSE: Duration = Duration::from_millis(50);
 /// A listing that has more names never ends.
 const NAMES_MAX: usize = 100_000;
 
-struct Job {
-    point: PathBuf,
-    action: Action,
-    answer: oneshot::Sender<Outcome<Reply>>,
-}
+type Job = Box<dyn FnOnce() + Send>;
 
 /// The threads that use the mounts.
 ///
@@ -49,8 +47,8 @@ impl Threads {
             std::thread::Builder::new().name("program".into()).spawn(move || {
                 ready.send(unshare(CloneFlags::CLONE_FILES)).ok();
                 let next = || waiting.lock().recv();
-                while let Ok(Job { point, action, answer }) = next() {
-                    answer.send(outcome(perform(&point, &action))).ok();
+                while let Ok(job) = next() {
+                    job();
                 }
             })?;
             started.recv()?.context("a thread can't get file descriptors of its own")?;
@@ -59,9 +57,16 @@ impl Threads {
     }
 
     pub(super) async fn perform(&self, point: PathBuf, action: Action) -> Outcome<Reply> {
+        self.run(move || outcome(perform(&point, &action))).await
+    }
+
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        calls: impl FnOnce() -> Outcome<T> + Send + 'static,
+    ) -> Outcome<T> {
         let (answer, answered) = oneshot::channel();
         // If the job is dropped, so is its `answer`.
-        self.0.try_send(Job { point, action, answer }).ok();
+        self.0.try_send(Box::new(move || drop(answer.send(calls())))).ok();
         answered.await.unwrap_or_else(|_| Outcome::Info { reason: "no thread has made the call".into() })
     }
 }
@@ -98,6 +103,29 @@ fn perform(point: &Path, action: &Action) -> io::Result<Reply> {
         Action::List { directory } => return list(&point.join(directory)).map(Reply::Names),
     }
     Ok(Reply::Done)
+}
+
+/// Appends to a file, or allocates space for it.
+pub(super) fn lengthen(path: &Path, call: &ends::Call) -> io::Result<()> {
+    let (ends::Call::Append { way, .. } | ends::Call::Extend { way, .. }) = *call else { return Ok(()) };
+    let flags = match way {
+        Way::SyncFlag => OFlag::O_SYNC,
+        Way::DataSyncFlag => OFlag::O_DSYNC,
+        Way::Sdk | Way::Padded | Way::Close | Way::Fsync | Way::Fdatasync => OFlag::empty(),
+    };
+    let mut file = File::options().append(true).custom_flags(flags.bits()).open(path)?;
+    if let ends::Call::Append { tag, length, .. } = *call {
+        file.write_all(&ends::record(tag, length))?;
+    } else if let ends::Call::Extend { length, .. } = *call {
+        fallocate(&file, FallocateFlags::empty(), 0, length)?;
+    }
+    match way {
+        Way::Fsync => file.sync_all(),
+        Way::Fdatasync => file.sync_data(),
+        // Dropping the file would hide the error.
+        Way::Close => Ok(nix::unistd::close(file)?),
+        Way::Sdk | Way::Padded | Way::SyncFlag | Way::DataSyncFlag => Ok(()),
+    }
 }
 
 /// The names of the files in a directory.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process};
 
 use super::Nemesis;
+use super::process::Frozen;
 use crate::interfaces::holders::{Caught, Host};
 
 /// The masters wait longer than this for a silent holder, so it keeps its locks.
@@ -14,16 +14,6 @@ pub(super) const SHORT_SILENCE: Duration = Duration::from_secs(10);
 pub(super) const LONG_SILENCE: Duration = Duration::from_secs(60);
 /// How long a fault waits for a client of its host to get a lock. After a cut, TCP may take this long to send again.
 const CATCH_TIMEOUT: Duration = Duration::from_secs(25);
-
-/// A stopped process. It continues when this value is dropped, also at the end of the run.
-struct Frozen(Pid);
-
-impl Drop for Frozen {
-    fn drop(&mut self) {
-        // The runner reports a process that has ended.
-        kill_process(self.0, Signal::CONT).ok();
-    }
-}
 
 impl Nemesis<'_> {
     /// Cuts off each host in turn. The first holder writes when the cut has ended, the next one during the cut, and so on.
@@ -47,8 +37,7 @@ impl Nemesis<'_> {
             return Ok(());
         };
         self.recorder.nemesis(&format!("pause {name}, which has a lock"))?;
-        kill_process(mount.process, Signal::STOP)?;
-        let _frozen = Frozen(mount.process);
+        let _frozen = Frozen::stop(mount.process)?;
         self.struck();
         drop(caught);
         tokio::time::sleep(time).await;

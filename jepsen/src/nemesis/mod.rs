@@ -12,6 +12,7 @@ mod disk;
 mod fault_counts;
 mod holder;
 mod member;
+mod metadata_rot;
 mod net;
 mod overload;
 mod process;
@@ -33,6 +34,7 @@ use crate::all_files::wait_for_each_group;
 use crate::history::recorder::Recorder;
 use crate::hosts::injected_faults::Inside;
 use crate::hosts::{Needs, Network};
+use crate::interfaces::Interfaces;
 use crate::interfaces::holders::Holders;
 
 pub(crate) use fault_counts::{FaultCounts, STRUCK};
@@ -110,6 +112,8 @@ pub const FAULTS: &[Fault] = &[
     disk_fault("disk-dead", |nemesis| nemesis.kill_disk().boxed_local()),
     disk_fault("disk-full", |nemesis| nemesis.fill_disk().boxed_local()),
     chunk_fault("bit-rot", |nemesis| nemesis.rot().boxed_local()),
+    chunk_fault("log-damage", |nemesis| nemesis.damage_log().boxed_local()),
+    fault("table-damage", |nemesis| nemesis.damage_table().boxed_local()),
     inside_fault("disk-slow", |nemesis| nemesis.slow_disk().boxed_local()),
     fault("disk-lost", |nemesis| nemesis.lose_directory().boxed_local()),
     fault("disk-swapped", |nemesis| nemesis.swap_directories().boxed_local()),
@@ -145,6 +149,7 @@ pub const FAULTS: &[Fault] = &[
     network_fault("overload", |nemesis| nemesis.overload_links().boxed_local()),
     inside_fault("disk-overload", |nemesis| nemesis.overload_disks().boxed_local()),
     network_fault("slow", |nemesis| nemesis.slow().boxed_local()),
+    needing("mount-pause", Needs::Mounts, |nemesis| nemesis.pause_mount().boxed_local()),
     holder_fault("holder-cut-10s", |nemesis| nemesis.cut_holder(holder::SHORT_SILENCE).boxed_local()),
     holder_fault("holder-cut-60s", |nemesis| nemesis.cut_holder(holder::LONG_SILENCE).boxed_local()),
     holder_fault("holder-freeze-60s", |nemesis| nemesis.freeze_holder(holder::LONG_SILENCE).boxed_local()),
@@ -179,6 +184,8 @@ pub(crate) struct Nemesis<'a> {
     /// The hosts whose clients take locks, and how many faults have chosen one of them.
     pub(crate) holders: Option<Arc<Holders>>,
     pub(crate) holder_faults: usize,
+    /// The mounts, if the workload uses two.
+    pub(crate) interfaces: Option<Arc<Interfaces>>,
     pub(crate) dice: StdRng,
     pub(crate) fault_counts: FaultCounts,
     /// Broken promises that a fault's own checks have found.

@@ -1,9 +1,10 @@
-//! Servers that are killed, paused and restarted.
+//! Processes that are killed, paused and restarted.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use gfs_tests::{Cluster, Role};
 use rand::Rng;
 use rand::seq::SliceRandom;
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::Nemesis;
 
@@ -19,6 +20,23 @@ const UP_MS: std::ops::Range<u64> = 200..2000;
 /// How long a starting server runs before it is killed. In this time it opens its databases and replays its
 /// logs.
 const STARTING_MS: std::ops::Range<u64> = 5..300;
+
+/// A stopped process. It continues when this value is dropped, also at the end of the run.
+pub(super) struct Frozen(Pid);
+
+impl Frozen {
+    pub(super) fn stop(process: Pid) -> Result<Self> {
+        kill_process(process, Signal::STOP)?;
+        Ok(Self(process))
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        // The runner reports a process that has ended.
+        kill_process(self.0, Signal::CONT).ok();
+    }
+}
 
 impl Nemesis<'_> {
     pub(super) async fn kill(&mut self, role: Role) -> Result<()> {
@@ -57,6 +75,17 @@ impl Nemesis<'_> {
         self.wait(PAUSE_MS).await;
         self.recorder.nemesis(&format!("resume {name}"))?;
         self.cluster.resume(name)
+    }
+
+    /// Pauses a client in the middle of its calls.
+    pub(super) async fn pause_mount(&mut self) -> Result<()> {
+        let mounts = self.interfaces.as_ref().context("the fault needs mounts")?.mount_processes;
+        let number = self.dice.random_range(1..=mounts.len());
+        self.recorder.nemesis(&format!("pause mount-{number}"))?;
+        let _frozen = Frozen::stop(mounts[number - 1])?;
+        self.struck();
+        self.wait(PAUSE_MS).await;
+        self.recorder.nemesis(&format!("resume mount-{number}"))
     }
 
     /// Restarts all servers one after the other, like a hasty upgrade. Each must be up before the next one

@@ -310,6 +310,7 @@ pub async fn run_at_least(plan: &Plan, site: &Site, events_min: u64) -> Result<(
         inside,
         holders,
         holder_faults: 0,
+        interfaces: scene.interfaces.clone(),
         dice,
         fault_counts: FaultCounts::default(),
         findings: Vec::new(),

@@ -6,6 +6,7 @@
 pub(crate) mod append;
 mod bank;
 mod cells;
+mod ends;
 mod files;
 mod groups;
 mod interfaces;
@@ -111,6 +112,7 @@ impl Workload {
         match needs {
             Needs::Chunks => self.writes_chunks,
             Needs::Holders => self.takes_locks && mounts::obstacle().is_none(),
+            Needs::Mounts => self.uses_interfaces,
             Needs::Nothing | Needs::Network | Needs::Disks | Needs::Inside => true,
         }
     }
@@ -136,7 +138,7 @@ impl Workload {
     };
 }
 
-/// Every workload that needs no volume. The seeds of the simulation depend on their number.
+/// Every workload that needs no volume.
 pub const WORKLOADS: &[Workload] = &[
     append::WORKLOAD,
     cells::WORKLOAD,
@@ -155,6 +157,9 @@ pub const WORKLOADS: &[Workload] = &[
     retry::NAMES,
     retry::FILES,
     mixed::WORKLOAD,
+    ends::WORKLOAD,
+    ends::LARGE,
+    ends::MOUNTED,
 ];
 
 /// Every workload.

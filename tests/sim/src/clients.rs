@@ -25,6 +25,8 @@ use crate::startup::{ClientNet, LOOK, TIMEOUT, bring_up, wait_until_whole};
 
 /// Workloads that always run, in addition to one that the seed may choose.
 const NAMES: [&str; 5] = ["append", "cells", "namespace", "files", "bank"];
+/// More than the workloads of one run.
+const SEEDS_PER_RUN: u64 = 17;
 /// Time limit for the clients to end after the last fault, and then for the cluster to recover.
 const WHOLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout of a call for the cold files. Fail points can crash servers while these are stored.
@@ -134,7 +136,7 @@ impl Stage {
             workloads.flat_map(|workload| self.groups_of(workload.name).map(move |group| (workload, group)));
         for (number, (workload, group)) in (0_u64..).zip(placed) {
             // Each workload needs its own seed: clients with equal nonces would share a session.
-            let seed = plan.seed.wrapping_mul(WORKLOADS.len() as u64).wrapping_add(number);
+            let seed = plan.seed.wrapping_mul(SEEDS_PER_RUN).wrapping_add(number);
             let load = Load { seed, think: plan.think, trash_expires: true, has_rests: plan.code.is_some() };
             let name = format!("{}{}", workload.name, plan.prefix_of(group).replace('/', "-"));
             let history = self.directory.join(format!("{name}.jsonl"));

@@ -193,13 +193,14 @@ fn moves(seed: u64) -> bool {
 }
 
 /// Draws a workload whose connections break after a short while, or the one with older requests. Half of the seeds
-/// have one.
+/// have one, and half of the others have `ends`.
 fn extra_workload(seed: u64) -> Option<&'static str> {
     let dice = &mut StdRng::seed_from_u64(seed ^ 0x4E74);
     ["retry", "retry-cells", "retry-names", "retry-files", "older-names"]
         .choose(dice)
         .copied()
         .filter(|_| dice.random_bool(0.5))
+        .or_else(|| dice.random_bool(0.5).then_some("ends"))
 }
 
 /// Minimum length of a run that loses the only server that still serves some chunks.

@@ -1,0 +1,206 @@
+//! Clients make shared files longer in all ways at once, across the borders of chunks, and take snapshots meanwhile.
+//!
+//! They move to a new directory in each round, so that the files stay small enough to read every snapshot.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use gfs_client::fs::{self, ErrorKind, File, Gfs};
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+
+use super::{AGAIN, LAST_TIMEOUT, Minimum, Scene, TAGS_PER_CLIENT, TIMEOUT, Workload, with_retries};
+use crate::check::ends::{Call, Content, FileId, HEAD_BYTES, NAMES, Reply, Way, check, record};
+use crate::history::outcome::Outcome;
+use crate::interfaces;
+
+const SMALL_CHUNK_BYTES: u64 = 256 << 10;
+/// The default of the product.
+const LARGE_CHUNK_BYTES: u64 = 64 << 20;
+/// Operations in a round, of all clients. Files with large chunks take long to read, so there are fewer of them.
+const ROUND_OPERATIONS: u64 = 240;
+const LONG_ROUND_OPERATIONS: u64 = 2400;
+const SNAPSHOTS_PER_ROUND: u64 = 3;
+/// The directory of every other round has this many more entries, which makes its snapshots large.
+const BALLAST_ENTRIES: u32 = 512;
+/// Extensions go to just before the end of a chunk: of the first one, or of any within this length.
+const JUMPS_BYTES_MAX: u64 = 2 << 20;
+const SMALL_BYTES: std::ops::Range<usize> = HEAD_BYTES + 1..2000;
+const LARGE_BYTES: std::ops::Range<usize> = 10_000..60_000;
+const MOUNT_WAYS: [Way; 5] = [Way::Close, Way::Fsync, Way::Fdatasync, Way::SyncFlag, Way::DataSyncFlag];
+
+pub(super) const WORKLOAD: Workload = Workload {
+    name: "ends",
+    minimum: Minimum { all_per_second: 3, quiet_per_second: 5 },
+    prepare: |scene| prepare(scene).boxed_local(),
+    client: |scene, number| -> BoxFuture<'static, Result<()>> { client(scene, number).boxed() },
+    finish: |scene| finish(scene).boxed_local(),
+    check,
+    tune: |shape| shape.chunk_bytes = SMALL_CHUNK_BYTES,
+    ..Workload::PLAIN
+};
+
+pub(super) const LARGE: Workload =
+    Workload { name: "large-ends", tune: |shape| shape.chunk_bytes = LARGE_CHUNK_BYTES, ..WORKLOAD };
+
+/// Two of three clients use mounts.
+pub(super) const MOUNTED: Workload = Workload { name: "mounted-ends", uses_interfaces: true, ..WORKLOAD };
+
+/// The path of an entry of the workload.
+fn path(scene: &Scene, name: &str) -> String {
+    let root = if scene.interfaces.is_some() { interfaces::ROOT } else { "/ends" };
+    scene.path(format!("{root}/{name}").trim_end_matches('/'))
+}
+
+fn name_of(file: FileId) -> String {
+    format!("{}/{}", file.round, NAMES[file.name])
+}
+
+/// Makes the two directories of which each round is a copy.
+async fn prepare(scene: Arc<Scene>) -> Result<()> {
+    let client = scene.connect(LAST_TIMEOUT).await?;
+    let at = |name: &str| path(&scene, name);
+    client.create_dir(at("even/middle")).parents().await?;
+    for name in NAMES {
+        client.create(at(&format!("even/{name}"))).await?;
+    }
+    client.copy(at("even"), at("odd")).await?;
+    for doubling in 0..BALLAST_ENTRIES.ilog2() {
+        client.copy(at("odd/middle"), at("half")).await?;
+        client.rename(at("half"), at(&format!("odd/middle/{doubling}"))).await?;
+    }
+    Ok(())
+}
+
+/// Opens the files of a round, which the first client makes.
+async fn open_round(scene: &Scene, client: &Gfs, round: u64) -> fs::Result<Vec<File>> {
+    let template = if round.is_multiple_of(2) { "even" } else { "odd" };
+    match client.copy(path(scene, template), path(scene, &round.to_string())).await {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+        Ok(()) | Err(_) => {}
+    }
+    let mut files = Vec::new();
+    for name in 0..NAMES.len() {
+        files.push(client.open(path(scene, &name_of(FileId { round, name }))).await?);
+    }
+    Ok(files)
+}
+
+async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
+    let client = scene.connect(TIMEOUT).await?;
+    let chunk_bytes = u64::from(client.chunk_bytes().raw());
+    let operations = if chunk_bytes > JUMPS_BYTES_MAX { LONG_ROUND_OPERATIONS } else { ROUND_OPERATIONS };
+    let mount = scene.interfaces.as_ref().and_then(|all| Some((all, interfaces::mount_of_client(number)?)));
+    let mut chooser = Chooser {
+        dice: scene.dice(number),
+        tag: number * TAGS_PER_CLIENT,
+        chunk_bytes,
+        is_mount: mount.is_some(),
+        seen: BTreeMap::new(),
+    };
+    let mut process = scene.recorder.process();
+    let (mut open, mut files) = (None, Vec::new());
+    while scene.goes_on_after(process.performed()) {
+        scene.rest().await;
+        let tick = scene.tick();
+        let round = tick / operations;
+        if open != Some(round) {
+            let Ok(opened) = open_round(&scene, &client, round).await else {
+                tokio::time::sleep(AGAIN).await;
+                continue;
+            };
+            (open, files) = (Some(round), opened);
+        }
+        let between_snapshots = operations / SNAPSHOTS_PER_ROUND;
+        let file = FileId { round, name: chooser.dice.random_range(0..NAMES.len()) };
+        let call = match tick % between_snapshots == between_snapshots / 2 {
+            true => Call::Snapshot { round, tag: tick },
+            false => chooser.next_call(file),
+        };
+        let perform = match (&call, mount) {
+            (Call::Append { .. } | Call::Extend { .. }, Some((all, mount))) => {
+                all.lengthen(mount, name_of(file), call.clone()).boxed()
+            }
+            _ => through_sdk(&scene, &client, &files[file.name], &call).boxed(),
+        };
+        match process.perform(call.clone(), perform).await? {
+            Outcome::Ok { value: Reply::At(seen) | Reply::Length(seen) } => {
+                chooser.seen.insert(file, seen);
+            }
+            Outcome::Ok { .. } => {}
+            Outcome::Fail { .. } | Outcome::Info { .. } => tokio::time::sleep(AGAIN).await,
+        }
+    }
+    Ok(())
+}
+
+struct Chooser {
+    dice: StdRng,
+    tag: u64,
+    chunk_bytes: u64,
+    is_mount: bool,
+    /// The lengths that this client has seen last.
+    seen: BTreeMap<FileId, u64>,
+}
+
+impl Chooser {
+    fn next_call(&mut self, file: FileId) -> Call {
+        let way = MOUNT_WAYS.choose(&mut self.dice).copied().filter(|_| self.is_mount).unwrap_or(Way::Sdk);
+        let seen = self.seen.get(&file).copied().unwrap_or(0);
+        let border = (seen + 1).next_multiple_of(self.chunk_bytes).min(JUMPS_BYTES_MAX.max(self.chunk_bytes));
+        let lengths = if self.dice.random_bool(0.15) { LARGE_BYTES } else { SMALL_BYTES };
+        let length = self.dice.random_range(lengths);
+        self.tag += 1;
+        match self.dice.random_range(0..100) {
+            0..3 => Call::Extend { file, length: border - length as u64, way },
+            // Others have often passed this length by now.
+            3..13 => Call::Extend { file, length: seen + length as u64, way },
+            13..28 => Call::Length { file },
+            28..45 if !self.is_mount => Call::Append { file, tag: self.tag, length, way: Way::Padded },
+            _ => Call::Append { file, tag: self.tag, length, way },
+        }
+    }
+}
+
+async fn through_sdk(scene: &Scene, client: &Gfs, file: &File, call: &Call) -> Outcome<Reply> {
+    Outcome::as_reported(match *call {
+        Call::Append { tag, length, way: Way::Padded, .. } => {
+            file.append_padded(record(tag, length)).await.map(Reply::At)
+        }
+        Call::Append { tag, length, .. } => file.append(record(tag, length)).await.map(Reply::At),
+        Call::Extend { length, .. } => file.extend(length).await.map(|_| Reply::Done),
+        Call::Snapshot { round, tag } => {
+            let (source, target) = (round.to_string(), format!("{round}-{tag}"));
+            client.copy(path(scene, &source), path(scene, &target)).await.map(|()| Reply::Done)
+        }
+        Call::Length { .. } | Call::Content { .. } => file.len().await.map(Reply::Length),
+    })
+}
+
+/// Reads the snapshots before their sources, because an append without an answer may still arrive.
+async fn finish(scene: Arc<Scene>) -> Result<()> {
+    let client = scene.connect(LAST_TIMEOUT).await?;
+    let mut directories = Vec::new();
+    for entry in with_retries(async || client.list(path(&scene, "")).await).await? {
+        let (round, snapshot) = entry.name.split_once('-').unwrap_or((&entry.name, ""));
+        if let Ok(round) = round.parse::<u64>() {
+            directories.push((snapshot.parse().ok(), round, entry.name.clone()));
+        }
+    }
+    directories.sort_by_key(|(snapshot, ..)| std::cmp::Reverse(*snapshot));
+    let mut process = scene.recorder.process();
+    for (snapshot, round, directory) in directories {
+        for (name, text) in NAMES.iter().enumerate() {
+            let path = path(&scene, &format!("{directory}/{text}"));
+            let bytes = with_retries(async || client.read(&path).await).await.context(path.clone())?;
+            let value = Reply::Content(Content::scan(&bytes, client.chunk_bytes().raw().into()));
+            let call = Call::Content { file: FileId { round, name }, snapshot };
+            process.perform(call, async { Outcome::Ok { value } }).await?;
+        }
+    }
+    Ok(())
+}
