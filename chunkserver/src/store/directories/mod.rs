@@ -7,5 +7,6 @@ pub(crate) mod detach;
 mod late;
 pub(crate) mod open;
 pub(crate) mod recover;
+mod replayed_chunks;
 pub(crate) mod stamps;
 pub(crate) mod volumes;
