@@ -195,11 +195,11 @@ impl Stage {
                         &request,
                         &crate::data::PushBuffer::new(server.environment.clock.clone(), 0),
                     )
-                    .map(|length| {
+                    .map(|made| {
                         let now = server.store.state(ChunkHandle::from_raw(handle)).ok();
                         assert_eq!(now.as_ref(), source, "a copy changed its source");
                         let wanted = request.length.or_else(|| source.map(|source| source.length));
-                        assert!(!is_new || Some(length) == wanted);
+                        assert!(!is_new || Some(made.length) == wanted);
                     })
             }
             7 => server.inspect_replica(&pb::InspectReplicaRequest { head, handle, place: dice.coin() }).map(

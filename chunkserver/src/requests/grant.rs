@@ -16,8 +16,15 @@ use crate::state::change_journal::Change;
 use crate::state::chunk::{State, summary_of};
 use crate::state::server::Chunkserver;
 use crate::store::{
-    CopyOptions, Durability, FIRST_RESERVED_CLIENT, Lineage, Membership, Mutation, Requests, VersionedChunk,
+    CopyOptions, Durability, FIRST_RESERVED_CLIENT, Lineage, Membership, Mutation, Requests, Ticket,
+    VersionedChunk,
 };
+
+pub(crate) struct MadeCopy {
+    pub(crate) length: u32,
+    /// The answer waits for this, if bytes were appended.
+    pub(crate) appending: Option<Ticket>,
+}
 
 impl Chunkserver {
     /// Grant step 2: stores the version durably. The server loses any role that it had at an older version.
@@ -123,7 +130,11 @@ impl Chunkserver {
     /// Copies a replica locally, for a file that is about to be written (GFS §3.4) or that is truncated. The
     /// copy serves no reads before a heartbeat answer validates it. Waits for the disk, but never locks a
     /// chunk for the whole copy.
-    pub(crate) fn copy_replica(&self, request: &pb::CopyReplicaRequest, pushed: &PushBuffer) -> Result<u32> {
+    pub(crate) fn copy_replica(
+        &self,
+        request: &pb::CopyReplicaRequest,
+        pushed: &PushBuffer,
+    ) -> Result<MadeCopy> {
         self.check_order_and_note_term(request.head.clone())?;
         let source = VersionedChunk {
             handle: parse_chunk_handle(request.handle)?,
@@ -139,9 +150,10 @@ impl Chunkserver {
             chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
         }
         let made = self.store.copy(source, VersionedChunk { handle: copy, version }, options);
+        let mut appending = None;
         let made = made.and_then(|made| match &appended {
             Some(mutation) if made.serial < mutation.serial => {
-                self.store.apply(copy, mutation)?.wait()?;
+                appending = Some(self.store.apply(copy, mutation)?);
                 self.store.state(copy)
             }
             Some(_) | None => Ok(made),
@@ -159,7 +171,7 @@ impl Chunkserver {
             Ok(())
         })?;
         tracing::debug!(handle = %source.handle, %copy, length = made.end.length, "replica copied");
-        Ok(made.end.length)
+        Ok(MadeCopy { length: made.end.length, appending })
     }
 
     /// The first mutation of a copy: the bytes that a client has pushed for the original.

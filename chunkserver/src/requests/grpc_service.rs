@@ -52,11 +52,14 @@ impl Service for ControlService {
 
     async fn copy_replica(&self, request: Request<pb::CopyReplicaRequest>) -> Reply<pb::CopyReplicaReply> {
         let server = self.0.for_order(request.get_ref().handle)?.clone();
-        let pushed = self.1.clone();
-        let copy = move || server.copy_replica(&request.into_inner(), &pushed);
+        let (copier, pushed) = (server.clone(), self.1.clone());
+        let copy = move || copier.copy_replica(&request.into_inner(), &pushed);
         let _waiting = trail::waiting(Place::Disk);
-        let length = self.0.root.environment.workers.run(copy).await??;
-        Ok(Response::new(pb::CopyReplicaReply { length }))
+        let made = self.0.root.environment.workers.run(copy).await??;
+        if let Some(appending) = made.appending {
+            appending.await.map_err(|error| server.to_wire_error(&error))?;
+        }
+        Ok(Response::new(pb::CopyReplicaReply { length: made.length }))
     }
 
     async fn inspect_replica(
