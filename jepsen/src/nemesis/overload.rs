@@ -69,7 +69,8 @@ impl Nemesis<'_> {
 
     /// Appends until the time is over, and reports failed appends.
     async fn overload(&mut self, what: &str) -> Result<()> {
-        self.recorder.nemesis(&format!("{what}, and {CLIENTS} clients append {RECORD_BYTES} bytes each"))?;
+        self.recorder
+            .nemesis(&format!("{what}, and {CLIENTS} clients append up to {RECORD_BYTES} bytes each"))?;
         let masters = self.cluster.masters();
         let environment = self.cluster.environment()?;
         let stop = Arc::new(AtomicBool::new(false));
@@ -106,7 +107,7 @@ impl Nemesis<'_> {
 
 /// Appends records until it is told to stop.
 async fn append(file: Arc<File>, stop: Arc<AtomicBool>) -> Appended {
-    let record = Bytes::from(vec![0xA5; RECORD_BYTES]);
+    let record = Bytes::from(vec![0xA5; RECORD_BYTES.min(file.chunk_bytes().record_bytes_max() as usize)]);
     let mut appended = Appended::default();
     while !stop.load(Ordering::Relaxed) {
         match file.append_padded(record.clone()).await {

@@ -67,14 +67,18 @@ async fn snapshot_and_original_change_separately() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_snapshot_shows_one_moment_while_a_client_writes() {
-    let cluster = Cluster::start(Shape::default()).await.unwrap();
+async fn large_snapshot_shows_one_moment_and_stops_no_writer() {
+    let cluster = Cluster::start_in_memory(Shape::default()).await.unwrap();
     let client = cluster.connect().await.unwrap();
     for directory in ["/tree/a-first", "/tree/many"] {
         client.create_dir(directory).parents().await.unwrap();
     }
-    let many = (0..8000).map(|number| client.create(format!("/tree/many/{number}")).into_future());
+    let many = (0..2000).map(|number| client.create(format!("/tree/many/{number}")).into_future());
     futures::future::try_join_all(many).await.unwrap();
+    // The snapshot then takes over a hundred commits, ten times as many as the first write after its cut.
+    for copy in 1..16 {
+        client.copy("/tree/many", format!("/tree/many-{copy}")).await.unwrap();
+    }
     let log = client.create("/tree/z-last").await.unwrap();
     // The snapshot comes to the files first, and to their count last.
     let write = async |number: u64| {
@@ -95,6 +99,7 @@ async fn large_snapshot_shows_one_moment_while_a_client_writes() {
     let counted = client.read("/snap/z-last").await.unwrap().len() as u64;
     let has = async |number: u64| client.attributes(format!("/snap/a-first/{number}")).await.is_ok();
     assert!(has(counted - 1).await && !has(counted + 1).await, "the copy mixes two moments");
+    assert!(written > counted + 1, "of {written} writes, {counted} came before the cut");
     assert_eq!(client.read("/tree/z-last").await.unwrap().len() as u64, written);
 }
 
