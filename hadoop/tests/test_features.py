@@ -127,3 +127,10 @@ def test_stream_that_has_synced_keeps_appenders_out(shell, url):
         shell("append-while-synced", f"{url}/a")
     shell("append", f"{url}/a", "x")
     assert shell("list", url) == ["a 2"]
+
+
+def test_creator_and_appender_do_not_overwrite_each_other(shell, url):
+    with pytest.raises(JavaError, match="another program has appended"):
+        shell("append-while-new", f"{url}/a", "x")
+    shell("close-under-appender", f"{url}/b", "x")
+    assert shell("read", f"{url}/a") + shell("read", f"{url}/b") == ["x", "cx"]

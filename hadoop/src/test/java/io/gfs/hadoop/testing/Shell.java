@@ -68,6 +68,24 @@ public final class Shell {
         }
         yield List.of();
       }
+      case "append-while-new" -> {
+        try (var creator = fs.create(path)) {
+          try (var appender = fs.append(path)) {
+            appender.write(argument.getBytes(UTF_8));
+          }
+          creator.write('c');
+        }
+        yield List.of();
+      }
+      case "close-under-appender" -> {
+        var creator = fs.create(path);
+        try (var appender = fs.append(path)) {
+          creator.write('c');
+          creator.close();
+          appender.write(argument.getBytes(UTF_8));
+        }
+        yield List.of();
+      }
       case "write-dated" -> {
         Programs.write(fs, path, new byte[3 * Programs.MIB]);
         fs.setTimes(path, Long.parseLong(argument), -1);
