@@ -23,6 +23,8 @@ use crate::unsaved_on_disk::format::{self, KeptChanges, KeptFileInfo, Unconfirme
 const NAME_BYTES: usize = 150;
 // The rest of the name has a host name of at most 64 bytes, and a number of at most 20 digits.
 const _: () = assert!(NAME_BYTES + ".unsaved--".len() + 64 + 20 <= gfs_proto::path::NAME_BYTES_MAX);
+/// How much of the end of a file is searched for an append that got no answer.
+const SEARCHED_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum RestoreOutcome {
@@ -147,7 +149,7 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
 }
 
 /// Returns the appended bytes that the file still lacks. A chunkserver may have carried out the earlier mount's last
-/// append, whose request id has ended with that mount. `None` if others have appended too, so that nothing tells.
+/// append, whose request id has ended with that mount. `None` if it may be among the appends of others.
 async fn settle_unconfirmed_append(file: &File, kept: &KeptChanges) -> Result<Option<Bytes>> {
     let mut missing = kept.appended.clone();
     let Some(UnconfirmedAppend { offset, length }) = kept.about.unconfirmed else { return Ok(Some(missing)) };
@@ -158,12 +160,12 @@ async fn settle_unconfirmed_append(file: &File, kept: &KeptChanges) -> Result<Op
             file.write_at(last, byte).await?;
         }
     }
-    let present = file.read_at(offset, length + 1).await?;
-    if present.is_empty() {
-        return Ok(Some(missing));
-    }
-    if present.len() as u64 != length || !missing.starts_with(&present) {
-        return Ok(None);
+    let present = file.read_at(offset, SEARCHED_BYTES_MAX.max(length + 1)).await?;
+    let unanswered = missing.slice(..missing.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
+    if present != unanswered {
+        let is_absent = (present.len() as u64) < SEARCHED_BYTES_MAX
+            && memchr::memmem::find(&present, &unanswered).is_none();
+        return Ok(is_absent.then_some(missing));
     }
     // Only a writer reports the new length to the masters.
     file.write_at(offset, missing.split_to(present.len())).await?;

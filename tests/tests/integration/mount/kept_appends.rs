@@ -15,6 +15,7 @@ async fn unanswered_append_is_stored_once() {
         ("/lost", "one ", "one two three"),
         ("/arrived", "one two ", "one two three"),
         ("/overtaken", "one six ", "one six two three"),
+        ("/unsure", "one six two ", "one six two "),
     ];
     for (path, before, _) in cases {
         fs.write(path, before).await.unwrap();
@@ -40,5 +41,8 @@ async fn unanswered_append_is_stored_once() {
     for (path, _, after) in cases {
         assert_eq!(fs.read(path).await.unwrap(), after, "{path}");
     }
+    let entries = std::fs::read_dir(mounted.point()).unwrap().map(|entry| entry.unwrap().path());
+    let beside = entries.filter(|path| path.to_str().unwrap().contains(".unsaved-"));
+    assert_eq!(beside.map(|path| std::fs::read_to_string(path).unwrap()).collect::<Vec<_>>(), ["two three"]);
     mounted.stop().unwrap();
 }
