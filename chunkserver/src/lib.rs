@@ -301,7 +301,10 @@ async fn run_unloading(groups: Arc<Groups>, stop: CancellationToken) {
                 .root
                 .environment
                 .workers
-                .run(move || unloading.all().for_each(|server| server.unload_idle_chunks()))
+                .run(move || {
+                    unloading.all().for_each(|server| server.unload_idle_chunks());
+                    unloading.root.drop_unused_prefetches();
+                })
                 .await,
         );
     }

@@ -6,6 +6,7 @@ mod coded_reads;
 mod exactly_once;
 mod fsck_accept;
 mod lock_marks;
+mod prefetches;
 mod refusals;
 mod replication;
 mod restored_directories;

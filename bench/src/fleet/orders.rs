@@ -158,6 +158,14 @@ impl Chunkserver for Orders {
         Ok(Response::new(pb::ProbeReply { epoch: self.machine.server.epoch().raw() }))
     }
 
+    async fn offer_replica(&self, _: Request<pb::OfferReplicaRequest>) -> Reply<pb::OfferReplicaReply> {
+        Err(Status::unimplemented("emulated servers don't call each other"))
+    }
+
+    async fn prefetch(&self, _: Request<pb::PrefetchRequest>) -> Reply<pb::PrefetchReply> {
+        Err(Status::unimplemented("emulated servers don't call each other"))
+    }
+
     async fn control_disk(&self, _: Request<pb::ControlDiskRequest>) -> Reply<pb::ControlDiskReply> {
         Err(Status::unimplemented("this server's disks are emulated"))
     }

@@ -253,6 +253,8 @@ impl Stage {
             origin: number(dice, 8),
             committed: dice.coin(),
             gaps: Vec::new().into(),
+            offer: number(dice, 2),
+            overwritten: dice.bytes(4).to_vec().into(),
         };
         let content = request.content.clone().map(Content::from);
         if self.server.adopt(request).await.is_ok() {

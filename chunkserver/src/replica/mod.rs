@@ -10,6 +10,7 @@
 mod commit_progress;
 mod fence;
 mod grant;
+mod offer;
 mod primary;
 
 #[cfg(test)]
@@ -26,6 +27,7 @@ use gfs_proto::time::{Moment, VALIDITY};
 pub(crate) use commit_progress::{AppliedMutation, ChunkPosition, CommitProgress, CommitState};
 pub(crate) use fence::{ANSWER_OVERDUE, ChangeNumber, ChunkValidation, Denied, Fence, HeartbeatAnswer};
 pub(crate) use grant::{Candidate, Grant, Participation, ReplicaSummary, Step, most_advanced_member};
+pub(crate) use offer::Offer;
 pub(crate) use primary::{
     Decision, FailedMember, OrderedMutation, Outcome, Primary, REQUESTS_MAX, Request, StoredRequest,
 };
@@ -99,6 +101,8 @@ pub(crate) struct Replica {
     /// This server was the active primary until it stored a new version, and has adopted nothing since. So it still knows that
     /// none of its uncommitted mutations was acknowledged or read.
     was_primary: bool,
+    /// Ends when the replica gets another content.
+    offer: Option<Offer>,
 }
 
 /// Identifies the content that all members adopt, by the source replica's last adopted version and its number of
@@ -139,7 +143,17 @@ impl Replica {
             readable_from: held.version,
             source: None,
             was_primary: false,
+            offer: None,
         }
+    }
+
+    /// Replaces any earlier offer.
+    pub(crate) fn begin_offer(&mut self, id: u64) {
+        self.offer = Some(Offer::new(id));
+    }
+
+    pub(crate) fn offer(&self) -> Option<&Offer> {
+        self.offer.as_ref()
     }
 
     pub(crate) fn summary(&self) -> ReplicaSummary {
@@ -257,9 +271,8 @@ impl Replica {
             let commit = CommitState::committed_if(participation == Participation::Fresh);
             self.progress = CommitProgress::starting_at(held.end, commit);
             self.validation.void_until = Some(now);
-        }
-        if starts_empty {
             self.readable_from = grant.version;
+            self.offer = None;
         }
         self.refuse_earlier_readers_unless_kept(&grant);
         self.summary = held;
@@ -310,6 +323,7 @@ impl Replica {
         let known = same && self.progress.is_all_committed();
         // Guard former_primary_after_adopting: the new primary may commit more from now on.
         self.was_primary = false;
+        self.offer.take_if(|_| !same);
         self.summary = held;
         self.progress = CommitProgress::starting_at(held.end, CommitState::committed_if(known));
     }
@@ -336,6 +350,8 @@ impl Replica {
         match self.role {
             Role::Collecting if self.summary.version == version && self.summary.adopted == version => {
                 self.role = Role::Reconciled;
+                let has_joiners = self.grant.as_ref().is_some_and(|it| it.members.len() > it.base.len());
+                self.offer.take_if(|_| has_joiners);
                 Ok(())
             }
             Role::Reconciled | Role::Active(_) if self.summary.version == version => Ok(()),
@@ -370,6 +386,7 @@ impl Replica {
             self.readable_from = held.version;
             self.validation.void_until = Some(now);
         }
+        self.offer = None;
         self.hold_without_role(held);
     }
 
@@ -502,6 +519,9 @@ impl Replica {
 
     pub(crate) fn record_applied(&mut self, order: &OrderedMutation) {
         let before = self.progress.applied_position();
+        if let Some(offer) = &mut self.offer {
+            offer.record_write(order.offset, order.length, before.length);
+        }
         let after = ChunkPosition {
             serial: order.serial,
             length: before.length.max(order.offset.saturating_add(order.length)),

@@ -84,7 +84,12 @@ impl Handler for ReplicaHandler {
     }
 
     async fn fetch(&self, request: ReadRequest) -> Result<ReadPlan> {
-        self.0.for_frame(request.handle)?.fetch_chunk(&request)
+        let server = self.0.for_frame(request.handle)?;
+        if request.version == ChunkVersion::NONE {
+            server.fetch_offered(&request)
+        } else {
+            server.fetch_chunk(&request)
+        }
     }
 
     async fn committed_position(

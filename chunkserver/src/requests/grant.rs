@@ -269,6 +269,8 @@ impl Chunkserver {
                 corrupt: !bad.corrupt.is_empty(),
                 corrupt_blocks: bad.corrupt.count(),
                 unreadable_blocks: bad.unreadable.count(),
+                has_open_mutations: held.end.serial > Serial::default()
+                    && !replica.progress().is_all_committed(),
                 committed_length: committed.map(|committed| committed.length),
                 committed_serial: committed
                     .filter(|_| replica.knows_commit())

@@ -62,6 +62,16 @@ impl Service for ControlService {
         Ok(Response::new(pb::CopyReplicaReply { length: made.length }))
     }
 
+    async fn offer_replica(&self, request: Request<pb::OfferReplicaRequest>) -> Reply<pb::OfferReplicaReply> {
+        let request = request.into_inner();
+        Ok(Response::new(self.0.for_order(request.handle)?.offer_replica(request)?))
+    }
+
+    async fn prefetch(&self, request: Request<pb::PrefetchRequest>) -> Reply<pb::PrefetchReply> {
+        let request = request.into_inner();
+        Ok(Response::new(self.0.for_order(request.handle)?.prefetch(request).await?))
+    }
+
     async fn inspect_replica(
         &self,
         request: Request<pb::InspectReplicaRequest>,

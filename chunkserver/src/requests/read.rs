@@ -172,11 +172,15 @@ impl Chunkserver {
                 return Err(Error::NotValidated { handle: chunk.handle, damaged: false });
             }
             let length = held.end.length.saturating_sub(request.offset).min(request.length);
-            let parts = self.plan_parts(&ReadRequest { length, verify: true, ..*request })?;
-            let parts = parts.ok_or_else(|| Error::internal("a verified read returned no plan"))?;
-            Ok(ReadPlan { committed_length: held.end.length, sealed: held.end.sealed, parts })
+            self.plan_fetch(&ReadRequest { length, ..*request }, held.end)
         };
         self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(take))
+    }
+
+    pub(super) fn plan_fetch(&self, request: &ReadRequest, end: ChunkPosition) -> Result<ReadPlan> {
+        let parts = self.plan_parts(&ReadRequest { verify: true, ..*request })?;
+        let parts = parts.ok_or_else(|| Error::internal("a verified read returned no plan"))?;
+        Ok(ReadPlan { committed_length: end.length, sealed: end.sealed, parts })
     }
 
     pub(crate) fn committed_position(

@@ -11,7 +11,7 @@ use gfs_proto::access::{Caller, Mode, closed_error, current_call};
 use gfs_proto::batches::GrantStep;
 use gfs_proto::blocks::{BadBlocks, BlockSet};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, ServerId};
-use gfs_proto::link::{Peer, Range};
+use gfs_proto::link::{Peer, Range, ReadReply};
 use gfs_proto::net::blocking;
 use gfs_proto::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
 use gfs_proto::{Error, Result, Retry, fault, pb};
@@ -24,7 +24,7 @@ use crate::requests::block_sources::{BlockSources, MemberContent};
 use crate::state::change_journal::Change;
 use crate::state::chunk::{Chunk, State, summary_of};
 use crate::state::server::{Chunkserver, PEER_TIMEOUT};
-use crate::store::{Adoption, Content, Origin, ReadFrom};
+use crate::store::{Adoption, Content, KnownBlocks, Origin, ReadFrom};
 
 /// Timeout for a member's answer about what it holds.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,7 +52,7 @@ type Description = (ReplicaSummary, Content, BadBlocks);
 struct FetchPlan<'a> {
     /// As in [`BlockSources`].
     donors: &'a [(&'a Peer, BlockSet)],
-    gaps: &'a BlockSet,
+    known: &'a KnownBlocks,
     /// 0 means no limit.
     bytes_per_second: u64,
 }
@@ -165,9 +165,10 @@ impl Chunkserver {
         };
         chunk.with_state_inline(check_own_blocks)?;
         let others = grant.members.iter().filter(|member| member.server != us);
-        let committed = chunk.with_state_inline(|state| {
-            state.replica.as_ref().is_some_and(|replica| replica.has_adopted_committed_content(version))
-        });
+        let (committed, offer) = chunk.with_state_inline(|state| {
+            let replica = state.replica(chunk.handle)?;
+            Ok::<_, Error>((replica.has_adopted_committed_content(version), replica.offer().cloned()))
+        })?;
         let request = pb::AdoptRequest {
             cluster: self.identity()?.0.to_string(),
             handle: chunk.handle.raw(),
@@ -178,6 +179,8 @@ impl Chunkserver {
             copy_bytes_per_second: order.copy_bytes_per_second,
             gaps: gaps.bitmap().to_vec().into(),
             committed,
+            offer: offer.as_ref().map_or(0, |offer| offer.id),
+            overwritten: offer.map(|offer| offer.overwritten.bitmap().to_vec().into()).unwrap_or_default(),
             ..Default::default()
         };
         fault::try_reach("reconcile::before_adopts").await?;
@@ -227,7 +230,8 @@ impl Chunkserver {
             })?;
             let origin =
                 if chosen.member.server == us { Origin::Own } else { Origin::Adopted(agreed.adopted) };
-            let plan = FetchPlan { donors, gaps, bytes_per_second: order.copy_bytes_per_second };
+            let known = &KnownBlocks { gaps: gaps.clone(), ..KnownBlocks::default() };
+            let plan = FetchPlan { donors, known, bytes_per_second: order.copy_bytes_per_second };
             match self.adopt_content(chunk, version, chosen.content.clone(), origin, plan).await {
                 // A donor has found a bad block. If that goes on, a grant without the source may succeed.
                 Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => {
@@ -399,7 +403,11 @@ impl Chunkserver {
         let primary = Peer::from(&primary);
         let rate = request.copy_bytes_per_second;
         let committed = request.committed;
-        let gaps = BlockSet::from_bitmap(&request.gaps);
+        let known = KnownBlocks {
+            gaps: BlockSet::from_bitmap(&request.gaps),
+            offer: request.offer,
+            overwritten: BlockSet::from_bitmap(&request.overwritten),
+        };
         // Runs as its own task, so that the copy continues if the caller gives up. When the caller repeats
         // the request, the work is already done.
         let server = self.clone();
@@ -407,7 +415,7 @@ impl Chunkserver {
         let work = async move {
             let content = Content::from(content);
             let donors = [(&primary, (0..).take(content.block_crcs.len()).collect())];
-            let plan = FetchPlan { donors: &donors, gaps: &gaps, bytes_per_second: rate };
+            let plan = FetchPlan { donors: &donors, known: &known, bytes_per_second: rate };
             server.adopt_content(&chunk, version, content, origin, plan).await?;
             // With this knowledge the replica serves readers during the next repair, when no primary is active.
             if committed {
@@ -441,7 +449,7 @@ impl Chunkserver {
                 return Err(Error::Busy { what: format!("{}, which is adopting content,", chunk.handle) });
             }
             let adoption =
-                self.store.begin_adoption_with_gaps(chunk.handle, version, content, origin, plan.gaps);
+                self.store.begin_adoption_with(chunk.handle, version, content, origin, plan.known.clone());
             let adoption = adoption.map_err(|error| self.to_wire_error(&error))?;
             state.adopting = Some(version);
             Ok(Some(adoption))
@@ -503,6 +511,8 @@ impl Chunkserver {
                 }
             }
         }
+        // What a prefetch has left is little, and writers may be waiting for it.
+        let rate = if adoption.is_prefetched() { 0 } else { plan.bytes_per_second };
         let fetches = futures::stream::iter(0..pieces.len()).map(|index| {
             let (peer, range) = &pieces[index];
             async move {
@@ -511,12 +521,7 @@ impl Chunkserver {
                     return Ok((range.offset, own.map_err(|error| self.to_wire_error(&error))?.data));
                 }
                 let throttle = &self.shared.throttle;
-                let delay = throttle.reserve_slot_and_get_delay(
-                    range.length,
-                    length,
-                    plan.bytes_per_second,
-                    self.now(),
-                );
+                let delay = throttle.reserve_slot_and_get_delay(range.length, length, rate, self.now());
                 if !delay.is_zero() {
                     tokio::time::sleep(delay).await;
                 }
@@ -532,22 +537,22 @@ impl Chunkserver {
         Ok(())
     }
 
-    /// Fetches one piece of the content; repeats if the source is busy or briefly unreachable.
-    async fn fetch_piece(&self, source: &Peer, range: &Range) -> Result<Bytes> {
-        let mut repeats = 0;
-        let attempts = async {
-            loop {
-                match self.links.fetch(source, range, FETCH_TIMEOUT).await {
-                    Err(error) if error.retry() == Retry::Later && repeats < REPEATS_MAX => {
-                        repeats += 1;
-                        tokio::time::sleep(REPEAT_PAUSE).await;
-                    }
-                    result => return result.map(|reply| reply.bytes),
-                }
+    /// Repeats if the source is busy or briefly unreachable. Waits as long as the source shows signs of life.
+    pub(super) async fn fetch_with_retries(&self, source: &Peer, range: &Range) -> Result<ReadReply> {
+        for _ in 0..REPEATS_MAX {
+            match self.links.fetch(source, range, FETCH_TIMEOUT).await {
+                Err(error) if error.retry() == Retry::Later => tokio::time::sleep(REPEAT_PAUSE).await,
+                result => return result,
             }
-        };
+        }
+        self.links.fetch(source, range, FETCH_TIMEOUT).await
+    }
+
+    /// Fetches one piece of the content. Writers may be waiting, so a slow source counts as failed.
+    async fn fetch_piece(&self, source: &Peer, range: &Range) -> Result<Bytes> {
         let silent = || Err(Error::unavailable(format!("{} does not answer", source.address)));
-        let fetched = timeout(FETCH_TIMEOUT, attempts).await.unwrap_or_else(|_| silent());
+        let fetched = timeout(FETCH_TIMEOUT, self.fetch_with_retries(source, range)).await;
+        let fetched = fetched.unwrap_or_else(|_| silent()).map(|reply| reply.bytes);
         fetched.map_err(|error| {
             if matches!(
                 error,

@@ -38,6 +38,8 @@ pub(crate) struct Chunk {
     /// during disk I/O: the task that reads a connection must not wait for that. Locked for single operations
     /// only.
     members: Mutex<Option<Members>>,
+    /// The servers that the last offer was for. Locked like `members`.
+    pub(crate) offered_to: Mutex<Vec<Uuid>>,
     /// How many looks for idle chunks have passed since the last use.
     pub(super) idle_rounds: AtomicU32,
 }
@@ -79,6 +81,7 @@ impl Chunk {
             last_summary: last,
             is_abandoned,
             members,
+            offered_to: Mutex::default(),
             idle_rounds: AtomicU32::new(0),
         })
     }
@@ -91,10 +94,13 @@ impl Chunk {
         }
     }
 
-    /// Checks that a chunkserver is a member of the grant of this version.
+    /// Checks that a chunkserver is a member of the grant of this version. A frame without a version is a prefetch.
     /// Fails with [`Error::NotPrimary`] if this server has restarted since the grant, and so can't tell.
     pub(crate) fn check_member(&self, server: Uuid, version: ChunkVersion) -> Result<()> {
         let handle = self.handle;
+        if version == ChunkVersion::NONE && self.offered_to.lock().contains(&server) {
+            return Ok(());
+        }
         let here = self.last_summary().ok_or(Error::NoSuchChunk { handle })?.version;
         if here != version {
             return Err(Error::VersionMismatch { handle, asked: version, here });

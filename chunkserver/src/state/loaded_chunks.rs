@@ -91,7 +91,8 @@ impl Chunkserver {
     fn first_change_if_unloadable(&self, chunk: &Chunk) -> Option<ChangeNumber> {
         chunk.try_with_state(Duration::ZERO, |state| {
             let replica = state.replica.as_ref()?;
-            let rounds_min = if replica.grant().is_some() { IDLE_ROUNDS_WITH_GRANT } else { IDLE_ROUNDS };
+            let may_be_in_use = replica.grant().is_some() || replica.offer().is_some();
+            let rounds_min = if may_be_in_use { IDLE_ROUNDS_WITH_GRANT } else { IDLE_ROUNDS };
             if chunk.idle_rounds.load(Ordering::Relaxed) <= rounds_min {
                 return None;
             }

@@ -23,7 +23,7 @@ mod upkeep;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -31,7 +31,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::blocks::{BadBlocks, BlockSet};
+use gfs_proto::blocks::BadBlocks;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, ClusterId, RequestId, Serial, ServerId, Uuid};
 use gfs_proto::random::Random;
 use gfs_proto::time::UnixMs;
@@ -43,9 +43,11 @@ pub use background::scrub::ScrubReport;
 pub(crate) use directories::detach::{FILES_OF_DETACH, detach};
 pub use directories::stamps::Directory;
 pub(crate) use formats::identity::VOLUME_MASTERS_MAX;
+pub(crate) use replicas::adopt::KnownBlocks;
 pub use replicas::adopt::{Adoption, Origin};
 pub use replicas::copy::{CopyOptions, VersionedChunk};
 pub use replicas::deletions::Deletions;
+pub(crate) use replicas::prefetch::Prefetched;
 pub(crate) use replicas::read::ReadFrom;
 pub use replicas::read::{FileRange, VerifiedRead};
 pub(crate) use replicas::stage::{PieceMeta, StagedPiece, SyncedPiece};
@@ -98,6 +100,8 @@ struct Inner {
     threads: Mutex<Vec<(Arc<Disk>, DiskThreads)>>,
     /// The replica that was last chosen to move to another disk.
     relocated: Mutex<ChunkHandle>,
+    /// Never held while a value is dropped, which waits for its disk.
+    prefetched: Mutex<BTreeMap<ChunkHandle, Prefetched>>,
 }
 
 impl Store {
@@ -118,6 +122,7 @@ impl Store {
     /// recovers as after a crash.
     pub fn close(&self) -> Result<()> {
         let mut result = Ok(());
+        self.drop_prefetched_if(|_| true);
         for (disk, threads) in std::mem::take(&mut *self.inner.threads.lock()) {
             if disk.is_hanging() {
                 // Don't wait for the threads of a hanging disk. The next start recovers the disk as after a crash.
@@ -301,19 +306,20 @@ impl Store {
         content: Content,
         origin: Origin,
     ) -> Result<Adoption> {
-        self.begin_adoption_with_gaps(handle, version, content, origin, &BlockSet::default())
+        self.begin_adoption_with(handle, version, content, origin, KnownBlocks::default())
     }
-    /// Like [`Self::begin_adoption`], for a content of which nobody can supply some blocks.
-    pub(crate) fn begin_adoption_with_gaps(
+    /// Like [`Self::begin_adoption`], for a content of which not all blocks are to be fetched.
+    pub(crate) fn begin_adoption_with(
         &self,
         handle: ChunkHandle,
         version: ChunkVersion,
         content: Content,
         origin: Origin,
-        gaps: &BlockSet,
+        known: KnownBlocks,
     ) -> Result<Adoption> {
         let (disk, chunk) = self.find_on_working_disk(handle)?;
-        replicas::adopt::begin_adoption(disk, &chunk, version, content, origin, gaps)
+        let prefetched = self.take_prefetched(handle);
+        replicas::adopt::begin_adoption(disk, &chunk, version, content, origin, &known, prefetched)
     }
     /// Copies a replica to a new handle, durably. The replica must not be mutated meanwhile. Repeating the
     /// call changes nothing.
@@ -520,9 +526,15 @@ impl Store {
                     other => return other,
                 }
             }
-            if let Some(made) =
-                replicas::life_cycle::create_empty(self.disk_for_new_replica()?, handle, version, empty)?
-            {
+            let prefetched_on = self.inner.prefetched.lock().get(&handle).map(|it| it.disk.clone());
+            let takes_replicas = |disk: &Arc<Disk>| {
+                disk.check_responds().and_then(|()| disk.check_not_failed()).is_ok()
+                    && disk.health.intake() != Intake::Closed
+            };
+            let disk = prefetched_on
+                .filter(takes_replicas)
+                .map_or_else(|| self.disk_for_new_replica().cloned(), Ok)?;
+            if let Some(made) = replicas::life_cycle::create_empty(&disk, handle, version, empty)? {
                 return Ok(made);
             }
         }

@@ -23,7 +23,7 @@ async fn damaged(servers: usize, damage: &[&[u64]]) -> (Cluster, Bytes) {
 }
 
 impl Cluster {
-    fn flip(&self, server: u64, block: u64) {
+    pub(super) fn flip(&self, server: u64, block: u64) {
         let files = &self.servers[usize::try_from(server).unwrap() - 1].files;
         let path = files.paths().into_iter().find(|path| path.starts_with("/data/chunks")).unwrap();
         files.flip_bit(&path, 8 * (block * u64::from(BLOCK_BYTES) + 5));

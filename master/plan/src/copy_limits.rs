@@ -19,9 +19,13 @@ const SLOTS_PER_SERVER_MAX: usize = 64;
 /// A copy of up to one block takes one slot: such replicas share their syncs. A larger one has a file of its own to
 /// sync, and takes this many.
 const LARGE_COPY_SLOTS: usize = 4;
-/// Maximum total size of the copies that one server has under way; a single copy may be larger. With more, a slow
-/// disk could not finish before the orders time out.
-const BYTES_PER_SERVER_MAX: u64 = 128 << 20;
+/// The window is the total size of the copies that one server may have under way; a single copy may be larger. It grows
+/// while copies end within `QUICK`, and halves after a slower one. So copies don't crowd each other and the clients out of a
+/// slow link or disk.
+const WINDOW_FIRST: u64 = 8 << 20;
+const WINDOW_MIN: u64 = 4 * BLOCK_BYTES as u64;
+const WINDOW_MAX: u64 = 128 << 20;
+const QUICK: Duration = Duration::from_secs(5);
 /// A copy may begin this long before the bandwidth limit allows it. Repairs are planned only periodically, so
 /// otherwise the server would be idle until the next planning run.
 const AHEAD: Duration = Duration::from_millis(300);
@@ -64,6 +68,8 @@ impl PlannedCopy {
 #[derive(Debug, Default)]
 pub struct CopyTraffic {
     lanes: BTreeMap<(ServerId, Direction), ServerTraffic>,
+    /// They outlast the lanes, which end whenever their last copy does.
+    windows: BTreeMap<(ServerId, Direction), u64>,
     slots: usize,
     copies: usize,
     servers: usize,
@@ -94,8 +100,8 @@ impl CopyTraffic {
     /// Whether a server may begin another copy in this direction.
     pub fn can_start_copy(&self, server: ServerId, direction: Direction, now: Moment) -> bool {
         self.lanes.get(&(server, direction)).is_none_or(|lane| {
-            let is_full =
-                lane.slots >= SLOTS_PER_SERVER_MAX || (lane.slots > 0 && lane.bytes >= BYTES_PER_SERVER_MAX);
+            let window = self.windows.get(&(server, direction)).unwrap_or(&WINDOW_FIRST);
+            let is_full = lane.slots >= SLOTS_PER_SERVER_MAX || lane.bytes >= *window;
             !is_full && lane.busy_until.since(now) < AHEAD
         })
     }
@@ -114,11 +120,18 @@ impl CopyTraffic {
         }
     }
 
-    pub fn finish_copy(&mut self, copy: &PlannedCopy, now: Moment) {
+    pub fn finish_copy(&mut self, copy: &PlannedCopy, began: Moment, now: Moment) {
         self.slots = self.slots.saturating_sub(copy.slots());
         self.copies = self.copies.saturating_sub(1);
         for (server, direction, bytes) in copy.bytes_by_server() {
             let Some(lane) = self.lanes.get_mut(&(server, direction)) else { continue };
+            let window = self.windows.entry((server, direction)).or_insert(WINDOW_FIRST);
+            if now.since(began) > QUICK {
+                *window = (*window / 2).max(WINDOW_MIN);
+            } else if lane.bytes >= *window {
+                // Only a full window shows that the server can take more.
+                *window = window.saturating_add(bytes).min(WINDOW_MAX);
+            }
             lane.slots = lane.slots.saturating_sub(copy.slots());
             lane.bytes = lane.bytes.saturating_sub(bytes);
             if lane.slots == 0 && lane.busy_until <= now {
@@ -153,8 +166,8 @@ mod tests {
         let mut running: Vec<(Moment, PlannedCopy)> = Vec::new();
         for step in 0..600 {
             let now = Moment::from_start(Duration::from_millis(100 * step));
-            for (_, copy) in running.extract_if(.., |(end, _)| *end <= now) {
-                traffic.finish_copy(&copy, now);
+            for (began, copy) in running.extract_if(.., |(began, _)| began.plus(takes) <= now) {
+                traffic.finish_copy(&copy, began, now);
             }
             // Each copy has another sender, so only the limits of the receiver matter.
             for from in 10.. {
@@ -164,7 +177,7 @@ mod tests {
                 let next = copy(from, &[2], bytes);
                 traffic.start_copy(&next, rate, now);
                 sent += bytes;
-                running.push((now.plus(takes), next));
+                running.push((now, next));
             }
         }
         sent
@@ -182,12 +195,19 @@ mod tests {
 
     #[test]
     fn slow_server_gets_few_copies_at_a_time() {
-        // There is no limit on the rate, only on the bytes and the number of copies at one time. Each copy
-        // takes ten seconds.
-        assert_eq!(received(64 * MIB, u64::MAX, Duration::from_secs(10)), 2 * 6 * 64 * MIB);
-        assert_eq!(received(1 << 30, u64::MAX, Duration::from_secs(10)), 6 << 30);
-        assert_eq!(received(MIB, u64::MAX, Duration::from_secs(10)), 16 * 6 * MIB);
-        assert_eq!(received(1, u64::MAX, Duration::from_secs(10)), 64 * 6);
+        // There is no limit on the rate, only on the bytes and the number of copies at one time.
+        let copies = |bytes, seconds| received(bytes, u64::MAX, Duration::from_secs(seconds)) / bytes;
+        assert_eq!(copies(64 * MIB, 10), 6);
+        assert_eq!(copies(1 << 30, 10), 6);
+        assert_eq!(copies(MIB, 10), 8 + 5);
+        assert_eq!(copies(1, 10), 64 * 6);
+    }
+
+    #[test]
+    fn quick_server_soon_gets_more_copies_at_a_time() {
+        let copies = |bytes| received(bytes, u64::MAX, Duration::from_secs(1)) / bytes;
+        assert_eq!(copies(64 * MIB), 1 + 59 * 2);
+        assert!(copies(MIB) > 50 * 16);
     }
 
     #[test]
@@ -204,7 +224,7 @@ mod tests {
             [[false, false], [false, true], [true, true]]
         );
         assert!(traffic.can_start_copy(server(1), Direction::In, now), "server 1 may receive while it sends");
-        traffic.finish_copy(&copy(1, &[2, 3], MIB), second(2));
+        traffic.finish_copy(&copy(1, &[2, 3], MIB), now, second(2));
         assert!(traffic.lanes.is_empty() && traffic.free_slots() == SLOTS_MAX);
     }
 

@@ -175,6 +175,16 @@ impl Orders for Anybody {
             self.answer(request.handle, usual).await
         })
     }
+    fn offer_replica(
+        &self,
+        _: ServerAddress,
+        _: pb::OfferReplicaRequest,
+    ) -> BoxFuture<'_, Result<pb::OfferReplicaReply>> {
+        Box::pin(std::future::ready(Ok(pb::OfferReplicaReply::default())))
+    }
+    fn prefetch(&self, _: ServerAddress, _: pb::PrefetchRequest) -> BoxFuture<'_, Result<pb::PrefetchReply>> {
+        Box::pin(std::future::ready(Ok(pb::PrefetchReply::default())))
+    }
     fn control_disk(
         &self,
         _: ServerAddress,

@@ -83,6 +83,15 @@ impl Chunkserver for Yes {
     async fn probe(&self, _: Request<pb::ProbeRequest>) -> Result<Response<pb::ProbeReply>, Status> {
         Ok(Response::new(pb::ProbeReply { epoch: 1 }))
     }
+    async fn offer_replica(
+        &self,
+        _: Request<pb::OfferReplicaRequest>,
+    ) -> Result<Response<pb::OfferReplicaReply>, Status> {
+        Err(Status::unimplemented("no data here"))
+    }
+    async fn prefetch(&self, _: Request<pb::PrefetchRequest>) -> Result<Response<pb::PrefetchReply>, Status> {
+        Err(Status::unimplemented("no data here"))
+    }
     async fn control_disk(
         &self,
         _: Request<pb::ControlDiskRequest>,
@@ -455,7 +464,6 @@ async fn only_lookups_of_old_state_work_without_a_quorum() {
     let stage = Stage::new().await;
     // Wait until the master leads: only then can a session be opened.
     stage.session().await;
-    let server = chunkserver(&stage, 1, Yes::default()).await;
     let second = Stage::start(Start::Join(vec![stage.address.clone()])).await;
     let status = async |mut master: MasterClient<Channel>| {
         let status = master.cluster_status(pb::ClusterStatusRequest {}).await?.into_inner();
@@ -467,11 +475,19 @@ async fn only_lookups_of_old_state_work_without_a_quorum() {
         }
     };
     stage.patiently(status).await.unwrap();
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while !heartbeat(&stage, server, 1).await.leader {
-        assert!(tokio::time::Instant::now() < deadline, "the master never answers as the leader");
+    // If the machine stalls during the join, the second master can win an election.
+    let leads = async |stage: &Stage| {
+        let open = pb::OpenSessionRequest { nonce: vec![8; 16].into() };
+        MasterClient::new(stage.channel()).open_session(open).await.is_ok()
+    };
+    let (mut stage, mut second, deadline) = (stage, second, tokio::time::Instant::now() + TIMEOUT);
+    while !leads(&stage).await {
+        assert!(tokio::time::Instant::now() < deadline, "no master leads");
+        (stage, second) = (second, stage);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+    let server = chunkserver(&stage, 1, Yes::default()).await;
+    wait_until_validated(&stage, server).await;
     let look = async |max_staleness_ms, min_rev| {
         let freshness = Some(pb::Freshness { max_staleness_ms, min_rev });
         let request = pb::StatRequest { path: "/".into(), freshness, ..Default::default() };

@@ -157,6 +157,7 @@ pub(crate) fn open(
         identity_writer: Mutex::default(),
         threads: Mutex::new(threads),
         relocated: Mutex::default(),
+        prefetched: Mutex::default(),
     };
     if inner.disks.is_empty() {
         let cause = inner.lost.first().and_then(|lost| lost.failure.clone()).unwrap_or_default();

@@ -6,6 +6,8 @@
 //! records that end with their own CRC-32 can differ and still have the same CRC-32 (docs/develop/decisions/0022). The
 //! switch is one log record. Guard *adopt_in_place*: the replica stays as it was until this record is written.
 //!
+//! Prefetched blocks are kept if their source vouches that it has not overwritten them.
+//!
 //! A damaged replica that has the content fetches only its bad blocks, and is written anew, too. If some blocks can't be
 //! fetched (*gaps*), or the disk is full, it keeps its file instead, and only the fetched blocks are overwritten there.
 //! So a block that is merely unreadable for now is never given up.
@@ -19,6 +21,7 @@ use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use gfs_proto::size::BLOCK_BYTES;
 
+use super::prefetch::Prefetched;
 use super::replacement::Replacement;
 use crate::store::disk::chunk::{Chunk, State};
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
@@ -40,6 +43,16 @@ pub enum Origin {
     Unknown,
 }
 
+/// What the primary knows about single blocks of the content.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct KnownBlocks {
+    /// The blocks that nobody can supply.
+    pub(crate) gaps: BlockSet,
+    /// The primary's offer, or 0, and the blocks that it has overwritten since.
+    pub(crate) offer: u64,
+    pub(crate) overwritten: BlockSet,
+}
+
 /// A running adoption. Dropping this value before the commit leaves the replica as it was.
 pub struct Adoption {
     disk: Arc<Disk>,
@@ -56,6 +69,7 @@ pub struct Adoption {
     /// The blocks that were written to the replica's own file.
     patched: BlockSet,
     replacement: Option<Replacement>,
+    is_prefetched: bool,
     committed: bool,
 }
 
@@ -65,9 +79,14 @@ pub(crate) fn begin_adoption(
     version: ChunkVersion,
     content: Content,
     origin: Origin,
-    gaps: &BlockSet,
+    known: &KnownBlocks,
+    prefetched: Option<Prefetched>,
 ) -> Result<Adoption> {
     check_content(chunk.handle, &content, disk.options.chunk_bytes_max.raw())?;
+    // A longer file would keep bytes past the end of the content.
+    let mut prefetched = prefetched.filter(|it| {
+        it.offer == known.offer && Arc::ptr_eq(&it.disk, disk) && (1..=content.length).contains(&it.length())
+    });
     fault::at("store::adopt::begin");
     let mut state = chunk.state.lock();
     let handle = chunk.handle;
@@ -82,7 +101,8 @@ pub(crate) fn begin_adoption(
     if state.meta.adopted == version {
         return Err(Error::AlreadyAdopted { handle, version });
     }
-    disk.check_space(u64::from(content.length.saturating_sub(state.length())))?;
+    let present = prefetched.as_ref().map_or(state.length(), Prefetched::length);
+    disk.check_space(u64::from(content.length.saturating_sub(present)))?;
     disk.await_log_and_write_overlays(chunk, &mut state)?;
     state.adoption += 1;
     let own = &state.meta;
@@ -102,13 +122,20 @@ pub(crate) fn begin_adoption(
         number: state.adoption,
         already_has_content: same,
         missing: BTreeSet::new(),
-        gaps: gaps.iter().take_while(|block| (*block as usize) < content.block_crcs.len()).collect(),
+        gaps: known.gaps.iter().take_while(|block| (*block as usize) < content.block_crcs.len()).collect(),
         patched: BlockSet::default(),
         replacement: None,
+        is_prefetched: false,
         committed: false,
         content,
     };
-    let begun = adoption.choose_storage(&mut state);
+    let begun = match prefetched.as_mut().filter(|_| !same && !disk.packs.accepts(adoption.content.length)) {
+        Some(prefetched) => {
+            adoption.take_over(prefetched, &known.overwritten);
+            Ok(())
+        }
+        None => adoption.choose_storage(&mut state),
+    };
     // Unlock the chunk first: if `begun` is an error, the adoption is dropped, which locks the chunk again.
     drop(state);
     begun.map(|()| adoption)
@@ -135,6 +162,11 @@ impl Adoption {
     /// Whether the replica has the content already: the same mutations after the same adoption.
     pub fn already_has_content(&self) -> bool {
         self.already_has_content
+    }
+
+    /// Whether most blocks were fetched before the grant.
+    pub(crate) fn is_prefetched(&self) -> bool {
+        self.is_prefetched
     }
 
     /// Ranges of the content that are still to be fetched. They consist of whole blocks; only the content's
@@ -249,6 +281,18 @@ impl Adoption {
         }
         self.patched.insert(index);
         self.disk.write_file(&chunk, &mut state, start, piece)
+    }
+
+    /// Makes a prefetched file the new storage.
+    fn take_over(&mut self, prefetched: &mut Prefetched, overwritten: &BlockSet) {
+        let is_present = |block: u32, crc: &u32| {
+            !overwritten.contains(block) && prefetched.block_crcs.get(block as usize) == Some(crc)
+        };
+        let blocks = (0..).zip(&self.content.block_crcs);
+        let missing = blocks.filter(|(block, crc)| !is_present(*block, crc) && !self.gaps.contains(*block));
+        self.missing = missing.map(|(block, _)| block).collect();
+        self.replacement = prefetched.file.take();
+        self.is_prefetched = true;
     }
 
     /// Decides where the content is written, and which blocks have to be fetched.

@@ -87,8 +87,8 @@ fn an_adoption_with_gaps_keeps_the_blocks_that_it_cannot_replace() {
     assert_eq!(store.verify(handle(1)).unwrap(), [0, 1]);
     store.store_version(handle(1), version(2), Membership::Base).unwrap();
     let (content, gaps) = (store.content(handle(1)).unwrap(), [1].into_iter().collect());
-    let mut adoption =
-        store.begin_adoption_with_gaps(handle(1), version(2), content, Origin::Own, &gaps).unwrap();
+    let known = KnownBlocks { gaps, ..Default::default() };
+    let mut adoption = store.begin_adoption_with(handle(1), version(2), content, Origin::Own, known).unwrap();
     assert_eq!(adoption.missing_ranges().pop(), Some(0..BLOCK_BYTES));
     adoption.write(0, &bytes[..BLOCK_BYTES as usize]).unwrap();
     assert!(adoption.commit().unwrap().corrupt);

@@ -5,6 +5,7 @@
 pub(crate) mod explain;
 pub(crate) mod fsck_accept;
 pub(crate) mod lost_chunks;
+mod prefetch;
 pub(crate) mod priorities;
 pub(crate) mod rebalance;
 pub(crate) mod repairer;

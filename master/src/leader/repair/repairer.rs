@@ -15,6 +15,7 @@ use gfs_proto::{Error, Result};
 use gfs_state::Chunk;
 use parking_lot::Mutex;
 
+use super::prefetch::prefetch;
 use super::rebalance::Rebalancing;
 use super::slow_members::Replacements;
 use crate::cluster::{Cluster, Reign, stored_handle};
@@ -164,7 +165,7 @@ impl Repairs {
     fn finish_repair(&mut self, handle: ChunkHandle, failure: Option<Error>, now: Moment) {
         let failed = failure.is_some();
         if let Some(job) = self.under_way.remove(&handle) {
-            self.traffic.finish_copy(&job.copy, now);
+            self.traffic.finish_copy(&job.copy, job.began, now);
             if !failed {
                 self.finished.count_repair(job.purpose);
             }
@@ -264,6 +265,9 @@ impl Repairer {
 
     /// Guard clone_without_grant: a new replica becomes a member only by joining a grant.
     async fn run_repair(&self, reign: &Reign, handle: ChunkHandle, job: &RepairJob) -> Result<()> {
+        if job.shards.is_none() {
+            prefetch(&self.context, reign, handle, &job.copy).await;
+        }
         let before = self.context.chunk(handle)?;
         // The chunk has changed its form since the repair was planned.
         if before.coded().is_some() != job.shards.is_some() {

@@ -119,6 +119,26 @@ impl Chunkservers {
         self.orders.exclude(self.soft.address_of(server), request)
     }
 
+    pub(crate) fn offer_replica(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        mut request: pb::OfferReplicaRequest,
+    ) -> Reply<'_, pb::OfferReplicaReply> {
+        request.head = self.order_head(reign, server);
+        self.orders.offer_replica(self.soft.address_of(server), request)
+    }
+
+    pub(crate) fn prefetch(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        mut request: pb::PrefetchRequest,
+    ) -> Reply<'_, pb::PrefetchReply> {
+        request.head = self.order_head(reign, server);
+        self.orders.prefetch(self.soft.address_of(server), request)
+    }
+
     pub(crate) fn copy_replica(
         &self,
         reign: &Reign,

@@ -118,6 +118,18 @@ impl Orders for GrpcOrders {
         let send = async move |mut client: Client| client.copy_replica(request).await;
         Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send).map_ok(|reply| reply.length))
     }
+    fn offer_replica(
+        &self,
+        to: ServerAddress,
+        request: pb::OfferReplicaRequest,
+    ) -> Reply<'_, pb::OfferReplicaReply> {
+        let send = async move |mut client: Client| client.offer_replica(request).await;
+        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send))
+    }
+    fn prefetch(&self, to: ServerAddress, request: pb::PrefetchRequest) -> Reply<'_, pb::PrefetchReply> {
+        let send = async move |mut client: Client| client.prefetch(request).await;
+        Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send))
+    }
     fn delete(
         &self,
         to: ServerAddress,

@@ -103,6 +103,12 @@ pub(crate) trait Orders: ShardOrders + Send + Sync {
     fn exclude(&self, to: ServerAddress, request: pb::ExcludeRequest) -> Reply<'_, pb::ExcludeReply>;
     /// Copies a replica locally, for a copy on write or a truncated file; returns the length of the copy.
     fn copy_replica(&self, to: ServerAddress, request: pb::CopyReplicaRequest) -> Reply<'_, u32>;
+    fn offer_replica(
+        &self,
+        to: ServerAddress,
+        request: pb::OfferReplicaRequest,
+    ) -> Reply<'_, pb::OfferReplicaReply>;
+    fn prefetch(&self, to: ServerAddress, request: pb::PrefetchRequest) -> Reply<'_, pb::PrefetchReply>;
     /// Deletes replicas that are garbage.
     fn delete(
         &self,

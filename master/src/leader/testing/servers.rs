@@ -316,11 +316,22 @@ impl Orders for Servers {
                 serial: self.mutations.lock().get(&request.handle).copied().unwrap_or_default(),
                 committed_length: (mood == Mood::Well || mood == Mood::Uninformed)
                     .then(|| length - u32::from(mood == Mood::Uninformed)),
+                has_open_mutations: mood == Mood::Uninformed,
                 partial: mood == Mood::Partial || mood == Mood::Emptied,
                 file: self.copies.lock().get(&request.handle).map_or(0, |file| file.raw()),
                 ..Default::default()
             })
         })
+    }
+    fn offer_replica(
+        &self,
+        _: ServerAddress,
+        _: pb::OfferReplicaRequest,
+    ) -> BoxFuture<'_, Result<pb::OfferReplicaReply>> {
+        Box::pin(std::future::ready(Ok(pb::OfferReplicaReply::default())))
+    }
+    fn prefetch(&self, _: ServerAddress, _: pb::PrefetchRequest) -> BoxFuture<'_, Result<pb::PrefetchReply>> {
+        Box::pin(std::future::ready(Ok(pb::PrefetchReply::default())))
     }
     fn control_disk(
         &self,

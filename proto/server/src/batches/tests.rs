@@ -47,6 +47,8 @@ echo_without! {
     activate(ActivateRequest) -> ActivateReply;
     delete_replica(DeleteReplicaRequest) -> DeleteReplicaReply;
     copy_replica(CopyReplicaRequest) -> CopyReplicaReply;
+    offer_replica(OfferReplicaRequest) -> OfferReplicaReply;
+    prefetch(PrefetchRequest) -> PrefetchReply;
     inspect_replica(InspectReplicaRequest) -> InspectReplicaReply;
     probe(ProbeRequest) -> ProbeReply;
     control_disk(ControlDiskRequest) -> ControlDiskReply;

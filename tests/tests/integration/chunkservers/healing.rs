@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_tests::{Cluster, Shape, digest_of, eventually};
+use gfs_tests::{Cluster, Role, Shape, digest_of, eventually};
 
 use super::chunks_of;
 
@@ -35,6 +35,49 @@ async fn replicas_of_a_dead_server_are_replaced() {
         status.counted && status.chunks_below_goal == 0 && status.chunks_without_replica == 0
     };
     cluster.wait_for_status("no chunk lacks replicas", REPAIR_TIMEOUT, whole).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writer_goes_on_while_its_chunk_is_copied() {
+    let shape = Shape { chunkservers: 4, chunk_bytes: 64 << 20, ..Shape::default() };
+    let mut cluster = Cluster::start(shape).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let mut bytes: Vec<u8> = (0..15_u32 << 20).flat_map(u32::to_le_bytes).collect();
+    let file = client.create("/f").await.unwrap();
+    file.write_at(0, bytes.clone()).await.unwrap();
+    // At this rate the copy takes a minute.
+    client.admin().set_repair_rate(1_000_000).await.unwrap();
+    let members = chunks_of(&client, "/f").await.unwrap().remove(0).replicas;
+    let names: Vec<_> = members.iter().map(|member| cluster.name_at(&member.address).unwrap()).collect();
+    let spare = cluster.names(Role::Chunkserver).into_iter().find(|name| !names.contains(name)).unwrap();
+    let copy = cluster.data_of(&spare).join("chunks");
+    let copied = || {
+        std::fs::read_dir(&copy)
+            .unwrap()
+            .filter_map(|file| Some(file.ok()?.metadata().ok()?.len()))
+            .sum::<u64>()
+    };
+    cluster.kill(&names[2]).unwrap();
+    let has_begun = async || {
+        anyhow::ensure!(copied() > 0, "nothing is copied");
+        Ok(())
+    };
+    eventually("the copy has begun", REPAIR_TIMEOUT, has_begun).await.unwrap();
+
+    file.write_at(5, "changed").await.unwrap();
+    file.append("added").await.unwrap();
+    bytes[5..12].copy_from_slice(b"changed");
+    bytes.extend(b"added");
+    assert!(copied() < 60 << 20, "the writer has waited for the copy");
+
+    client.admin().set_repair_rate(100_000_000).await.unwrap();
+    let is_member = async || {
+        anyhow::ensure!(chunks_of(&client, "/f").await?[0].replicas.len() == 3, "two replicas");
+        Ok(())
+    };
+    eventually("the copy is a replica", REPAIR_TIMEOUT, is_member).await.unwrap();
+    names[..2].iter().for_each(|name| cluster.kill(name).unwrap());
+    assert!(client.read("/f").await.unwrap() == bytes);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -115,6 +115,8 @@ classes! {
     ChunkserverExclude         Masters      Never    Messages Always     Proceeds Request WithId;
     ChunkserverDeleteReplica   Masters      Never    Messages Always     Proceeds Request WithId;
     ChunkserverCopyReplica     Masters      Never    Messages Always     Proceeds Request WithId;
+    ChunkserverOfferReplica    Masters      Never    Messages Always     Proceeds Request WithId;
+    ChunkserverPrefetch        Masters      Never    Messages Always     Proceeds Request WithId;
     ChunkserverInspectReplica  Masters      Never    Messages Always     Proceeds Request WithId;
     ChunkserverProbe           Masters      Never    Messages Always     Proceeds Request WithId;
     ChunkserverControlDisk     Masters      Never    Messages Always     Proceeds Request WithId;

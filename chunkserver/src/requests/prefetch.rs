@@ -1,0 +1,121 @@
+//! Copies a replica to a future member while clients go on writing, so that its grant has little left to fetch
+//! (docs/develop/protocol.md, Prefetch).
+
+use std::time::Duration;
+
+use futures::stream::{FuturesOrdered, StreamExt};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Uuid};
+use gfs_proto::link::{Peer, Range};
+use gfs_proto::net::blocking;
+use gfs_proto::size::BLOCK_BYTES;
+use gfs_proto::time::RECONCILE_TIMEOUT;
+use gfs_proto::{Error, Result, fault, pb};
+
+use crate::data::{ReadPlan, ReadRequest};
+use crate::state::chunk::State;
+use crate::state::server::Chunkserver;
+use crate::store::Prefetched;
+
+/// An order begins pieces for this long. So a slow copy needs many orders, and none of them times out.
+const ORDER_TIME: Duration = Duration::from_secs(3);
+/// The longest wait for the repair rate, however low it is.
+const DELAY_MAX: Duration = Duration::from_secs(RECONCILE_TIMEOUT.as_secs() / 4);
+/// The size of a piece, and how many are fetched at once. Clients' writes queue behind them on a slow link.
+const PIECE_BYTES: u32 = 512 << 10;
+const FETCHES: usize = 4;
+/// Blocks are dropped if no order or grant has come for them within this time.
+const UNUSED_MAX: Duration = Duration::from_secs(20);
+
+impl Chunkserver {
+    pub(crate) fn offer_replica(&self, request: pb::OfferReplicaRequest) -> Result<pb::OfferReplicaReply> {
+        self.check_order_and_note_term(request.head)?;
+        let chunk = self.chunk_for_request(ChunkHandle::from_raw(request.handle))?;
+        let readers: Option<_> = request.reader_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
+        *chunk.offered_to.lock() = readers.ok_or_else(|| Error::bad_argument("a uuid must have 16 bytes"))?;
+        let offer = self.environment.random.bits64() | 1;
+        chunk.with_state_inline(|state| {
+            let replica = state.replica(chunk.handle)?;
+            replica.begin_offer(offer);
+            Ok(pb::OfferReplicaReply { offer, length: replica.summary().end.length })
+        })
+    }
+
+    /// Returns whole blocks of an offered replica, committed or not. No reader gets them before a grant has them adopted.
+    pub(crate) fn fetch_offered(&self, request: &ReadRequest) -> Result<ReadPlan> {
+        let chunk = self.chunk_for_request(request.handle)?;
+        let take = |state: &mut State| {
+            let replica = state.replica(chunk.handle)?;
+            let held = replica.summary();
+            if replica.offer().is_none() || held.partial {
+                return Err(Error::Changed { what: chunk.handle.to_string() });
+            }
+            let length = whole_blocks(held.end.length).saturating_sub(request.offset).min(request.length);
+            self.plan_fetch(&ReadRequest { length, ..*request }, held.end)
+        };
+        self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(take))
+    }
+
+    pub(crate) async fn prefetch(&self, order: pb::PrefetchRequest) -> Result<pb::PrefetchReply> {
+        self.check_order_and_note_term(order.head.clone())?;
+        let handle = super::grant::parse_chunk_handle(order.handle)?;
+        let source = order.source.as_ref().ok_or_else(|| Error::bad_argument("the order names no source"))?;
+        let prefetched = blocking(|| self.store.resume_prefetch(handle, order.offer, order.length));
+        let mut prefetched = prefetched.map_err(|error| self.to_wire_error(&error))?;
+        let complete = self.fetch_for_a_while(handle, &source.into(), &order, &mut prefetched).await?;
+        fault::try_reach("prefetch::fetched").await?;
+        let length = prefetched.length();
+        blocking(|| self.store.keep_prefetched(prefetched, self.now()))
+            .map_err(|error| self.to_wire_error(&error))?;
+        Ok(pb::PrefetchReply { length, complete })
+    }
+
+    /// Returns whether the copy has caught up with its source.
+    async fn fetch_for_a_while(
+        &self,
+        handle: ChunkHandle,
+        source: &Peer,
+        order: &pb::PrefetchRequest,
+        prefetched: &mut Prefetched,
+    ) -> Result<bool> {
+        let last_start = self.now().plus(ORDER_TIME);
+        let (mut next, mut start) = (prefetched.length(), self.now());
+        // The first piece tells the present length.
+        let mut end = whole_blocks(order.length).max(next.saturating_add(BLOCK_BYTES));
+        let mut fetches = FuturesOrdered::new();
+        loop {
+            while fetches.len() < FETCHES && next < end && start.max(self.now()) < last_start {
+                let length = (end - next).min(PIECE_BYTES);
+                let range = Range { handle, version: ChunkVersion::NONE, offset: next, length };
+                let (rate, now) = (order.copy_bytes_per_second, self.now());
+                let delay =
+                    self.shared.throttle.reserve_slot_and_get_delay(length, 0, rate, now).min(DELAY_MAX);
+                (next, start) = (next + length, now.plus(delay));
+                fetches.push_back(async move {
+                    tokio::time::sleep(delay).await;
+                    self.fetch_with_retries(source, &range).await.map(|reply| (length, reply))
+                });
+            }
+            let Some(fetched) = fetches.next().await else { return Ok(next >= end) };
+            let (asked, reply) = fetched?;
+            metrics::counter!("gfs_repaired_bytes_total").increment(reply.bytes.len() as u64);
+            blocking(|| prefetched.append(&reply.bytes)).map_err(|error| self.to_wire_error(&error))?;
+            if reply.bytes.len() < asked as usize {
+                return Ok(true);
+            }
+            // Chase a writer only while it is far ahead.
+            if reply.committed_length.saturating_sub(end) >= PIECE_BYTES {
+                end = whole_blocks(reply.committed_length);
+            }
+        }
+    }
+
+    /// May wait for a disk.
+    pub(crate) fn drop_unused_prefetches(&self) {
+        let now = self.now();
+        self.store.drop_prefetched_if(|used| now.since(used) >= UNUSED_MAX);
+    }
+}
+
+fn whole_blocks(length: u32) -> u32 {
+    length - length % BLOCK_BYTES
+}

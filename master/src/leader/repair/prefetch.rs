@@ -1,0 +1,75 @@
+//! Lets new members fetch a replica before their grant, which stops the chunk's writers (docs/develop/protocol.md, Prefetch).
+
+use futures::future::join_all;
+use gfs_plan::copy_limits::PlannedCopy;
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::size::BLOCK_BYTES;
+use gfs_proto::{Error, Result, pb};
+use gfs_state::lookup::read;
+
+use crate::cluster::Reign;
+use crate::leader::shared::context::Context;
+
+/// A grant copies a smaller replica about as fast as it sends a message.
+const BYTES_MIN: u32 = 2 * BLOCK_BYTES;
+
+/// Whatever fails here, the grant fetches what is missing. So it does for servers of an older release.
+pub(super) async fn prefetch(context: &Context, reign: &Reign, handle: ChunkHandle, copy: &PlannedCopy) {
+    if let Err(error) = offer_and_fetch(context, reign, handle, copy).await {
+        tracing::debug!(%handle, %error, "replica not copied before its grant");
+    }
+}
+
+async fn offer_and_fetch(
+    context: &Context,
+    reign: &Reign,
+    handle: ChunkHandle,
+    copy: &PlannedCopy,
+) -> Result<()> {
+    // The leader doesn't know the length of a chunk that is being written.
+    if copy.to.is_empty() || (copy.bytes < BYTES_MIN.into() && context.chunk(handle)?.lease.is_none()) {
+        return Ok(());
+    }
+    let mut request = pb::OfferReplicaRequest { handle: handle.raw(), ..Default::default() };
+    for server in &copy.to {
+        let row = read::server(&*context.log.view(), *server)?;
+        request.reader_uuids.extend(row.map(|row| row.uuid.bytes().to_vec().into()));
+    }
+    let pb::OfferReplicaReply { offer, length } =
+        context.servers.offer_replica(reign, copy.from, request).await?;
+    if length < BYTES_MIN {
+        return Ok(());
+    }
+    let source = context.soft.describe_servers([copy.from].into_iter()).pop();
+    let order = pb::PrefetchRequest { handle: handle.raw(), source, offer, length, ..Default::default() };
+    let fetched = join_all(copy.to.iter().map(|server| fetch_all(context, reign, *server, &order)));
+    tokio::select! {
+        biased;
+        fetched = fetched => fetched.into_iter().collect(),
+        () = reign.over.cancelled() => Err(Error::NotLeader { leader: None }),
+        () = context.servers.wait_until_silent(copy.from) => Err(Error::unavailable("the source sends no heartbeats")),
+    }
+}
+
+/// Repeats the order for as long as the copy grows, which it can only do up to the size of a chunk.
+async fn fetch_all(
+    context: &Context,
+    reign: &Reign,
+    server: ServerId,
+    order: &pb::PrefetchRequest,
+) -> Result<()> {
+    let mut fetched = 0;
+    loop {
+        let copy_bytes_per_second = read::repair_rate(&*context.log.view())?;
+        let order = pb::PrefetchRequest { copy_bytes_per_second, ..order.clone() };
+        let reply = tokio::select! {
+            biased;
+            reply = context.servers.prefetch(reign, server, order) => reply?,
+            () = context.servers.wait_until_silent(server) => return Err(Error::unavailable("the receiver sends no heartbeats")),
+        };
+        if reply.complete || reply.length <= fetched {
+            return Ok(());
+        }
+        fetched = reply.length;
+    }
+}
