@@ -248,6 +248,10 @@ impl Cluster {
     pub(crate) fn is_alive(&self, server: ServerId, now: Moment) -> bool {
         self.servers.get(&server).is_some_and(|server| server.is_alive(now))
     }
+    /// Since this master's start, if the server has not registered.
+    pub(crate) fn silent_for(&self, server: ServerId, now: Moment) -> Duration {
+        now.since(self.servers.get(&server).map(|server| server.last_heard).unwrap_or_default())
+    }
     #[cfg(any(test, fuzzing))]
     pub(crate) fn count_alive_servers(&self, now: Moment) -> usize {
         self.servers.values().filter(|server| server.is_usable(now)).count()

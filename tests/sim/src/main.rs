@@ -11,7 +11,6 @@ mod hosts;
 mod invariants;
 mod kept_replicas;
 mod leases;
-mod lone_server;
 mod many_seeds;
 mod nemesis;
 mod passing_volumes;

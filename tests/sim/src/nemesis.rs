@@ -22,7 +22,6 @@ use turmoil::Sim;
 use crate::clients::Phase;
 use crate::fail_points::Points;
 use crate::hosts::{DISK_BYTES, ROOT_GROUP, Role, Server, Servers};
-use crate::lone_server::LoneServer;
 use crate::plan::Plan;
 use crate::trace::Trace;
 use crate::{disk_errors, environment};
@@ -31,8 +30,6 @@ use crate::{disk_errors, environment};
 const CHUNKS_MAX: usize = 100;
 /// When to look again whether the only server that still serves some chunks may be lost.
 const LOSS_PAUSE: Duration = Duration::from_millis(300);
-/// How long that server stays away if chunks need it: long enough for the masters to turn to the older replicas.
-const FOUND_AFTER: Duration = Duration::from_secs(6);
 
 /// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -93,10 +90,8 @@ enum Later {
     MendDisk(Rc<Server>),
     QuickDisk(Rc<Server>),
     EndTransient,
-    /// The lone server stops, and the rebooted ones start again.
-    Lose(LoneServer, Vec<Rc<Server>>),
-    /// The lone server starts again, without its disks if the others have all that could be read.
-    Replace(LoneServer),
+    /// The first of these servers loses its disks. Then all of them start again.
+    Lose(Vec<Rc<Server>>),
 }
 
 pub(crate) struct Nemesis {
@@ -182,11 +177,6 @@ impl Nemesis {
     pub(crate) fn act(&mut self, sim: &mut Sim<'_>, phase: Phase) -> Result<()> {
         let now = sim.elapsed();
         let raging = phase == Phase::Rage;
-        for (_, later) in &mut self.later {
-            if let Later::Lose(lone, _) = later {
-                lone.observe();
-            }
-        }
         self.bury(sim)?;
         let (due, rest) = std::mem::take(&mut self.later).into_iter().partition(|(at, _)| *at <= now);
         self.later = rest;
@@ -338,39 +328,18 @@ impl Nemesis {
             }
             Later::QuickDisk(server) => server.knobs.slow.store(1, Ordering::Relaxed),
             Later::EndTransient => self.end_transient(sim)?,
-            Later::Lose(lone, rebooted) => {
-                self.say(sim, &format!("{} is lost", lone.server.name));
-                self.crash(sim, &lone.server, false)?;
-                // It may have died at a fail point before.
-                self.later.retain(
-                    |(_, later)| !matches!(later, Later::Restart(server) if Rc::ptr_eq(server, &lone.server)),
-                );
-                for server in rebooted {
+            Later::Lose(servers) => {
+                if let Some(last) = servers.first() {
+                    self.say(sim, &format!("{} is lost with its disks", last.name));
+                    self.crash(sim, last, false)?;
+                    last.lose_disks()?;
+                }
+                for server in servers {
                     let lasts = self.millis(10..2000);
                     self.later.push((sim.elapsed() + lasts, Later::Restart(server)));
                 }
-                let lasts = self.millis(10..2000);
-                self.later.push((sim.elapsed() + lasts, Later::Replace(lone)));
             }
-            Later::Replace(lone) => self.replace(sim, lone)?,
         }
-        Ok(())
-    }
-
-    fn replace(&mut self, sim: &mut Sim<'_>, lone: LoneServer) -> Result<()> {
-        let Some(chunks) = lone.chunks_that_need_it(&self.servers) else {
-            self.later.push((sim.elapsed() + LOSS_PAUSE, Later::Replace(lone)));
-            return Ok(());
-        };
-        if chunks.is_empty() {
-            self.say(sim, &format!("{} gets empty disks", lone.server.name));
-            self.crash(sim, &lone.server, false)?;
-            lone.server.lose_disks()?;
-            return self.mend(sim, Later::Restart(lone.server));
-        }
-        self.say(sim, &format!("{} keeps its disks, for writes to {chunks:?}", lone.server.name));
-        *self.counts.entry("LastFound".to_owned()).or_default() += 1;
-        self.later.push((sim.elapsed() + FOUND_AFTER, Later::Restart(lone.server)));
         Ok(())
     }
 
@@ -500,7 +469,7 @@ impl Nemesis {
     /// Whether [`Self::reboot_two_of_three`] has left one chunkserver alone, which will soon be lost. No other chunkserver may
     /// fail until then. It could miss the last write, and after the loss no server would be known to have everything.
     fn is_one_alone(&self) -> bool {
-        self.later.iter().any(|(_, later)| matches!(later, Later::Lose(..)))
+        self.later.iter().any(|(_, later)| matches!(later, Later::Lose(_)))
     }
 
     fn strike_some(&mut self, sim: &mut Sim<'_>, fault: Fault) -> Result<bool> {
@@ -580,8 +549,7 @@ impl Nemesis {
         }
         *self.counts.entry("LastLost".to_owned()).or_default() += 1;
         let alone = self.millis(4000..9000);
-        let lone = LoneServer::new(servers.remove(0));
-        self.later.push((sim.elapsed() + alone, Later::Lose(lone, servers)));
+        self.later.push((sim.elapsed() + alone, Later::Lose(servers)));
         Ok(())
     }
 

@@ -24,7 +24,7 @@ use super::fence::wait_for_exclusions;
 use super::forms::tracking::FormChanges;
 use super::forms::{PlacedShard, WantedForm};
 use super::freeze::FreezeGates;
-use super::lone_member::{check_no_write_is_published, may_lack_writes};
+use super::lone_member::{UndecidedWrites, may_lack_writes};
 use super::older_replicas::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
 use super::restored_forms::command_for_newest_content;
@@ -113,6 +113,7 @@ pub(crate) struct GrantDriver {
     pub(super) gates: Arc<FreezeGates>,
     pub(super) forms: FormChanges,
     older: OlderReplicas,
+    undecided: UndecidedWrites,
     /// For each chunk: the version and primary of its last grant without writes. The driver makes no further grant
     /// without writes while that primary is active.
     read_only_grants: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, ServerId)>>,
@@ -121,7 +122,8 @@ pub(crate) struct GrantDriver {
 impl GrantDriver {
     pub(crate) fn new(context: Arc<Context>, gates: Arc<FreezeGates>) -> Self {
         let older = OlderReplicas::new(context.clone());
-        Self { context, gates, forms: FormChanges::default(), older, read_only_grants: Mutex::default() }
+        let (forms, undecided) = (FormChanges::default(), UndecidedWrites::default());
+        Self { context, gates, forms, older, undecided, read_only_grants: Mutex::default() }
     }
 
     /// Makes a grant. If members fail, tries again without them.
@@ -272,8 +274,8 @@ impl GrantDriver {
             Ok::<_, Error>(choice)
         })?;
         let ChosenMembers { members, base, primary } = choice;
-        if members.len() == 1 && !writer && !options.decides_writes {
-            check_no_write_is_published(&self.context, reign, chunk, primary).await?;
+        if members.len() == 1 && !writer {
+            self.undecided.check_none_is_published(&self.context, reign, chunk, primary, options).await?;
         }
         assert!(base.iter().chain([&primary]).all(|server| members.contains(server)));
         assert!(if fresh { base.is_empty() } else { base.contains(&primary) });

@@ -1,36 +1,84 @@
 //! Keeps the only member that is left from overruling intact replicas on servers that may return (docs/develop/protocol.md, Failures).
 
-use gfs_proto::id::{ChunkIndex, ServerId};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId};
+use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
 use gfs_state::chunks::write_tracking;
 use gfs_state::lookup::read;
 use gfs_state::{Chunk, Rejected, View};
+use parking_lot::Mutex;
 
+use super::options::GrantOptions;
 use crate::cluster::Reign;
 use crate::leader::shared::context::Context;
 
-/// Refuses a grant for a former primary with writes that it has not acknowledged. It serves readers without one.
-// Guard lone_member_publishes: the grant would make those writes readable, and the replicas that lack them stale.
-pub(super) async fn check_no_write_is_published(
-    context: &Context,
-    reign: &Reign,
-    chunk: &Chunk,
-    member: ServerId,
-) -> Result<()> {
-    let wanted = chunk.goal.min(read::min_replicas(&*context.log.view())?);
-    if chunk.members.len() < 2
-        || wanted < 2
-        || !write_tracking::expects_writes(&*context.log.view(), chunk.handle, chunk.file)?
-    {
-        return Ok(());
-    }
-    match context.servers.inspect_replica(reign, member, chunk.handle).await {
-        Ok(replica) if replica.committed_serial.is_some_and(|committed| committed < replica.serial) => {
-            Err(Error::NotEnoughServers { wanted, alive: 1 })
+/// How long the last writes of a lone member stay undecided while the other members may just be restarting. After that, readers
+/// must get them: they may have been acknowledged.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Maximum number of chunks whose wait is remembered. The waits of the others begin anew.
+const WAITS_MAX: usize = 10_000;
+
+/// Since when the last writes of chunks are undecided, with the confirmed version of each chunk.
+#[derive(Default)]
+pub(super) struct UndecidedWrites(Mutex<BTreeMap<ChunkHandle, (ChunkVersion, Moment)>>);
+
+impl UndecidedWrites {
+    /// Refuses a grant for one member with writes that the others may lack. It serves readers what it knows to be committed.
+    // Guard lone_member_publishes: the grant would make those writes readable, and the replicas that lack them stale.
+    pub(super) async fn check_none_is_published(
+        &self,
+        context: &Context,
+        reign: &Reign,
+        chunk: &Chunk,
+        member: ServerId,
+        options: &GrantOptions,
+    ) -> Result<()> {
+        let wanted = chunk.goal.min(read::min_replicas(&*context.log.view())?);
+        if chunk.members.len() < 2
+            || wanted < 2
+            || !write_tracking::expects_writes(&*context.log.view(), chunk.handle, chunk.file)?
+        {
+            return Ok(());
         }
         // The grant finds out what else is wrong with the member.
-        Ok(_) | Err(_) => Ok(()),
+        let Ok(replica) = context.servers.inspect_replica(reign, member, chunk.handle).await else {
+            return Ok(());
+        };
+        // A former primary knows that it has not acknowledged them.
+        let is_unacknowledged = replica.committed_serial.is_some_and(|committed| committed < replica.serial);
+        let is_undecided = replica.has_open_mutations
+            && is_other_member_expected(context, chunk, member)
+            && self.waited_for(chunk, context.clock.moment()) < RETURN_TIMEOUT;
+        match options.decides_writes {
+            true if is_undecided => Err(Error::GrantPending { handle: chunk.handle }),
+            false if is_undecided || is_unacknowledged => Err(Error::NotEnoughServers { wanted, alive: 1 }),
+            _ => Ok(()),
+        }
     }
+
+    fn waited_for(&self, chunk: &Chunk, now: Moment) -> Duration {
+        let mut waits = self.0.lock();
+        if waits.len() >= WAITS_MAX {
+            waits.pop_first();
+        }
+        let wait = waits.entry(chunk.handle).or_insert((chunk.confirmed, now));
+        if wait.0 != chunk.confirmed {
+            *wait = (chunk.confirmed, now);
+        }
+        now.since(wait.1)
+    }
+}
+
+fn is_other_member_expected(context: &Context, chunk: &Chunk, member: ServerId) -> bool {
+    context.soft.with(|cluster, view, now| {
+        cluster.known_replicas(chunk, view, now).iter().any(|it| {
+            it.server != member && it.may_have_blocks() && cluster.silent_for(it.server, now) < RETURN_TIMEOUT
+        })
+    })
 }
 
 /// Whether the damaged end of a server's log may have had a record that the chunk needs.

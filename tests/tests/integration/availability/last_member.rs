@@ -69,6 +69,38 @@ async fn lone_primary_publishes_no_write_that_the_others_lack() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn restarted_member_lets_the_others_return_before_it_publishes_a_write() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let client = cluster.connect().patience(ALONE).await.unwrap();
+    let mut files = Vec::new();
+    for number in 0..9 {
+        let file = client.create(format!("/{number}")).await.unwrap();
+        file.append_padded("acknowledged").await.unwrap();
+        files.push(file);
+    }
+    let servers = cluster.names(Role::Chunkserver);
+    servers[1..].iter().for_each(|server| cluster.pause(server).unwrap());
+    let appends = tokio::spawn(async move {
+        futures::future::join_all(files.iter().map(|file| file.append_padded("unanswered"))).await
+    });
+    tokio::time::sleep(Duration::from_millis(700)).await;
+    servers.iter().for_each(|server| cluster.kill(server).unwrap());
+    cluster.restart(&servers[0]).unwrap();
+    let reads = (0..9).map(|number| client.read(format!("/{number}")).into_future());
+    for early in futures::future::join_all(reads).await.into_iter().flatten() {
+        assert_eq!(early, "acknowledged");
+    }
+    assert!(appends.await.unwrap().iter().all(Result::is_err));
+
+    cluster.kill(&servers[0]).unwrap();
+    servers[1..].iter().for_each(|server| cluster.restart(server).unwrap());
+    let reader = cluster.connect().await.unwrap();
+    for number in 0..9 {
+        assert_eq!(reader.read(format!("/{number}")).await.unwrap(), "acknowledged");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn master_keeps_the_changes_that_a_majority_has_lost() {
     let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
     cluster.judge_elsewhere();
