@@ -7,6 +7,7 @@ pub(crate) mod checkpoint_transfer;
 pub(crate) mod confirmation;
 pub(crate) mod empty_appends;
 pub(crate) mod message;
+mod message_size;
 pub(crate) mod network;
 mod refusals;
 pub(crate) mod shared_rounds;

@@ -27,7 +27,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use pb::peer_client::PeerClient;
 use pb::raft_client::RaftClient;
@@ -43,6 +43,7 @@ use super::message::{
     AppendBody, AppendReply, GoneBody, GoneReply, SnapshotReply, TransferBody, TransferReply, VoteBody,
     VoteReply,
 };
+use super::message_size::MessageSize;
 use super::refusals::RefusalWarnings;
 use super::spare_members::SpareMembers;
 use crate::ReadIndex;
@@ -57,7 +58,7 @@ use crate::reports::safe_ids::IdSkipState;
 use crate::storage::codec;
 
 use crate::storage::store::CheckpointHandle;
-use crate::storage::types::{LogId, MasterNode, TypeConfig, Vote};
+use crate::storage::types::{Entry, LogId, MasterNode, TypeConfig, Vote};
 
 const LOG_TARGET: &str = "gfs_master::raft::transport::network";
 
@@ -468,7 +469,8 @@ pub(crate) struct ClientFactory(pub Arc<Network>);
 
 impl ClientFactory {
     fn client(&self, target: u64, node: &MasterNode, purpose: ConnectionPurpose) -> PeerConnection {
-        PeerConnection { network: self.0.clone(), target, address: node.address.clone(), purpose }
+        let (network, address) = (self.0.clone(), node.address.clone());
+        PeerConnection { network, target, address, purpose, message_size: MessageSize::default() }
     }
 
     /// The connection that votes use, too.
@@ -504,6 +506,7 @@ pub(crate) struct PeerConnection {
     /// The target's address when the client was created.
     address: String,
     purpose: ConnectionPurpose,
+    message_size: MessageSize,
 }
 
 /// Tells openraft that the peer can't be reached, so that openraft waits before it tries again.
@@ -603,15 +606,11 @@ impl PeerConnection {
         }
         error
     }
-}
 
-impl RaftNetworkV2<TypeConfig> for PeerConnection {
-    type SnapshotData = CheckpointHandle;
-
-    async fn append_entries(
-        &mut self,
+    async fn send_append(
+        &self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        option: &RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let is_heartbeat = self.purpose == ConnectionPurpose::Heartbeat;
         if is_heartbeat {
@@ -666,6 +665,35 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             | AppendEntriesResponse::HigherVote(_) => {}
         }
         Ok(response)
+    }
+}
+
+fn payload_bytes(entry: &Entry) -> usize {
+    if let EntryPayload::Normal(proposal) = &entry.payload { proposal.0.len() } else { 0 }
+}
+
+impl RaftNetworkV2<TypeConfig> for PeerConnection {
+    type SnapshotData = CheckpointHandle;
+
+    async fn append_entries(
+        &mut self,
+        mut request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        loop {
+            let (count, bytes) = self.message_size.fit(request.entries.iter().map(payload_bytes));
+            let entries = request.entries.split_off(count);
+            let prev_log_id = request.entries.last().map(|entry| entry.log_id);
+            let rest = AppendEntriesRequest { prev_log_id, entries, ..request };
+            let began = Instant::now();
+            let response = self.send_append(request, &option).await;
+            let response = response.inspect_err(|_| self.message_size.note_failure(bytes))?;
+            self.message_size.note_answer(bytes, began.elapsed());
+            if rest.entries.is_empty() || !matches!(response, AppendEntriesResponse::Success) {
+                return Ok(response);
+            }
+            request = rest;
+        }
     }
 
     fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> AppendAnswers<'s>
