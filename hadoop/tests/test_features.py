@@ -4,7 +4,8 @@ import time
 
 import pytest
 
-from shell import JavaError
+from programs import java, started
+from shell import JavaError, Shell
 
 MIB = 1 << 20
 
@@ -134,3 +135,13 @@ def test_creator_and_appender_do_not_overwrite_each_other(shell, url):
         shell("append-while-new", f"{url}/a", "x")
     shell("close-under-appender", f"{url}/b", "x")
     assert shell("read", f"{url}/a") + shell("read", f"{url}/b") == ["x", "cx"]
+
+
+@pytest.mark.parametrize("before", ["", "old "])
+@pytest.mark.parametrize("call", ["hflush", "hsync", "close"])
+def test_acknowledged_bytes_survive_their_writer(cluster, shell, url, before, call):
+    if before:
+        shell("write", f"{url}/a", before)
+    with started(java("Shell", {})) as program:
+        Shell(program, cluster.settings())("halt-after", f"{url}/a", call)
+    assert shell("read", f"{url}/a") == [before + "new"]

@@ -1,6 +1,7 @@
 //! Masters and chunkservers fail, restart and are replaced, and the cluster goes on.
 
 pub(crate) mod failover;
+pub(crate) mod killed_clients;
 pub(crate) mod kills_under_load;
 pub(crate) mod last_member;
 pub(crate) mod maintenance;

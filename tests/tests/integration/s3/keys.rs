@@ -51,13 +51,14 @@ impl Gateway {
     }
 
     pub(crate) async fn start_prepared(cluster: &Cluster, prepare: impl FnOnce(&mut Command)) -> Self {
+        let token = cluster.token_file().map(|_| cluster.directory().join("gateway.token"));
+        // All gateways of a cluster are one user.
+        if let Some(token) = token.as_ref().filter(|token| !token.exists()) {
+            std::fs::write(token, operate(cluster, &["user", "add", "s3", "--gateway"])).unwrap();
+        }
         let address = Loopback.address("gateway").unwrap();
         let mut command = cluster.gfs(&["gateway", "--s3", &address]).unwrap();
-        if cluster.token_file().is_some() {
-            let token = cluster.directory().join("gateway.token");
-            std::fs::write(&token, operate(cluster, &["user", "add", "s3", "--gateway"])).unwrap();
-            command.env("GFS_TOKEN_FILE", token);
-        }
+        command.envs(token.map(|token| ("GFS_TOKEN_FILE", token)));
         prepare(&mut command);
         let gateway = Self { process: command.stdout(Stdio::null()).spawn().unwrap(), address };
         let listens = async || Ok(std::net::TcpStream::connect(&gateway.address)?);

@@ -86,6 +86,18 @@ public final class Shell {
         }
         yield List.of();
       }
+      case "halt-after" -> {
+        var out = fs.exists(path) ? fs.append(path) : fs.create(path);
+        out.write("new".getBytes(UTF_8));
+        switch (argument) {
+          case "hflush" -> out.hflush();
+          case "hsync" -> out.hsync();
+          default -> out.close();
+        }
+        System.out.println("ok");
+        Runtime.getRuntime().halt(0);
+        yield List.of();
+      }
       case "write-dated" -> {
         Programs.write(fs, path, new byte[3 * Programs.MIB]);
         fs.setTimes(path, Long.parseLong(argument), -1);
