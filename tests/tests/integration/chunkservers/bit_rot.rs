@@ -63,13 +63,16 @@ async fn damage_is_repaired_and_never_read() {
     wait_until_whole(&client, 3).await;
     assert!(!cluster.logged(&format!("checksum mismatch handle={}", packed.handle)).is_empty());
 
-    // If the disk's table of replicas is damaged, the server refuses to start. Its replicas are then replaced
+    // If both copies of the disk's table of replicas are damaged, the server refuses to start. Its replicas are then replaced
     // on other servers.
     let lost = holder(&cluster, &chunks(&client, READ).await[0], 0);
     cluster.expect_error("opening disk failed");
     cluster.expect_error("is damaged");
     cluster.kill(&lost).unwrap();
-    flip(&newest_table(&cluster.data_of(&lost)).unwrap(), 40).unwrap();
+    let table = newest_table(&cluster.data_of(&lost)).unwrap();
+    for extension in ["", "copy"] {
+        flip(&table.with_extension(extension), 40).unwrap();
+    }
     cluster.restart(&lost).unwrap();
     let (code, log) = cluster.wait_for_end(&lost).await.unwrap();
     assert!(code != Some(0) && log.contains("is damaged"), "{code:?} {log}");

@@ -1,5 +1,6 @@
 //! Tests that a condition on a file counts all acknowledged writes.
 
+use gfs_proto::time::Clock;
 use gfs_state::Point;
 use gfs_state::chunks::write_tracking::expects_writes;
 use gfs_state::lookup::read;
@@ -11,6 +12,11 @@ use crate::leader::tests::*;
 /// The change counter of the file.
 fn changes(stage: &Stage) -> u64 {
     read::file_by_id(&*stage.view(), stage.file).unwrap().more.change
+}
+
+async fn let_leases_end(stage: &Stage) {
+    stage.pass(2 * LEASE).await;
+    stage.log.set_now(stage.clock.wall());
 }
 
 #[tokio::test(start_paused = true)]
@@ -50,7 +56,7 @@ async fn outdated_final_length_does_not_hide_a_later_write() {
     for handle in [silent, written] {
         parts.leases.lease_chunk(reign, handle, None).await.unwrap();
     }
-    stage.pass(2 * LEASE).await;
+    let_leases_end(&stage).await;
     let before = changes(&stage);
     (4..=6).for_each(|server| stage.servers.set(server, Mood::Deaf));
     let mut recording = std::pin::pin!(parts.lengths.record_final_lengths_or_revoke(reign));
@@ -62,7 +68,7 @@ async fn outdated_final_length_does_not_hide_a_later_write() {
     stage.during(recording).await.0.unwrap();
     let is_watched = || expects_writes(&*stage.view(), written, stage.file).unwrap();
     assert!(is_watched(), "the write would never be recorded");
-    stage.pass(2 * LEASE).await;
+    let_leases_end(&stage).await;
     parts.lengths.record_final_lengths_or_revoke(reign).await.unwrap();
     assert!(!is_watched() && changes(&stage) > before);
 }
@@ -74,7 +80,7 @@ async fn final_length_of_an_earlier_version_ends_no_watch() {
     let earlier = Point { version: stage.chunk(handle).confirmed, serial: 0 };
     stage.servers.write(handle);
     stage.parts.grants.run_or_await_grant(&stage.reign, handle, GrantOptions::writable()).await.unwrap();
-    stage.pass(2 * LEASE).await;
+    let_leases_end(&stage).await;
     // Guard final_report_overtaken
     let writes = vec![WriteReport { handle, point: earlier, length: 0 }];
     stage.propose(Command::NoteWrites { writes, is_final: true }).unwrap();
