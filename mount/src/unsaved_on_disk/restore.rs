@@ -32,6 +32,8 @@ enum RestoreOutcome {
     Stored,
     /// The changes are in a new file with this name, because the original has changed meanwhile.
     Beside(String),
+    /// The changes were applied, except for an append that the file may have already. That is in a new file with this name.
+    InDoubt(String),
     /// Somebody has deleted the file meanwhile.
     Deleted,
 }
@@ -97,6 +99,9 @@ async fn store_directory(
             Ok(RestoreOutcome::Beside(name)) => {
                 tracing::warn!(%file, %name, "a file was changed meanwhile: changes that an earlier mount had kept are beside it");
             }
+            Ok(RestoreOutcome::InDoubt(name)) => {
+                tracing::warn!(%file, %name, "an earlier mount's last append got no answer, and the file seems to have it: a copy is beside it");
+            }
             Ok(RestoreOutcome::Deleted) => {
                 tracing::warn!(%file, "dropped changes that an earlier mount had kept: the file was deleted meanwhile");
             }
@@ -134,25 +139,31 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
         Err(error) => return Err(error),
     };
     let is_unchanged = about.change != 0 && entry.change == about.change;
-    if is_unchanged || (about.is_new && entry.length == Some(0)) {
-        let missing = match Box::pin(settle_unconfirmed_append(&file, kept)).await {
+    if !(is_unchanged || (about.is_new && entry.length == Some(0))) {
+        return store_beside_file(fs, kept, Some(&entry)).await.map(RestoreOutcome::Beside);
+    }
+    let mut appended = kept.appended.clone();
+    let mut outcome = RestoreOutcome::Stored;
+    if let Some(UnconfirmedAppend { offset, length }) = about.unconfirmed {
+        let unanswered = appended.slice(..appended.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
+        let is_absent = match Box::pin(is_absent(&file, offset, &unanswered)).await {
             // A user may have permission to append to a file, but not to read it.
-            Err(error) if is_denied(&error) => Some(kept.appended.clone()),
-            missing => missing?,
+            Err(error) if is_denied(&error) => true,
+            result => result?,
         };
-        if let Some(appended) = missing {
-            write_kept(&file, &KeptChanges { appended, ..kept.clone() }).await?;
-            return Ok(RestoreOutcome::Stored);
+        // Equal bytes may be another client's. The request id, which could tell, has ended with the earlier mount.
+        if !is_absent {
+            appended = appended.slice(unanswered.len()..);
+            let in_doubt = KeptChanges { appended: unanswered, writes: Vec::new(), ..kept.clone() };
+            outcome = RestoreOutcome::InDoubt(store_beside_file(fs, &in_doubt, None).await?);
         }
     }
-    store_beside_file(fs, kept, Some(&entry)).await
+    write_kept(&file, &KeptChanges { appended, ..kept.clone() }).await?;
+    Ok(outcome)
 }
 
-/// Returns the appended bytes that the file still lacks. A chunkserver may have carried out the earlier mount's last
-/// append, whose request id has ended with that mount. `None` if it may be among the appends of others.
-async fn settle_unconfirmed_append(file: &File, kept: &KeptChanges) -> Result<Option<Bytes>> {
-    let mut missing = kept.appended.clone();
-    let Some(UnconfirmedAppend { offset, length }) = kept.about.unconfirmed else { return Ok(Some(missing)) };
+/// Whether it is certain that an append without an answer, which was sent when the file ended at `offset`, has failed.
+async fn is_absent(file: &File, offset: u64, unanswered: &[u8]) -> Result<bool> {
     // A read doesn't wait for an append that is in flight, but a write is committed after it.
     if let Some(last) = offset.checked_sub(1) {
         let byte = file.read_at(last, 1).await?;
@@ -160,28 +171,24 @@ async fn settle_unconfirmed_append(file: &File, kept: &KeptChanges) -> Result<Op
             file.write_at(last, byte).await?;
         }
     }
-    let present = file.read_at(offset, SEARCHED_BYTES_MAX.max(length + 1)).await?;
-    let unanswered = missing.slice(..missing.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
-    if present != unanswered {
-        let is_absent = (present.len() as u64) < SEARCHED_BYTES_MAX
-            && memchr::memmem::find(&present, &unanswered).is_none();
-        return Ok(is_absent.then_some(missing));
-    }
-    // Only a writer reports the new length to the masters.
-    file.write_at(offset, missing.split_to(present.len())).await?;
-    Ok(Some(missing))
+    let tail = file.read_at(offset, SEARCHED_BYTES_MAX).await?;
+    Ok((tail.len() as u64) < SEARCHED_BYTES_MAX && memchr::memmem::find(&tail, unanswered).is_none())
 }
 
 /// Creates a file that the masters never learnt of. If its name is taken, stores the changes under another name.
 async fn create_and_store(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
-    let Some((directory, name)) = &kept.about.place else { return store_beside_file(fs, kept, None).await };
+    let Some((directory, name)) = &kept.about.place else {
+        return store_beside_file(fs, kept, None).await.map(RestoreOutcome::Beside);
+    };
     let new = New::file().changes(mode_and_owner(&kept.about));
     match fs.make((EntryId::from_raw(*directory), name.as_str()), new).await {
         Ok(entry) => {
             write_kept(&fs.file_from_attributes(&entry)?, kept).await?;
             Ok(RestoreOutcome::Stored)
         }
-        Err(error) if is_conflict(&error) => store_beside_file(fs, kept, None).await,
+        Err(error) if is_conflict(&error) => {
+            store_beside_file(fs, kept, None).await.map(RestoreOutcome::Beside)
+        }
         Err(error) => Err(error),
     }
 }
@@ -204,12 +211,8 @@ pub(crate) fn name_for_unsaved_copy(name: &str) -> String {
     format!("{}.unsaved-{host}-{now}", &name[..name.floor_char_boundary(NAME_BYTES)])
 }
 
-/// Stores the changes in a new file. Writes into an existing file are applied to a copy of that file.
-async fn store_beside_file(
-    fs: &Gfs,
-    kept: &KeptChanges,
-    entry: Option<&Attributes>,
-) -> Result<RestoreOutcome> {
+/// Stores the changes in a new file, and returns its name. Writes into an existing file are applied to a copy of that file.
+async fn store_beside_file(fs: &Gfs, kept: &KeptChanges, entry: Option<&Attributes>) -> Result<String> {
     let about = &kept.about;
     let (directory, name) = match &about.place {
         Some((directory, name)) => (EntryId::from_raw(*directory), name.as_str()),
@@ -226,7 +229,7 @@ async fn store_beside_file(
         fs.file_from_attributes(&fs.make((directory, name.as_str()), new).await?)?
     };
     write_kept(&file, kept).await?;
-    Ok(RestoreOutcome::Beside(name))
+    Ok(name)
 }
 
 async fn write_kept(file: &File, kept: &KeptChanges) -> Result<()> {

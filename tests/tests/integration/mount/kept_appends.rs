@@ -1,5 +1,6 @@
 //! Appends that an earlier mount has kept on the local disk.
 
+use gfs_client::fs::EntryId;
 use gfs_tests::{Cluster, Mounted, Need, Shape, TIMEOUT, eventually, require};
 use serde_json::json;
 
@@ -15,14 +16,14 @@ async fn unanswered_append_is_stored_once() {
         ("/lost", "one ", "one two three"),
         ("/arrived", "one two ", "one two three"),
         ("/overtaken", "one six ", "one six two three"),
-        ("/unsure", "one six two ", "one six two "),
+        ("/among-others", "one six two ", "one six two three"),
     ];
     for (path, before, _) in cases {
         fs.write(path, before).await.unwrap();
         let entry = fs.attributes(path).await.unwrap();
         let about = json!({
             "file": entry.id.raw(), "path": path, "change": entry.change, "is_new": false, "mode": 0, "writes": [],
-            "unconfirmed": {"offset": 4, "length": 4},
+            "unconfirmed": {"offset": 4, "length": 4}, "place": [EntryId::ROOT.raw(), &path[1..]],
         });
         let about = about.to_string();
         let mut kept = b"gfs-kept\x01\0\0\0".to_vec();
@@ -41,8 +42,14 @@ async fn unanswered_append_is_stored_once() {
     for (path, _, after) in cases {
         assert_eq!(fs.read(path).await.unwrap(), after, "{path}");
     }
-    let entries = std::fs::read_dir(mounted.point()).unwrap().map(|entry| entry.unwrap().path());
-    let beside = entries.filter(|path| path.to_str().unwrap().contains(".unsaved-"));
-    assert_eq!(beside.map(|path| std::fs::read_to_string(path).unwrap()).collect::<Vec<_>>(), ["two three"]);
+    // The equal bytes may be another client's.
+    let mut beside = Vec::new();
+    for entry in std::fs::read_dir(mounted.point()).unwrap().map(Result::unwrap) {
+        if let Some((name, _)) = entry.file_name().to_str().unwrap().split_once(".unsaved-") {
+            beside.push(format!("{name}: {}", std::fs::read_to_string(entry.path()).unwrap()));
+        }
+    }
+    beside.sort();
+    assert_eq!(beside, ["among-others: two ", "arrived: two "]);
     mounted.stop().unwrap();
 }
