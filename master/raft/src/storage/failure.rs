@@ -4,22 +4,36 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// RocksDB's words for a write or a sync that failed (`env/io_posix.cc`, `file/writable_file_writer.h`), and ours.
-const WRITES: [&str; 10] = [
-    SYNC_FAILED,
-    "Writer has previous error",
-    "While appending to file",
-    "While pwrite",
-    "While ftruncate",
-    "While fallocate",
-    "While closing file after",
-    "While fdatasync",
-    "While fsync",
-    "While sync_file_range",
+/// RocksDB's words, in lower case, for calls that leave the content of files as it is (`env/fs_posix.cc`, `env/io_posix.cc`). Any
+/// other of its I/O errors counts as a failed write, so that new words of a later release are on the safe side.
+const ACCESSES: [&str; 22] = [
+    "while open",
+    "while reopen",
+    "cannot open",
+    "while read",
+    "while pread",
+    "while prefetching",
+    "while fseek",
+    "while stat",
+    "while fstat",
+    "while doing stat",
+    "stat file",
+    "accessing file",
+    "while mkdir",
+    "file rmdir",
+    "while closedir",
+    "while closing directory",
+    "while renam",
+    "while link",
+    "while unlink",
+    "while lock",
+    "lock hold by",
+    "no such file",
 ];
+const ROCKSDB_IO_ERROR: &str = "IO error";
+/// How the standard library and RocksDB's check of its files quote an error of the system.
+const SYSTEM_ERRORS: [&str; 2] = ["(os error ", "Can't access"];
 const SYNC_FAILED: &str = "a sync has failed";
-/// How RocksDB and the standard library quote an error of the system. RocksDB may call that a corruption, too.
-const SYSTEM_ERRORS: [&str; 3] = ["IO error", "(os error ", "Can't access"];
 const DAMAGE: [&str; 3] = ["Corruption", "is damaged", "the log lacks entry"];
 /// Part of every next step for a master whose files can't be used.
 const JOIN: &str = "--join";
@@ -39,8 +53,11 @@ pub enum StoreFailure {
 impl StoreFailure {
     pub fn of(error: &str) -> Self {
         let has_any = |parts: &[&str]| parts.iter().any(|part| error.contains(part));
-        if has_any(&WRITES) {
+        if error.contains(SYNC_FAILED) {
             Self::Write
+        } else if error.contains(ROCKSDB_IO_ERROR) {
+            let error = error.to_lowercase();
+            if ACCESSES.iter().any(|call| error.contains(call)) { Self::Access } else { Self::Write }
         } else if has_any(&SYSTEM_ERRORS) {
             Self::Access
         } else if has_any(&DAMAGE) {
@@ -105,6 +122,7 @@ mod tests {
             ("when Write Snapshot: Permission denied (os error 13)", StoreFailure::Access),
             ("Corruption: block checksum mismatch: stored = 1, computed = 2", StoreFailure::Damage),
             ("IO error: Writer has previous error.", StoreFailure::Write),
+            ("IO error: While msync: /d/log/4.log: Input/output error", StoreFailure::Write),
             ("a sync has failed: Input/output error (os error 5)", StoreFailure::Write),
             ("a thread panicked", StoreFailure::Other),
         ] {
