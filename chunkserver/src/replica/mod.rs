@@ -148,8 +148,8 @@ impl Replica {
     }
 
     /// Replaces any earlier offer.
-    pub(crate) fn begin_offer(&mut self, id: u64) {
-        self.offer = Some(Offer::new(id));
+    pub(crate) fn begin_offer(&mut self, id: u64, now: Moment) {
+        self.offer = Some(Offer::new(id, now));
     }
 
     pub(crate) fn offer(&self) -> Option<&Offer> {

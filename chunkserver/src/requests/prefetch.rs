@@ -9,7 +9,7 @@ use gfs_proto::link::{Peer, Range};
 use gfs_proto::net::blocking;
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::RECONCILE_TIMEOUT;
-use gfs_proto::{Error, Result, fault, pb};
+use gfs_proto::{Error, Result, pb};
 
 use crate::data::{ReadPlan, ReadRequest};
 use crate::state::chunk::State;
@@ -35,7 +35,7 @@ impl Chunkserver {
         let offer = self.environment.random.bits64() | 1;
         chunk.with_state_inline(|state| {
             let replica = state.replica(chunk.handle)?;
-            replica.begin_offer(offer);
+            replica.begin_offer(offer, self.now());
             Ok(pb::OfferReplicaReply { offer, length: replica.summary().end.length })
         })
     }
@@ -46,7 +46,7 @@ impl Chunkserver {
         let take = |state: &mut State| {
             let replica = state.replica(chunk.handle)?;
             let held = replica.summary();
-            if replica.offer().is_none() || held.partial {
+            if !replica.offer().is_some_and(|offer| offer.is_open(self.now())) || held.partial {
                 return Err(Error::Changed { what: chunk.handle.to_string() });
             }
             let length = whole_blocks(held.end.length).saturating_sub(request.offset).min(request.length);
@@ -62,7 +62,6 @@ impl Chunkserver {
         let prefetched = blocking(|| self.store.resume_prefetch(handle, order.offer, order.length));
         let mut prefetched = prefetched.map_err(|error| self.to_wire_error(&error))?;
         let complete = self.fetch_for_a_while(handle, &source.into(), &order, &mut prefetched).await?;
-        fault::try_reach("prefetch::fetched").await?;
         let length = prefetched.length();
         blocking(|| self.store.keep_prefetched(prefetched, self.now()))
             .map_err(|error| self.to_wire_error(&error))?;
@@ -96,7 +95,11 @@ impl Chunkserver {
                 });
             }
             let Some(fetched) = fetches.next().await else { return Ok(next >= end) };
-            let (asked, reply) = fetched?;
+            let (asked, reply) = match fetched {
+                // Keep the blocks so far, for the next order or the grant.
+                Err(_) if prefetched.length() > 0 => return Ok(false),
+                fetched => fetched?,
+            };
             metrics::counter!("gfs_repaired_bytes_total").increment(reply.bytes.len() as u64);
             blocking(|| prefetched.append(&reply.bytes)).map_err(|error| self.to_wire_error(&error))?;
             if reply.bytes.len() < asked as usize {

@@ -262,10 +262,10 @@ impl GrantDriver {
         let choice = self.context.soft.with(|cluster, view, now| {
             let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
             let candidates = match &options.joiners {
-                Some(joiners) => joiners
-                    .difference(avoid)
-                    .filter_map(|id| cluster.candidate(*id, chunk_bytes, now))
-                    .collect(),
+                // They had room when they were chosen, and their prefetched copy may have taken it since.
+                Some(joiners) => {
+                    joiners.difference(avoid).filter_map(|id| cluster.candidate(*id, 0, now)).collect()
+                }
                 None => cluster.nearby_candidates(NewReplicas::of(chunk, chunk_bytes), avoid, now),
             };
             let servers = AvailableServers { avoid, older, candidates: &candidates };

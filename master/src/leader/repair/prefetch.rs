@@ -1,10 +1,13 @@
 //! Lets new members fetch a replica before their grant, which stops the chunk's writers (docs/develop/protocol.md, Prefetch).
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
 use gfs_plan::copy_limits::PlannedCopy;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::{Error, Result, pb};
+use gfs_state::Chunk;
 use gfs_state::lookup::read;
 
 use crate::cluster::Reign;
@@ -26,8 +29,13 @@ async fn offer_and_fetch(
     handle: ChunkHandle,
     copy: &PlannedCopy,
 ) -> Result<()> {
+    if copy.to.is_empty() {
+        return Ok(());
+    }
+    let chunk = context.chunk(handle)?;
     // The leader doesn't know the length of a chunk that is being written.
-    if copy.to.is_empty() || (copy.bytes < BYTES_MIN.into() && context.chunk(handle)?.lease.is_none()) {
+    let is_small = copy.bytes < BYTES_MIN.into() && chunk.lease.is_none();
+    if is_small || may_take_back_older_replica(context, &chunk)? {
         return Ok(());
     }
     let mut request = pb::OfferReplicaRequest { handle: handle.raw(), ..Default::default() };
@@ -49,6 +57,14 @@ async fn offer_and_fetch(
         () = reign.over.cancelled() => Err(Error::NotLeader { leader: None }),
         () = context.servers.wait_until_silent(copy.from) => Err(Error::unavailable("the source sends no heartbeats")),
     }
+}
+
+/// The grant prefers such a replica to the planned server, and copies nothing.
+fn may_take_back_older_replica(context: &Context, chunk: &Chunk) -> Result<bool> {
+    let holders = context
+        .soft
+        .with(|cluster, _, now| cluster.non_members_with_whole_replica(chunk, &BTreeSet::new(), now));
+    Ok(!holders.is_empty() && !read::older_points(&*context.log.view(), chunk.handle)?.is_empty())
 }
 
 /// Repeats the order for as long as the copy grows, which it can only do up to the size of a chunk.

@@ -265,7 +265,7 @@ impl Repairer {
 
     /// Guard clone_without_grant: a new replica becomes a member only by joining a grant.
     async fn run_repair(&self, reign: &Reign, handle: ChunkHandle, job: &RepairJob) -> Result<()> {
-        if job.shards.is_none() {
+        if job.shards.is_none() && job.purpose != RepairPurpose::Blocks {
             prefetch(&self.context, reign, handle, &job.copy).await;
         }
         let before = self.context.chunk(handle)?;
