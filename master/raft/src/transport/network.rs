@@ -687,7 +687,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             let rest = AppendEntriesRequest { prev_log_id, entries, ..request };
             let began = Instant::now();
             let response = self.send_append(request, &option).await;
-            let response = response.inspect_err(|_| self.message_size.note_failure(bytes))?;
+            let response =
+                response.inspect_err(|_| self.message_size.note_failure(bytes, began.elapsed()))?;
             self.message_size.note_answer(bytes, began.elapsed());
             if rest.entries.is_empty() || !matches!(response, AppendEntriesResponse::Success) {
                 return Ok(response);
