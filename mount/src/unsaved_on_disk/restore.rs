@@ -155,7 +155,12 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
         if !is_absent {
             appended = appended.slice(unanswered.len()..);
             let in_doubt = KeptChanges { appended: unanswered, writes: Vec::new(), ..kept.clone() };
-            outcome = RestoreOutcome::InDoubt(store_beside_file(fs, &in_doubt, None).await?);
+            match store_beside_file(fs, &in_doubt, None).await {
+                Err(error) if is_denied(&error) => {
+                    tracing::warn!(file = %about.path, %error, "can't keep a copy of an unanswered append that the file seems to have");
+                }
+                name => outcome = RestoreOutcome::InDoubt(name?),
+            }
         }
     }
     write_kept(&file, &KeptChanges { appended, ..kept.clone() }).await?;
