@@ -43,13 +43,13 @@ impl ChunkFileNames {
         self.0.contains(&chunk_file_name(handle, generation).into())
     }
 
-    /// Removes the files that no chunk uses. Returns the next unused generation, the number in the name of a
+    /// Calls `discard` for the files that no chunk uses. Returns the next unused generation, the number in the name of a
     /// chunk's file.
-    pub(crate) fn remove_unused(
+    pub(crate) fn discard_unused(
         &self,
         chunks: impl Iterator<Item = (ChunkHandle, u64)>,
-        files: &dyn Files,
         directory: &Path,
+        discard: impl Fn(&Path) -> io::Result<()>,
     ) -> io::Result<u64> {
         let mut next = 1;
         let mut used = BTreeSet::new();
@@ -68,7 +68,7 @@ impl ChunkFileNames {
             {
                 next = next.max(number + 1);
                 if !used.contains(name) {
-                    files.remove(&chunk_directory(directory).join(name))?;
+                    discard(&chunk_directory(directory).join(name))?;
                 }
             }
         }

@@ -30,6 +30,7 @@ use crate::store::disk::idle_chunk::IdleChunk;
 use crate::store::disk::pack::list_packs;
 use crate::store::files::{File, Files, Open};
 use crate::store::formats::records::{Change, Meta, Record, TableEntry, TableHeader};
+use crate::store::formats::stamp_history::History;
 use crate::store::formats::table::{self, LoadedTables, TableWriter, Tables};
 use crate::store::log::segment::{Replay, Segment, segment_path};
 use crate::store::log::sizes::SegmentSizes;
@@ -41,6 +42,8 @@ use crate::store::types::error::{Error, Result, is_device_error, is_disk_full};
 const SEGMENTS_MAX: usize = 100;
 /// If more files fail, the fault is that of the disk.
 const FAILED_FILES_MAX: usize = 8;
+/// The store ignores files with this extension.
+const KEPT_EXTENSION: &str = "kept";
 
 /// A recovered disk, before its threads start.
 pub(crate) struct RecoveredDisk {
@@ -125,13 +128,21 @@ impl Recovery<'_> {
         let page_cache_survived =
             header.as_ref().is_none_or(|header| header.clean || header.boot_id == self.boot_id);
         let names = ChunkFileNames::list(self.files, self.directory).map_err(failed)?;
+        let lacks_record = replay.as_ref().is_some_and(|replay| replay.first_lost.is_some());
         let generation = self
-            .remove_unused_files(&chunks, &names)
+            .remove_unused_files(&chunks, &names, lacks_record)
             .map_err(failed)?
             .max(header.as_ref().map_or(1, |header| header.generation));
-        let may_have_lost_writes = replay.as_ref().is_some_and(|replay| {
-            !replay.ends_clean || replay.first_lost.is_some() || chunks.has_unsynced_acks()
-        });
+        let may_have_lost_writes = replay
+            .as_ref()
+            .is_some_and(|replay| !replay.ends_clean || lacks_record || chunks.has_unsynced_acks());
+        // The new table replaces the log, after which no later start could tell.
+        if may_have_lost_writes {
+            let mut history = History::load(self.files, self.directory)?;
+            if !std::mem::replace(&mut history.may_have_lost_writes, true) {
+                history.save(self.files, self.directory).map_err(failed)?;
+            }
+        }
         let chunks =
             self.restore_chunk_files(chunks, replay.as_mut(), &names, page_cache_survived).map_err(failed)?;
         let beyond = replay.as_ref().map_or(1, |replay| replay.next_unused_sequence);
@@ -216,16 +227,29 @@ impl Recovery<'_> {
 
     /// Returns the next unused generation: the number in the name of a new chunk file. Unused files go before others are written,
     /// because there may be no other free space (trap T34).
-    fn remove_unused_files(&self, chunks: &ReplayedChunks, names: &ChunkFileNames) -> io::Result<u64> {
+    fn remove_unused_files(
+        &self,
+        chunks: &ReplayedChunks,
+        names: &ChunkFileNames,
+        lacks_record: bool,
+    ) -> io::Result<u64> {
+        let discard = |path: &Path| {
+            if !lacks_record {
+                return self.files.remove(path);
+            }
+            let kept = path.with_extension(KEPT_EXTENSION);
+            tracing::warn!(path = %kept.display(), "keeping a file that only the damaged record may have named: remove it if `gfs fsck` finds nothing lost");
+            self.files.rename(path, &kept)
+        };
         let mut packs = BTreeSet::new();
         let used = chunks.storage().map(|(handle, generation, place)| {
             packs.extend(place.map(|place| place.pack));
             (handle, generation)
         });
-        let generation = names.remove_unused(used, self.files, self.directory)?;
+        let generation = names.discard_unused(used, self.directory, discard)?;
         for unused in list_packs(self.files, self.directory)?.into_iter().filter(|pack| !packs.contains(pack))
         {
-            self.files.remove(&pack_path(self.directory, unused))?;
+            discard(&pack_path(self.directory, unused))?;
         }
         Ok(generation.max(packs.last().map_or(0, |last| last + 1)))
     }

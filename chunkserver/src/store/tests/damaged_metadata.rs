@@ -34,6 +34,13 @@ fn record(chunk: u64, serial: u64) -> Bytes {
     pattern(100, 10 * chunk + serial)
 }
 
+/// Flips a bit in the log's record of an append to chunk 5.
+fn damage_record(memory: &MemoryFiles, serial: u64) {
+    let log = directory().join("log-00");
+    let (bytes, lost) = (memory.file_content(&log).unwrap(), record(5, serial));
+    memory.flip_bit(&log, 8 * bytes.windows(lost.len()).position(|bytes| bytes == lost).unwrap() as u64);
+}
+
 fn is_whole(store: &Store, chunk: u64) -> bool {
     let all = [1, 2, 3].map(|serial| record(chunk, serial)).concat();
     whole(store, handle(chunk)).is_ok_and(|bytes| bytes == all)
@@ -67,15 +74,46 @@ fn second_copies_replace_the_identity_and_each_table() {
 fn damaged_log_record_costs_only_its_replica() {
     for serial in 1..=3 {
         let (memory, files) = killed(|_| ());
-        let log = directory().join("log-00");
-        let (bytes, lost) = (memory.file_content(&log).unwrap(), record(5, serial));
-        memory.flip_bit(&log, 8 * bytes.windows(lost.len()).position(|bytes| bytes == lost).unwrap() as u64);
+        damage_record(&memory, serial);
         let store = open_in(&files, 2).unwrap();
         assert!((1..=CHUNKS).all(|chunk| is_whole(&store, chunk) == (chunk != 5)), "{serial}");
         assert!(
             store.state(handle(5)).unwrap().partial && store.may_lack_last_mutations(handle(5)),
             "{serial}"
         );
+    }
+}
+
+#[test]
+fn damaged_log_is_remembered_wherever_the_next_start_ends() {
+    let (original, _) = killed(|_| ());
+    damage_record(&original, 3);
+    for changes in 0..200 {
+        let memory = original.duplicate();
+        let files: Arc<dyn Files> = Arc::new(memory.clone());
+        memory.die_after(changes);
+        drop(open_in(&files, 2));
+        memory.kill();
+        assert!(open_in(&files, 3).unwrap().may_lack_last_mutations(handle(5)), "{changes}");
+    }
+}
+
+#[test]
+fn unknown_file_is_kept_only_if_a_record_is_lost() {
+    for is_damaged in [false, true] {
+        let (memory, files) = killed(|_| ());
+        let unknown = directory().join("chunks/0000000000000063-63");
+        files
+            .open(&unknown, crate::store::files::Open::Create)
+            .unwrap()
+            .write_at(b"only replica", 0)
+            .unwrap();
+        if is_damaged {
+            damage_record(&memory, 2);
+        }
+        (2..=3).for_each(|seed| open_in(&files, seed).unwrap().close().unwrap());
+        assert_eq!(memory.file_content(&unknown), None);
+        assert_eq!(memory.file_content(&unknown.with_extension("kept")).is_some(), is_damaged);
     }
 }
 
