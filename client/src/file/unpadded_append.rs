@@ -16,7 +16,6 @@ use gfs_types::{Error, Result, pb};
 use crate::chunk::leases::CUTS_MAX;
 use crate::chunk::mutations::{ATTEMPT_TIMEOUT, PendingMutation, UnsyncedMutations};
 use crate::file::open_file::OpenFile;
-use crate::file::read::UNIT_BYTES;
 use crate::file::record_append::AppendOutcome;
 use crate::state::core::unimplemented_to_not_upgraded;
 use crate::state::file_state::FileEnd;
@@ -54,7 +53,7 @@ impl Appending {
 impl OpenFile {
     /// Maximum number of bytes of one append: a quarter of a chunk, at most 1 MiB.
     pub(crate) fn appended_bytes_max(&self) -> usize {
-        self.core.chunk_bytes.record_bytes_max().min(UNIT_BYTES) as usize
+        self.core.chunk_bytes.unpadded_bytes_max() as usize
     }
 
     /// Appends data in one piece and returns its offset. After an error, the call can be repeated with the same value.
@@ -112,14 +111,15 @@ impl OpenFile {
         }
         let length = self.len().await?;
         let start = self.core.chunk_bytes.start_of(index).raw();
-        if !(start..=start + u64::from(self.core.chunk_bytes.raw())).contains(&length) {
-            // Guard crossing_not_asked_again: the new bytes may be those of an earlier attempt, which has succeeded just now.
-            if was_tried && length > start {
-                self.core.cache.purge(self.id());
-                if let Some(offset) = self.append_to_chunk(index, request, append).await? {
-                    return Ok(Some(offset));
-                }
+        let border = start + u64::from(self.core.chunk_bytes.raw());
+        // Guard crossing_not_asked_again: the new bytes may be those of an earlier attempt, which has succeeded just now.
+        if was_tried && length >= border {
+            self.core.cache.purge(self.id());
+            if let Some(offset) = self.append_to_chunk(index, request, append).await? {
+                return Ok(Some(offset));
             }
+        }
+        if !(start..=border).contains(&length) {
             append.tried = None;
             self.state.forget_end();
             return Ok(None);
@@ -217,6 +217,9 @@ impl OpenFile {
         let mut parts = vec![self.push_to_members(index, head).await?];
         if !tail.is_empty() {
             parts.push(self.push_to_members(index.next(), tail).await?);
+        } else if self.core.chunk_bytes.is_near_border(offset + append.data.len() as u64) {
+            // A successor keeps the copy closed to appends, which a mount of an earlier release may be about to overwrite.
+            self.core.lease_or_add_new_chunk(&self.state, index.next(), self.core.timeout()).await?;
         }
         let message = pb::AppendAcrossRequest {
             request: None,

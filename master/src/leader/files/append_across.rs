@@ -72,6 +72,9 @@ impl Truncations {
             self.remove_empty_chunks(reign, append, ChunkIndex::from_raw(count - TAIL_CHUNKS_MAX)).await?;
         };
         let frozen = self.freeze_end(reign, append, &handles, within).await?;
+        if within == 0 {
+            self.check_ends_at_border(reign, append, first).await?;
+        }
         let mut copies = Vec::with_capacity(append.parts.len());
         let places = [(first, within), (first.next(), 0)];
         for ((handle, part), (index, length)) in append.parts.iter().zip(places) {
@@ -142,6 +145,25 @@ impl Truncations {
             }
         }
         Ok(frozen)
+    }
+
+    /// The file may have been truncated before the client has added the empty chunk at `index`. No truncation can follow while
+    /// that chunk is frozen.
+    async fn check_ends_at_border(
+        &self,
+        reign: &Reign,
+        append: &AppendAcross,
+        index: ChunkIndex,
+    ) -> Result<()> {
+        let Some(before) = index.raw().checked_sub(1).map(ChunkIndex::from_raw) else { return Ok(()) };
+        let (handle, chunk_bytes) = {
+            let view = self.context.log.view();
+            if read::file_by_id(&*view, append.file)?.length() == Some(append.offset) {
+                return Ok(());
+            }
+            (read::file_chunk(&*view, append.file, before)?, read::settings(&*view)?.chunk_bytes)
+        };
+        self.freeze_end(reign, append, &[handle], chunk_bytes.raw()).await.map(drop)
     }
 
     /// An interrupted writer can leave more empty chunks than one command removes.

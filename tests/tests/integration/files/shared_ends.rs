@@ -127,6 +127,27 @@ async fn refused_extension_adds_no_chunk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn small_appends_fill_a_sealed_chunk_without_reopening_it() {
+    let cluster = Cluster::start(small_chunks()).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    client.create_dir("/d").await.unwrap();
+    let file = client.create("/d/log").await.unwrap();
+    let mut bytes = vec![7; usize::try_from(CHUNK).unwrap() - 2000];
+    file.write_at(0, bytes.clone()).await.unwrap();
+    // This append seals the chunk, and then gets no next one.
+    printed(&cluster.run_gfs(&["set", "/d", "max-bytes=255KiB"]).unwrap());
+    assert_eq!(file.append_padded(vec![1; SIZE]).await.unwrap_err().kind(), ErrorKind::Full);
+    printed(&cluster.run_gfs(&["set", "/d", "max-bytes=1GiB"]).unwrap());
+    for (byte, length) in [(2, 500), (3, 500), (4, 1000), (5, 10)] {
+        assert_eq!(file.append(vec![byte; length]).await.unwrap(), bytes.len() as u64);
+        bytes.extend(vec![byte; length]);
+        let chunks = client.admin().chunks(&file).await.unwrap().len();
+        assert_eq!(chunks, if byte == 4 { 1 } else { 2 }, "{byte}");
+    }
+    assert!(client.read("/d/log").await.unwrap() == bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn snapshot_has_the_length_and_time_of_the_last_write() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let client = cluster.connect().await.unwrap();
