@@ -103,11 +103,7 @@ fn unknown_file_is_kept_only_if_a_record_is_lost() {
     for is_damaged in [false, true] {
         let (memory, files) = killed(|_| ());
         let unknown = directory().join("chunks/0000000000000063-63");
-        files
-            .open(&unknown, crate::store::files::Open::Create)
-            .unwrap()
-            .write_at(b"only replica", 0)
-            .unwrap();
+        files.open(&unknown, files::Open::Create).unwrap().write_at(b"only replica", 0).unwrap();
         if is_damaged {
             damage_record(&memory, 2);
         }

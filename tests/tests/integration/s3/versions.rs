@@ -66,7 +66,6 @@ async fn volumes_and_directories_above_buckets_have_versions() {
         assert_answer(&ask("GET /photos?versions=", &[]), 200, "</DeleteMarker><Version>");
         assert_answer(&ask(&format!("GET /photos/a/b?versionId={id}"), &[]), 200, "first");
         s3.stop();
-        operate(&cluster, &["user", "remove", "s3"]);
     }
 }
 
