@@ -111,7 +111,7 @@ impl RaftService {
         let is_heartbeat = append.entries.is_empty();
         if let Some(log) = self.log.upgrade() {
             let ids = previous.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
-            log.check_leader_has_committed_entries(ids).map_err(stopped_status)?;
+            log.check_leader_has_committed_entries(&vote, ids).map_err(stopped_status)?;
         }
         let mut appending = cancel_safe(&self.raft, |raft| async move { raft.append_entries(append).await });
         if is_heartbeat {

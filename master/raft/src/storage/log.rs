@@ -322,8 +322,13 @@ impl SharedLog {
     // Guard committed_overwritten
     pub(crate) fn check_leader_has_committed_entries(
         &self,
+        leader: &Vote,
         mut ids: impl Iterator<Item = LogId>,
     ) -> io::Result<()> {
+        // A deposed leader may lack entries of an earlier term that its successor has committed. openraft refuses its message.
+        if self.newest_vote.lock().is_some_and(|newest| newest.leader_id.term > leader.leader_id.term) {
+            return Ok(());
+        }
         let Some(committed) = *self.committed.lock() else { return Ok(()) };
         match ids.find(|id| id.leader_id > committed.leader_id && id.index <= committed.index) {
             None => Ok(()),
