@@ -9,6 +9,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use gfs_state::lookup::read;
+use gfs_state::namespace::snapshot::list_snapshot_content;
 use gfs_state::namespace::snapshot_cut::{LeaseSearch, WATCHED_PAGE_ROWS};
 use gfs_state::{Chunk, Rejected};
 use parking_lot::Mutex;
@@ -89,6 +90,16 @@ impl Unlinks {
     }
 
     async fn leased_files_below(&self, directory: EntryId) -> Result<BTreeSet<EntryId>> {
+        let small_tree = {
+            let view = self.context.log.view();
+            read::entry(&*view, directory).and_then(|top| list_snapshot_content(&*view, top))
+        };
+        // The search costs as much as all recent writes of the cluster.
+        if let Ok(tree) = small_tree {
+            let leased =
+                tree.chunks.iter().filter(|(_, chunk)| chunk.lease.is_some() || chunk.pending.is_some());
+            return Ok(leased.map(|(file, _)| *file).collect());
+        }
         let (mut search, mut files) = (LeaseSearch::new(directory), BTreeSet::new());
         while !search.is_done() {
             {
