@@ -4,10 +4,12 @@
 //! record across the border (docs/develop/protocol.md, Appends without padding). Later appends go to the next chunk.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use gfs_transport::outcome::mark_in_doubt;
+use gfs_transport::retry::Backoff;
 use gfs_types::frame::Payload;
 use gfs_types::id::{ChunkIndex, DataId, RequestId};
 use gfs_types::pb::MutationKind;
@@ -16,6 +18,7 @@ use gfs_types::{Error, Result, pb};
 use crate::chunk::leases::CUTS_MAX;
 use crate::chunk::mutations::{ATTEMPT_TIMEOUT, PendingMutation, UnsyncedMutations};
 use crate::file::open_file::OpenFile;
+use crate::file::read::UNIT_BYTES;
 use crate::file::record_append::AppendOutcome;
 use crate::state::core::unimplemented_to_not_upgraded;
 use crate::state::file_state::FileEnd;
@@ -25,6 +28,8 @@ use gfs_transport::leader::Master;
 /// How many times one append may start again because other clients have moved on to the next chunk, or have
 /// truncated the file.
 const ROUNDS_MAX: u32 = 256;
+/// After this time, the client that has sealed a chunk counts as gone.
+const SEALING_APPEND_WAIT: Duration = Duration::from_secs(2);
 
 /// Data to append without padding. If [`File::append_repeatable`](crate::fs::File::append_repeatable) fails, call it
 /// again with the same value: the data is stored once, however many attempts there were.
@@ -53,7 +58,7 @@ impl Appending {
 impl OpenFile {
     /// Maximum number of bytes of one append: a quarter of a chunk, at most 1 MiB.
     pub(crate) fn appended_bytes_max(&self) -> usize {
-        self.core.chunk_bytes.unpadded_bytes_max() as usize
+        self.core.chunk_bytes.record_bytes_max().min(UNIT_BYTES) as usize
     }
 
     /// Appends data in one piece and returns its offset. After an error, the call can be repeated with the same value.
@@ -82,7 +87,7 @@ impl OpenFile {
                 Ok(None) if append.tried.is_some() => backoff.pause(&self.end_is_busy()).await?,
                 Ok(None) => {}
                 // Another client has truncated the file, or has removed an empty chunk: look for the end again.
-                Err(Error::NotFound { .. }) if cuts < CUTS_MAX => {
+                Err(Error::NotFound { .. } | Error::BadArgument { .. }) if cuts < CUTS_MAX => {
                     cuts += 1;
                     self.core.refresh_chunk_count(&self.state, self.core.timeout()).await?;
                     append.tried = append.tried.filter(|tried| tried.raw() < self.state.chunk_count());
@@ -106,11 +111,17 @@ impl OpenFile {
         append: &mut Appending,
     ) -> Result<Option<u64>> {
         let was_tried = append.tried.is_some();
+        let start = self.core.chunk_bytes.start_of(index).raw();
+        // An attempt at a border has added this chunk, perhaps just after a truncation.
+        if was_tried && start > 0 && self.len().await? < start {
+            append.tried = None;
+            self.state.forget_end();
+            return Ok(None);
+        }
         if let Some(offset) = self.append_to_chunk(index, request, append).await? {
             return Ok(Some(offset));
         }
         let length = self.len().await?;
-        let start = self.core.chunk_bytes.start_of(index).raw();
         let border = start + u64::from(self.core.chunk_bytes.raw());
         // Guard crossing_not_asked_again: the new bytes may be those of an earlier attempt, which has succeeded just now.
         if was_tried && length >= border {
@@ -121,6 +132,11 @@ impl OpenFile {
         }
         if !(start..=border).contains(&length) {
             append.tried = None;
+            self.state.forget_end();
+            return Ok(None);
+        }
+        let would_fit = length + append.data.len() as u64 <= border;
+        if would_fit && !was_tried && self.wait_for_sealing_append(length, border).await? {
             self.state.forget_end();
             return Ok(None);
         }
@@ -137,6 +153,22 @@ impl OpenFile {
             crossed => Ok(crossed?.then_some(length)),
         }
     }
+
+    /// Lets the larger append that has sealed the chunk go first. It could otherwise be overtaken again and again, and a mount of an
+    /// earlier release counts on the seal until it has its lock. Returns whether the file's length has changed.
+    async fn wait_for_sealing_append(&self, length: u64, border: u64) -> Result<bool> {
+        if border - length >= self.appended_bytes_max() as u64 {
+            return Ok(false);
+        }
+        let mut backoff = Backoff::new(&self.core.environment, SEALING_APPEND_WAIT);
+        while backoff.pause(&self.end_is_busy()).await.is_ok() {
+            if self.len().await? != length {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// The request id for the attempts to append this data.
     async fn reuse_or_begin_request(&self, append: &mut Appending) -> Result<Arc<DataRequestIdGuard>> {
         if let Some(request) = &append.request {
@@ -217,9 +249,6 @@ impl OpenFile {
         let mut parts = vec![self.push_to_members(index, head).await?];
         if !tail.is_empty() {
             parts.push(self.push_to_members(index.next(), tail).await?);
-        } else if self.core.chunk_bytes.is_near_border(offset + append.data.len() as u64) {
-            // A successor keeps the copy closed to appends, which a mount of an earlier release may be about to overwrite.
-            self.core.lease_or_add_new_chunk(&self.state, index.next(), self.core.timeout()).await?;
         }
         let message = pb::AppendAcrossRequest {
             request: None,

@@ -8,7 +8,7 @@ use crate::lookup::read;
 use crate::schema::command::TruncatedCopy;
 use crate::schema::reply::{Applied, GrantRule, Rejected};
 
-/// Replaces the first of the frozen chunks by their copies, and removes the others, unless the file then ends near a border.
+/// Replaces the first of the frozen chunks by their copies, and removes the others.
 pub(crate) fn append_across(
     change: &mut Change<'_>,
     file: EntryId,
@@ -25,14 +25,9 @@ pub(crate) fn append_across(
         truncate::replace_frozen_chunk(change, &old, ChunkIndex::from_raw(kept), copy)?;
         kept += 1;
     }
-    let chunk_size = read::settings(change.view())?.chunk_bytes;
-    let chunk_bytes = u64::from(chunk_size.raw());
+    let chunk_bytes = u64::from(read::settings(change.view())?.chunk_bytes.raw());
     if length.div_ceil(chunk_bytes) != u64::from(kept) {
         return Err(Rejected::BadLength { asked: length, limit: u64::from(kept) * chunk_bytes });
-    }
-    // The empty successor keeps the copy closed to appends. A mount of an earlier release that has met the seal relies on that.
-    if chunk_size.is_near_border(length) {
-        kept = old.chunk_count;
     }
     truncate::end_file(change, &old, kept, length)
 }

@@ -102,15 +102,6 @@ impl ChunkBytes {
         let quarter = self.0 / 4;
         if quarter < PAYLOAD_BYTES_MAX { quarter } else { PAYLOAD_BYTES_MAX }
     }
-    /// Largest append without padding.
-    pub const fn unpadded_bytes_max(self) -> u32 {
-        if self.record_bytes_max() < 1 << 20 { self.record_bytes_max() } else { 1 << 20 }
-    }
-    /// Whether a file of this length ends so shortly before a border that an append without padding may cross it.
-    pub const fn is_near_border(self, length: u64) -> bool {
-        let within = length % self.0 as u64;
-        self.0 as u64 - within < self.unpadded_bytes_max() as u64
-    }
     /// The chunk that contains a position, and the position within it; `None` beyond the largest file.
     pub fn locate(self, offset: ByteOffset) -> Option<(ChunkIndex, u32)> {
         let index = u32::try_from(offset.0 / u64::from(self.0)).ok()?;

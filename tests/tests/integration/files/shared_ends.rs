@@ -127,7 +127,7 @@ async fn refused_extension_adds_no_chunk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn small_appends_fill_a_sealed_chunk_without_reopening_it() {
+async fn small_appends_fill_a_chunk_whose_sealing_append_has_failed() {
     let cluster = Cluster::start(small_chunks()).await.unwrap();
     let client = cluster.connect().await.unwrap();
     client.create_dir("/d").await.unwrap();
@@ -141,10 +141,26 @@ async fn small_appends_fill_a_sealed_chunk_without_reopening_it() {
     for (byte, length) in [(2, 500), (3, 500), (4, 1000), (5, 10)] {
         assert_eq!(file.append(vec![byte; length]).await.unwrap(), bytes.len() as u64);
         bytes.extend(vec![byte; length]);
-        let chunks = client.admin().chunks(&file).await.unwrap().len();
-        assert_eq!(chunks, if byte == 4 { 1 } else { 2 }, "{byte}");
     }
     assert!(client.read("/d/log").await.unwrap() == bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn steady_small_appends_starve_no_large_one() {
+    let cluster = Cluster::start(small_chunks()).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let file = client.create("/log").await.unwrap();
+    let large = tokio::spawn(append_pieces(cluster.connect().await.unwrap(), 1, 30, false));
+    let mut small = 0;
+    while !large.is_finished() {
+        file.append(vec![255]).await.unwrap();
+        small += 1;
+    }
+    large.await.unwrap();
+    let mut content = client.read("/log").await.unwrap().to_vec();
+    assert_eq!(content.len(), 30 * SIZE + small);
+    content.retain(|byte| *byte != 255);
+    assert_eq!(pieces_in(&content), (1..=30).collect::<Vec<_>>());
 }
 
 #[tokio::test(flavor = "multi_thread")]
