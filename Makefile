@@ -377,6 +377,7 @@ model:
 	$(RUN) gfs-model -- lookups
 	$(RUN) gfs-model -- reports
 	$(RUN) gfs-model -- appends
+	$(RUN) gfs-model -- prefetch
 	$(RUN) gfs-model -- blocks
 	$(RUN) gfs-model -- code
 

@@ -323,6 +323,7 @@ impl Replica {
         let known = same && self.progress.is_all_committed();
         // Guard former_primary_after_adopting: the new primary may commit more from now on.
         self.was_primary = false;
+        // Guard offer_survives_adoption: the offer does not know which blocks the new content has changed.
         self.offer.take_if(|_| !same);
         self.summary = held;
         self.progress = CommitProgress::starting_at(held.end, CommitState::committed_if(known));

@@ -15,6 +15,7 @@
 //! reports                  reports that outlast an epoch, and are examined later, likewise
 //! lookups                  lookups that rely on a recent confirmation of the leader, likewise
 //! appends                  appends across the border of a chunk, beside records and extensions, likewise
+//! prefetch                 a copy that begins before its grant, while clients write, likewise
 //! blocks                   damaged and unreadable blocks, and their repair, likewise
 //! code [GRANTS]            erasure coding, with late orders, lost disks and restored masters, likewise
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
@@ -57,6 +58,7 @@ mod fence;
 mod locks;
 mod lookups;
 mod new_replicas;
+mod prefetch;
 mod reports;
 mod search;
 mod small;
@@ -225,6 +227,10 @@ fn appends_at_a_border() -> bool {
     judge(&[&[RIGHT], appends::BUGS].concat(), &["right"], appends::explore)
 }
 
+fn copy_before_a_grant() -> bool {
+    judge(&[&[RIGHT], prefetch::BUGS].concat(), &["right"], prefetch::explore)
+}
+
 fn damaged_blocks() -> bool {
     judge(&[&[RIGHT], blocks::BUGS].concat(), &["right"], blocks::explore)
 }
@@ -268,6 +274,7 @@ fn main() {
         Some("reports") => continued_reports(),
         Some("lookups") => lookups_without_a_round(),
         Some("appends") => appends_at_a_border(),
+        Some("prefetch") => copy_before_a_grant(),
         Some("blocks") => damaged_blocks(),
         Some("code") => erasure_coding(word(1).and_then(|grants| grants.parse().ok()).unwrap_or(3)),
         Some("walk") => {
@@ -280,7 +287,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | appends | blocks | code [GRANTS] | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | delegations | volumes | locks | reports | lookups | appends | prefetch | blocks | code [GRANTS] | walk SECONDS [SEED]"
             );
             false
         }
@@ -336,6 +343,11 @@ mod tests {
     #[test]
     fn appends_are_safe_and_every_seeded_bug_is_caught() {
         assert!(appends_at_a_border());
+    }
+
+    #[test]
+    fn prefetch_is_safe_and_every_seeded_bug_is_caught() {
+        assert!(copy_before_a_grant());
     }
 
     #[test]

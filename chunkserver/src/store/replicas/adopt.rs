@@ -83,7 +83,8 @@ pub(crate) fn begin_adoption(
     prefetched: Option<Prefetched>,
 ) -> Result<Adoption> {
     check_content(chunk.handle, &content, disk.options.chunk_bytes_max.raw())?;
-    // A longer file would keep bytes past the end of the content.
+    // Guard prefetch_of_other_offer: the primary knows only what was overwritten during its last offer. A longer file would keep bytes
+    // past the end of the content.
     let mut prefetched = prefetched.filter(|it| {
         it.offer == known.offer && Arc::ptr_eq(&it.disk, disk) && (1..=content.length).contains(&it.length())
     });
