@@ -21,6 +21,9 @@ use crate::state_copy::StateCopy;
 const CLOCKS_APART: Duration = Duration::from_secs(6);
 /// Maximum number of violations.
 const VIOLATIONS_MAX: usize = 20;
+/// A check reads the whole state. So after one, the log grows by an entry for each so many rows before the next: otherwise the time of
+/// a run would grow with the square of its length.
+const ROWS_PER_ENTRY: u64 = 256;
 
 /// The history of one group of masters.
 #[derive(Default)]
@@ -29,8 +32,10 @@ struct GroupHistory {
     leaders: BTreeMap<u64, String>,
     /// For each log index: the hash of the state, and the first master that was seen in this state.
     states: BTreeMap<u64, (u64, String)>,
-    /// The newest index whose state was checked.
+    /// The newest index that a master has applied.
     newest: u64,
+    /// The index from which the state is checked again.
+    next_check: u64,
 }
 
 /// The history that the checks need.
@@ -53,7 +58,7 @@ impl Probe {
         }
     }
 
-    /// Runs the checks of each step: one leader per term, and the invariants of each new state.
+    /// Runs the checks of each step: one leader per term, and the invariants of new states.
     pub(crate) fn check_step(&mut self, servers: &Servers) {
         for group in servers.wanted_groups() {
             self.check_leaders(servers, group);
@@ -64,7 +69,7 @@ impl Probe {
         }
     }
 
-    /// Checks the newest state that any master has, unless it was already checked.
+    /// Checks the newest state that any master has, if it is due.
     fn check_newest(&mut self, servers: &Servers, group: usize) {
         let history = self.groups.entry(group).or_default();
         let newest = servers
@@ -73,7 +78,11 @@ impl Probe {
             .max_by_key(|(applied, _)| *applied);
         let Some((applied, node)) = newest.filter(|(applied, _)| *applied > history.newest) else { return };
         history.newest = applied;
+        if applied < history.next_check {
+            return;
+        }
         let view = StateCopy::of(&node.view());
+        history.next_check = applied + view.rows() / ROWS_PER_ENTRY;
         self.checks += 1;
         if let Err(broken) = invariant::check(&view) {
             self.find(format!("the state of {} at index {applied}: {broken}", servers.plan.path_of(group)));

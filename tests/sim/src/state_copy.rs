@@ -12,9 +12,13 @@ impl StateCopy {
         Self(Table::ALL.map(|table| view.scan(table, &[], &END, usize::MAX)))
     }
 
+    pub(crate) fn rows(&self) -> u64 {
+        self.0.iter().map(|rows| rows.len() as u64).sum()
+    }
+
     fn rows_from(&self, table: Table, from: &[u8]) -> &[Row] {
         let rows = &self.0[table as usize];
-        &rows[rows.partition_point(|(key, _)| key.as_slice() < from)..]
+        &rows[rows.partition_point(|(key, _)| key.as_slice().cmp(from).is_lt())..]
     }
 }
 
@@ -26,7 +30,7 @@ impl View for StateCopy {
 
     fn scan(&self, table: Table, from: &[u8], until: &[u8], limit: usize) -> Vec<Row> {
         let rows = self.rows_from(table, from);
-        let count = rows.partition_point(|(key, _)| key.as_slice() < until);
+        let count = rows.partition_point(|(key, _)| key.as_slice().cmp(until).is_lt());
         rows[..count.min(limit)].to_vec()
     }
 }
