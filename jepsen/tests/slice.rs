@@ -37,7 +37,7 @@ fn small_files_keep_their_conditions_and_links() {
 
 #[test]
 fn mounts_and_s3_find_what_exists_while_others_delete() {
-    require!(Need::Root, Need::Fuse);
+    require!(Need::Root, Need::Fuse, Need::Program("python3"));
     expect_good(&Site::open(Placement::Loopback).unwrap().0, "doors", &[], 1);
 }
 

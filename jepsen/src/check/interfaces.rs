@@ -1,6 +1,6 @@
 //! Judges what programs on mounts and S3 clients see of files that others replace and delete:
 //!
-//! - A name that exists throughout a call is listed once, and has a whole content that is not outdated.
+//! - A name that exists throughout a call is listed once, and has a whole content that is not outdated. So has its copy.
 //! - A name that is missing throughout is not listed.
 //! - Of the renames of one file exactly one succeeds.
 //! - Without a fault, no call fails.
@@ -56,6 +56,13 @@ pub(crate) enum Action {
         path: String,
         tag: u64,
         is_empty: bool,
+        #[serde(default)]
+        way: Way,
+    },
+    /// Copy a file with S3 to a name with this unique tag, and read the copy.
+    Copy {
+        path: String,
+        tag: u64,
     },
     Delete {
         path: String,
@@ -75,6 +82,20 @@ pub(crate) enum Action {
     Take {
         job: String,
     },
+}
+
+/// How a file gets its content.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Way {
+    #[default]
+    Plain,
+    /// On a mount, with a modification time that other contents have too.
+    FixedTime,
+    /// On a mount, with `ftruncate` and `mmap`.
+    Mapped,
+    /// With S3.
+    Multipart,
 }
 
 type Op = Operation<Call, Reply>;
@@ -212,6 +233,7 @@ fn path_of(action: &Action) -> String {
         Action::Put { path, .. }
         | Action::Delete { path }
         | Action::Read { path }
+        | Action::Copy { path, .. }
         | Action::Touch { path }
         | Action::List { directory: path } => path.clone(),
         Action::Take { job } => format!("{JOBS}/{job}"),
@@ -292,7 +314,11 @@ mod tests {
             let time = |index: usize| words[index].parse::<u64>().unwrap() * SECOND_NS / 10;
             let path = words[4].to_owned();
             let (action, value) = match words[3] {
-                "put" => (Action::Put { path, tag: words[5].parse().unwrap(), is_empty: false }, Reply::Done),
+                "put" => (
+                    Action::Put { path, tag: words[5].parse().unwrap(), is_empty: false, way: Way::Plain },
+                    Reply::Done,
+                ),
+                "copy" => (Action::Copy { path, tag: 0 }, Reply::Tag(answer.trim().parse().ok())),
                 "delete" => (Action::Delete { path }, Reply::Done),
                 "touch" => (Action::Touch { path }, Reply::Done),
                 "take" => (Action::Take { job: path }, Reply::Done),
@@ -356,6 +382,8 @@ mod tests {
             ("refused", "20 21 mount put d/a 3 -> no"),
             ("refused", "20 21 mount take j -> no"),
             ("torn", "20 21 s3 read d/a -> half"),
+            ("torn", "20 29 mount put d/a 3 -> ok; 21 22 s3 copy d/a -> half"),
+            ("outdated", "3 4 mount put d/a 3 -> ok; 5 6 s3 copy d/a -> 1"),
             ("outdated", "3 4 s3 put d/a 3 -> ok; 5 6 s3 read d/a -> 1"),
             ("outdated", "3 4 s3 put d/a 3 -> ok; 20 21 mount read d/a -> 1"),
             ("twice", "20 21 mount take j -> ok; 22 23 mount take j -> ok"),

@@ -5,9 +5,10 @@ use std::io::{self, ErrorKind, Write};
 use std::mem::MaybeUninit;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use nix::fcntl::OFlag;
@@ -18,7 +19,7 @@ use tokio::sync::oneshot;
 
 use super::{content, tag_of};
 use crate::check::ends::{self, Way};
-use crate::check::interfaces::{Action, JOBS, TAKEN, TEMPORARY};
+use crate::check::interfaces::{self, Action, JOBS, TAKEN, TEMPORARY};
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::{Outcome, Refusal};
 
@@ -86,11 +87,16 @@ fn outcome(result: io::Result<Reply>) -> Outcome<Reply> {
 
 fn perform(point: &Path, action: &Action) -> io::Result<Reply> {
     match action {
-        Action::Put { path, tag, is_empty } => {
+        Action::Put { path, tag, is_empty, way } => {
             let temporary = point.join(format!("{path}{TEMPORARY}{tag}"));
             let mut file = File::create_new(&temporary)?;
-            if !is_empty {
+            if *way == interfaces::Way::Mapped {
+                write_mapped(&file, &content(*tag))?;
+            } else if !is_empty {
                 file.write_all(&content(*tag))?;
+            }
+            if *way == interfaces::Way::FixedTime {
+                file.set_modified(UNIX_EPOCH + Duration::from_secs(1_000_000_000))?;
             }
             file.sync_all()?;
             drop(file);
@@ -101,8 +107,32 @@ fn perform(point: &Path, action: &Action) -> io::Result<Reply> {
         Action::Take { job } => std::fs::rename(point.join(JOBS).join(job), point.join(TAKEN).join(job))?,
         Action::Read { path } => return Ok(Reply::Tag(tag_of(&std::fs::read(point.join(path))?))),
         Action::List { directory } => return list(&point.join(directory)).map(Reply::Names),
+        Action::Copy { .. } => return Err(ErrorKind::Unsupported.into()),
     }
     Ok(Reply::Done)
+}
+
+/// Python maps the file, because Rust needs unsafe code for that.
+fn write_mapped(file: &File, content: &[u8]) -> io::Result<()> {
+    const SCRIPT: &str = "import mmap, sys; m = mmap.mmap(1, 0); m[:] = sys.stdin.buffer.read(); m.flush()";
+    file.set_len(content.len() as u64)?;
+    let mut python = Command::new("python3");
+    python
+        .args(["-I", "-S", "-c", SCRIPT])
+        .stdin(Stdio::piped())
+        .stdout(file.try_clone()?)
+        .stderr(Stdio::piped());
+    let mut python = python.spawn()?;
+    let sent = python.stdin.take().map_or(Ok(()), |mut input| input.write_all(content));
+    let output = python.wait_with_output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(format!(
+            "{}: {}",
+            output.status,
+            String::from_utf8_lossy(&output.stderr)
+        )));
+    }
+    sent
 }
 
 /// Appends to a file, or allocates space for it.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use gfs_tests::s3::{Authentication, Client, Request};
 
 use super::{ROOT, content, tag_of};
-use crate::check::interfaces::Action;
+use crate::check::interfaces::{Action, Way};
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::{Outcome, Refusal};
 
@@ -55,15 +55,39 @@ impl Gateway {
 
     async fn try_perform(&self, action: &Action) -> Result<Reply> {
         match action {
-            Action::Put { path, tag, is_empty } => {
+            Action::Put { path, tag, is_empty, way } => {
                 let body = if *is_empty { Vec::new() } else { content(*tag) };
-                self.send(request("PUT", path).body(&body)).await.map(|_| Reply::Done)
+                match way {
+                    Way::Multipart => self.upload_in_one_part(path, &body).await?,
+                    Way::Plain | Way::FixedTime | Way::Mapped => {
+                        drop(self.send(request("PUT", path).body(&body)).await?)
+                    }
+                }
+                Ok(Reply::Done)
+            }
+            Action::Copy { path, tag } => {
+                let copy = format!("copies/{tag}");
+                self.send(request("PUT", &copy).header("x-amz-copy-source", &format!("{ROOT}/{path}")))
+                    .await?;
+                Ok(Reply::Tag(tag_of(&self.send(request("GET", &copy)).await?)))
             }
             Action::Delete { path } => self.send(request("DELETE", path)).await.map(|_| Reply::Done),
             Action::Read { path } => Ok(Reply::Tag(tag_of(&self.send(request("GET", path)).await?))),
             Action::List { directory } => self.list(&format!("{directory}/")).await.map(Reply::Names),
             Action::Touch { .. } | Action::Take { .. } => bail!("S3 has no call for {action:?}"),
         }
+    }
+
+    async fn upload_in_one_part(&self, path: &str, body: &[u8]) -> Result<()> {
+        let begun = String::from_utf8(self.send(request("POST", path).query("uploads", "")).await?)?;
+        let upload = elements(&begun, "<UploadId>").next().context("the upload has no id")?;
+        let of_upload = |method| request(method, path).query("uploadId", upload);
+        self.send(of_upload("PUT").query("partNumber", "1").body(body)).await?;
+        let parts =
+            b"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber></Part></CompleteMultipartUpload>";
+        let completed = String::from_utf8(self.send(of_upload("POST").body(parts)).await?)?;
+        // The status is sent before the work is done.
+        if completed.contains("<Error>") { bail!("{completed}") } else { Ok(()) }
     }
 
     /// The keys that begin with `prefix`, without it.

@@ -1,17 +1,18 @@
-//! Programs on two mounts and S3 clients list and read one directory while they replace and delete its files. The
+//! Programs on two mounts and S3 clients list and read one directory while they copy, replace and delete its files. The
 //! programs also compete for jobs, which they take by renaming them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
+use gfs_tests::{Need, Prerequisite};
 use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{AGAIN, LAST_TIMEOUT, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand};
-use crate::check::interfaces::{Action, Call, Interface, JOBS, SHELF, TAKEN, check, is_temporary};
+use crate::check::interfaces::{Action, Call, Interface, JOBS, SHELF, TAKEN, Way, check, is_temporary};
 use crate::check::tagged_files::Reply;
 use crate::history::outcome::Outcome;
 use crate::history::recorder::Process;
@@ -27,6 +28,8 @@ const LASTING: &str = "lasting";
 const REPLACED_ONE_IN: u64 = 6;
 /// A client makes or deletes its own names at this many places in a row.
 const RUN_PLACES: u64 = 6;
+/// The first file is copied, or replaced, so many times in a row that the two often meet.
+const RUN_OF_COPIED: u64 = 8;
 /// Makes names so long that the kernel takes fewer than a mount has fetched.
 const PADDING: &str = "with-a-name-as-long-as-that-of-a-mail-or-a-photo";
 /// How many of the listed jobs a program tries to take.
@@ -66,13 +69,16 @@ async fn perform(
 }
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
+    if let Some(why) = Need::Program("python3").obstacle() {
+        bail!("writing with mmap {why}");
+    }
     let fs = scene.connect(LAST_TIMEOUT).await?;
     for directory in [SHELF, JOBS, TAKEN] {
         fs.create_dir(format!("{ROOT}/{directory}")).await?;
     }
     // All at once, because the time of these calls counts in the check of the load. The checker judges their outcomes.
     let put = async |place: u64| {
-        let put = Action::Put { path: lasting(place), tag: place + 1, is_empty: false };
+        let put = Action::Put { path: lasting(place), tag: place + 1, is_empty: false, way: Way::Plain };
         perform(&scene, &mut scene.recorder.process(), Interface::S3, put).await
     };
     try_join_all((0..PLACES).map(&put)).await.map(drop)
@@ -119,21 +125,32 @@ impl Chooser {
         let is_mount = self.interface != Interface::S3;
         let action = match self.dice.random_range(0..100) {
             0..20 => return self.make_or_delete_run((place - place % RUN_PLACES) % CHANGING_PLACES),
-            20..30 => self.put(replaced),
+            20..30 => self.put(replaced, Way::Plain),
             30..50 => Action::Read { path: replaced },
             50..55 => Action::Read { path: lasting(place) },
             55..62 if is_mount => Action::Touch { path: replaced },
-            62..72 => self.put(format!("{JOBS}/{}", self.tag)),
+            55..57 => self.put(replaced, Way::Multipart),
+            62..72 => self.put(format!("{JOBS}/{}", self.tag), Way::Plain),
             72..84 if is_mount => Action::List { directory: JOBS.into() },
+            84 if is_mount => self.put(replaced, Way::Mapped),
+            85..90 if is_mount => {
+                return (0..RUN_OF_COPIED).map(|_| self.put(lasting(0), Way::FixedTime)).collect();
+            }
+            76..90 if !is_mount => return (0..RUN_OF_COPIED).map(|_| self.copy(lasting(0))).collect(),
             _ => Action::List { directory: SHELF.into() },
         };
         vec![action]
     }
 
-    fn put(&mut self, path: String) -> Action {
+    fn copy(&mut self, path: String) -> Action {
+        self.tag += 1;
+        Action::Copy { path, tag: self.tag }
+    }
+
+    fn put(&mut self, path: String, way: Way) -> Action {
         self.tag += 1;
         // The other files are never read, and empty ones come and go faster.
-        Action::Put { is_empty: !path.contains(LASTING), path, tag: self.tag }
+        Action::Put { is_empty: !path.contains(LASTING), path, tag: self.tag, way }
     }
 
     /// Makes the client's own names from this place on, or deletes them if they exist.
@@ -146,7 +163,7 @@ impl Chooser {
                 return Action::Delete { path };
             }
             self.made.insert(place);
-            self.put(path)
+            self.put(path, Way::Plain)
         };
         (first..first + RUN_PLACES).map(toggle).collect()
     }
@@ -156,7 +173,8 @@ impl Chooser {
 async fn finish(scene: Arc<Scene>) -> Result<()> {
     let mut process = scene.recorder.process();
     let mut tag = PLACES;
-    let put = |interface| (interface, Action::Put { path: lasting(0), tag: 0, is_empty: false });
+    let put =
+        |interface| (interface, Action::Put { path: lasting(0), tag: 0, is_empty: false, way: Way::Plain });
     let reads = (0..PLACES).map(|place| Action::Read { path: lasting(place) });
     let looks = reads.chain([Action::List { directory: SHELF.into() }]);
     let looks = looks.flat_map(|action| INTERFACES.map(|interface| (interface, action.clone())));
