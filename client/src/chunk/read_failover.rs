@@ -28,6 +28,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const PRIMARY_AFTER: Duration = Duration::from_millis(500);
 /// How long a reader waits for a new grant before it tries the replicas again.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long all members must call a block corrupt before a read fails. Meanwhile their servers read it again from the device.
+const LOST_AFTER: Duration = Duration::from_secs(1);
 
 /// A range of bytes within one chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +42,7 @@ pub(crate) struct Piece {
 /// How long a read goes on if no replica answers it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Patience {
-    /// Until the client's timeout, because a replica may be repaired, or a disk may recover.
+    /// Until the client's timeout, because a server may return, or a disk may recover. Not for a block that is lost.
     Usual,
     /// For this long, and not at all once every replica has named a bad block.
     Salvage(Duration),
@@ -110,7 +112,7 @@ impl ReplicaRound {
         }
     }
 
-    /// The error for a salvage, if all replicas have named a bad block.
+    /// The error to report, if all replicas have named a bad block.
     fn verdict(&self) -> Option<Error> {
         let error = self.passing.as_ref().unwrap_or(&self.last_error);
         (self.asked > 0 && self.with_bad_block == self.asked).then(|| error.clone())
@@ -259,6 +261,7 @@ async fn read_from_one_replica(
     };
     let began = core.now();
     let mut retries = ReadRetries::new();
+    let mut lost_since = None;
     loop {
         let located = chunk_location(core, file, piece.index, backoff.remaining()).await;
         let location = located.map_err(|error| retries.final_error(error))?;
@@ -299,8 +302,11 @@ async fn read_from_one_replica(
             return Ok(None);
         }
         core.cache.drop_location(file.id, piece.index, &location);
+        let verdict = round.verdict();
+        lost_since = (verdict.is_some() && round.all_damaged).then(|| lost_since.unwrap_or(core.now()));
+        let is_lost = lost_since.is_some_and(|since| core.now().since(since) >= LOST_AFTER);
         if let Some(error) =
-            round.verdict().filter(|_| patience != Patience::Usual && !retries.is_first_round)
+            verdict.filter(|_| is_lost || (patience != Patience::Usual && !retries.is_first_round))
         {
             // A member that is down may have the block.
             return Err(if let (Error::Corrupt { handle, block }, true) = (&error, location.lacks_some) {

@@ -290,8 +290,32 @@ async fn read_reports_damage_if_all_replicas_are_damaged() {
     // A replica may be repaired before the timeout ends.
     let until = tokio::time::Instant::now() + Duration::from_secs(20);
     fake.judge(move |call, _| match call.contains(" read ") && tokio::time::Instant::now() < until {
-        true => damaged(&mut true),
+        true => damaged(&mut false),
         false => Verdict::Go,
     });
     assert_eq!(file.read_at(0, 3).await.unwrap(), "abc");
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_waits_for_an_unreadable_block_but_not_for_a_lost_one() {
+    let (fake, client) = start().await;
+    put(&client, "/a", b"abc").await.unwrap();
+    let file = client.open("/a").await.unwrap();
+    file.len().await.unwrap();
+    let handle = ChunkHandle::from_raw(1);
+    let corrupt = Error::Corrupt { handle, block: 0 };
+    let unreadable = Error::Unreadable { handle, block: 0, cause: "I/O error".into() };
+    for (on_first_server, bad_ms, is_read) in
+        [(&corrupt, 500, true), (&unreadable, 20_000, true), (&corrupt, 5_000, false)]
+    {
+        let until = tokio::time::Instant::now() + Duration::from_millis(bad_ms);
+        let (first, others) = (on_first_server.clone(), corrupt.clone());
+        fake.judge(move |call, _| match call.contains(" read ") && tokio::time::Instant::now() < until {
+            true if call.starts_with("s1") => Verdict::Refuse(first.clone()),
+            true => Verdict::Refuse(others.clone()),
+            false => Verdict::Go,
+        });
+        let expected = if is_read { Ok("abc".into()) } else { Err(corrupt.clone()) };
+        assert_eq!(file.read_at(0, 3).await, expected, "{on_first_server} for {bad_ms} ms");
+    }
 }
