@@ -298,7 +298,7 @@ fn make_room_in_log(disk: &Arc<Disk>) -> Result<()> {
 }
 
 /// Writes the waiting commit marks to the log until it is full. The next call writes the rest.
-fn log_pending_marks(disk: &Arc<Disk>) {
+pub(in crate::store) fn log_pending_marks(disk: &Arc<Disk>) {
     let mut lazy = std::mem::take(&mut *disk.unlogged_marks.lock());
     while let Some((handle, chunk)) = lazy.pop_first() {
         // Don't wait for log space: only this thread makes room, so it would wait for ever. The log can be full

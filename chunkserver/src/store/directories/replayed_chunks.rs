@@ -139,14 +139,12 @@ impl ReplayedChunks {
                 if let Some(idle) = self.unchanged.remove(handle) {
                     self.changed.insert(*handle, self.unpack(&idle));
                 }
+                if let Some(chunk) =
+                    self.changed.get_mut(handle).filter(|chunk| follows_loss && chunk.as_of < sequence)
+                {
+                    chunk.lacks_record |= chunk.lacks_one_before(&record);
+                }
             }
-        }
-        if follows_loss
-            && let Record::Change(change) = &record
-            && let Some(chunk) = self.changed.get_mut(&change.handle).filter(|chunk| chunk.as_of < sequence)
-            && !(chunk.is_followed_by(change) && chunk.meta.version == chunk.meta.adopted)
-        {
-            chunk.lacks_record = true;
         }
         replay_record(&mut self.changed, sequence, record)
     }
@@ -197,9 +195,28 @@ impl ReplayedChunk {
         }
     }
 
+    /// Whether this record shows that an earlier one of the chunk is missing.
+    fn lacks_one_before(&self, record: &Record) -> bool {
+        match record {
+            Record::Change(change) => {
+                !(self.is_followed_by(change) && self.meta.version == self.meta.adopted)
+            }
+            Record::Synced { through, .. } => *through > self.last_serial(),
+            Record::Mark { adopted, commit_mark, .. } => {
+                *adopted == self.meta.adopted && *commit_mark > Some(self.last_serial())
+            }
+            Record::Full { .. } | Record::Version { .. } | Record::Delete { .. } | Record::Forget { .. } => {
+                false
+            }
+        }
+    }
+
+    fn last_serial(&self) -> Serial {
+        self.pending.last().map_or(self.meta.content.serial, |pending| pending.serial)
+    }
+
     fn is_followed_by(&self, change: &Change) -> bool {
-        let last = self.pending.last().map_or(self.meta.content.serial, |pending| pending.serial);
-        let follows = change.serial == last.next() && change.generation == self.meta.generation;
+        let follows = change.serial == self.last_serial().next() && change.generation == self.meta.generation;
         let before = self.pending.last().map_or(self.meta.content.length, |pending| pending.chunk_length);
         follows && self.meta.packed.is_none() && is_consistent_change(change, before)
     }

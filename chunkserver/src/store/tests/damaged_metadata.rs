@@ -85,6 +85,21 @@ fn damaged_log_record_costs_only_its_replica() {
 }
 
 #[test]
+fn commit_mark_shows_that_an_overwrite_is_lost() {
+    let (memory, files) = killed(|store| {
+        store.create(handle(99), version(1)).unwrap();
+        for mutation in [append(1, record(99, 1)), write(2, 0, record(5, 4))] {
+            store.apply(handle(99), &mutation).unwrap().wait().unwrap();
+        }
+        store.set_commit_mark(handle(99), version(1), Serial::from_raw(2)).unwrap();
+        background::threads::log_pending_marks(&store.inner.disks[0]);
+    });
+    damage_record(&memory, 4);
+    // The replay has put the old bytes back, so their length and checksum are right.
+    assert!(open_in(&files, 2).unwrap().state(handle(99)).unwrap().partial);
+}
+
+#[test]
 fn damaged_log_is_remembered_wherever_the_next_start_ends() {
     let (original, _) = killed(|_| ());
     damage_record(&original, 3);
