@@ -326,15 +326,19 @@ impl Lengths {
         }
         let mut started = 0;
         for _ in 0..ASKED_MAX / REVOKED_MAX {
-            let ended = self.writers.take_ended_leases(&mut self.reports.lock().searched_idle, REVOKED_MAX);
-            for chunk in ended.into_iter().filter_map(|handle| self.context.chunk(handle).ok()) {
-                if chunk.members.len() == 1
-                    && chunk.lease.is_some()
-                    && !self.writers.may_have_writer(reign, &chunk)
-                {
-                    started += 1;
-                    self.grants.start_grant(reign, chunk.handle, GrantOptions::new(false))?;
+            let ended = self.writers.ended_leases(&mut self.reports.lock().searched_idle, REVOKED_MAX);
+            for handle in ended {
+                match self.context.chunk(handle) {
+                    Ok(chunk) if chunk.members.len() == 1 && chunk.lease.is_some() => {
+                        if self.writers.may_have_writer(reign, &chunk) {
+                            continue;
+                        }
+                        started += 1;
+                        self.grants.start_grant(reign, handle, GrantOptions::new(false))?;
+                    }
+                    Ok(_) | Err(_) => {}
                 }
+                self.writers.forget_ended_lease(handle);
             }
             if started >= REVOKED_MAX || self.reports.lock().searched_idle == ChunkHandle::default() {
                 break;

@@ -40,7 +40,7 @@ impl UndecidedWrites {
         let wanted = chunk.goal.min(read::min_replicas(&*context.log.view())?);
         if chunk.members.len() < 2
             || wanted < 2
-            || !write_tracking::expects_writes(&*context.log.view(), chunk.handle, chunk.file)?
+            || write_tracking::index_of_watched(&*context.log.view(), chunk)?.is_none()
         {
             return Ok(());
         }
@@ -52,7 +52,7 @@ impl UndecidedWrites {
         let is_unacknowledged = replica.committed_serial.is_some_and(|committed| committed < replica.serial);
         let is_undecided = replica.has_open_mutations
             && is_other_member_expected(context, chunk, member)
-            && self.waited_for(chunk, context.clock.moment()) < RETURN_TIMEOUT;
+            && self.begin_or_continue_wait(chunk, context.clock.moment()) < RETURN_TIMEOUT;
         match options.decides_writes {
             true if is_undecided => Err(Error::GrantPending { handle: chunk.handle }),
             false if is_undecided || is_unacknowledged => Err(Error::NotEnoughServers { wanted, alive: 1 }),
@@ -60,7 +60,8 @@ impl UndecidedWrites {
         }
     }
 
-    fn waited_for(&self, chunk: &Chunk, now: Moment) -> Duration {
+    /// Returns how long the wait has lasted.
+    fn begin_or_continue_wait(&self, chunk: &Chunk, now: Moment) -> Duration {
         let mut waits = self.0.lock();
         if waits.len() >= WAITS_MAX {
             waits.pop_first();
@@ -87,9 +88,7 @@ pub(super) fn may_lack_writes(view: &dyn View, chunk: &Chunk, reply: &pb::StoreV
     let Some(length) = reply.doubted_length.filter(|_| reply.adopted <= chunk.confirmed.raw()) else {
         return Ok(false);
     };
-    if reply.adopted < chunk.confirmed.raw()
-        || write_tracking::expects_writes(view, chunk.handle, chunk.file)?
-    {
+    if reply.adopted < chunk.confirmed.raw() || write_tracking::index_of_watched(view, chunk)?.is_some() {
         return Ok(true);
     }
     // The writer of a new file ends the watch of its chunks at once, with the file's length.

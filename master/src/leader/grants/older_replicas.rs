@@ -119,12 +119,17 @@ impl OlderReplicas {
                 let was_a_members = has_content(&replica) && replica.adopted == chunk.confirmed.raw();
                 // Guard disk_lost_while_joining: the member may have adopted that version again on another disk, which then got the
                 // mutations.
-                let was_in_use = replica.serial > 0 || chunk.lease.is_none() || !points.is_empty();
+                let was_in_use = replica.serial > 0 || !points.is_empty() || is_known_to_be_unwritten(chunk, *server);
                 was_a_members && was_in_use && heirs.contains(server) || has_all_acknowledged_data(chunk, &points, &replica)
             })
         });
         Ok(candidates)
     }
+}
+
+/// Whether the confirmed version had no writer. A prepared grant has removed the lease, so then only its own base tells.
+fn is_known_to_be_unwritten(chunk: &Chunk, heir: ServerId) -> bool {
+    chunk.pending.as_ref().map_or(chunk.lease.is_none(), |pending| pending.base.contains(&heir))
 }
 
 /// The servers that are no members, but have a data directory of a member, and report a whole replica that is not stale.
