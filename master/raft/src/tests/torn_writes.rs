@@ -184,3 +184,18 @@ fn torn_small_write_is_cut_off_wherever_it_begins() {
         assert!(crossing >= 5, "only {crossing} writes lost a second page");
     });
 }
+
+#[tokio::test]
+async fn only_a_current_leader_that_lacks_committed_entries_stops_a_master() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path()).unwrap();
+    log.save_vote(&Vote::new_committed(3, 1)).await.unwrap();
+    log.save_committed(Some(entry(5).log_id)).await.unwrap();
+    let check = |term| {
+        let replacement = LogId::new(LogLeader::new(term), 5);
+        log.shared()
+            .check_leader_has_committed_entries(&Vote::new_committed(term, 2), [replacement].into_iter())
+    };
+    assert!(check(2).is_ok(), "the late message of a deposed leader");
+    assert!(check(4).is_err());
+}

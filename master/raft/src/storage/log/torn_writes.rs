@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use gfs_proto::files::none_if_absent;
 
 use super::damaged_log_error;
+use crate::storage::failure::sync_file;
 
 const LOG_TARGET: &str = "gfs_master::raft::storage::log::torn_writes";
 
@@ -84,7 +85,7 @@ fn truncate_file(path: &Path, intact: u64, length: u64) -> io::Result<()> {
     );
     let file = File::options().write(true).open(path)?;
     file.set_len(intact)?;
-    file.sync_all()
+    sync_file(&file)
 }
 
 /// The write-ahead logs that are not empty, the newest last.
