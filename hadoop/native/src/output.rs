@@ -40,7 +40,9 @@ impl Output {
     async fn lock_empty_file(&mut self) -> Result<()> {
         match self.take_lock().await {
             Ok(lock) => self.continue_under(lock).await?,
-            Err(error) if error.kind() == ErrorKind::Locked => return Err(error.into()),
+            Err(error) if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Unavailable) => {
+                return Err(error.into());
+            }
             // Writing needs no locks, which an older cluster lacks, and which have limits.
             Err(_) => {}
         }
