@@ -32,16 +32,14 @@ pub(super) async fn list_files(fs: &Gfs, path: &str) -> Result<Vec<LogFile>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         listed => listed?,
     };
+    listed.retain(|entry| belongs_to_log(&entry.name, name));
     // Appends follow a link with the log's name, so readers do.
-    if let Some(link) = listed.iter_mut().find(|entry| entry.name == name && entry.is_symlink()) {
-        match fs.attributes(path).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            target => *link = Attributes { name: link.name.clone(), parent: link.parent, ..target? },
-        }
-        let id = link.id;
-        listed.retain(|entry| entry.id != id || entry.name == name);
+    if listed.iter().any(|entry| entry.name == name && entry.is_symlink()) {
+        let behind = files_behind_link(fs, path, name).await?;
+        listed.retain(|entry| behind.iter().all(|other| other.id != entry.id));
+        listed.extend(behind);
     }
-    let files = listed.into_iter().filter(|entry| entry.is_file() && belongs_to_log(&entry.name, name));
+    let files = listed.into_iter().filter(Attributes::is_file);
     let mut files: Vec<_> =
         files.map(|entry| LogFile { age: age_of(&entry), is_current: entry.name == name, entry }).collect();
     files.sort_by_key(|file| (file.is_current, file.age));
@@ -50,6 +48,25 @@ pub(super) async fn list_files(fs: &Gfs, path: &str) -> Result<Vec<LogFile>> {
     {
         current.age.created_ms = before.age.created_ms.saturating_add(1);
     }
+    Ok(files)
+}
+
+/// The target of a link, under the link's name, and the files that were rotated beside the target, without names.
+async fn files_behind_link(fs: &Gfs, path: &str, name: &str) -> Result<Vec<Attributes>> {
+    let target = match fs.attributes(path).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        target => target?,
+    };
+    let mut files = match target.parent {
+        Some(directory) => match fs.list(directory).prefix(&target.name).extended(ORDER).await {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Vec::new(),
+            listed => listed?,
+        },
+        None => Vec::new(),
+    };
+    files.retain(|entry| entry.id != target.id && belongs_to_log(&entry.name, &target.name));
+    files.iter_mut().for_each(|entry| entry.name.clear());
+    files.push(Attributes { name: name.to_owned(), ..target });
     Ok(files)
 }
 
