@@ -11,7 +11,7 @@ use futures::future::join_all;
 use gfs_transport::outcome::mark_in_doubt;
 use gfs_transport::retry::Backoff;
 use gfs_types::frame::Payload;
-use gfs_types::id::{ChunkIndex, DataId, RequestId};
+use gfs_types::id::{ChunkIndex, ClientId, DataId, RequestId};
 use gfs_types::pb::MutationKind;
 use gfs_types::{Error, Result, pb};
 
@@ -20,6 +20,7 @@ use crate::chunk::mutations::{ATTEMPT_TIMEOUT, PendingMutation, UnsyncedMutation
 use crate::file::open_file::OpenFile;
 use crate::file::read::UNIT_BYTES;
 use crate::file::record_append::AppendOutcome;
+use crate::file::write::sync_chunk;
 use crate::state::core::unimplemented_to_not_upgraded;
 use crate::state::file_state::FileEnd;
 use crate::state::session::DataRequestIdGuard;
@@ -53,6 +54,31 @@ impl Appending {
     pub fn data(&self) -> &Bytes {
         &self.data
     }
+    /// Whether an attempt got no answer, so that the file may have the data.
+    pub fn may_be_stored(&self) -> bool {
+        self.tried.is_some() || self.written_under_lock.is_some()
+    }
+    /// The attempt that got no answer, for [`File::resume_append`](crate::fs::File::resume_append) in a later process. Keep this
+    /// value until the process ends: without it, the client may close the session.
+    pub fn unanswered_attempt(&self) -> Option<AppendAttempt> {
+        let request = self.request.as_ref().filter(|_| self.written_under_lock.is_none())?.id();
+        Some(AppendAttempt {
+            session: request.client.raw(),
+            sequence: request.sequence,
+            chunk: self.tried?.raw(),
+        })
+    }
+}
+
+/// Names an append that got no answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AppendAttempt {
+    /// The session of the request.
+    pub session: u64,
+    /// The number of the request in that session.
+    pub sequence: u64,
+    /// The index of the chunk to which it was sent.
+    pub chunk: u32,
 }
 
 impl OpenFile {
@@ -97,6 +123,26 @@ impl OpenFile {
             }
         }
         Err(self.end_is_busy())
+    }
+
+    /// Repeats another process's append under its request id.
+    #[gfs_transport::boxed]
+    pub(crate) async fn resume_append(&self, data: Bytes, attempt: AppendAttempt) -> Result<u64> {
+        let request = RequestId { client: ClientId::from_raw(attempt.session), sequence: attempt.sequence };
+        let request = Some(self.core.sessions.inherit_data_request(request).await?);
+        let tried = Some(ChunkIndex::from_raw(attempt.chunk));
+        self.try_append(&mut Appending { data, request, tried, written_under_lock: None }).await
+    }
+
+    /// A read doesn't wait for an append that a primary has ordered, but a sync is committed after it.
+    #[gfs_transport::boxed]
+    pub(crate) async fn wait_for_appends_from(&self, offset: u64) -> Result<()> {
+        self.core.refresh_chunk_count(&self.state, self.core.timeout()).await?;
+        for index in self.locate_offset(offset)?.0.raw()..self.state.chunk_count() {
+            sync_chunk(&self.core, &self.state, &mut UnsyncedMutations::new(ChunkIndex::from_raw(index)))
+                .await?;
+        }
+        Ok(())
     }
 
     fn end_is_busy(&self) -> Error {

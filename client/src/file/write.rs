@@ -648,7 +648,7 @@ impl SharedStream {
     }
 }
 
-async fn sync_chunk(core: &Core, file: &FileState, queue: &mut UnsyncedMutations) -> Result<()> {
+pub(super) async fn sync_chunk(core: &Core, file: &FileState, queue: &mut UnsyncedMutations) -> Result<()> {
     let request = core.sessions.begin_data_request().await?;
     let unit = PendingMutation::new(request, MutationKind::Sync, Payload::default(), pb::Durability::Synced);
     queue.commit(core, file, unit).await.map(drop)

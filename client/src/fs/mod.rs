@@ -99,7 +99,7 @@ pub use crate::admin::diagnosis::ServerProcess;
 pub use crate::admin::overview::Span;
 pub use crate::admin::traces::TrailNotes;
 pub use crate::file::directory_usage::Usage;
-pub use crate::file::unpadded_append::Appending;
+pub use crate::file::unpadded_append::{AppendAttempt, Appending};
 pub use crate::namespace::search::{Found, Search};
 pub use crate::namespace::trash::Trashed;
 pub use crate::namespace::versions::{FileVersion, VersionPage};

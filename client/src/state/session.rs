@@ -207,6 +207,17 @@ impl Sessions {
         Ok(Arc::new(DataRequestIdGuard { sessions: self.clone(), id, in_doubt: AtomicBool::new(false) }))
     }
 
+    /// Takes over the request id of a data mutation from a process that has ended. Fails unless its session is still open.
+    pub(crate) async fn inherit_data_request(
+        self: &Arc<Self>,
+        id: RequestId,
+    ) -> Result<Arc<DataRequestIdGuard>> {
+        let request = pb::RenewSessionRequest { client: id.client.raw(), first_unacked: 0 };
+        let until = self.renew(request, self.timeout).await?;
+        self.window.lock().inherited = Some((id.client, until));
+        Ok(Arc::new(DataRequestIdGuard { sessions: self.clone(), id, in_doubt: AtomicBool::new(false) }))
+    }
+
     /// Calls `begin`. As long as it returns `None`, opens a new session and repeats the call.
     async fn begin_or_open_session<T>(
         &self,
@@ -397,24 +408,22 @@ impl Sessions {
         }
     }
 
+    /// Returns until when the session is certainly open.
+    async fn renew(&self, request: pb::RenewSessionRequest, timeout: Duration) -> Result<Moment> {
+        let asked_at = self.environment.clock.moment();
+        let renew = |mut master: Master| async move { Ok(master.renew_session(request).await?.into_inner()) };
+        let reply = self.masters.call(timeout, renew).await?;
+        Ok(asked_at.plus(Duration::from_millis(reply.expires_in_ms)))
+    }
+
     async fn renew_once(&self) {
         let request = {
             let window = self.window.lock();
             let Some(client) = window.client else { return };
             pb::RenewSessionRequest { client: client.raw(), first_unacked: window.first_unacked() }
         };
-        let asked_at = self.environment.clock.moment();
-        let renewed = self
-            .masters
-            .call(RENEWAL_TIMEOUT, |mut master: Master| async move {
-                Ok(master.renew_session(request).await?.into_inner())
-            })
-            .await;
-        match renewed {
-            Ok(reply) => {
-                let until = asked_at.plus(Duration::from_millis(reply.expires_in_ms));
-                self.window.lock().extend_session(ClientId::from_raw(request.client), until);
-            }
+        match self.renew(request, RENEWAL_TIMEOUT).await {
+            Ok(until) => self.window.lock().extend_session(ClientId::from_raw(request.client), until),
             Err(Error::SessionExpired { client }) => {
                 tracing::debug!(%client, "session expired");
                 self.expire(client);

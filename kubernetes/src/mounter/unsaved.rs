@@ -11,7 +11,7 @@ pub(super) fn count_files(directory: &Path) -> usize {
 
 fn count_below(directory: &Path, depth: u32) -> usize {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    // A file with an extension was not written to its end, and no mount stores it.
+    // No mount stores a file with an extension, such as one that was not written to its end.
     let count = |path: &Path| match path.is_dir() {
         true => depth.checked_sub(1).map_or(0, |depth| count_below(path, depth)),
         false => usize::from(path.extension().is_none()),

@@ -395,7 +395,7 @@ async fn retry_saving_until_deadline(
 }
 
 /// Writes unsaved changes to the local disk. `saved` is the result of the last attempt to save them.
-async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), MountError> {
+async fn keep_on_local_disk(tree: &Arc<Tree>, saved: KernelResult<()>) -> Result<(), MountError> {
     if saved.is_ok() {
         return Ok(());
     }
@@ -404,6 +404,10 @@ async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), 
         .filter(|_| !unstored.is_empty());
     let Some(directory) = directory else { return Err(MountError::Lost) };
     let directory = format::directory_for_user(&directory, tree.rights.restricted_name());
+    if unstored.iter().any(|changes| changes.unconfirmed.is_some()) {
+        // The next mount repeats these appends in this mount's session, which stays open while their request ids are in use.
+        std::mem::forget(tree.clone());
+    }
     let mut is_all_kept = true;
     for UnstoredChanges { id, writes, appended, unconfirmed } in unstored {
         let about = format::KeptFileInfo { unconfirmed, ..tree.kept_file_info(id) };

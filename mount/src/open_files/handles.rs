@@ -449,10 +449,9 @@ impl OpenFiles {
     pub(crate) async fn copy_unstored(&self) -> Vec<UnstoredChanges> {
         let mut unstored = Vec::new();
         for file in self.unsaved_files() {
-            let (writes, appended) = file.copy_unstored().await;
-            if !writes.is_empty() || !appended.is_empty() {
-                let unconfirmed = file.unconfirmed_append().await;
-                unstored.push(UnstoredChanges { id: file.id, writes, appended, unconfirmed });
+            let changes = file.copy_unstored().await;
+            if !changes.writes.is_empty() || !changes.appended.is_empty() {
+                unstored.push(changes);
             }
         }
         unstored

@@ -345,8 +345,12 @@ impl WriteBuffer {
     }
     /// The append that got no answer, if the file is known to have `known_length` bytes without it.
     pub(crate) fn unconfirmed_append(&self, known_length: u64) -> Option<UnconfirmedAppend> {
-        let length = self.appending.as_ref()?.data().len() as u64;
-        Some(UnconfirmedAppend { offset: known_length.max(self.appended_end), length })
+        let appending = self.appending.as_ref().filter(|appending| appending.may_be_stored())?;
+        Some(UnconfirmedAppend {
+            offset: known_length.max(self.appended_end),
+            length: appending.data().len() as u64,
+            attempt: appending.unanswered_attempt().map(Into::into),
+        })
     }
     /// Gives up creating this file at the masters.
     pub(crate) fn cancel_announcement(&mut self) {

@@ -13,7 +13,7 @@
 //! | .. | data, in the order in which the description names it |
 //! | 4 | CRC-32 of everything before |
 //!
-//! Numbers are little endian.
+//! Numbers are little endian. Files with an extension are not of this format: `restore.rs` has two kinds of them.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -21,6 +21,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use gfs_client::fs::AppendAttempt;
 use gfs_proto::id::ClusterId;
 use serde::{Deserialize, Serialize};
 
@@ -61,6 +62,29 @@ pub(crate) struct KeptFileInfo {
 pub(crate) struct UnconfirmedAppend {
     pub(crate) offset: u64,
     pub(crate) length: u64,
+    /// Missing if a release before 0.15.0 has sent them, or if the cluster had an older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) attempt: Option<KeptAttempt>,
+}
+
+/// The stored form of an [`AppendAttempt`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct KeptAttempt {
+    session: u64,
+    sequence: u64,
+    chunk: u32,
+}
+
+impl From<AppendAttempt> for KeptAttempt {
+    fn from(AppendAttempt { session, sequence, chunk }: AppendAttempt) -> Self {
+        Self { session, sequence, chunk }
+    }
+}
+
+impl From<KeptAttempt> for AppendAttempt {
+    fn from(KeptAttempt { session, sequence, chunk }: KeptAttempt) -> Self {
+        Self { session, sequence, chunk }
+    }
 }
 
 /// Changes of one file.

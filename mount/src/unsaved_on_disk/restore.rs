@@ -1,15 +1,15 @@
 //! Stores in the cluster the changes that an earlier mount had to keep on the local disk (see `format.rs`).
 //!
-//! If a file has changed since, its new content stays as it is, and the changes go to a file beside it.
+//! If a file has changed since, its new content stays as it is, and writes go to a file beside it. Appends go to its end.
 
 use std::collections::VecDeque;
 use std::fs::File as LocalFile;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use gfs_client::fs::{Attributes, Changes, EntryId, File, Gfs, New, Result};
+use gfs_client::fs::{Attributes, Cause, Changes, EntryId, File, Gfs, New, Result};
 use gfs_proto::volume::Group;
 use rustix::fs::FlockOperation;
 use tokio::task::spawn_blocking;
@@ -25,6 +25,10 @@ const NAME_BYTES: usize = 150;
 const _: () = assert!(NAME_BYTES + ".unsaved--".len() + 64 + 20 <= gfs_proto::path::NAME_BYTES_MAX);
 /// How much of the end of a file is searched for an append that got no answer.
 const SEARCHED_BYTES_MAX: u64 = 16 << 20;
+/// The extension of an empty local file which says that a mount has begun to store the kept appends.
+const BEGUN: &str = "begun";
+/// The extension of a local file with the bytes of an append that its file may have.
+const IN_DOUBT: &str = "in-doubt";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum RestoreOutcome {
@@ -92,7 +96,7 @@ async fn store_directory(
             files.push_back(path);
             continue;
         }
-        match store_kept(fs, &kept).await {
+        match store_kept(fs, &kept, &path).await {
             Ok(RestoreOutcome::Stored) => {
                 tracing::warn!(%file, "stored changes that an earlier mount had kept")
             }
@@ -100,7 +104,7 @@ async fn store_directory(
                 tracing::warn!(%file, %name, "a file was changed meanwhile: changes that an earlier mount had kept are beside it");
             }
             Ok(RestoreOutcome::InDoubt(name)) => {
-                tracing::warn!(%file, %name, "an earlier mount's last append got no answer, and the file seems to have it: a copy is beside it");
+                tracing::warn!(%file, %name, "an earlier mount's last append got no answer, and the file may have it: kept a copy");
             }
             Ok(RestoreOutcome::Deleted) => {
                 tracing::warn!(%file, "dropped changes that an earlier mount had kept: the file was deleted meanwhile");
@@ -110,8 +114,11 @@ async fn store_directory(
                 continue;
             }
         }
-        if let Err(error) = std::fs::remove_file(&path) {
-            tracing::error!(path = %path.display(), %error, "can't remove stored changes: the next mount stores them again");
+        match std::fs::remove_file(&path) {
+            Ok(()) => std::fs::remove_file(path.with_extension(BEGUN)).unwrap_or_default(),
+            Err(error) => {
+                tracing::error!(path = %path.display(), %error, "can't remove stored changes: the next mount stores them again");
+            }
         }
         drop(lock);
     }
@@ -129,7 +136,8 @@ fn lock_and_read(path: &Path) -> io::Result<Option<(LocalFile, Bytes)>> {
     Ok(path.exists().then_some((file, std::fs::read(path)?.into())))
 }
 
-async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
+/// `local` is the path of the file with the changes.
+async fn store_kept(fs: &Gfs, kept: &KeptChanges, local: &Path) -> Result<RestoreOutcome> {
     let about = &kept.about;
     let (file, entry) = match fs.open_with_attributes(EntryId::from_raw(about.file), &[]).await {
         Ok((_, entry)) if entry.links == 0 => return Ok(RestoreOutcome::Deleted),
@@ -138,28 +146,27 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
         Err(error) if is_not_found(&error) => return Ok(RestoreOutcome::Deleted),
         Err(error) => return Err(error),
     };
-    let is_unchanged = about.change != 0 && entry.change == about.change;
-    if !(is_unchanged || (about.is_new && entry.length == Some(0))) {
+    let begun = local.with_extension(BEGUN);
+    // Appends fit behind any change, unless that may be themselves. The counter is unknown if the mount had locks.
+    let fits = about.change != 0
+        && ((kept.writes.is_empty() && !begun.exists())
+            || (entry.change == about.change && fs.exact_version(entry.id).await? == entry.version()));
+    if !(fits || (about.is_new && entry.length == Some(0))) {
         return store_beside_file(fs, kept, Some(&entry)).await.map(RestoreOutcome::Beside);
+    }
+    if !kept.appended.is_empty() {
+        write_durably(begun, Bytes::new()).await?;
     }
     let mut appended = kept.appended.clone();
     let mut outcome = RestoreOutcome::Stored;
-    if let Some(UnconfirmedAppend { offset, length }) = about.unconfirmed {
-        let unanswered = appended.slice(..appended.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
-        let is_absent = match Box::pin(is_absent(&file, offset, &unanswered)).await {
-            // A user may have permission to append to a file, but not to read it.
-            Err(error) if is_denied(&error) => true,
-            result => result?,
-        };
-        // Equal bytes may be another client's. The request id, which could tell, has ended with the earlier mount.
-        if !is_absent {
-            appended = appended.slice(unanswered.len()..);
-            let in_doubt = KeptChanges { appended: unanswered, writes: Vec::new(), ..kept.clone() };
-            match store_beside_file(fs, &in_doubt, None).await {
-                Err(error) if is_denied(&error) => {
-                    tracing::warn!(file = %about.path, %error, "can't keep a copy of an unanswered append that the file seems to have");
-                }
-                name => outcome = RestoreOutcome::InDoubt(name?),
+    if let Some(append) = about.unconfirmed {
+        let unanswered =
+            appended.split_to(appended.len().min(usize::try_from(append.length).unwrap_or(usize::MAX)));
+        match Box::pin(settle(&file, append, &unanswered)).await? {
+            Unanswered::Stored => {}
+            Unanswered::Absent => appended = kept.appended.clone(),
+            Unanswered::InDoubt => {
+                outcome = RestoreOutcome::InDoubt(keep_copy(fs, kept, unanswered, local).await?)
             }
         }
     }
@@ -167,17 +174,69 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
     Ok(outcome)
 }
 
-/// Whether it is certain that an append without an answer, which was sent when the file ended at `offset`, has failed.
-async fn is_absent(file: &File, offset: u64, unanswered: &[u8]) -> Result<bool> {
-    // A read doesn't wait for an append that is in flight, but a write is committed after it.
-    if let Some(last) = offset.checked_sub(1) {
-        let byte = file.read_at(last, 1).await?;
-        if !byte.is_empty() {
-            file.write_at(last, byte).await?;
+/// What has become of an append that got no answer.
+enum Unanswered {
+    Stored,
+    Absent,
+    InDoubt,
+}
+
+/// Repeats the append under its request id. If that has ended with its session, looks for the bytes.
+async fn settle(file: &File, append: UnconfirmedAppend, data: &Bytes) -> Result<Unanswered> {
+    if let Some(attempt) = append.attempt {
+        match file.resume_append(data.clone(), attempt.into()).await {
+            Ok(_) => return Ok(Unanswered::Stored),
+            // A bad argument if the earlier mount got the answer in its last moment, and has given up the id.
+            Err(error)
+                if matches!(
+                    error.cause(),
+                    Some(Cause::SessionExpired { .. } | Cause::BadArgument { .. })
+                ) => {}
+            Err(error) => return Err(error),
         }
     }
+    match is_absent(file, append.offset, data).await {
+        Ok(true) => Ok(Unanswered::Absent),
+        // Equal bytes may be another client's.
+        Ok(false) => Ok(Unanswered::InDoubt),
+        // A user may have permission to append to a file, but not to read it.
+        Err(error) if is_denied(&error) => Ok(Unanswered::InDoubt),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether it is certain that an append without an answer, which was sent when the file ended at `offset`, has failed.
+async fn is_absent(file: &File, offset: u64, unanswered: &[u8]) -> Result<bool> {
+    let is_searchable = |length: u64| (offset..offset.saturating_add(SEARCHED_BYTES_MAX)).contains(&length);
+    if !is_searchable(file.len().await?) {
+        return Ok(false);
+    }
+    file.wait_for_appends_from(offset).await?;
     let tail = file.read_at(offset, SEARCHED_BYTES_MAX).await?;
-    Ok((tail.len() as u64) < SEARCHED_BYTES_MAX && memchr::memmem::find(&tail, unanswered).is_none())
+    Ok(is_searchable(offset + tail.len() as u64) && memchr::memmem::find(&tail, unanswered).is_none())
+}
+
+/// Stores an append that the file may have beside it, or on this machine if the user can't make files there. Returns the name.
+async fn keep_copy(fs: &Gfs, kept: &KeptChanges, appended: Bytes, local: &Path) -> Result<String> {
+    let copy = KeptChanges { appended, writes: Vec::new(), ..kept.clone() };
+    match store_beside_file(fs, &copy, None).await {
+        Err(error) if is_denied(&error) => {
+            let path = local.with_extension(IN_DOUBT);
+            write_durably(path.clone(), copy.appended).await?;
+            Ok(path.display().to_string())
+        }
+        name => name,
+    }
+}
+
+async fn write_durably(path: PathBuf, content: Bytes) -> io::Result<()> {
+    let write = move || {
+        let mut file = LocalFile::create(&path)?;
+        file.write_all(&content)?;
+        file.sync_all()?;
+        path.parent().map_or(Ok(()), |directory| LocalFile::open(directory)?.sync_all())
+    };
+    spawn_blocking(write).await.map_err(io::Error::other)?
 }
 
 /// Creates a file that the masters never learnt of. If its name is taken, stores the changes under another name.

@@ -13,7 +13,7 @@ use crate::chunk::leases::CUTS_MAX;
 use crate::file::hold_open::HoldGuard;
 use crate::file::open_file::OpenFile;
 use crate::file::read::read_range;
-use crate::file::unpadded_append::Appending;
+use crate::file::unpadded_append::{AppendAttempt, Appending};
 use crate::fs::{
     Content, Error, ErrorKind, Gfs, Reader, RecordId, RecordReader, Result, Writer, run_change, run_read,
 };
@@ -181,6 +181,22 @@ impl File {
     /// then nobody knows any more whether an earlier attempt has stored the data.
     pub async fn append_repeatable(&self, append: &mut Appending) -> Result<u64> {
         self.run_change(self.inner.try_append(append)).await
+    }
+    /// Completes the append of a process that has ended, and returns its offset. The data is stored once, whether or not the
+    /// [attempt](Appending::unanswered_attempt) has succeeded. Resume one append at a time on a connection.
+    ///
+    /// # Errors
+    /// As [`File::append_repeatable`]. The cause is also `SessionExpired` if the attempt was made with another token.
+    pub async fn resume_append(&self, content: impl Into<Content>, attempt: AppendAttempt) -> Result<u64> {
+        self.run_change(self.inner.resume_append(content.into().0, attempt)).await
+    }
+    /// Waits until each append that chunkservers have received for the file from `offset` on is readable, or has failed for good.
+    /// That takes a call for each chunk.
+    ///
+    /// # Errors
+    /// As [`File::append`].
+    pub async fn wait_for_appends_from(&self, offset: u64) -> Result<()> {
+        self.run_change(self.inner.wait_for_appends_from(offset)).await
     }
     /// The maximum number of bytes for one [`File::append`].
     pub fn append_bytes_max(&self) -> usize {

@@ -25,6 +25,8 @@ pub(super) struct RequestIds {
     /// The previous session, and the time until which it certainly exists. Only set if that session was
     /// replaced because a request remained unanswered.
     former: Option<(ClientId, Moment)>,
+    /// The same for the session of an ended process, whose mutation this client repeats.
+    pub(super) inherited: Option<(ClientId, Moment)>,
     next: u64,
     outstanding: BTreeSet<u64>,
     /// Number of the last data mutation. A new session does not reset it.
@@ -37,8 +39,16 @@ pub(super) struct RequestIds {
 impl RequestIds {
     pub(super) fn open(&mut self, client: ClientId, open_until: Moment) {
         let former = self.client.map(|client| (client, self.open_until));
-        let data_last = self.data_last;
-        *self = Self { client: Some(client), open_until, former, next: 1, data_last, ..Self::default() };
+        let (data_last, inherited) = (self.data_last, self.inherited);
+        *self = Self {
+            client: Some(client),
+            open_until,
+            former,
+            inherited,
+            next: 1,
+            data_last,
+            ..Self::default()
+        };
     }
     pub(super) fn extend_session(&mut self, client: ClientId, open_until: Moment) {
         if self.client == Some(client) {
@@ -49,10 +59,13 @@ impl RequestIds {
     pub(super) fn session_if_surely_open(&self, now: Moment) -> Option<ClientId> {
         self.client.filter(|_| now < self.open_until)
     }
-    /// Whether this session is certainly open. It may be the current one or the previous one.
+    /// Whether this session is certainly open. It may be the current one, the previous one or an inherited one.
     pub(super) fn is_surely_open(&self, client: ClientId, now: Moment) -> bool {
-        let is_former = |(former, until)| former == client && now < until;
-        self.session_if_surely_open(now) == Some(client) || self.former.is_some_and(is_former)
+        let is_other = [self.former, self.inherited]
+            .into_iter()
+            .flatten()
+            .any(|(other, until)| other == client && now < until);
+        is_other || self.session_if_surely_open(now) == Some(client)
     }
     /// A new id for a data mutation, if the session is certainly open.
     pub(super) fn begin_data_request(&mut self, now: Moment) -> Option<RequestId> {

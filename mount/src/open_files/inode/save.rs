@@ -3,16 +3,15 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use fuser::Errno;
 use gfs_client::fs::{Cause, Error, Result};
 use tokio::time::Instant;
 
 use super::{Inode, SaveScope};
 use crate::errno::{KernelResult, into_errno, is_not_found, is_refused_change, is_token_refused, to_errno};
+use crate::open_files::handles::UnstoredChanges;
 use crate::open_files::visible_attributes::{AttributeReport, ContentVersion, UnsavedChanges};
 use crate::open_files::write_buffer::WriteBuffer;
-use crate::unsaved_on_disk::format::UnconfirmedAppend;
 
 /// Writes that no program has synced are saved after this time, so that other hosts see them.
 const SAVE_AFTER: Duration = Duration::from_secs(3);
@@ -325,6 +324,10 @@ impl Inode {
         self.shared.check_locks_not_lost(self.id)?;
         self.usage.lock().fenced.clone().map_or(Ok(()), Err)
     }
+    /// Whether the unsaved changes must not reach the file any more, because a lock has passed on.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.usage.lock().fenced.is_some()
+    }
     /// After the loss of the mount's locks: drops the unsaved changes, or marks them to be stored beside the file. Returns whether
     /// they are marked.
     pub(crate) async fn fence_unsaved(&self) -> bool {
@@ -345,12 +348,11 @@ impl Inode {
         self.discard_unsaved(&mut content, &error);
         false
     }
-    pub(crate) async fn copy_unstored(&self) -> (Vec<(u64, Bytes)>, Bytes) {
-        self.content.lock().await.copy_unstored()
-    }
-    pub(crate) async fn unconfirmed_append(&self) -> Option<UnconfirmedAppend> {
+    pub(crate) async fn copy_unstored(&self) -> UnstoredChanges {
         let content = self.content.lock().await;
+        let (writes, appended) = content.copy_unstored();
         let state = self.state.lock();
-        content.unconfirmed_append(state.length() - state.unsaved().appended)
+        let unconfirmed = content.unconfirmed_append(state.length() - state.unsaved().appended);
+        UnstoredChanges { id: self.id, writes, appended, unconfirmed }
     }
 }

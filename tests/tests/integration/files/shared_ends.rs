@@ -87,6 +87,59 @@ async fn append_that_is_cancelled_and_repeated_lands_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn append_that_another_client_resumes_lands_once() {
+    let cluster = Cluster::start(Shape { closed: true, ..small_chunks() }).await.unwrap();
+    let (one, other) = (cluster.connect().await.unwrap(), cluster.connect().await.unwrap());
+    let mut resumed = 0;
+    // Inside a chunk, up to its border, from there, and across it.
+    for before in [0, CHUNK - SIZE as u64, CHUNK, CHUNK - 1] {
+        // The first client stops later in each round, until it has its answer.
+        for round in 0_u32.. {
+            let path = format!("/{before}-{round}");
+            one.write(&path, vec![0; usize::try_from(before).unwrap()]).await.unwrap();
+            let (first, second) = (one.open(&path).await.unwrap(), other.open(&path).await.unwrap());
+            let mut append = Appending::new(vec![7; SIZE].into());
+            let patience = Duration::from_millis(1).mul_f64(1.4_f64.powf(round.into()));
+            if tokio::time::timeout(patience, first.append_repeatable(&mut append)).await.is_ok() {
+                break;
+            }
+            let Some(attempt) = append.unanswered_attempt() else { continue };
+            assert_eq!(second.resume_append(append.data().clone(), attempt).await.unwrap(), before, "{path}");
+            assert_eq!(pieces_in(&other.read(&path).await.unwrap()), [7], "{path}");
+            resumed += 1;
+        }
+    }
+    assert!(resumed > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn append_at_a_border_is_before_or_after_a_truncation() {
+    let cluster = Cluster::start(small_chunks()).await.unwrap();
+    let (one, other) = (cluster.connect().await.unwrap(), cluster.connect().await.unwrap());
+    for round in 0..24 {
+        let (path, before) = (format!("/{round}"), CHUNK - round % 2);
+        one.write(&path, vec![b'a'; usize::try_from(before).unwrap()]).await.unwrap();
+        let (appending, cutting) = (one.open(&path).await.unwrap(), other.open(&path).await.unwrap());
+        let append = async {
+            tokio::time::sleep(Duration::from_millis(round.saturating_sub(12))).await;
+            appending.append("xy").await.unwrap()
+        };
+        let cut = async {
+            tokio::time::sleep(Duration::from_millis(3 * 12_u64.saturating_sub(round))).await;
+            cutting.truncate(3).await.unwrap()
+        };
+        let (offset, _) = tokio::join!(append, cut);
+        let content = other.read(&path).await.unwrap();
+        let expected = if offset == before { "aaa" } else { "aaaxy" };
+        assert!(
+            content == expected,
+            "round {round}: appended at {offset}, and {} bytes are left",
+            content.len()
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn appends_go_to_the_end_that_another_client_has_made() {
     let cluster = Cluster::start(small_chunks()).await.unwrap();
     let (one, other) = (cluster.connect().await.unwrap(), cluster.connect().await.unwrap());
@@ -205,10 +258,15 @@ async fn commands_show_the_length_after_an_append() {
 async fn log_behind_a_link_has_its_records() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let client = cluster.connect().await.unwrap();
-    client.create("/real").await.unwrap().append_record(b"one").await.unwrap();
-    printed(&cluster.run_gfs(&["ln", "-s", "/real", "/current"]).unwrap());
+    client.create_dir("/d").await.unwrap();
+    client.create("/d/real").await.unwrap().append_record(b"one").await.unwrap();
+    client.rename("/d/real", "/d/real.1").await.unwrap();
+    client.create("/d/real").await.unwrap().append_record(b"two").await.unwrap();
+    printed(&cluster.run_gfs(&["ln", "-s", "/d/real", "/current"]).unwrap());
     let mut records = client.log("/current").await.unwrap().read();
-    assert_eq!(records.next().await.unwrap().unwrap().payload, "one");
+    for expected in ["one", "two"] {
+        assert_eq!(records.next().await.unwrap().unwrap().payload, expected);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
