@@ -21,7 +21,7 @@ use crate::leader::shared::chunkserver_calls::has_content;
 use crate::leader::shared::cluster_version::check_cluster_version;
 use crate::leader::shared::context::Context;
 
-/// Maximum number of chunks in `OlderReplicas::origins`.
+/// Maximum number of chunks in each table of `OlderReplicas`.
 const ORIGINS_MAX: usize = 10_000;
 /// Maximum number of points that one grant adds. The state drops the oldest ones first, so there must be room for later grants.
 const SOURCES_MAX: usize = POINTS_MAX / 2;
@@ -32,11 +32,14 @@ pub(crate) struct OlderReplicas {
     /// By chunk: the version of the last grant, and the points (version and mutation count) at which
     /// older replicas have the same content. If that version is never confirmed, the next grant reuses the points.
     origins: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, Vec<Point>)>>,
+    /// For chunks whose grant has not reached its members yet: the confirmed version, if that had no writer. The state can't tell, because
+    /// a prepared grant removes the lease.
+    unwritten: Mutex<BTreeMap<ChunkHandle, ChunkVersion>>,
 }
 
 impl OlderReplicas {
     pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context, origins: Mutex::default() }
+        Self { context, origins: Mutex::default(), unwritten: Mutex::default() }
     }
 
     /// Records the source of a grant before its members adopt, if the whole base is at one point. They may adopt although the
@@ -58,6 +61,7 @@ impl OlderReplicas {
         version: ChunkVersion,
         reply: &pb::ReconcileReply,
     ) -> Vec<Point> {
+        self.unwritten.lock().remove(&handle);
         let source =
             Point { version: ChunkVersion::from_raw(reply.source_version), serial: reply.source_serial };
         self.record_source(handle, version, source)
@@ -85,6 +89,18 @@ impl OlderReplicas {
         sources
     }
 
+    /// Returns whether the confirmed version is known to have had no writer.
+    fn note_whether_unwritten(&self, chunk: &Chunk) -> bool {
+        let mut unwritten = self.unwritten.lock();
+        if chunk.pending.is_none() && chunk.lease.is_none() {
+            if unwritten.len() >= ORIGINS_MAX {
+                unwritten.pop_first();
+            }
+            unwritten.insert(chunk.handle, chunk.confirmed);
+        }
+        unwritten.get(&chunk.handle) == Some(&chunk.confirmed)
+    }
+
     /// Finds the servers that are not confirmed members but report a replica with all data; returns each with its
     /// rack. Empty if the grant needs no new members and a confirmed member is current.
     pub(crate) async fn find_usable(
@@ -97,6 +113,7 @@ impl OlderReplicas {
         if check_cluster_version(&*self.context.log, BEFORE_FILES).is_err() {
             return Ok(Vec::new());
         }
+        let is_unwritten = self.note_whether_unwritten(chunk);
         let points = read::older_points(&*self.context.log.view(), chunk.handle)?;
         let is_lost = self.context.soft.with(|cluster, _, _| cluster.has_version_newer_than_state(chunk));
         let heirs = self.context.soft.with(|cluster, view, now| heirs_of_members(cluster, view, chunk, now));
@@ -119,17 +136,13 @@ impl OlderReplicas {
                 let was_a_members = has_content(&replica) && replica.adopted == chunk.confirmed.raw();
                 // Guard disk_lost_while_joining: the member may have adopted that version again on another disk, which then got the
                 // mutations.
-                let was_in_use = replica.serial > 0 || !points.is_empty() || is_known_to_be_unwritten(chunk, *server);
+                let is_in_base = chunk.pending.as_ref().is_some_and(|pending| pending.base.contains(server));
+                let was_in_use = replica.serial > 0 || !points.is_empty() || is_unwritten || is_in_base;
                 was_a_members && was_in_use && heirs.contains(server) || has_all_acknowledged_data(chunk, &points, &replica)
             })
         });
         Ok(candidates)
     }
-}
-
-/// Whether the confirmed version had no writer. A prepared grant has removed the lease, so then only its own base tells.
-fn is_known_to_be_unwritten(chunk: &Chunk, heir: ServerId) -> bool {
-    chunk.pending.as_ref().map_or(chunk.lease.is_none(), |pending| pending.base.contains(&heir))
 }
 
 /// The servers that are no members, but have a data directory of a member, and report a whole replica that is not stale.
