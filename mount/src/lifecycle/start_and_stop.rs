@@ -9,6 +9,7 @@ use std::time::Duration;
 use fuser::{Config, Errno, MountOption, Notifier, Session, SessionACL};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::future::join_all;
 use gfs_client::Error;
 use gfs_client::fs::Gfs;
 use rustix::mount::MountFlags;
@@ -27,6 +28,7 @@ use crate::lifecycle::mount_point::{self, MountPoint};
 use crate::locks::{LockTable, Locks};
 use crate::mount_table::MountTableEntry;
 use crate::open_files::handles::UnstoredChanges;
+use crate::open_files::inode::Inode;
 use crate::operations::tree::Tree;
 use crate::options::MountOptions;
 use crate::statistics::MountStatistics;
@@ -384,7 +386,7 @@ async fn retry_saving_until_deadline(
             saved = &mut attempt => saved.unwrap_or(Err(Errno::EIO)),
             () = last => return Err(Errno::EIO),
         };
-        if saved.is_ok() || tree.files.copy_unstored().await.is_empty() {
+        if saved.is_ok() || tree.files.unstored_bytes().await.is_empty() {
             return saved;
         }
         tokio::select! {
@@ -395,22 +397,28 @@ async fn retry_saving_until_deadline(
 }
 
 /// Writes unsaved changes to the local disk. `saved` is the result of the last attempt to save them.
-async fn keep_on_local_disk(tree: &Arc<Tree>, saved: KernelResult<()>) -> Result<(), MountError> {
+async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), MountError> {
     if saved.is_ok() {
         return Ok(());
     }
-    let unstored = tokio::time::timeout(LAST_CALLS, tree.files.copy_unstored()).await.unwrap_or_default();
+    let hand_over = async |file: Arc<Inode>| {
+        // First, because the mount may forget a file without changes.
+        let about = tree.kept_file_info(file.id);
+        let changes = tokio::time::timeout(LAST_CALLS, file.hand_over_unstored()).await;
+        changes.map(|changes| Some((about, changes?))).transpose()
+    };
+    let unstored = join_all(tree.files.unsaved_files().into_iter().map(&hand_over)).await;
+    let unstored: Vec<_> = unstored.into_iter().flatten().collect();
     let directory = format::directory_for_cluster(tree.fs.cluster_id(), tree.unsaved_directory.as_deref())
         .filter(|_| !unstored.is_empty());
     let Some(directory) = directory else { return Err(MountError::Lost) };
     let directory = format::directory_for_user(&directory, tree.rights.restricted_name());
-    if unstored.iter().any(|changes| changes.unconfirmed.is_some()) {
-        // The next mount repeats these appends in this mount's session, which stays open while their request ids are in use.
-        std::mem::forget(tree.clone());
-    }
-    let mut is_all_kept = true;
-    for UnstoredChanges { id, writes, appended, unconfirmed } in unstored {
-        let about = format::KeptFileInfo { unconfirmed, ..tree.kept_file_info(id) };
+    let mut is_all_kept = unstored.iter().all(Result::is_ok);
+    for (about, UnstoredChanges { writes, appended, unconfirmed, is_fenced }) in
+        unstored.into_iter().flatten()
+    {
+        let about =
+            format::KeptFileInfo { unconfirmed, change: if is_fenced { 0 } else { about.change }, ..about };
         let at = directory.clone();
         let file = about.path.clone();
         let kept = KeptChanges::new(about, writes, appended);

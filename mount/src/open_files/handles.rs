@@ -61,18 +61,13 @@ pub(crate) enum ReportingCall {
 /// Changes of one file that the cluster does not have.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct UnstoredChanges {
-    pub(crate) id: EntryId,
     /// Data with its offset in the file.
     pub(crate) writes: Vec<(u64, Bytes)>,
     /// Data to append to the file.
     pub(crate) appended: Bytes,
     pub(crate) unconfirmed: Option<UnconfirmedAppend>,
-}
-
-impl UnstoredChanges {
-    pub(crate) fn bytes(&self) -> usize {
-        self.writes.iter().map(|(_, data)| data.len()).sum::<usize>() + self.appended.len()
-    }
+    /// Whether they must not reach the file any more, because a lock has passed on.
+    pub(crate) is_fenced: bool,
 }
 
 /// What a program opens a file for.
@@ -384,7 +379,7 @@ impl OpenFiles {
             }
         });
     }
-    fn unsaved_files(&self) -> Vec<Arc<Inode>> {
+    pub(crate) fn unsaved_files(&self) -> Vec<Arc<Inode>> {
         self.inodes.lock().values().filter(|file| file.is_unsaved()).cloned().collect()
     }
     /// After success, nothing that was written before can still land in a file of the group `own`, or of one that answers.
@@ -433,11 +428,11 @@ impl OpenFiles {
         let fence = |file: Arc<Inode>| async move { file.fence_unsaved().await.then_some(file) };
         futures::future::join_all(files.into_iter().map(fence)).await.into_iter().flatten().collect()
     }
-    /// Tries once to save every file, and logs what is left. [`OpenFiles::copy_unstored`] lists the unsaved changes.
+    /// Tries once to save every file, and logs what is left.
     pub(crate) async fn save_all(&self) -> KernelResult<()> {
         let all = try_save_all(self.changed_files(), |file| async move { file.save_now().await }).await;
-        for file in self.copy_unstored().await {
-            tracing::warn!(id = %file.id, bytes = file.bytes(), "changes of a file are not stored");
+        for (id, bytes) in self.unstored_bytes().await {
+            tracing::warn!(%id, bytes, "changes of a file are not stored");
         }
         all
     }
@@ -446,14 +441,13 @@ impl OpenFiles {
         let writing = handles.values().filter(|handle| handle.access == Access::Write);
         writing.map(|handle| handle.file.id).collect()
     }
-    pub(crate) async fn copy_unstored(&self) -> Vec<UnstoredChanges> {
-        let mut unstored = Vec::new();
+    /// The files with bytes that the cluster does not have.
+    pub(crate) async fn unstored_bytes(&self) -> BTreeMap<EntryId, usize> {
+        let mut unstored = BTreeMap::new();
         for file in self.unsaved_files() {
-            let changes = file.copy_unstored().await;
-            if !changes.writes.is_empty() || !changes.appended.is_empty() {
-                unstored.push(changes);
-            }
+            unstored.insert(file.id, file.unstored_bytes().await);
         }
+        unstored.retain(|_, bytes| *bytes > 0);
         unstored
     }
     /// Creates at the masters the files that only this mount knows: in one directory, or with `None` in all.

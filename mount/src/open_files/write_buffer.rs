@@ -343,14 +343,21 @@ impl WriteBuffer {
         appended.extend_from_slice(&self.appended);
         (self.collected.copy_all(), appended.freeze())
     }
-    /// The append that got no answer, if the file is known to have `known_length` bytes without it.
-    pub(crate) fn unconfirmed_append(&self, known_length: u64) -> Option<UnconfirmedAppend> {
-        let appending = self.appending.as_ref().filter(|appending| appending.may_be_stored())?;
-        Some(UnconfirmedAppend {
+    /// The number of bytes of [`WriteBuffer::copy_unstored`].
+    pub(crate) fn unstored_bytes(&self) -> usize {
+        self.collected.bytes() + usize::try_from(self.appended_bytes()).unwrap_or(usize::MAX)
+    }
+    /// Takes the append that got no answer, if the file is known to have `known_length` bytes without it. Only for a process that ends.
+    pub(crate) fn hand_over_unconfirmed_append(&mut self, known_length: u64) -> Option<UnconfirmedAppend> {
+        let appending = self.appending.take_if(|appending| appending.may_be_stored())?;
+        let append = UnconfirmedAppend {
             offset: known_length.max(self.appended_end),
             length: appending.data().len() as u64,
             attempt: appending.unanswered_attempt().map(Into::into),
-        })
+        };
+        // The next mount repeats it in this mount's session, which stays open while the request id is in use.
+        std::mem::forget(appending);
+        Some(append)
     }
     /// Gives up creating this file at the masters.
     pub(crate) fn cancel_announcement(&mut self) {
@@ -365,7 +372,7 @@ impl WriteBuffer {
     }
 
     fn update_buffered_total(&mut self) {
-        let now = self.collected.bytes() + usize::try_from(self.appended_bytes()).unwrap_or(usize::MAX);
+        let now = self.unstored_bytes();
         self.limits.buffered.fetch_add(now, Ordering::Relaxed);
         self.limits.buffered.fetch_sub(self.counted, Ordering::Relaxed);
         self.counted = now;

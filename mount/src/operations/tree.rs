@@ -180,7 +180,7 @@ impl Tree {
         let about = KeptFileInfo { file: id.raw(), path, place, ..KeptFileInfo::default() };
         let Some(file) = self.files.find(id) else { return about };
         let (seen, _) = file.visible_attributes();
-        let change = if had_locks || file.is_fenced() { 0 } else { seen.change };
+        let change = if had_locks { 0 } else { seen.change };
         let mode = seen.mode;
         let owner = seen.owner;
         let group = seen.group;

@@ -186,12 +186,7 @@ async fn settle(file: &File, append: UnconfirmedAppend, data: &Bytes) -> Result<
     if let Some(attempt) = append.attempt {
         match file.resume_append(data.clone(), attempt.into()).await {
             Ok(_) => return Ok(Unanswered::Stored),
-            // A bad argument if the earlier mount got the answer in its last moment, and has given up the id.
-            Err(error)
-                if matches!(
-                    error.cause(),
-                    Some(Cause::SessionExpired { .. } | Cause::BadArgument { .. })
-                ) => {}
+            Err(error) if matches!(error.cause(), Some(Cause::SessionExpired { .. })) => {}
             Err(error) => return Err(error),
         }
     }

@@ -324,10 +324,6 @@ impl Inode {
         self.shared.check_locks_not_lost(self.id)?;
         self.usage.lock().fenced.clone().map_or(Ok(()), Err)
     }
-    /// Whether the unsaved changes must not reach the file any more, because a lock has passed on.
-    pub(crate) fn is_fenced(&self) -> bool {
-        self.usage.lock().fenced.is_some()
-    }
     /// After the loss of the mount's locks: drops the unsaved changes, or marks them to be stored beside the file. Returns whether
     /// they are marked.
     pub(crate) async fn fence_unsaved(&self) -> bool {
@@ -348,11 +344,23 @@ impl Inode {
         self.discard_unsaved(&mut content, &error);
         false
     }
-    pub(crate) async fn copy_unstored(&self) -> UnstoredChanges {
-        let content = self.content.lock().await;
+    pub(crate) async fn unstored_bytes(&self) -> usize {
+        self.content.lock().await.unstored_bytes()
+    }
+    /// Takes the changes for the next mount. This one no longer stores them, and its programs learn that it has not.
+    pub(crate) async fn hand_over_unstored(&self) -> Option<UnstoredChanges> {
+        let mut content = self.content.lock().await;
+        if content.unstored_bytes() == 0 {
+            return None;
+        }
         let (writes, appended) = content.copy_unstored();
-        let state = self.state.lock();
-        let unconfirmed = content.unconfirmed_append(state.length() - state.unsaved().appended);
-        UnstoredChanges { id: self.id, writes, appended, unconfirmed }
+        let stored_length = {
+            let state = self.state.lock();
+            state.length() - state.unsaved().appended
+        };
+        let unconfirmed = content.hand_over_unconfirmed_append(stored_length);
+        let is_fenced = self.usage.lock().fenced.is_some();
+        self.discard_unsaved(&mut content, &Cause::unavailable("the mount has ended").into());
+        Some(UnstoredChanges { writes, appended, unconfirmed, is_fenced })
     }
 }
