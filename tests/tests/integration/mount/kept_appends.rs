@@ -35,8 +35,8 @@ async fn stopped_mounts_append_is_told_from_an_equal_one() {
     let unsaved = cluster.directory().join("unsaved");
     let flags = ["--timeout", "5s", "--unsaved-directory", unsaved.to_str().unwrap()];
     let mounted = Mounted::new(&cluster, "stopped", &flags).unwrap();
-    // A close would make the mount give up the append, so a program of its own keeps the file open.
-    let script = "exec >>log; printf 'one '; sync log; echo >&2; read go; printf 'two '; echo >&2; read end";
+    // A close would make the mount give up the append, and so would a redirection. So the shell only traces its steps.
+    let script = "exec >>log; printf 'one '; sync log; set -x; read go; printf 'two '; read end";
     let mut shell = Command::new("sh");
     shell
         .args(["-c", &format!("cd \"$0\"; {script}")])
@@ -45,11 +45,11 @@ async fn stopped_mounts_append_is_told_from_an_equal_one() {
         .stderr(Stdio::piped());
     let mut shell = shell.spawn().unwrap();
     let mut steps = BufReader::new(shell.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert_eq!(steps.next().unwrap(), "");
+    assert!(steps.any(|step| step.ends_with("read go")));
     let servers = cluster.names(Role::Chunkserver);
     servers.iter().for_each(|server| cluster.pause(server).unwrap());
     writeln!(shell.stdin.as_ref().unwrap()).unwrap();
-    assert_eq!(steps.next().unwrap(), "");
+    assert!(steps.any(|step| step.ends_with("read end")));
     let error = mounted.stop().unwrap_err();
     assert!(error.to_string().contains("the next mount"), "{error}");
     shell.wait().unwrap();
