@@ -4,6 +4,7 @@
 //! operations have reached, and each snapshot must be the beginning of that content, at one moment for all files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
@@ -88,6 +89,9 @@ pub(crate) struct Content {
     records: Vec<Found>,
     /// The first byte that is neither zero nor part of a whole record.
     damage: Option<u64>,
+    /// Only in runs with mounts. The others are also simulated, with clocks that may stand still.
+    #[serde(default)]
+    pub(crate) modified: Option<SystemTime>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,6 +210,7 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
         let mut faults = story.check_content(last);
         story.find_reached_lengths(last, &snapshots);
         faults.extend(story.check_order(last));
+        faults.extend(story.check_times().filter(|_| !text.contains("begin clock")));
         faults.into_iter().for_each(|fault| verdict.violation(format!("{fault}, in {file:?}")));
     }
     for (tag, (round, step)) in snapshots {
@@ -256,6 +261,16 @@ impl Story<'_> {
         let unexplained = last.ends_of_zeros().filter(|end| !is_explained(end));
         faults.extend(unexplained.map(|end| format!("zeros: nothing explains those before {end}")));
         faults
+    }
+
+    /// Programs that copy trees skip a file whose modification time is unchanged.
+    fn check_times(&self) -> Option<String> {
+        let mut records_at = BTreeMap::new();
+        self.copies.iter().find_map(|(tag, copy)| {
+            let records = *records_at.entry(copy.modified?).or_insert(copy.records.len());
+            (records != copy.records.len())
+                .then(|| format!("time: snapshot {tag} has that of another content"))
+        })
     }
 
     fn find_reached_lengths(&mut self, last: &Content, snapshots: &BTreeMap<u64, (u64, &Step)>) {
@@ -397,6 +412,22 @@ mod tests {
             let mut found = findings(&[append(A, 1), ask, append(A, 2), last]);
             found.sort();
             assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
+    fn snapshots_with_other_records_have_other_times() {
+        let [one, two] = [1, 2].map(|tag| record(tag, 30));
+        let copy = |tag, bytes: &[u8], seconds| {
+            let modified = Some(SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds));
+            let content = Content { modified, ..Content::scan(bytes, 100) };
+            (Call::Content { file: A, snapshot: Some(tag) }, Reply::Content(content))
+        };
+        for (seconds, expected) in [(2, &[][..]), (1, &["time"])] {
+            let copies = [copy(8, &one, 1), copy(9, &[one.as_slice(), &two].concat(), seconds)];
+            let steps =
+                [&[append(A, 1), append(A, 2), content(A, None, &[&one, &two])][..], &copies].concat();
+            assert_eq!(findings(&steps), expected);
         }
     }
 

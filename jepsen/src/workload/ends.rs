@@ -197,7 +197,12 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
         for (name, text) in NAMES.iter().enumerate() {
             let path = path(&scene, &format!("{directory}/{text}"));
             let bytes = with_retries(async || client.read(&path).await).await.context(path.clone())?;
-            let value = Reply::Content(Content::scan(&bytes, client.chunk_bytes().raw().into()));
+            let mut content = Content::scan(&bytes, client.chunk_bytes().raw().into());
+            if scene.interfaces.is_some() {
+                content.modified =
+                    Some(with_retries(async || client.attributes(&path).await).await?.modified);
+            }
+            let value = Reply::Content(content);
             let call = Call::Content { file: FileId { round, name }, snapshot };
             process.perform(call, async { Outcome::Ok { value } }).await?;
         }
