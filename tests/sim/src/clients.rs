@@ -267,8 +267,11 @@ impl Stage {
     pub(crate) async fn volume_operator(self: Rc<Self>) {
         self.clients_at_work.set(self.clients_at_work.get() + 1);
         self.wait_for(Phase::Rage).await;
+        let mut last_number = 0;
         for group in self.servers.plan.passing_groups().take_while(|_| self.phase.get() == Phase::Rage) {
-            if let Err(error) = make_and_remove(&self.servers, &self.net.environment(), group).await {
+            if let Err(error) =
+                make_and_remove(&self.servers, &self.net.environment(), group, &mut last_number).await
+            {
                 self.findings
                     .borrow_mut()
                     .push(format!("the passing volume of master-v{group}-1: {error:#}"));

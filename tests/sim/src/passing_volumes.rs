@@ -22,6 +22,7 @@ pub(crate) async fn make_and_remove(
     servers: &Servers,
     environment: &Environment,
     group: usize,
+    last_number: &mut u32,
 ) -> Result<()> {
     let path = &servers.plan.path_of(group);
     let timeout = servers.plan.time + STEP_TIMEOUT;
@@ -30,10 +31,12 @@ pub(crate) async fn make_and_remove(
     let client = persist_for(timeout, connect).await.context("no connection")?;
     servers.set_wanted(group, true);
     let serving = async || {
-        let volume = find_volume(&client, path).await?;
+        // A master that can't reach the leader may still list the last volume at this path.
+        let volume = find_volume(&client, path).await?.filter(|volume| volume.number > *last_number);
         volume.filter(|volume| volume.state == VolumeState::Serving).context("it is not listed as serving")
     };
     let volume = persist_for(timeout, serving).await.context("it does not start")?;
+    *last_number = volume.number;
     for bytes in FILE_BYTES {
         let file = &format!("{path}/{bytes}");
         let mut content = volume.cluster.to_string().into_bytes().repeat(bytes / 32 + 1);
