@@ -89,7 +89,7 @@ pub(crate) struct Content {
     records: Vec<Found>,
     /// The first byte that is neither zero nor part of a whole record.
     damage: Option<u64>,
-    /// Only in runs with mounts. The others are also simulated, with clocks that may stand still.
+    /// Recorded only by `mounted-ends`. `ends` also runs in the simulation, where a wrong clock can give two writes the same time.
     #[serde(default)]
     pub(crate) modified: Option<SystemTime>,
 }

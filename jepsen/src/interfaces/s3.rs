@@ -86,7 +86,7 @@ impl Gateway {
         let parts =
             b"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber></Part></CompleteMultipartUpload>";
         let completed = String::from_utf8(self.send(of_upload("POST").body(parts)).await?)?;
-        // The status is sent before the work is done.
+        // The gateway may answer 200 before it completes the upload, so a failure shows only in the body.
         if completed.contains("<Error>") { bail!("{completed}") } else { Ok(()) }
     }
 

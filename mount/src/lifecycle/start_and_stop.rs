@@ -402,7 +402,7 @@ async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), 
         return Ok(());
     }
     let hand_over = async |file: Arc<Inode>| {
-        // First, because the mount may forget a file without changes.
+        // Read this before the changes are taken: the mount may then forget the file.
         let about = tree.kept_file_info(file.id);
         let changes = tokio::time::timeout(LAST_CALLS, file.hand_over_unstored()).await;
         changes.map(|changes| Some((about, changes?))).transpose()

@@ -355,7 +355,7 @@ impl WriteBuffer {
             length: appending.data().len() as u64,
             attempt: appending.unanswered_attempt().map(Into::into),
         };
-        // The next mount repeats it in this mount's session, which stays open while the request id is in use.
+        // A drop would release the request id, and the client would close its session. The next mount needs that session.
         std::mem::forget(appending);
         Some(append)
     }

@@ -13,7 +13,7 @@
 //! | .. | data, in the order in which the description names it |
 //! | 4 | CRC-32 of everything before |
 //!
-//! Numbers are little endian. Files with an extension are not of this format: `restore.rs` has two kinds of them.
+//! Numbers are little endian. The `*.begun` and `*.in-doubt` files of `restore.rs` are not of this format.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -62,7 +62,7 @@ pub(crate) struct KeptFileInfo {
 pub(crate) struct UnconfirmedAppend {
     pub(crate) offset: u64,
     pub(crate) length: u64,
-    /// Missing if a release before 0.15.0 has sent them, or if the cluster had an older version.
+    /// The request id of the append. `None` if an older mount wrote this file, or if the append was written under a lock file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) attempt: Option<KeptAttempt>,
 }

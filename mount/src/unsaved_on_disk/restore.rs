@@ -147,7 +147,8 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges, local: &Path) -> Result<Restor
         Err(error) => return Err(error),
     };
     let begun = local.with_extension(BEGUN);
-    // Appends fit behind any change, unless that may be themselves. The counter is unknown if the mount had locks.
+    // Writes need an unchanged file. Appends can follow any change, unless an interrupted mount may have stored some of them.
+    // A change counter of 0 means that the earlier mount had locks: then nothing may go into the file.
     let fits = about.change != 0
         && ((kept.writes.is_empty() && !begun.exists())
             || (entry.change == about.change && fs.exact_version(entry.id).await? == entry.version()));

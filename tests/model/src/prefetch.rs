@@ -12,7 +12,7 @@ pub(crate) const BUGS: &[(&str, &str)] = &[
 const OFFERS_MAX: u8 = 3;
 const CHANGES_MAX: u8 = 3;
 
-/// The bytes of the block are the number of changes so far.
+/// A copy of the block. `bytes` stands for its content: a counter that rises with each change of the source.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Fetched {
     offer: u8,

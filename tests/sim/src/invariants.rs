@@ -21,8 +21,8 @@ use crate::state_copy::StateCopy;
 const CLOCKS_APART: Duration = Duration::from_secs(6);
 /// Maximum number of violations.
 const VIOLATIONS_MAX: usize = 20;
-/// A check reads the whole state. So after one, the log grows by an entry for each so many rows before the next: otherwise the time of
-/// a run would grow with the square of its length.
+/// A state of n rows is checked again after n / `ROWS_PER_ENTRY` log entries. A check reads all rows, so checking after each entry
+/// would make the time of a run grow with the square of its length.
 const ROWS_PER_ENTRY: u64 = 256;
 
 /// The history of one group of masters.

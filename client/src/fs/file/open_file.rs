@@ -186,7 +186,7 @@ impl File {
     /// [attempt](Appending::unanswered_attempt) has succeeded. Resume one append at a time on a connection.
     ///
     /// # Errors
-    /// As [`File::append_repeatable`]. The cause is also `SessionExpired` if the attempt was made with another token.
+    /// As [`File::append_repeatable`]. The cause is `SessionExpired` if the attempt's session has ended, or belongs to another token.
     pub async fn resume_append(&self, content: impl Into<Content>, attempt: AppendAttempt) -> Result<u64> {
         self.run_change(self.inner.resume_append(content.into().0, attempt)).await
     }

@@ -89,7 +89,7 @@ impl OlderReplicas {
         sources
     }
 
-    /// Returns whether the confirmed version is known to have had no writer.
+    /// Returns whether the chunk's confirmed grant is known to have allowed no writes, and remembers that for later attempts.
     fn note_whether_unwritten(&self, chunk: &Chunk) -> bool {
         let mut unwritten = self.unwritten.lock();
         if chunk.pending.is_none() && chunk.lease.is_none() {
