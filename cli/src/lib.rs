@@ -78,7 +78,8 @@ fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
         trail::watch_for_stalls(runtime.handle());
     }
     let outcome = runtime.block_on(trail::scope(timing, cmd::run(cli)));
-    // A blocked read of the standard input must not keep the process running.
-    runtime.shutdown_background();
+    // The threads end with the process. To join them would wait for a blocked read of the standard input, and to detach them
+    // while they end can crash (bug 19951 of glibc).
+    std::mem::forget(runtime);
     outcome
 }

@@ -135,7 +135,7 @@ impl ClientHost {
                     ready.send(Ok(runtime.handle().clone())).ok();
                     // The wait also ends when the sender is dropped.
                     runtime.block_on(stopped).ok();
-                    runtime.shutdown_background();
+                    runtime.shutdown_timeout(std::time::Duration::from_secs(1));
                 }
                 Err(error) => {
                     ready.send(Err(error)).ok();
