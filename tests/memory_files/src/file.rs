@@ -48,6 +48,7 @@ impl MemoryFile {
         self.apply_change(offset + data.len(), |node, end| {
             let data = &data[..end.saturating_sub(offset).min(data.len())];
             if !data.is_empty() {
+                node.bad_sector.take_if(|bad| offset <= bad.start && bad.end <= offset + data.len());
                 Inode::write(&mut node.now, offset, data);
                 node.changes.push(Change::Write(offset, data.to_vec()));
             }
@@ -98,9 +99,12 @@ impl File for MemoryFile {
         self.with_node(|node| {
             let bytes = node.now.get(offset..).unwrap_or_default();
             let read = bytes.len().min(buffer.len());
+            if node.bad_sector.as_ref().is_some_and(|bad| bad.start < offset + read && offset < bad.end) {
+                return Err(Errno::IO.into());
+            }
             buffer[..read].copy_from_slice(&bytes[..read]);
-            read
-        })
+            Ok(read)
+        })?
     }
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
         self.begin(FileOperation::Write)?;

@@ -196,6 +196,16 @@ impl MemoryFiles {
         machine.names = machine.names_durable.clone();
         machine.nodes.values_mut().for_each(|node| node.apply_power_cut(random));
     }
+    /// Makes the 4 KiB around this byte of a file unreadable, until they are overwritten.
+    pub fn break_sector(&self, path: &Path, byte: usize) {
+        const SECTOR_BYTES: usize = 4096;
+        let mut machine = self.machine.lock();
+        let node = machine.names.get(path).copied();
+        if let Some(node) = node.and_then(|node| machine.nodes.get_mut(&node)) {
+            let start = byte - byte % SECTOR_BYTES;
+            node.bad_sector = Some(start..node.now.len().min(start + SECTOR_BYTES));
+        }
+    }
     /// Flips one bit of a file, in memory and on the disk.
     pub fn flip_bit(&self, path: &Path, bit: u64) {
         let mut machine = self.machine.lock();

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gfs_proto::fault;
+use rustix::io::Errno;
 
 use crate::store::files::{File, Files, Open, open_if_listed, read_all};
 use crate::store::formats::records::{
@@ -17,6 +18,11 @@ use crate::store::types::error::{Error, Result};
 const FILL_BYTES: usize = 256 << 10;
 /// Bytes that a replay reads ahead.
 const WINDOW_BYTES: u64 = 1 << 20;
+const SECTOR_BYTES: usize = 4096;
+/// With more unreadable sectors in a segment, the device is at fault, and may recover.
+const BAD_SECTORS_MAX: usize = 8;
+/// How often a sector is read before it counts as bad.
+const SECTOR_ATTEMPTS: usize = 4;
 
 /// One file of the log, of fixed length.
 pub(crate) struct Segment {
@@ -72,6 +78,39 @@ impl Segment {
         fault::try_at("store::log::before_write")
             .and_then(|()| self.file.write_at(bytes, offset))
             .map_err(|error| Error::failed(&self.path, "writing the log", &error))
+    }
+    /// Reads the whole segment. Bad sectors are overwritten, which makes a drive replace them. Their records then count as damaged.
+    fn read_and_replace_bad_sectors(&self) -> io::Result<Vec<u8>> {
+        let error = match read_all(&*self.file) {
+            Err(error) if is_medium_error(&error) => error,
+            read => return read,
+        };
+        let mut bytes = vec![0; usize::try_from(self.bytes).map_err(io::Error::other)?];
+        let mut unread: Vec<_> = (0..).step_by(SECTOR_BYTES).zip(bytes.chunks_mut(SECTOR_BYTES)).collect();
+        for _ in 0..SECTOR_ATTEMPTS {
+            let mut failed = Vec::new();
+            for (at, sector) in unread {
+                match self.file.read_at(sector, at) {
+                    Ok(_) => {}
+                    Err(cause) if is_medium_error(&cause) && failed.len() < BAD_SECTORS_MAX => {
+                        failed.push((at, sector));
+                    }
+                    Err(_) => return Err(error),
+                }
+            }
+            unread = failed;
+        }
+        // Guard outage_taken_for_loss: the device must still read the other sectors.
+        let is_bad = |at: &u64| unread.iter().any(|(bad, _)| bad == at);
+        let good = (0..self.bytes).step_by(SECTOR_BYTES).find(|at| !is_bad(at)).ok_or(error)?;
+        self.file.read_at(&mut [0], good)?;
+        for (at, sector) in unread {
+            tracing::error!(path = %self.path.display(), at, "bad sector in the log: check the disk, and run `gfs fsck`");
+            // Zeros would look like the clean end of the log.
+            sector.fill(u8::MAX);
+            self.file.write_at(sector, at)?;
+        }
+        Ok(bytes)
     }
     /// Reads a range and writes the same bytes again.
     fn rewrite_range(&self, start: u64, end: u64) -> Result<()> {
@@ -138,7 +177,7 @@ impl Replay {
         // The end of the newest record before `from`: the log continues there.
         let mut before = (0, (0, 0));
         for (index, segment) in (0u32..).zip(&segments) {
-            let bytes = read_all(&*segment.file)?;
+            let bytes = segment.read_and_replace_bad_sectors()?;
             for_each_part(&bytes, life, |offset, head| {
                 beyond = beyond.max(head.sequence + 1);
                 if head.sequence < from && head.last && head.sequence >= before.0 {
@@ -217,6 +256,11 @@ impl Replay {
         record.extend_from_slice(piece.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
+}
+
+/// Whether the error is one with which Linux reports a bad sector, or a wrong checksum of the file system.
+fn is_medium_error(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::NODATA | Errno::BADMSG))
 }
 
 /// The parts of the records to replay, and the first durable record that is not among them.

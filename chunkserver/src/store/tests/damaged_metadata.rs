@@ -85,6 +85,40 @@ fn damaged_log_record_costs_only_its_replica() {
 }
 
 #[test]
+fn bad_sector_of_the_log_closes_no_disk_and_hides_no_loss() {
+    let (original, _) = killed(|_| ());
+    let log = directory().join("log-00");
+    let used = original.file_content(&log).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
+    for at in (0..=used + 4096).step_by(4096) {
+        let memory = original.duplicate();
+        memory.break_sector(&log, at);
+        let store = open_in(&(Arc::new(memory) as Arc<dyn Files>), 2).unwrap();
+        for chunk in 1..=CHUNKS {
+            let is_noticed =
+                store.state(handle(chunk)).is_err() || store.may_lack_last_mutations(handle(chunk));
+            assert!(is_whole(&store, chunk) || (is_noticed && at <= used), "chunk {chunk}, sector at {at}");
+        }
+    }
+}
+
+#[test]
+fn passing_read_errors_cost_no_record_of_the_log() {
+    let (original, _) = killed(|_| ());
+    let outage = || Fault::new(&[FileOperation::Read], Errno::IO).in_paths("/log-");
+    let bursts = (1..20).map(|failures| outage().times(failures));
+    for fault in bursts.chain((1..20).map(|calls| outage().one_in(calls))) {
+        let memory = original.duplicate();
+        let files: Arc<dyn Files> = Arc::new(memory.clone());
+        memory.inject(fault.clone());
+        drop(open_in(&files, 2));
+        memory.end_faults();
+        memory.kill();
+        let store = open_in(&files, 3).unwrap();
+        assert!((1..=CHUNKS).all(|chunk| is_whole(&store, chunk)), "{fault:?}");
+    }
+}
+
+#[test]
 fn commit_mark_shows_that_an_overwrite_is_lost() {
     let (memory, files) = killed(|store| {
         store.create(handle(99), version(1)).unwrap();
