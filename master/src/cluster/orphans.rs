@@ -92,7 +92,7 @@ impl Cluster {
         for (server, run) in self.denied_runs(from) {
             for handle in run.take_while(|it| next.is_none_or(|next| it.chunk() < next)) {
                 let replica = server.replicas.get(*handle).map(|replica| replica.version);
-                if read::is_orphaned(view, *handle, replica.unwrap_or_default())? {
+                if read::may_be_orphaned(view, *handle, replica.unwrap_or_default())? {
                     found.insert(handle.chunk());
                 }
             }
@@ -101,13 +101,14 @@ impl Cluster {
             let mut holders = Vec::new();
             let members = read::chunk(view, handle).map(|chunk| chunk.members).unwrap_or_default();
             for (id, _, replica) in self.replicas_with(handle, &members) {
-                if read::is_orphaned(view, handle, replica.version)? {
+                if read::may_be_orphaned(view, handle, replica.version)? {
                     holders.push(id);
                 }
             }
             for shard in self.shards_of(handle, &members) {
                 let stored = stored_handle(handle, Some(shard.index));
-                if !holders.contains(&shard.server) && read::is_orphaned(view, stored, shard.report.version)?
+                if !holders.contains(&shard.server)
+                    && read::may_be_orphaned(view, stored, shard.report.version)?
                 {
                     holders.push(shard.server);
                 }

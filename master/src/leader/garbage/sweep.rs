@@ -214,7 +214,7 @@ impl Sweeper {
         chunk: Option<&Chunk>,
     ) -> Result<Option<KeepReason>> {
         let handle = stored.chunk();
-        if read::is_orphaned(inputs.view, handle, version)? {
+        if read::may_be_orphaned(inputs.view, handle, version)? {
             return Ok(Some(KeepReason::Orphan));
         }
         // Guard open_draft_swept: a client may still publish a file with this content.

@@ -119,6 +119,30 @@ pub fn is_skipped(view: &dyn View, handle: ChunkHandle) -> Result<bool, Rejected
 
 /// Whether a piece is an orphan: its handle or version was assigned after the backup that this state comes from.
 pub fn is_orphaned(view: &dyn View, stored: ChunkHandle, version: ChunkVersion) -> Result<bool, Rejected> {
+    is_orphaned_by(view, stored, |last, next| last < version && version < next)
+}
+
+/// Whether a piece is kept and listed as an orphan. A chunk remembers only the last leap of its version, so a piece from before
+/// an earlier leap counts too. It may also be merely stale, if its server was away during both.
+pub fn may_be_orphaned(
+    view: &dyn View,
+    stored: ChunkHandle,
+    version: ChunkVersion,
+) -> Result<bool, Rejected> {
+    // A leap passes the versions of a lost period by more than this, unless it follows that period within a second.
+    const LEAP_MIN: u64 = 1 << 16;
+    let is_before_leap = |last: ChunkVersion| {
+        version != ChunkVersion::NONE && last.raw().saturating_sub(version.raw()) >= LEAP_MIN
+    };
+    is_orphaned_by(view, stored, |last, next| (last < version && version < next) || is_before_leap(last))
+}
+
+/// `is_passed` gets the versions before and after the chunk's last leap.
+fn is_orphaned_by(
+    view: &dyn View,
+    stored: ChunkHandle,
+    is_passed: impl Fn(ChunkVersion, ChunkVersion) -> bool,
+) -> Result<bool, Rejected> {
     let handle = stored.chunk();
     match chunk(view, handle) {
         Err(Rejected::NoSuchChunk { .. }) => return is_skipped(view, handle),
@@ -126,8 +150,8 @@ pub fn is_orphaned(view: &dyn View, stored: ChunkHandle, version: ChunkVersion) 
     }
     let leap: Option<(ChunkVersion, ChunkVersion)> =
         row(view, Table::System, &system::skipped_versions_key(handle))?;
-    let is_between = leap.is_some_and(|(last, next)| last < version && version < next);
-    Ok(is_between && !skipped_ranges_after(view, ChunkHandle::default())?.is_empty())
+    Ok(leap.is_some_and(|(last, next)| is_passed(last, next))
+        && !skipped_ranges_after(view, ChunkHandle::default())?.is_empty())
 }
 
 /// An entry by its id, also if it is in the trash.

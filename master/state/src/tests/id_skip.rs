@@ -96,6 +96,26 @@ fn replicas_with_skipped_versions_are_orphans() {
 }
 
 #[test]
+fn orphan_outlives_later_skips_of_ids() {
+    let mut world = with_a_chunk();
+    world.line("confirm c1 v2 1");
+    let is_kept = |world: &World, version| {
+        read::may_be_orphaned(&world.memory, ChunkHandle::from_raw(1), ChunkVersion::from_raw(version))
+            .unwrap()
+    };
+    let mut version = 2;
+    for skips in 1..=3 {
+        world.line("skip");
+        let before = version;
+        let granted = world.line(&format!("grant c1 v{version} s1 s1 s1"));
+        version = granted.strip_prefix("prepared v").unwrap().parse().unwrap();
+        assert!(is_kept(&world, 3) && !is_kept(&world, before) && !is_kept(&world, version), "{skips}");
+    }
+    world.line("release");
+    assert!(!is_kept(&world, 3));
+}
+
+#[test]
 fn second_skip_of_ids_extends_the_skipped_range() {
     let mut world = with_a_chunk();
     for _ in 0..5 {
