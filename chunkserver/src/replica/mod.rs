@@ -457,7 +457,7 @@ impl Replica {
     /// Records that the primary itself has applied a mutation.
     pub(crate) fn record_ordered(&mut self, order: &OrderedMutation) {
         if let Role::Active(primary) = &mut self.role {
-            primary.record_ordered(order);
+            primary.record_ordered(order, self.progress.applied_position().length);
             self.record_applied(order);
         }
     }

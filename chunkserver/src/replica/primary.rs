@@ -87,6 +87,7 @@ pub(crate) struct Primary {
     sealed: Option<Serial>,
     /// Whether the file has a later chunk. An append would then land in its middle.
     has_successor: bool,
+    has_overwritten: bool,
     us: ServerId,
     /// Members that failed, in the order of their failures.
     failed: Vec<FailedMember>,
@@ -114,6 +115,7 @@ impl Primary {
             committed: Serial::default(),
             sealed: sealed.then(Serial::default),
             has_successor: false,
+            has_overwritten: false,
             us,
             failed: Vec::new(),
             verdict_taken: false,
@@ -247,7 +249,14 @@ impl Primary {
         }
     }
 
-    pub(super) fn record_ordered(&mut self, order: &OrderedMutation) {
+    /// Whether a mutation of this version has changed bytes before the end.
+    pub(crate) fn has_overwritten(&self) -> bool {
+        self.has_overwritten
+    }
+
+    /// `length` is that of the chunk before the mutation.
+    pub(super) fn record_ordered(&mut self, order: &OrderedMutation, length: u32) {
+        self.has_overwritten |= order.offset < length;
         if let Some(id) = order.request {
             self.requests.insert(id, Outcome { offset: order.offset, serial: order.serial });
         }

@@ -271,6 +271,8 @@ impl Chunkserver {
                 unreadable_blocks: bad.unreadable.count(),
                 has_open_mutations: held.end.serial > Serial::default()
                     && !replica.progress().is_all_committed(),
+                may_have_overwrites: held.end.serial > Serial::default()
+                    && replica.primary().is_none_or(|primary| primary.has_overwritten()),
                 committed_length: committed.map(|committed| committed.length),
                 committed_serial: committed
                     .filter(|_| replica.knows_commit())

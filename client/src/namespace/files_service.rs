@@ -319,6 +319,7 @@ impl Core {
             condition: options.condition.map(|condition| condition.0),
             changes: Some(options.changes.0.clone()),
             length: options.length,
+            is_written_in_order: options.is_written_in_order,
         };
         if let Some(condition) = options.source_condition {
             let call = |master: Master, id| {

@@ -93,6 +93,7 @@ impl UnfinishedFile {
         let timeout = timeout.saturating_sub(core.cleanup_timeout()).max(timeout / 2);
         loop {
             let mut moves = plan.moves.clone().length(length);
+            moves.is_written_in_order = true;
             moves.changes.0.replication = None;
             let named = match core.move_with_timeout(&self.at, &plan.target, &moves, timeout).await {
                 Err(refused @ Error::NotUpgraded { .. }) => {

@@ -317,6 +317,7 @@ pub struct MoveOptions {
     pub(crate) source_condition: Option<Condition>,
     pub(crate) changes: Changes,
     pub(crate) length: Option<u64>,
+    pub(crate) is_written_in_order: bool,
     /// The reserved id of a new file in a delegated directory.
     pub(crate) reserved: Option<EntryId>,
     /// Of a small file: the leader may replace a file, if it keeps its attributes.

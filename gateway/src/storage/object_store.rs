@@ -151,8 +151,10 @@ impl StoredObject {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ContentSource<'a> {
     Memory(&'a Bytes),
-    /// A hidden file with this path and length.
+    /// A hidden file with this path and length, which was written in order.
     Hidden(&'a str, u64),
+    /// The same, but written in any order.
+    Assembled(&'a str, u64),
 }
 
 impl ObjectStore {
@@ -257,7 +259,9 @@ impl ObjectStore {
         let path = address.path();
         let group = match source {
             ContentSource::Memory(_) => None,
-            ContentSource::Hidden(..) => self.group_of_new_file(address).await?,
+            ContentSource::Hidden(..) | ContentSource::Assembled(..) => {
+                self.group_of_new_file(address).await?
+            }
         };
         let changes = group.into_iter().fold(write.lock.add_to(changes), Changes::group);
         let must_look = AtomicBool::new(false);
@@ -293,7 +297,7 @@ impl ObjectStore {
                 ContentSource::Memory(bytes) if is_new => {
                     self.fs.write(&path, bytes).changes(changes).only_new().await
                 }
-                ContentSource::Memory(_) | ContentSource::Hidden(..) => {
+                ContentSource::Memory(_) | ContentSource::Hidden(..) | ContentSource::Assembled(..) => {
                     self.try_publish_object(&path, source, changes, condition, unchanged).await
                 }
             };
@@ -322,7 +326,7 @@ impl ObjectStore {
                         && matches!(condition, WriteCondition::Unless(_)) => {}
                 Err(error) if failed_with!(error, NotFound) => {
                     self.create_parent_directories(address).await?;
-                    if let ContentSource::Hidden(hidden, _) = source
+                    if let ContentSource::Hidden(hidden, _) | ContentSource::Assembled(hidden, _) = source
                         && self.fs.attributes(hidden).await.is_err_and(|error| failed_with!(error, NotFound))
                     {
                         // The hidden file is gone: an earlier attempt has renamed it, or the upload was aborted.
@@ -359,11 +363,13 @@ impl ObjectStore {
                     None => write.only_new().await,
                 }
             }
-            ContentSource::Hidden(hidden, length) => {
+            ContentSource::Hidden(hidden, length) | ContentSource::Assembled(hidden, length) => {
                 let rename = fs
                     .rename(self.at(hidden).await?, self.at(path).await?)
                     .changes(changes)
                     .final_length(length);
+                let is_in_order = matches!(source, ContentSource::Hidden(..));
+                let rename = if is_in_order { rename.written_in_order() } else { rename };
                 match unchanged {
                     Some(version) => rename.replace_if_unchanged(version).await,
                     None if *condition == WriteCondition::Always => rename.replace().await,

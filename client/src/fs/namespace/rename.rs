@@ -53,6 +53,11 @@ impl Rename {
         self.options = self.options.length(length);
         self
     }
+    /// With [`Rename::final_length`]: says that no write began before the end of the file. The rename then needs no chunkserver.
+    pub fn written_in_order(mut self) -> Self {
+        self.options.is_written_in_order = true;
+        self
+    }
 
     async fn run(self) -> Result<Attributes> {
         let Self { fs, from, to, parents, mut options, replaced, unchanged } = self;

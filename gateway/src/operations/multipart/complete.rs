@@ -159,7 +159,8 @@ impl Gateway {
         let has_part_sums = content.sum.as_ref().is_some_and(|sum| sum.parts > 0);
         let sums = if has_part_sums { encode_part_checksums(sums) } else { None };
         let changes = sums.into_iter().fold(changes, |changes, sums| changes.extended(PARTS, sums));
-        let published = self.store.publish_object(write, ContentSource::Hidden(&file, length), changes).await;
+        let published =
+            self.store.publish_object(write, ContentSource::Assembled(&file, length), changes).await;
         if published.is_err() && is_copy {
             self.store.remove_hidden_best_effort(&file).await;
         }

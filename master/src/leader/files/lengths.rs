@@ -30,7 +30,7 @@ const WRITTEN_MAX: usize = 16 * 1024;
 const ASKED_MAX: usize = 2048;
 /// Maximum number of chunks that are asked about at the same time.
 const ASKED_AT_ONCE: usize = 64;
-/// Maximum number of leases that one step revokes because no replica can tell its chunk's committed length.
+/// Maximum number of leases that one step revokes because their chunks were overwritten, or no replica can tell the committed length.
 const REVOKED_MAX: usize = 64;
 
 #[derive(Default)]
@@ -43,6 +43,15 @@ struct WriteReports {
     searched: ChunkHandle,
     /// The same for idle leases.
     searched_idle: ChunkHandle,
+}
+
+/// Whether the lease of a chunk must be revoked before its watch ends. After that, only the version and the length of the file tell
+/// whether a replica with a damaged log is complete.
+// Guard overwrite_lost_unnoticed: a replica that has lost an overwrite has the right length.
+fn needs_new_version(chunk: &Chunk, primary: &pb::InspectReplicaReply) -> bool {
+    // A chunk that was shared may be shorter than its file says, so its length proves nothing.
+    chunk.members.len() > 1
+        && (primary.may_have_overwrites || (chunk.history.was_shared && primary.serial > 0))
 }
 
 /// Learns from chunkservers what clients have written, and records it in the state.
@@ -115,7 +124,7 @@ impl Lengths {
     }
 
     /// The final length, version and mutation count of a chunk that no client writes any more. `None` if only a new
-    /// grant can tell, because the last mutation may be on some replicas only.
+    /// grant can tell, because the last mutation may be on some replicas only, or if the chunk [needs one](needs_new_version).
     async fn ask_final_length(&self, reign: &Reign, chunk: &Chunk) -> Result<Option<WriteReport>> {
         if chunk.confirmed == ChunkVersion::NONE || chunk.coded().is_some() {
             return self.ask_committed_length(reign, chunk).await.map(Some);
@@ -123,7 +132,8 @@ impl Lengths {
         self.check_form_is_known(chunk)?;
         let replica = self.inspect_whole_replica(reign, chunk).await?;
         // Without a lease, all members have the same content, and all of it is committed.
-        let is_certain = chunk.lease.is_none() || replica.committed_length == Some(replica.length);
+        let is_certain = chunk.lease.is_none()
+            || (replica.committed_length == Some(replica.length) && !needs_new_version(chunk, &replica));
         let point = Point { version: ChunkVersion::from_raw(replica.adopted), serial: replica.serial };
         Ok(is_certain.then_some(WriteReport { handle: chunk.handle, point, length: replica.length }))
     }
@@ -169,6 +179,34 @@ impl Lengths {
         }
         self.context.log.propose(Command::NoteWrites { writes, is_final: true }).await??;
         Ok(())
+    }
+
+    /// Revokes the leases of those chunks of a file that [need a new version](needs_new_version), before its writer ends their watch.
+    pub(crate) async fn revoke_leases_of_overwritten(&self, reign: &Reign, file: EntryId) -> Result<()> {
+        let revoke = |(handle, _)| async move {
+            let chunk = match self.context.chunk(handle) {
+                Ok(chunk)
+                    if (chunk.lease.is_some() || chunk.pending.is_some()) && chunk.members.len() > 1 =>
+                {
+                    chunk
+                }
+                Ok(_) | Err(Rejected::NoSuchChunk { .. }) => return Ok(()),
+                Err(rejected) => return Err(rejected.into()),
+            };
+            match self.inspect_whole_replica(reign, &chunk).await {
+                Ok(replica) if !needs_new_version(&chunk, &replica) => Ok(()),
+                Ok(_) | Err(_) => self.grants.revoke_lease(reign, handle).await.map_err(|error| {
+                    tracing::debug!(%handle, %error, "lease of a finished file not revoked yet");
+                    Error::GrantPending { handle }
+                }),
+            }
+        };
+        let watched = write_tracking::watched_chunks_of(&*self.context.log.view(), file)?;
+        let Some(&(handle, _)) = watched.last() else { return Ok(()) };
+        let revoked =
+            futures::stream::iter(watched).map(revoke).buffer_unordered(ASKED_AT_ONCE).try_collect();
+        // The grants go on, and the client asks again.
+        tokio::time::timeout(GRANT_TIMEOUT, revoked).await.unwrap_or(Err(Error::GrantPending { handle }))
     }
 
     /// Records the length of a chunk after an operator has accepted a partial replica. The file may have become

@@ -91,7 +91,7 @@ pub(super) fn may_lack_writes(view: &dyn View, chunk: &Chunk, reply: &pb::StoreV
     if reply.adopted < chunk.confirmed.raw() || write_tracking::index_of_watched(view, chunk)?.is_some() {
         return Ok(true);
     }
-    // The writer of a new file ends the watch of its chunks at once, with the file's length.
+    // Overwritten chunks got a new version when their watch ended. The others have only grown.
     Ok(!chunk.history.was_shared && Some(u64::from(length)) < length_by_file(view, chunk)?)
 }
 

@@ -57,6 +57,7 @@ pub(in crate::leader) struct Servers {
     failed: Mutex<BTreeMap<(u64, u64), ServerId>>,
     /// Number of mutations of each chunk at its present version.
     mutations: Mutex<BTreeMap<u64, u64>>,
+    overwritten: Mutex<BTreeSet<u64>>,
     /// Copies, each with the file for which it was made.
     pub(super) copies: Mutex<BTreeMap<u64, EntryId>>,
     /// By chunk and server: the last version for which the server was told to refuse readers of earlier ones.
@@ -94,6 +95,10 @@ impl Servers {
     /// A client writes to a chunk.
     pub(in crate::leader) fn write(&self, handle: ChunkHandle) {
         *self.mutations.lock().entry(handle.raw()).or_default() += 1;
+    }
+    pub(in crate::leader) fn overwrite(&self, handle: ChunkHandle) {
+        self.write(handle);
+        self.overwritten.lock().insert(handle.raw());
     }
     /// Gives a server a copy that was made as the first chunk of a file.
     pub(in crate::leader) fn copy_for(&self, copy: ChunkHandle, server: u64, file: EntryId) {
@@ -316,6 +321,7 @@ impl Orders for Servers {
                 serial: self.mutations.lock().get(&request.handle).copied().unwrap_or_default(),
                 committed_length: (mood == Mood::Well || mood == Mood::Uninformed)
                     .then(|| length - u32::from(mood == Mood::Uninformed)),
+                may_have_overwrites: self.overwritten.lock().contains(&request.handle),
                 has_open_mutations: mood == Mood::Uninformed,
                 partial: mood == Mood::Partial || mood == Mood::Emptied,
                 file: self.copies.lock().get(&request.handle).map_or(0, |file| file.raw()),

@@ -390,7 +390,7 @@ impl Service {
         source_condition: Option<Condition>,
     ) -> Answer<pb::FileReply> {
         self.require_leader_at_version(ATTRIBUTES_LEVEL).await?;
-        let pb::MoveRequest { replace, length, .. } = request;
+        let pb::MoveRequest { replace, length, is_written_in_order, .. } = request;
         let source = Address { follow: false, ..attributes::parse_address(request.source.as_ref())? };
         let at = attributes::parse_address(request.target.as_ref())?;
         let target = at.clone();
@@ -398,6 +398,9 @@ impl Service {
         let changes = attributes::parse_changes_of_replacement(request.changes, self.cluster_version()?)?;
         let reign = self.leader.require_leadership()?;
         let mut _no_leases = None;
+        let may_hide_overwrites = length.is_some() && !is_written_in_order;
+        let finished =
+            may_hide_overwrites.then(|| path_walk::look_up(&self.node.view(), &source).ok()).flatten();
         let command = if let Some(source_condition) = source_condition {
             self.node.require_level(MOVE_IF_LEVEL).await?;
             // End the leases, so that no write is acknowledged between the check of the condition and the move.
@@ -413,6 +416,10 @@ impl Service {
             let condition = without_condition_if_bug("move", condition);
             Command::Move { source, target, replace, condition, length, changes }
         };
+        let finished = finished.filter(Entry::is_file).map(|file| file.id);
+        if let Some(file) = self.file_if_command_is_allowed(finished, request.request, &command).await? {
+            self.parts.lengths.revoke_leases_of_overwritten(&reign, file).await?;
+        }
         let moved = if replace {
             within_term(reign.term, self.unlink_in_reign(&reign, request.request, &at, command)).await?
         } else {

@@ -39,6 +39,34 @@ async fn damaged_log_does_not_erase_an_append_from_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn damaged_log_does_not_erase_the_last_overwrite_of_a_finished_file() {
+    const NEW: &str = "the new bytes";
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let client = cluster.connect().await.unwrap();
+    let file = client.create("/hidden").await.unwrap();
+    file.write_at(0, "the old bytes").await.unwrap();
+    file.write_at(0, NEW).await.unwrap();
+    client.rename("/hidden", "/file").final_length(NEW.len() as u64).await.unwrap();
+    let servers = cluster.names(Role::Chunkserver);
+    servers.iter().for_each(|server| cluster.kill(server).unwrap());
+    // A bad sector takes the overwrite and all later records.
+    let path = cluster.data_of(&servers[0]).join("log-00");
+    let mut log = std::fs::read(&path).unwrap();
+    let at = log.windows(NEW.len()).position(|bytes| bytes == NEW.as_bytes()).unwrap();
+    log[at..at + 4096].fill(0xff);
+    std::fs::write(&path, log).unwrap();
+
+    cluster.restart(&servers[0]).unwrap();
+    let reader = cluster.connect().patience(ALONE).await.unwrap();
+    if let Ok(early) = reader.read("/file").await {
+        assert_eq!(early, NEW);
+    }
+    servers[1..].iter().for_each(|server| cluster.restart(server).unwrap());
+    cluster.wait_until_up().await.unwrap();
+    assert_eq!(client.read("/file").await.unwrap(), NEW);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lone_primary_publishes_no_write_that_the_others_lack() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let client = cluster.connect().patience(ALONE).await.unwrap();

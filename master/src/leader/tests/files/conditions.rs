@@ -74,6 +74,27 @@ async fn outdated_final_length_does_not_hide_a_later_write() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn overwritten_chunk_is_watched_until_it_has_a_new_version() {
+    for is_overwritten in [false, true] {
+        let stage = Stage::new(4);
+        let handle = stage.leased_chunk().await;
+        let written = stage.chunk(handle).confirmed;
+        if is_overwritten {
+            stage.servers.overwrite(handle)
+        } else {
+            stage.servers.write(handle)
+        }
+        let_leases_end(&stage).await;
+        for _ in 0..2 {
+            stage.parts.lengths.record_final_lengths_or_revoke(&stage.reign).await.unwrap();
+            stage.pass(Duration::from_secs(1)).await;
+        }
+        assert!(!expects_writes(&*stage.view(), handle, stage.file).unwrap());
+        assert_eq!(stage.chunk(handle).confirmed > written, is_overwritten);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn final_length_of_an_earlier_version_ends_no_watch() {
     let stage = Stage::new(4);
     let handle = stage.leased_chunk().await;
