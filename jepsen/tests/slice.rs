@@ -47,6 +47,11 @@ fn all_ways_to_lengthen_a_file_agree_despite_kills() {
 }
 
 #[test]
+fn snapshots_of_clones_are_exact() {
+    expect_good(&Site::open(Placement::Loopback).unwrap().0, "clones", &[], 1);
+}
+
+#[test]
 fn paused_mounts_and_the_sdk_lengthen_the_same_files() {
     require!(Need::Root, Need::Fuse);
     expect_good(&Site::open(Placement::Loopback).unwrap().0, "mounted-ends", &["mount-pause"], 2);

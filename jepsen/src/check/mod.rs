@@ -5,6 +5,7 @@
 pub(crate) mod append;
 pub(crate) mod bank;
 pub(crate) mod cells;
+pub(crate) mod clones;
 pub(crate) mod ends;
 pub(crate) mod files;
 pub(crate) mod interfaces;

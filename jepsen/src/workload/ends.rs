@@ -31,6 +31,7 @@ const BALLAST_ENTRIES: u32 = 512;
 const JUMPS_BYTES_MAX: u64 = 2 << 20;
 const SMALL_BYTES: std::ops::Range<usize> = HEAD_BYTES + 1..2000;
 const LARGE_BYTES: std::ops::Range<usize> = 10_000..60_000;
+const RACING_BYTES: std::ops::Range<u64> = 1..6000;
 const MOUNT_WAYS: [Way; 5] = [Way::Close, Way::Fsync, Way::Fdatasync, Way::SyncFlag, Way::DataSyncFlag];
 
 pub(super) const WORKLOAD: Workload = Workload {
@@ -60,16 +61,19 @@ fn name_of(file: FileId) -> String {
     format!("{}/{}", file.round, NAMES[file.name])
 }
 
-/// Makes the two directories of which each round is a copy.
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    let client = scene.connect(LAST_TIMEOUT).await?;
-    let at = |name: &str| path(&scene, name);
+    make_templates(&scene.connect(LAST_TIMEOUT).await?, &path(&scene, ""), BALLAST_ENTRIES).await
+}
+
+/// Makes the directories `even` and `odd`, of which each round is a copy. Only `odd` has the ballast.
+pub(super) async fn make_templates(client: &Gfs, parent: &str, ballast_entries: u32) -> Result<()> {
+    let at = |name: &str| format!("{parent}/{name}");
     client.create_dir(at("even/middle")).parents().await?;
     for name in NAMES {
         client.create(at(&format!("even/{name}"))).await?;
     }
     client.copy(at("even"), at("odd")).await?;
-    for doubling in 0..BALLAST_ENTRIES.ilog2() {
+    for doubling in 0..ballast_entries.ilog2() {
         client.copy(at("odd/middle"), at("half")).await?;
         client.rename(at("half"), at(&format!("odd/middle/{doubling}"))).await?;
     }
@@ -101,6 +105,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
         chunk_bytes,
         is_mount: mount.is_some(),
         seen: BTreeMap::new(),
+        fresh: None,
     };
     let mut process = scene.recorder.process();
     let (mut open, mut files) = (None, Vec::new());
@@ -116,7 +121,8 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
             (open, files) = (Some(round), opened);
         }
         let between_snapshots = operations / SNAPSHOTS_PER_ROUND;
-        let file = FileId { round, name: chooser.dice.random_range(0..NAMES.len()) };
+        let name = chooser.dice.random_range(0..NAMES.len());
+        let file = FileId { round, name: chooser.fresh.map_or(name, |fresh| fresh.name) };
         let call = match tick % between_snapshots == between_snapshots / 2 {
             true => Call::Snapshot { round, tag: tick },
             false => chooser.next_call(file),
@@ -130,6 +136,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
         match process.perform(call.clone(), perform).await? {
             Outcome::Ok { value: Reply::At(seen) | Reply::Length(seen) } => {
                 chooser.seen.insert(file, seen);
+                chooser.fresh = matches!(call, Call::Length { .. }).then_some(file);
             }
             Outcome::Ok { .. } => {}
             Outcome::Fail { .. } | Outcome::Info { .. } => tokio::time::sleep(AGAIN).await,
@@ -145,6 +152,8 @@ struct Chooser {
     is_mount: bool,
     /// The lengths that this client has seen last.
     seen: BTreeMap<FileId, u64>,
+    /// The file whose length the last call has returned.
+    fresh: Option<FileId>,
 }
 
 impl Chooser {
@@ -155,6 +164,10 @@ impl Chooser {
         let lengths = if self.dice.random_bool(0.15) { LARGE_BYTES } else { SMALL_BYTES };
         let length = self.dice.random_range(lengths);
         self.tag += 1;
+        if self.fresh.take() == Some(file) {
+            // The next appends of others race with this call for the same bytes.
+            return Call::Extend { file, length: seen + self.dice.random_range(RACING_BYTES), way };
+        }
         match self.dice.random_range(0..100) {
             0..3 => Call::Extend { file, length: border - length as u64, way },
             // Others have often passed this length by now.

@@ -11,9 +11,9 @@ use crate::history::recorder::lines_of_part;
 use crate::history::verdict::Verdict;
 
 pub(super) const NAME: &str = "mixed";
-/// `doors` and `locks` need mounts, and `ends` other chunks. The last two would take time from the others, and add little.
-const LEFT_OUT: [&str; 8] =
-    [NAME, "doors", "locks", "ends", "large-ends", "mounted-ends", "older-names", "retry-files"];
+/// `doors` and `locks` need mounts, and `clones` and `ends` other chunks. The last two would take time from the others, and add little.
+const LEFT_OUT: [&str; 9] =
+    [NAME, "doors", "locks", "clones", "ends", "large-ends", "mounted-ends", "older-names", "retry-files"];
 
 pub(super) const WORKLOAD: Workload = Workload {
     name: NAME,

@@ -6,6 +6,7 @@
 pub(crate) mod append;
 mod bank;
 mod cells;
+mod clones;
 mod ends;
 mod files;
 mod groups;
@@ -160,6 +161,7 @@ pub const WORKLOADS: &[Workload] = &[
     ends::WORKLOAD,
     ends::LARGE,
     ends::MOUNTED,
+    clones::WORKLOAD,
 ];
 
 /// Every workload.

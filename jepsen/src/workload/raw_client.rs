@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::FutureExt;
+use gfs_proto::id::EntryId;
 use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::volume::Volume;
 use gfs_proto::{Environment, Error, pb};
@@ -109,6 +110,14 @@ impl RawClient {
             Requests::Older => ask_master_service(master, call.clone(), request, root).boxed(),
         };
         channel.call(timeout, send).await
+    }
+
+    /// Gives a file with one chunk an empty second one, like a writer that is killed before it sends its data.
+    pub(super) async fn add_second_chunk(&mut self, file: EntryId) -> Result<(), Error> {
+        let request = Some(self.next_request());
+        let request = pb::AddChunkRequest { request, file: file.raw(), expected_count: 1, last_index: 1 };
+        let add = |mut master: Master| async move { Ok(master.add_chunk(request).await.map(drop)?) };
+        self.channels[0].call(TIMEOUT, add).await
     }
 
     /// Performs one operation. Repeats the request under its id until the outcome is known; the masters apply
