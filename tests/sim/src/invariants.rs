@@ -21,8 +21,8 @@ use crate::state_copy::StateCopy;
 const CLOCKS_APART: Duration = Duration::from_secs(6);
 /// Maximum number of violations.
 const VIOLATIONS_MAX: usize = 20;
-/// A state of n rows is checked again after n / `ROWS_PER_ENTRY` log entries. A check reads all rows, so checking after each entry
-/// would make the time of a run grow with the square of its length.
+/// A check reads the whole state, which the large snapshots of `ends` fill with thousands of rows. So its runs skip checks: after a
+/// state of n rows, the next check comes n / this many log entries later.
 const ROWS_PER_ENTRY: u64 = 256;
 
 /// The history of one group of masters.
@@ -82,7 +82,9 @@ impl Probe {
             return;
         }
         let view = StateCopy::of(&node.view());
-        history.next_check = applied + view.rows() / ROWS_PER_ENTRY;
+        if servers.plan.extra_workload == Some("ends") {
+            history.next_check = applied + view.rows() / ROWS_PER_ENTRY;
+        }
         self.checks += 1;
         if let Err(broken) = invariant::check(&view) {
             self.find(format!("the state of {} at index {applied}: {broken}", servers.plan.path_of(group)));
