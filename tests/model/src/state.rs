@@ -226,7 +226,8 @@ impl State {
         let keys = [key(0), key(1), key(2)];
         let mut order = [0, 1, 2];
         order.sort_by(|&a, &b| keys[a].cmp(&keys[b]));
-        s.permuted(order)
+        // Most steps keep the order.
+        if order == [0, 1, 2] { s } else { s.permuted(order) }
     }
 
     /// The same state with renumbered servers: server `order[i]` becomes server `i`.
