@@ -46,9 +46,9 @@ const LATE_STRIKE_TIME: Duration = Duration::from_secs(2);
 /// How long a run may be extended to get enough operations, and the polling interval.
 const OVERTIME_MAX: Duration = Duration::from_secs(60);
 const OVERTIME_STEP: Duration = Duration::from_millis(100);
-/// With a code, writers rest in most seconds. So a run goes on until each workload has had this many operations
-/// acknowledged per client, while faults could happen.
-const CODED_LOAD_PER_CLIENT: u64 = 4;
+/// With a code, writers rest in most seconds, and the parts of `mixed` compete. So such a run goes on until each workload has had
+/// this many operations acknowledged per client, while faults could happen.
+const LOAD_PER_CLIENT: u64 = 4;
 
 /// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.
 pub(crate) const DISK_BYTES: u64 = 3 << 30;
@@ -469,13 +469,13 @@ async fn drive(
         clients.spawn_on(spread.client(scene, number), &site.clients());
     }
     let recorder = &scene.recorder;
-    let (mut load_min, mut draw) = (0, Draw::Any);
-    if plan.code.is_some() {
-        // An early fault and the rests together could keep a workload from ever starting.
+    let draw = if plan.code.is_some() { Draw::EachInTurn } else { Draw::Any };
+    let mut load_min = 0;
+    if plan.code.is_some() || plan.workload == crate::workload::mixed::NAME {
+        // An early fault could keep a workload from ever starting.
         wait_for_load(|| recorder.fewest_acknowledged() >= plan.clients).await;
         recorder.reset_acknowledged();
-        load_min = plan.clients.saturating_mul(CODED_LOAD_PER_CLIENT);
-        draw = Draw::EachInTurn;
+        load_min = plan.clients.saturating_mul(LOAD_PER_CLIENT);
     }
     let struck = nemesis.fault_counts.struck.clone();
     let enough = async {

@@ -10,7 +10,7 @@ use super::{Minimum, Scene, WORKLOADS, Workload};
 use crate::history::recorder::lines_of_part;
 use crate::history::verdict::Verdict;
 
-pub(super) const NAME: &str = "mixed";
+pub(crate) const NAME: &str = "mixed";
 /// `doors` and `locks` need mounts, and `clones` and `ends` other chunks. The last two would take time from the others, and add little.
 const LEFT_OUT: [&str; 9] =
     [NAME, "doors", "locks", "clones", "ends", "large-ends", "mounted-ends", "older-names", "retry-files"];

@@ -13,7 +13,7 @@ mod groups;
 mod interfaces;
 mod lengths;
 mod locks;
-mod mixed;
+pub(crate) mod mixed;
 mod namespace;
 mod raw_client;
 mod retry;
