@@ -13,7 +13,7 @@ use crate::history::Operation;
 use crate::history::outcome::Outcome;
 use crate::history::verdict::Verdict;
 
-/// A file is a sequence of numbers.
+/// The workload's files consist of cells, each with the number of the write that stored it.
 pub(crate) const CELL_BYTES: usize = size_of::<u64>();
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

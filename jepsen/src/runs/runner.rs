@@ -46,8 +46,8 @@ const LATE_STRIKE_TIME: Duration = Duration::from_secs(2);
 /// How long a run may be extended to get enough operations, and the polling interval.
 const OVERTIME_MAX: Duration = Duration::from_secs(60);
 const OVERTIME_STEP: Duration = Duration::from_millis(100);
-/// With a code, writers rest in most seconds, and the parts of `mixed` compete. So such a run goes on until each workload has had
-/// this many operations acknowledged per client, while faults could happen.
+/// Runs with erasure coding and runs of `mixed` go on until each workload has had this many operations acknowledged per client,
+/// while faults could happen. Their clients are slow: they pause for the coding, or run many workloads at once.
 const LOAD_PER_CLIENT: u64 = 4;
 
 /// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.

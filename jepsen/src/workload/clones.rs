@@ -26,7 +26,7 @@ const ROOT: &str = "/clones";
 const WRITES_MAX: u64 = 400;
 /// Enough for several writes during the build of a large snapshot.
 const BALLAST_ENTRIES: u32 = 2048;
-/// Long enough for the masters to record the last writes.
+/// A pause of a client, long enough for the masters to record its last writes.
 const REST: Duration = Duration::from_millis(1700);
 
 pub(super) const WORKLOAD: Workload = Workload {
@@ -200,7 +200,7 @@ impl<'a> Series<'a> {
         Ok(())
     }
 
-    /// Takes a snapshot out of those that are read back, and writes its files from now on.
+    /// Continues the series in this snapshot. Renames it first, so that `finish` doesn't judge it as an unchanged snapshot.
     async fn go_on_in(&mut self, snapshot: String) -> fs::Result<()> {
         self.directory = format!("{snapshot}-clone");
         self.client.rename(snapshot, &self.directory).await?;

@@ -80,7 +80,7 @@ pub fn garbage_checksum(
         return Ok(0);
     }
     let handle = stored.chunk();
-    // Not `may_be_orphaned`: masters of all releases must give the same answer.
+    // Older masters compute this checksum too, and lack the wider rule of `may_be_orphaned`.
     if checks::are_deletions_stopped(view) || read::is_orphaned(view, handle, version)? {
         return Ok(0);
     }

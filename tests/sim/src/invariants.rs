@@ -22,7 +22,7 @@ const CLOCKS_APART: Duration = Duration::from_secs(6);
 /// Maximum number of violations.
 const VIOLATIONS_MAX: usize = 20;
 /// A check reads the whole state, which the large snapshots of `ends` fill with thousands of rows. So its runs skip checks: after a
-/// state of n rows, the next check comes n / this many log entries later.
+/// state of n rows, the next n / `ROWS_PER_ENTRY` log entries are not checked.
 const ROWS_PER_ENTRY: u64 = 256;
 
 /// The history of one group of masters.

@@ -45,8 +45,8 @@ struct WriteReports {
     searched_idle: ChunkHandle,
 }
 
-/// Whether the lease of a chunk must be revoked before its watch ends. After that, only the version and the length of the file tell
-/// whether a replica with a damaged log is complete.
+/// Whether a chunk needs a new version before the masters stop tracking its writes. From then on, they recognise an incomplete
+/// replica only by an old version or a short length. Revoking the lease gives the chunk that version.
 // Guard overwrite_lost_unnoticed: a replica that has lost an overwrite has the right length.
 fn needs_new_version(chunk: &Chunk, primary: &pb::InspectReplicaReply) -> bool {
     // A chunk that was shared may be shorter than its file says, so its length proves nothing.
@@ -196,7 +196,7 @@ impl Lengths {
             match self.inspect_whole_replica(reign, &chunk).await {
                 Ok(replica) if !needs_new_version(&chunk, &replica) => Ok(()),
                 Ok(_) | Err(_) => self.grants.revoke_lease(reign, handle).await.map_err(|error| {
-                    tracing::debug!(%handle, %error, "lease of a finished file not revoked yet");
+                    tracing::debug!(%handle, %error, "revoking a lease before a rename failed: the client will retry");
                     Error::GrantPending { handle }
                 }),
             }

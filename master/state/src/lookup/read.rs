@@ -122,14 +122,16 @@ pub fn is_orphaned(view: &dyn View, stored: ChunkHandle, version: ChunkVersion) 
     is_orphaned_by(view, stored, |last, next| last < version && version < next)
 }
 
-/// Whether a piece is kept and listed as an orphan. A chunk remembers only the last leap of its version, so a piece from before
-/// an earlier leap counts too. It may also be merely stale, if its server was away during both.
+/// Like [`is_orphaned`], but also true for a piece that may have become an orphan at an earlier restart of all masters.
+///
+/// A chunk's version jumps after each such restart, and only the last jump is stored. So all pieces from before an earlier jump
+/// count, although some are merely stale.
 pub fn may_be_orphaned(
     view: &dyn View,
     stored: ChunkHandle,
     version: ChunkVersion,
 ) -> Result<bool, Rejected> {
-    // A leap passes the versions of a lost period by more than this, unless it follows that period within a second.
+    // Versions this far apart have a jump between them: its target grows by about this much each second.
     const LEAP_MIN: u64 = 1 << 16;
     let is_before_leap = |last: ChunkVersion| {
         version != ChunkVersion::NONE && last.raw().saturating_sub(version.raw()) >= LEAP_MIN
@@ -137,7 +139,7 @@ pub fn may_be_orphaned(
     is_orphaned_by(view, stored, |last, next| (last < version && version < next) || is_before_leap(last))
 }
 
-/// `is_passed` gets the versions before and after the chunk's last leap.
+/// `is_passed` gets the chunk's versions before and after their last jump, and says whether the piece's version was skipped.
 fn is_orphaned_by(
     view: &dyn View,
     stored: ChunkHandle,
