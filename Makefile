@@ -204,7 +204,7 @@ posix: setup-tests build
 lint = if command -v $(1) >/dev/null; then $(1) $(2); else tests/prerequisites/skip $(1) "needs the program $(1)"; fi
 SCRIPTS = .ci/run .ci/rustc .ci/setup tests/run tests/release-check tests/runner/find-tests tests/runner/one-test tests/runner/results.sh
 SCRIPTS += tests/prerequisites/skip tests/releases/build tests/s3_clients/ceph deploy/check-install deploy/run-tour docs/site/build
-SCRIPTS += hadoop/build hadoop/install hadoop/run
+SCRIPTS += tests/releases/store-clusters hadoop/build hadoop/install hadoop/run
 # What `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses clippy's results instead of checking our crates again.
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver"
 AS_CLIPPY += CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__

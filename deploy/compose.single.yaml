@@ -12,6 +12,7 @@ services:
       # Without a value, gfs makes a secret, and prints it once in the log.
       GFS_S3_SECRET: ${GFS_S3_SECRET:-}
       GFS_S3_BUCKETS: photos,backups
+      GFS_PRIVATE_BUCKETS: "on"
     ports: ["9000:9000"]
     volumes: ["s3:/data"]
 

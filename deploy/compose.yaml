@@ -4,6 +4,7 @@
 #   podman compose -f deploy/compose.yaml run --rm create     # once: makes the cluster
 #   podman compose -f deploy/compose.yaml up -d
 #   podman compose -f deploy/compose.yaml run --rm login      # once: logs the client in, and invites the chunkservers
+#   podman compose -f deploy/compose.yaml run --rm client set / private=on      # once: closes new buckets to other users
 #   podman compose -f deploy/compose.yaml run --rm client cluster status
 #
 # After a reboot the containers start again if `podman-restart.service` is enabled.

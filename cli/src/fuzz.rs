@@ -1,5 +1,5 @@
-//! Fuzz targets of this crate: flags, settings files, encrypted backups, and replies of masters. `fuzz/src/lib.rs` explains how
-//! they run.
+//! Fuzz targets of this crate: flags, settings files, access files, encrypted backups, and replies of masters.
+//! `fuzz/src/lib.rs` explains how they run.
 
 use gfs_client::{CheckChunksReply, ClusterStatusReply};
 use gfs_fuzz::{Dice, Target};
@@ -19,6 +19,7 @@ const TARGETS: &[Target] = &[
     Target::new("settings", settings).holding(2 << 20),
     Target::new("clusters", clusters),
     Target::new("age", crate::cmd::backup::encryption::fuzz::backups),
+    Target::new("access_files", crate::cmd::access::access_file::fuzz::access_files),
 ];
 
 /// Maximum number of servers whose JSON is compared with the master's reply.

@@ -136,6 +136,8 @@ gateway:
   root: /buckets
   # Buckets that are made if they are missing.
   buckets: []
+  # Close new buckets to other users.
+  privateBuckets: false
   service:
     type: ClusterIP
     port: 9000
@@ -152,11 +154,22 @@ gateway:
   podLabels: {}
   extraArgs: []
 
+# Users, keys and buckets, which a Job applies at each installation and upgrade.
+access:
+  # The text of an access file: --set-file access.file=access.toml
+  file: ""
+  # A Secret of yours. Its entries lie beside that file, for secret-file and policy-file.
+  secret: ""
+  # A Secret of yours whose entries are variables, for secret-env.
+  envSecret: ""
+
 # The web UI, at port 7080 of the Service RELEASE-ui. Users log in with their tokens.
 ui:
   enabled: false
   # The address of your Ingress, such as https://gfs.example.com. Empty for kubectl port-forward.
   url: ""
+  # The addresses or ranges of your Ingress's pods, so that the log names the real clients.
+  proxies: []
   resources:
     requests: {cpu: 10m, memory: 128Mi}
   nodeSelector: {}

@@ -7,19 +7,26 @@
 //! Older gateways ignore policies. So the first `Deny` moves all keys to `HIDDEN_DIRECTORY`, and puts a file in the
 //! place of [`DIRECTORY`]. Older programs then find no key, and can't make one.
 
+mod storing;
+
 use std::fmt;
 use std::time::SystemTime;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use gfs_client::fs::{At, Attributes, Cause, Changes, Error, Gfs, New, Result, User, UserKind};
 use gfs_proto::access::expiry::{EXPIRING_KEY_RECORD, KEY_DIRECTORIES, to_system_time, to_unix_ms};
-use gfs_proto::path::FilePath;
 use gfs_proto::random::{Random, SystemRandom};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::storing::create_with_any_secret;
+pub use self::storing::{
+    Outcome, StoredKey, change, create, create_for_user, create_with, create_with_id, remove, remove_of_user,
+    renew, renew_with_user, store, validate, validate_id, validate_secret,
+};
 use crate::error::{failed_with, retry_on_conflict};
-use crate::mapping::stored_metadata::{decode_record, encode_record};
-use crate::policy::document::{self, Subject};
+use crate::mapping::stored_metadata::decode_record;
+use crate::policy::document;
+use crate::policy::stored::PolicyRecord;
 
 /// The reserved directory that contains the keys, until a bucket's policy has a `Deny`.
 pub const DIRECTORY: &str = KEY_DIRECTORIES[0];
@@ -36,14 +43,15 @@ const RECORD: &str = "trusted.gfs.key";
 /// Used instead of [`RECORD`] for a key that belongs to a user, so that older gateways don't find the key. They
 /// would ignore its user, and serve its requests with the gateway's own rights.
 const USER_RECORD: &str = "trusted.gfs.key.user";
+/// Used for a key that expires with its user. Older gateways would let it outlast the user.
+const WITH_USER_RECORD: &str = "trusted.gfs.key.with-user";
 /// A key is in one of these attributes. The others are missing or empty.
-const RECORDS: [&str; 3] = [EXPIRING_KEY_RECORD, USER_RECORD, RECORD];
+const RECORDS: [&str; 4] = [WITH_USER_RECORD, EXPIRING_KEY_RECORD, USER_RECORD, RECORD];
 /// Letters for ids and secrets. None needs quotes in a shell, and no two look alike.
 const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 const ID_PREFIX: &str = "GFS";
 const ID_LETTERS: usize = 17;
 const SECRET_LETTERS: usize = 40;
-const GRANTS_MAX: usize = 100;
 
 /// What a key may do with a path and everything below it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -69,6 +77,11 @@ pub struct KeyUser {
 }
 
 impl KeyUser {
+    /// The user whose rights the `Allow` of a policy lends; `None` for those of the gateway.
+    pub(crate) fn lender_of(policy: &PolicyRecord) -> Option<Self> {
+        policy.lender.clone().map(|name| Self { name, uid: policy.owner })
+    }
+
     pub(crate) fn is(&self, user: &User) -> bool {
         user.name == self.name && user.uid == self.uid && user.kind == UserKind::User
     }
@@ -102,13 +115,49 @@ pub struct FullKey {
     pub policy: Option<String>,
     /// When the key expires, by the clock of each gateway; `None` for never.
     pub expires: Option<SystemTime>,
+    /// Whether the key expires with the token of its user. Such a key has no date of its own.
+    pub ends_with_user: bool,
     /// Whether older gateways can't find the key, because some bucket has had a `Deny`.
     pub(crate) is_hidden: bool,
 }
 
 impl FullKey {
+    /// Whether the key's own date has passed.
     pub fn has_expired(&self) -> bool {
         self.expires.is_some_and(|date| date <= SystemTime::now())
+    }
+
+    /// Whether the key has expired with its user, whose token has this date.
+    pub fn has_expired_with(&self, user_expires: Option<SystemTime>) -> bool {
+        self.ends_with_user && user_expires.is_some_and(|date| date <= SystemTime::now())
+    }
+
+    /// What [`store`] needs to make this key again.
+    pub fn to_new(&self) -> NewKey {
+        let mut grants = self.key.grants.clone();
+        for path in &self.managed {
+            if let Some(implied) = grants.iter().rposition(|grant| grant.write && grant.path == *path) {
+                grants.remove(implied);
+            }
+        }
+        NewKey {
+            grants,
+            managed: self.managed.clone(),
+            policy: self.policy.clone(),
+            user: self.key.user.as_ref().map(|user| user.name.clone()),
+            expires: self.expires,
+            ends_with_user: self.ends_with_user,
+        }
+    }
+
+    /// Whether the key has these rights, this date, and a user of this name.
+    pub fn is_like(&self, new: &NewKey) -> bool {
+        self.key.grants == new.all_grants()
+            && self.managed == new.managed
+            && self.policy.as_deref() == new.policy.as_deref().map(document::without_bom)
+            && self.key.user.as_ref().map(|user| &user.name) == new.user.as_ref()
+            && self.expires.map(to_unix_ms) == new.expires.map(to_unix_ms)
+            && self.ends_with_user == new.ends_with_user
     }
 
     /// Whether the grants let the key change the settings of the bucket at this path.
@@ -128,11 +177,20 @@ pub struct NewKey {
     /// The name of the user for whom the key acts.
     pub user: Option<String>,
     pub expires: Option<SystemTime>,
+    pub ends_with_user: bool,
+}
+
+impl NewKey {
+    /// The grants, with one to write each managed path.
+    fn all_grants(&self) -> Vec<Grant> {
+        let implied = self.managed.iter().map(|path| Grant { path: path.clone(), write: true });
+        self.grants.iter().cloned().chain(implied).collect()
+    }
 }
 
 /// Older gateways skip `managed` and `policy`. Both only add to the grants, so these gateways allow no more.
-#[derive(Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(PartialEq, Debug))]
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Debug))]
 pub(crate) struct KeyRecord {
     pub(crate) secret: String,
     pub(crate) grants: Vec<Grant>,
@@ -144,16 +202,25 @@ pub(crate) struct KeyRecord {
     pub(crate) policy: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) expires_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ends_with_user: bool,
 }
 
 impl KeyRecord {
     /// The attribute that gateways read only if they know all limits of this key.
     fn attribute(&self) -> &'static str {
         match (self.expires_ms, &self.user) {
+            _ if self.ends_with_user => WITH_USER_RECORD,
             (Some(_), _) => EXPIRING_KEY_RECORD,
             (None, Some(_)) => USER_RECORD,
             (None, None) => RECORD,
         }
+    }
+
+    fn set_rights(&mut self, new: &NewKey) {
+        self.grants = new.all_grants();
+        self.managed.clone_from(&new.managed);
+        self.policy = new.policy.as_deref().map(|text| document::without_bom(text).to_owned());
     }
 
     fn of_file(file: &Attributes) -> Option<Self> {
@@ -163,10 +230,10 @@ impl KeyRecord {
     }
 
     fn into_key(self, id: String, created: SystemTime, directory: &str) -> FullKey {
-        let Self { secret, grants, user, managed, policy, expires_ms } = self;
+        let Self { secret, grants, user, managed, policy, expires_ms, ends_with_user } = self;
         let expires = expires_ms.map(to_system_time);
         let key = Key { id, secret, grants, user, created };
-        FullKey { key, managed, policy, expires, is_hidden: directory == HIDDEN_DIRECTORY }
+        FullKey { key, managed, policy, expires, ends_with_user, is_hidden: directory == HIDDEN_DIRECTORY }
     }
 }
 
@@ -175,99 +242,20 @@ pub(crate) fn is_at_or_above(above: &str, path: &str) -> bool {
     path.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Makes a key with these rights.
-pub async fn create(fs: &Gfs, grants: Vec<Grant>) -> Result<Key> {
-    Ok(create_with(fs, NewKey { grants, ..NewKey::default() }).await?.key)
-}
-
-/// Makes a key that acts for a user. Its rights are `grants`, limited by the user's own permissions.
-pub async fn create_for_user(fs: &Gfs, grants: Vec<Grant>, name: &str) -> Result<Key> {
-    Ok(create_with(fs, NewKey { grants, user: Some(name.to_owned()), ..NewKey::default() }).await?.key)
-}
-
-/// Makes a key with grants, or with a policy.
-pub async fn create_with(fs: &Gfs, new: NewKey) -> Result<FullKey> {
-    let NewKey { mut grants, managed, policy, user, expires } = new;
-    grants.extend(managed.iter().map(|path| Grant { path: path.clone(), write: true }));
-    match &policy {
-        Some(_) if !grants.is_empty() => {
-            return Err(Cause::bad_argument("a key has either a policy or rights for paths").into());
-        }
-        Some(text) => {
-            document::parse_new(text, Subject::Key)
-                .map_err(|refusal| Cause::bad_argument(refusal.to_string()))?;
-        }
-        None if grants.is_empty() || grants.len() > GRANTS_MAX => {
-            return Err(Cause::bad_argument(format!("a key needs 1 to {GRANTS_MAX} rights")).into());
-        }
-        None => {}
-    }
-    for grant in &grants {
-        FilePath::parse(&grant.path).map_err(|reason| Cause::bad_path(&grant.path, reason))?;
-    }
-    let user = match user {
-        Some(name) => Some(find_ordinary_user(fs, &name).await?),
-        None => None,
-    };
-    let policy = policy.map(|text| document::without_bom(&text).to_owned());
-    let expires_ms = expires.map(|date| to_unix_ms(date).raw());
-    let record = KeyRecord { secret: random_secret(), grants, user, managed, policy, expires_ms };
-    store_key(fs, random_id(), record).await
-}
-
-/// Makes a key whose id and secret the caller has chosen.
-pub(crate) async fn create_with_secret(fs: &Gfs, id: &str, secret: &str, grants: Vec<Grant>) -> Result<Key> {
-    if !is_valid_key_id(id) {
-        return Err(Cause::bad_argument(format!("{id:?} can't be the id of a key")).into());
-    }
-    let record = KeyRecord { secret: secret.to_owned(), grants, ..KeyRecord::default() };
-    Ok(store_key(fs, id.to_owned(), record).await?.key)
-}
-
-async fn find_ordinary_user(fs: &Gfs, name: &str) -> Result<KeyUser> {
-    let user = fs.admin().list_users().await?.into_iter().find(|user| user.name == name);
-    let user = user.ok_or_else(|| Cause::NotFound { what: format!("user {name:?}") })?;
-    if user.kind != UserKind::User {
-        let kind = user.kind.name();
-        return Err(Cause::bad_argument(format!(
-            "{name} is of the kind {kind}: keys act only for ordinary users"
-        ))
-        .into());
-    }
-    if user.directory.is_some() {
-        let what = format!(
-            "{name} is confined to a directory, and can have no keys: make one with paths, and without this user"
-        );
-        return Err(Cause::bad_argument(what).into());
-    }
-    Ok(KeyUser { name: user.name, uid: user.uid })
-}
-
-async fn store_key(fs: &Gfs, id: String, record: KeyRecord) -> Result<FullKey> {
-    let changes = Changes::new().mode(0o600).extended(record.attribute(), encode_record(&record));
-    let (created, directory) = retry_on_conflict(ATTEMPTS, keys_keep_changing, || async {
-        let directory = match make_private_directory(fs, DIRECTORY).await {
-            Err(error) if failed_with!(error, AlreadyExists | NotADirectory) => {
-                make_private_directory(fs, HIDDEN_DIRECTORY).await.map(|()| HIDDEN_DIRECTORY)?
-            }
-            made => made.map(|()| DIRECTORY)?,
-        };
-        match fs.make(format!("{directory}/{id}"), New::file().changes(changes.clone())).await {
-            // The keys have just been hidden.
-            Err(error) if failed_with!(error, NotFound | NotADirectory) => Ok(None),
-            made => Ok(Some((made?.created, directory))),
-        }
-    })
-    .await?;
-    Ok(record.into_key(id, created, directory))
-}
-
 async fn make_private_directory(fs: &Gfs, path: &str) -> Result<()> {
     fs.make(path, New::directory().parents().changes(Changes::new().mode(0o700))).await.map(drop)
 }
 
 fn keys_keep_changing() -> Error {
     Cause::unavailable(format!("other programs keep changing {DIRECTORY}: try again")).into()
+}
+
+/// Whether some bucket has had a `Deny`, so that the keys have moved.
+pub(crate) async fn are_hidden(fs: &Gfs) -> Result<bool> {
+    match fs.attributes(HIDDEN_DIRECTORY).await {
+        Err(error) if failed_with!(error, NotFound) => Ok(false),
+        found => found.map(|_| true),
+    }
 }
 
 /// Makes all present and future keys unknown to the gateways of releases without policies.
@@ -316,24 +304,37 @@ pub async fn find_full(fs: &Gfs, id: &str) -> Result<Option<FullKey>> {
     Ok(find_even_if_expired(fs, id).await?.filter(|key| !key.has_expired()))
 }
 
-pub(crate) async fn find_even_if_expired(fs: &Gfs, id: &str) -> Result<Option<FullKey>> {
+pub async fn find_even_if_expired(fs: &Gfs, id: &str) -> Result<Option<FullKey>> {
+    let into_key = |KeyFile { attributes, directory, record }| {
+        record.into_key(attributes.name, attributes.created, directory)
+    };
+    Ok(find_file(fs, id).await?.map(into_key))
+}
+
+/// A key as it is stored.
+struct KeyFile {
+    attributes: Attributes,
+    directory: &'static str,
+    record: KeyRecord,
+}
+
+async fn find_file(fs: &Gfs, id: &str) -> Result<Option<KeyFile>> {
     for directory in DIRECTORIES.into_iter().filter(|_| is_valid_key_id(id)) {
         let found = fs.attributes_with_extended(format!("{directory}/{id}"), &RECORDS).await;
-        if let Some(key) = key_from_lookup(found, directory)? {
-            return Ok(Some(key));
+        if let Some(file) = key_from_lookup(found, directory)? {
+            return Ok(Some(file));
         }
     }
     Ok(None)
 }
 
 /// A failed lookup doesn't mean that the key is gone: removing a user must not overlook it.
-fn key_from_lookup(found: Result<Attributes>, directory: &str) -> Result<Option<FullKey>> {
-    let file = match found {
+fn key_from_lookup(found: Result<Attributes>, directory: &'static str) -> Result<Option<KeyFile>> {
+    let attributes = match found {
         Err(error) if failed_with!(error, NotFound | NotADirectory) => return Ok(None),
         found => found?,
     };
-    let record = KeyRecord::of_file(&file);
-    Ok(record.map(|record| record.into_key(file.name, file.created, directory)))
+    Ok(KeyRecord::of_file(&attributes).map(|record| KeyFile { attributes, directory, record }))
 }
 
 /// All keys, also those that have expired.
@@ -358,59 +359,11 @@ pub fn list_full(fs: &Gfs) -> BoxStream<'static, Result<FullKey>> {
     keys.boxed()
 }
 
-/// Sets when a key expires, also if it has expired; `None` for never. Its secret stays.
-pub async fn renew(fs: &Gfs, id: &str, expires: Option<SystemTime>) -> Result<()> {
-    for directory in DIRECTORIES.into_iter().filter(|_| is_valid_key_id(id)) {
-        match renew_file(fs, format!("{directory}/{id}"), expires).await {
-            Err(error) if failed_with!(error, NotFound | NotADirectory) => {}
-            renewed => return renewed,
-        }
-    }
-    Err(Cause::NotFound { what: format!("key {id:?}") }.into())
-}
-
-async fn renew_file(fs: &Gfs, path: String, expires: Option<SystemTime>) -> Result<()> {
-    let file = fs.attributes_with_extended(path.clone(), &RECORDS).await?;
-    let mut record = KeyRecord::of_file(&file).ok_or_else(|| Cause::NotFound { what: path.clone() })?;
-    record.expires_ms = expires.map(|date| to_unix_ms(date).raw());
-    // Empty the other attributes in the same step, so that no older gateway finds the key without its date.
-    let mut changes = Changes::new().extended(record.attribute(), encode_record(&record));
-    for other in RECORDS.into_iter().filter(|name| *name != record.attribute()) {
-        changes = changes.extended(other, "");
-    }
-    fs.change(path, changes).if_id(file.id).await.map(drop)
-}
-
-/// Removes a key for good. Gateways still accept the key for some seconds.
-pub async fn remove(fs: &Gfs, id: &str) -> Result<()> {
-    if !is_valid_key_id(id) {
-        return Err(Cause::NotFound { what: format!("key {id:?}") }.into());
-    }
-    let remove_in = |directory: &str| fs.remove(format!("{directory}/{id}")).only_file().forever();
-    match remove_in(DIRECTORY).await {
-        Err(error) if failed_with!(error, NotFound | NotADirectory) => remove_in(HIDDEN_DIRECTORY).await,
-        removed => removed,
-    }
-}
-
-/// Removes all keys of a user, and returns their number.
-pub async fn remove_of_user(fs: &Gfs, name: &str) -> Result<usize> {
-    let mut keys = list(fs);
-    let mut count = 0;
-    while let Some(key) = keys.next().await.transpose()? {
-        if key.user.is_some_and(|user| user.name == name) {
-            remove(fs, &key.id).await?;
-            count += 1;
-        }
-    }
-    Ok(count)
-}
-
 /// Whether this text is a valid key id, which can be used safely in a path.
 pub fn is_valid_key_id(text: &str) -> bool {
     (3..=128).contains(&text.len())
-        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && text.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_.@".contains(&letter))
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_')
+        && text.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_.@+".contains(&letter))
 }
 
 pub fn random_id() -> String {
@@ -428,6 +381,7 @@ fn random_letters(count: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mapping::stored_metadata::encode_record;
 
     fn key(grants: &[(&str, bool)]) -> Key {
         let grants = grants.iter().map(|(path, write)| Grant { path: (*path).to_owned(), write: *write });
@@ -459,11 +413,14 @@ mod tests {
         let expiring = KeyRecord { expires_ms: Some(9), ..KeyRecord::default() };
         assert_eq!(encode_record(&expiring), r#"{"secret":"","grants":[],"expires_ms":9}"#);
         assert_eq!(expiring.attribute(), "trusted.gfs.key.expiring");
+        let following = KeyRecord { ends_with_user: true, ..KeyRecord::default() };
+        assert_eq!(encode_record(&following), r#"{"secret":"","grants":[],"ends_with_user":true}"#);
+        assert_eq!(following.attribute(), "trusted.gfs.key.with-user");
     }
 
     #[test]
     fn ids_are_checked_and_secrets_are_not_printed() {
-        assert!([&random_id(), "minio-admin", "a_b.c@d"].into_iter().all(is_valid_key_id));
+        assert!([&random_id(), "minio-admin", "_a.b+c@d"].into_iter().all(is_valid_key_id));
         assert!(["", "a/b", "..", "...", "-ab", "ab\n"].iter().all(|bad| !is_valid_key_id(bad)));
         assert!(!format!("{:?}", key(&[("/", true)])).contains("hidden"));
     }

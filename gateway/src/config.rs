@@ -51,6 +51,8 @@ pub struct Config {
     pub disks_encrypted: bool,
     /// The peers whose `X-Forwarded-For` and `X-Forwarded-Proto` policies believe.
     pub proxies: Vec<Network>,
+    /// The URLs of web UIs with a login. Answers that may have the origin of one are sandboxed.
+    pub web_ui_urls: Vec<String>,
 }
 
 impl Config {
@@ -71,6 +73,7 @@ impl Config {
             cors: CorsDefault::Signed,
             disks_encrypted: false,
             proxies: Vec::new(),
+            web_ui_urls: Vec::new(),
         }
     }
 

@@ -8,6 +8,7 @@
 
 pub mod access_keys;
 mod auth;
+pub mod bucket_configuration;
 mod config;
 mod error;
 pub mod expiry;
@@ -23,7 +24,9 @@ mod notification_rules;
 pub mod object_metadata;
 mod operations;
 mod policy;
+pub mod private_buckets;
 pub mod public_access;
+pub mod readers;
 pub mod root_key;
 mod s3s_fixes;
 pub mod settings;
@@ -44,6 +47,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use crate::access_keys as keys;
+pub use crate::auth::origin::client_address;
 pub use crate::config::{CertificateSource, Config, CorsDefault, TlsVersion};
 pub use crate::http::https::{tls_from_files, tls_from_source};
 pub use crate::mapping::object_paths::is_bucket_name;
@@ -59,6 +63,7 @@ use crate::http::health_paths::HealthChecks;
 use crate::http::https::Https;
 pub use crate::http::monitoring_port::Pages;
 use crate::http::routing::Router;
+use crate::http::sandbox::Sandbox;
 use crate::http::server::Server;
 use crate::mapping::object_paths::BucketRoot;
 use crate::metrics::Metrics;
@@ -80,6 +85,7 @@ pub async fn run(
     stop: CancellationToken,
 ) -> Result<()> {
     config.validate()?;
+    let sandbox = Sandbox::new(&config.web_ui_urls, &config.domains)?;
     let fs = connect(&config, TIMEOUT).await?;
     let long_timeout_fs = connect(&config, LONG_TIMEOUT).await?;
     Door::share_latencies(&fs, &[&long_timeout_fs]);
@@ -108,16 +114,7 @@ pub async fn run(
     let metrics = Arc::new(Metrics::new()?);
     let _upkeep = AbortOnDropHandle::new(tokio::spawn(metrics.clone().run_upkeep()));
     let memory = MemoryPool::new(config.memory);
-    let store = ObjectStore {
-        root: root.clone(),
-        fs: fs.clone(),
-        long_timeout_fs,
-        memory,
-        acting: None,
-        confinement: None,
-        guarded: Arc::default(),
-        new_objects_in_a_row: 0.into(),
-    };
+    let store = ObjectStore::new(root.clone(), fs.clone(), long_timeout_fs, memory);
     let settings = SettingsCache::new(&fs, &root);
     let gateway =
         Arc::new(Gateway { store, metrics: metrics.clone(), settings, missing_version_action: None });
@@ -146,8 +143,15 @@ pub async fn run(
         tokio::spawn(pages.serve(listener, stop.clone()));
     }
     let connections = Arc::new(Semaphore::new(config.connections));
-    let server =
-        Arc::new(Server { router, metrics, interface: interface.clone(), checks, connections, https });
+    let server = Arc::new(Server {
+        router,
+        metrics,
+        interface: interface.clone(),
+        checks,
+        connections,
+        https,
+        sandbox,
+    });
 
     let expiring = tokio::spawn(
         Schedule::new(gateway.clone(), users.clone(), config.expiry_rate, config.expiry_follows_backlog)

@@ -14,6 +14,7 @@ use crate::policy::document::{self, RESOURCE_PREFIX, Refusal, Subject};
 use crate::policy::statement::{Policy, Statement};
 use crate::policy::stored::{BucketPolicy, PolicyRecord};
 use crate::settings::{self, Settings, SettingsError};
+use crate::storage::confinement::Audience;
 use crate::storage::file_permissions::{Right, others_may};
 
 /// What a bucket's policy allows to everybody.
@@ -144,13 +145,27 @@ async fn find_principals(fs: &Gfs, rules: &Policy) -> Result<BTreeMap<String, u3
     Ok(found)
 }
 
-fn check_others_can_enter(target: Target<'_>) -> Result<(), PolicyError> {
-    if others_may(target.directory, Right::Search) {
-        return Ok(());
+/// Refuses to publish a bucket that was hidden on purpose. Returns whether the policy must pass a closed directory.
+fn check_can_be_published(target: Target<'_>, old: Option<&BucketPolicy>) -> Result<bool, PolicyError> {
+    let Target { path, directory } = target;
+    let was_closed = old.is_some_and(|old| old.record.publishes_closed_bucket());
+    if others_may(directory, Right::Search) {
+        return Ok(false);
     }
+    // Guard hidden_bucket: a program that stores the policy again must not undo the `chmod` that has hidden the bucket.
+    let was_hidden = !was_closed
+        && old.is_some_and(|old| old.rules.statements.iter().any(Statement::is_allow_for_everybody));
+    let has_group = Audience::EverybodyInClosedBucket.passes_bucket(directory, Right::Search);
+    if has_group && !was_hidden {
+        return Ok(true);
+    }
+    let chmod = if has_group { String::new() } else { format!(" `gfs chmod 750 {path}`") };
+    let off = if was_hidden { format!(" `gfs set {path} public=off`") } else { String::new() };
+    let and = if chmod.is_empty() || off.is_empty() { "" } else { " and" };
     Err(PolicyError::Malformed(format!(
-        "the mode {:o} hides the bucket from others, and so from the public: `gfs chmod 755 {}` opens it",
-        target.directory.mode, target.path
+        "the mode {:o} hides the bucket from others, and so from the public: `gfs chmod 755 {path}` opens it, also to \
+         all users. To publish it only through S3, run{chmod}{and}{off} first",
+        directory.mode
     )))
 }
 
@@ -161,16 +176,17 @@ pub(crate) async fn prepare(
     text: &str,
     rules: &Policy,
 ) -> Result<BucketPolicy, PolicyError> {
-    if rules.statements.iter().any(Statement::is_allow_for_everybody) {
-        check_others_can_enter(target)?;
-    }
-    let record = PolicyRecord {
+    let is_for_everybody = rules.statements.iter().any(Statement::is_allow_for_everybody);
+    let is_closed = is_for_everybody
+        && check_can_be_published(target, settings::read(fs, target.directory.id).await?.policy.as_ref())?;
+    let mut record = PolicyRecord {
         text: document::without_bom(text).to_owned(),
         bucket: target.name().to_owned(),
         owner: target.directory.owner.unwrap_or(0),
         lender: if rules.has_allow() { find_lender(fs, target).await? } else { None },
         users: find_principals(fs, rules).await?,
     };
+    record.set_publishes_closed_bucket(is_closed);
     Ok(record.try_into()?)
 }
 
@@ -190,7 +206,8 @@ fn document_of(statements: &[Value]) -> String {
 /// What the settings of the bucket with this directory allow to everybody.
 pub fn of_settings(directory: &Attributes, settings: &Settings) -> PublicAccess {
     let is_on = |policy: &&BucketPolicy| {
-        policy.record.owner == directory.owner.unwrap_or(0) && others_may(directory, Right::Search)
+        policy.record.owner == directory.owner.unwrap_or(0)
+            && Audience::everybody(Some(&policy.record)).passes_bucket(directory, Right::Search)
     };
     let Some(policy) = settings.policy.as_ref().filter(is_on) else { return PublicAccess::Off };
     let mut allows = policy.rules.statements.iter().filter(|statement| {
@@ -223,7 +240,7 @@ pub async fn set(fs: &Gfs, bucket_path: &str, is_readable: bool) -> Result<(), P
         )));
     }
     let lender = match is_readable {
-        true => Some(check_others_can_enter(target).and(find_lender(fs, target).await)?),
+        true => Some(find_lender(fs, target).await?),
         false => None,
     };
     let edit = |settings: &mut Settings| {
@@ -232,10 +249,12 @@ pub async fn set(fs: &Gfs, bucket_path: &str, is_readable: bool) -> Result<(), P
             return Err(PolicyError::Blocked);
         }
         let old = settings.policy.take();
+        let is_closed = is_readable && check_can_be_published(target, old.as_ref())?;
         let mut statements = old.as_ref().map(private_statements).unwrap_or_default();
         let mut record = old
             .map(|old| old.record)
             .unwrap_or_else(|| PolicyRecord { bucket: target.name().to_owned(), ..PolicyRecord::default() });
+        record.set_publishes_closed_bucket(is_closed);
         if let Some(lender) = &lender {
             statements.push(read_statement(&record.bucket));
             (record.owner, record.lender) = (directory.owner.unwrap_or(0), lender.clone());

@@ -6,7 +6,7 @@ use gfs_client::fs::{At, Cause, Changes, Error, Gfs, New, Result};
 use gfs_proto::path::FilePath;
 use ring::digest::{SHA256, digest};
 
-use crate::access_keys::{self, Grant, Key};
+use crate::access_keys::{self, Grant, Key, NewKey};
 use crate::error::failed_with;
 use crate::mapping::object_paths::{UPLOADS, is_bucket_name};
 use crate::mapping::stored_metadata::{decode_record, encode_record};
@@ -64,7 +64,7 @@ pub async fn check_reach(fs: &Gfs, root: &str, path: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes this the root key, and removes the former one. Another key with this id is replaced.
+/// Makes this the root key, and removes the former one with its share links. Another key with this id is replaced.
 ///
 /// Repeat the call after an interruption. The record names each root key from before it is stored until after it is
 /// removed, so none is forgotten.
@@ -78,10 +78,11 @@ pub async fn replace(fs: &Gfs, id: &str, secret: &str) -> Result<()> {
     fs.make(DIRECTORY, New::directory().parents()).await?;
     fs.change(DIRECTORY, Changes::new().extended(RECORD, encode_record(&id))).await?;
     let everything = Grant { path: "/".to_owned(), write: true };
-    access_keys::create_with_secret(fs, id, secret, vec![everything]).await.map(drop)
+    let new = NewKey { grants: vec![everything], ..NewKey::default() };
+    access_keys::create_with_any_secret(fs, id, secret, new).await.map(drop)
 }
 
-async fn recorded_id(fs: &Gfs) -> Result<Option<String>> {
+pub(crate) async fn recorded_id(fs: &Gfs) -> Result<Option<String>> {
     match fs.attributes_with_extended(DIRECTORY, &[RECORD]).await {
         Ok(directory) => Ok(decode_record(&directory, RECORD)),
         Err(error) if failed_with!(error, NotFound) => Ok(None),

@@ -167,13 +167,14 @@ impl AuditLog {
             return;
         }
         // Until the cluster is secured, unauthenticated callers can change files. Never rate-limit those lines.
-        let is_limited = matches!(call.caller, Caller::Stranger | Caller::Invited(_))
-            && !(is_change && matches!(result, Outcome::Ok | Outcome::Unknown));
+        let is_limited = matches!(call.caller, Caller::Link(_))
+            || (matches!(call.caller, Caller::Stranger | Caller::Invited(_))
+                && !(is_change && matches!(result, Outcome::Ok | Outcome::Unknown)));
         let skipped = if is_limited { self.strangers.lock().admit(self.clock.moment()) } else { Some(0) };
         let Some(skipped) = skipped else { return };
         let limit = if is_limited { STRANGER_TEXT_CHARS_MAX } else { TEXT_CHARS_MAX };
         let (user, server) = match &call.caller {
-            Caller::Stranger => (None, None),
+            Caller::Stranger | Caller::Link(_) => (None, None),
             Caller::User(user) => (Some(user), None),
             Caller::Invited(role) => (None, Some(format!("invited {}", role.name()))),
             Caller::Server(server) => (None, Some(format!("{} {:?}", server.role.name(), server.key))),

@@ -54,6 +54,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "versions.proto",
         "volumes.proto",
         "events.proto",
+        "sharing.proto",
     ];
     for file in files {
         println!("cargo::rerun-if-changed={FOLDER}/{file}");

@@ -45,12 +45,20 @@ impl Mounted {
     /// # Errors
     /// `gfs mount` fails or hangs.
     pub fn at(cluster: &Cluster, point: &Path, flags: &[&str]) -> Result<Self> {
+        let mut command = cluster.gfs(&["mount"])?;
+        command.args(flags);
+        Self::with_command(command, point, &cluster.directory().join("logs"))
+    }
+    /// Runs a `gfs mount` that lacks only its mount point, with its output in the folder `logs`. Needs [`Need::Fuse`].
+    ///
+    /// # Errors
+    /// `gfs mount` fails or hangs.
+    pub fn with_command(mut command: Command, point: &Path, logs: &Path) -> Result<Self> {
         static NEXT: AtomicUsize = AtomicUsize::new(1);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let log = cluster.directory().join(format!("logs/mount-{number}.stderr"));
+        let log = logs.join(format!("mount-{number}.stderr"));
         let stdout = log.with_extension("stdout");
-        let mut command = cluster.gfs(&["mount"])?;
-        command.args(flags).arg(point).stdin(Stdio::null());
+        command.arg(point).stdin(Stdio::null());
         command.stdout(std::fs::File::create(&stdout)?).stderr(std::fs::File::create(&log)?);
         let cleanup = Cleanup::start(point)?;
         let mut mounted = Self { process: command.spawn()?, point: point.to_owned(), log, _cleanup: cleanup };

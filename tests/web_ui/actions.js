@@ -227,7 +227,7 @@ async function users(person, cluster) {
   await person.act("Remove bob", { typed: "bob" }, "gfs user remove bob");
   assert.deepEqual(cluster.json("key", "list"), []);
 
-  for (const [token, screens] of [[ann, "Overview,Servers,Disks,Files,Buckets,Trash,Locks"], [wall, "Overview,Servers,Disks"]]) {
+  for (const [token, screens] of [[ann, "Overview,Servers,Disks,Files,Buckets,Trash,Locks,Share links"], [wall, "Overview,Servers,Disks"]]) {
     const other = await Person.at((await cluster.start(["page", ...token])).page, person.browser, cluster, "other");
     assert.equal((await other.tab.locator(".sidebar .label").allTextContents()).join(), screens);
     if (token === ann) {

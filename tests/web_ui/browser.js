@@ -4,9 +4,9 @@
 const axe = require("axe-core");
 const { chromium } = require("playwright-core");
 
-// The browser reaches only loopback: it resolves no name, and does nothing in the background.
+// The browser reaches only loopback: it resolves only the names below team.test, to loopback, and does nothing in the background.
 const FLAGS = [
-  "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+  "--host-resolver-rules=MAP *.team.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
   "--no-proxy-server",
   "--disable-background-networking",
   "--disable-component-update",

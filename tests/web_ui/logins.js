@@ -29,7 +29,7 @@ async function makeShareLink(person) {
 
 async function rights({ boss, ann, cluster }) {
   assert.ok((await boss.screens()).includes("Users"));
-  assert.deepEqual(await ann.screens(), ["Overview", "Servers", "Disks", "Files", "Buckets", "Trash", "Locks"]);
+  assert.deepEqual(await ann.screens(), ["Overview", "Servers", "Disks", "Files", "Buckets", "Trash", "Locks", "Share links"]);
   await boss.sees(/iB usable/);
   await boss.inspect("overview");
   await Promise.all([boss.open("Files"), ann.open("Files")]);
@@ -53,6 +53,42 @@ async function addresses({ boss, ann, page }) {
   await ann.sees("b.txt");
 }
 
+async function replacing({ boss, cluster }) {
+  const upload = (content) => boss.upload({ one: content, two: content, three: content });
+  const stored = () => ["one", "two", "three"].map((name) => cluster.run(["cat", `/again/${name}`])).join("");
+  const choose = (name) => boss.dialog.getByRole("button", { name, exact: true }).click();
+  const ends = async (count) => {
+    await boss.sees(`Uploaded ${count} of 3`);
+    await boss.tab.evaluate(() => document.querySelector(".toast")?.remove());
+  };
+  cluster.run(["mkdir", "/again"]);
+  for (const name of ["one", "three"]) cluster.put(`/again/${name}`, "a");
+  await boss.open("Files");
+  await boss.follow("again");
+  await upload("b");
+  await boss.sees("Replace this file?");
+  await boss.inspect("replace-all");
+  await choose("Skip all");
+  await ends(1);
+  assert.equal(stored(), "aba");
+  await upload("c");
+  await choose("Skip");
+  await boss.sees("/again/two");
+  await choose("Replace all");
+  await ends(2);
+  assert.equal(stored(), "acc");
+
+  // Without a trash, one typed name is the consent for all.
+  cluster.run(["set", "/again", "trash=0s"]);
+  await upload("d");
+  await choose("Replace all");
+  assert.equal(stored(), "acc");
+  await boss.fill({ typed: "one" });
+  await choose("Replace all");
+  await ends(3);
+  assert.equal(stored(), "ddd");
+}
+
 async function strangers({ ann, page }) {
   const cookies = [];
   const site = http.createServer((request, response) => {
@@ -67,7 +103,7 @@ async function strangers({ ann, page }) {
     await tab.getByRole("button", { name }).click();
     await tab.getByText("This request comes from another website.").waitFor();
   }
-  assert.ok(cookies.every((cookie) => cookie === undefined));
+  assert.ok(cookies.length > 0 && cookies.every((cookie) => !cookie?.includes("gfs-page")));
   await tab.close();
 }
 
@@ -154,7 +190,8 @@ async function slowRequests({ boss, cluster }) {
 async function revocation({ boss, ann, link }) {
   await boss.open("Users");
   await boss.act("Remove ann", { typed: "ann" }, "gfs user remove ann");
-  await ann.tab.locator("#login").waitFor();
+  await ann.sees("Your login is unknown here");
+  await ann.inspect("unknown-login");
   assert.equal((await fetch(link)).status, 404);
 }
 
@@ -175,6 +212,7 @@ async function confinement({ ann, cluster, page }) {
   await ann.sees("b.txt");
   assert.ok(!(await ann.screens()).includes("Overview"));
   await ann.tab.getByRole("button", { name: "Log out" }).click();
+  await ann.tab.locator("#login").waitFor();
 }
 
 async function noLeader({ boss, cluster }) {
@@ -194,11 +232,26 @@ async function logout({ boss }) {
   await boss.tab.locator("#login").waitFor();
 }
 
-async function rateLimit({ ann }) {
-  ann.tab.expected = /status of (403|429)/;
-  for (let attempt = 0; attempt < 11; attempt++) await ann.logIn({ token: "wrong" });
-  await ann.sees("Too many logins have failed.");
-  await ann.inspect("rate-limit");
+// Two tabs show the login form, as after a restart, and the user logs in in both.
+async function twoLogins({ ann, cluster, page }) {
+  const token = cluster.run(["user", "add", "twice", "--uid=1003"]).trim();
+  const other = new Person(ann.browser, cluster, await ann.tab.context().newPage(), ann.label);
+  for (const { tab } of [ann, other]) await tab.goto(page, { waitUntil: "networkidle" });
+  for (const person of [ann, other]) await person.logIn({ token });
+  const inHistory = other.tab.url();
+  assert.notEqual(inHistory, ann.tab.url());
+  await other.tab.close();
+  await ann.tab.getByRole("button", { name: "Log out" }).click();
+  await ann.tab.locator("#login").waitFor();
+  await ann.tab.goto(inHistory);
+  await ann.tab.locator("#login").waitFor();
+}
+
+async function rateLimit(root) {
+  root.tab.expected = /status of (403|429)/;
+  for (let attempt = 0; attempt < 11; attempt++) await root.logIn({ id: "guess", secret: "wrong" });
+  await root.sees("Too many logins have failed.");
+  await root.inspect("rate-limit");
 }
 
 async function logInAsTeam(browser) {
@@ -209,7 +262,7 @@ async function logInAsTeam(browser) {
       team[name] = await Person.atLoginForm(page, browser, cluster, "logins");
       await team[name].logIn({ token: cluster.run(["user", "add", name, flag]).trim() });
     }
-    for (const step of [rights, addresses, strangers, sorting, tags, sharing, selection, slowRequests, revocation, expiry, confinement, noLeader, logout, rateLimit]) {
+    for (const step of [rights, addresses, strangers, sorting, tags, sharing, selection, slowRequests, revocation, expiry, confinement, twoLogins, replacing, noLeader, logout]) {
       console.log(`  ${step.name}`);
       await step(team).catch(async (error) => {
         for (const name of ["boss", "ann"]) await team[name].tab.screenshot({ path: `${process.env.OUTPUT}/failure-${name}.png`, caret: "initial" });
@@ -227,7 +280,7 @@ async function logInWithRootKey(browser) {
     await root.inspect("login");
     await root.logIn(key);
     assert.ok((await root.tab.context().cookies())[0].secure);
-    assert.deepEqual(await root.screens(), ["Overview", "Servers", "Disks", "Files", "Buckets"]);
+    assert.deepEqual(await root.screens(), ["Overview", "Servers", "Disks", "Files", "Buckets", "Share links"]);
     await root.sees(/iB usable/);
     await root.open("Buckets");
     await root.act("New bucket", { name: "photos" }, "gfs mkdir /photos");
@@ -241,6 +294,10 @@ async function logInWithRootKey(browser) {
     await root.act(/^Restore version/, {}, "gfs undelete");
     await root.tab.locator("pre.preview", { hasText: "first" }).waitFor();
     assert.equal(await (await root.tab.request.get(await makeShareLink(root))).text(), "first");
+
+    const stranger = await Person.atLoginForm(cluster.page, browser, cluster, "single", { ignoreHTTPSErrors: true });
+    await rateLimit(stranger);
+    await stranger.tab.context().close();
 
     cluster.run(["key", "remove", key.id]);
     await root.logIn({ token: fs.readFileSync(cluster.env.GFS_TOKEN_FILE, "utf8").trim() });

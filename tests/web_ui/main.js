@@ -1,9 +1,11 @@
 // Runs the parts that `run` describes.
 
 const { Browser } = require("./browser");
+const { manageAccess } = require("./access");
 const { clickThrough } = require("./actions");
 const { codeFiles } = require("./coding");
 const { logInAsTeam, logInWithRootKey } = require("./logins");
+const { workBehindProxy } = require("./proxy");
 const { shootReadme } = require("./readme");
 const { measureMemory } = require("./memory");
 const { shootFixtures } = require("./fixtures");
@@ -14,6 +16,8 @@ const PARTS = {
   secured: (browser) => clickThrough(browser, { secured: true }),
   logins: logInAsTeam,
   single: logInWithRootKey,
+  access: manageAccess,
+  proxy: workBehindProxy,
   coding: codeFiles,
   memory: measureMemory,
   readme: shootReadme,

@@ -142,15 +142,27 @@ async function downloadSelected() {
 
 // Sessions
 
-// A session has a secret path. Unlike a cookie, the storage is hidden from other ports of this host.
-async function rememberOrResumeSession() {
-  if (document.getElementById("logout")) return localStorage.setItem("session", new URL(".", location.href));
-  const [next, session] = [document.querySelector("#login:not(:has(.failure)) [name=next]"), localStorage.getItem("session")];
-  if (next && session && (await fetch(`${session}icon.svg`, { redirect: "manual" })).ok) location.replace(session + next.value);
+// A random name for this browser, by which the server finds its sessions. It is no secret: other pages of this origin can
+// read it, but only a tab is led to the secret path of a session. The storage is hidden from other ports of this host.
+function browserName() {
+  const digits = [...crypto.getRandomValues(new Uint8Array(32))].map((byte) => (byte % 16).toString(16));
+  return (localStorage.browser ??= digits.join(""));
+}
+
+async function resumeSession() {
+  const next = document.querySelector("#login:not(:has(.failure)) [name=next]");
+  if (!next || !localStorage.browser) return;
+  // Two servers at one address would send the browser back and forth.
+  if (document.getElementById("unknown-login") && Date.now() - sessionStorage.resumedAt < AGE_MAX_MS) return;
+  const directory = `resume/${encodeURIComponent(browserName())}`;
+  if ((await (await fetch(`${directory}/check`)).text()).trim() !== "yes") return;
+  sessionStorage.resumedAt = Date.now();
+  location.replace(`${directory}/enter?${new URLSearchParams({ next: next.value })}`);
 }
 
 // Without the storage, the user logs in again.
-rememberOrResumeSession().catch(() => {});
+resumeSession().catch(() => {});
+document.getElementById("login")?.addEventListener("formdata", ({ formData }) => formData.set("browser", browserName()), true);
 
 // Dialogs
 
@@ -175,32 +187,52 @@ function message(heading, text) {
   return element("div", "dialog", top, element("p", "failure", text), element("footer", "", close));
 }
 
-const NO_ANSWER = "The connection broke before an answer came. Look whether the change was made before you try again.";
-const unknownOutcome = () => message("The outcome is unknown", NO_ANSWER);
+const unknownOutcome = (why = "The connection broke before an answer came.") =>
+  message("The outcome is unknown", `${why} Look whether the change was made before you try again.`);
 
-// The server's answer to a form: a message or a dialog.
-const answerIn = (text) => parse(text).querySelector(".toast, .dialog") ?? message("Nothing was changed", text);
+// What to tell the user about an answer that a proxy has made up.
+function proxyProblem(status) {
+  const ask = "Ask an administrator to raise it (in nginx:";
+  if (status === 413) return `This is larger than the limit of a proxy in front of the web UI. ${ask} client_max_body_size).`;
+  if (status === 414) return `This path is longer than the limit of a proxy in front of the web UI. ${ask} large_client_header_buffers).`;
+  return `A proxy has answered in the place of the web UI, with the status ${status}.`;
+}
+
+// The answer to a form: a message or a dialog. `isOwn` says whether the web UI has sent it.
+function answerIn({ status, isOwn, text, mayChange = true }) {
+  if (isOwn) return parse(text).querySelector(".toast, .dialog") ?? message("Nothing was changed", text);
+  // After any other status, the proxy may have passed the request on.
+  const isRefusal = status >= 400 && status < 500 && status !== 408;
+  return isRefusal || !mayChange ? message("Nothing was changed", proxyProblem(status)) : unknownOutcome(proxyProblem(status));
+}
+
+// Fields go into the body, because proxies refuse long addresses.
+async function post(address, fields, signal) {
+  const response = await fetch(address, { method: "POST", body: new URLSearchParams(fields), signal });
+  return { status: response.status, isOwn: response.headers.has("gfs-page"), text: await response.text() };
+}
 
 const fieldsOf = (form) => `${form.dataset.fields}&${new URLSearchParams(new FormData(form))}`;
 
 async function fetchDialog(address) {
   const failed = () => message("Nothing was changed", "The web UI gets no answer. Does gfs ui still run?");
-  return load(address).then((answer) => answer.querySelector(".dialog"), failed);
+  const [path, fields] = address.split("?");
+  return post(path, fields, AbortSignal.timeout(AGE_MAX_MS)).then((answer) => answerIn({ ...answer, mayChange: false }), failed);
 }
 
 let latestPreview = 0;
 async function preview(form) {
   const number = ++latestPreview;
-  const fresh = (await load(`preview?${fieldsOf(form)}`).catch(() => null))?.getElementById("preview");
+  const answer = await post("preview", fieldsOf(form), AbortSignal.timeout(AGE_MAX_MS)).catch(() => null);
+  const fresh = answer?.isOwn && parse(answer.text).getElementById("preview");
   if (fresh && number === latestPreview && form.isConnected) morph(form.querySelector("#preview"), fresh);
 }
 
 // A form is sent once. Whatever happens, the script never repeats it.
 async function send(form) {
-  const body = new URLSearchParams(fieldsOf(form));
+  const fields = fieldsOf(form);
   for (const button of form.querySelectorAll("footer button")) button.disabled = true;
-  const sent = fetch("act", { method: "POST", body }).then((response) => response.text());
-  const answer = await sent.then(answerIn, unknownOutcome);
+  const answer = await post("act", fields).then(answerIn, () => unknownOutcome());
   if (answer.matches(".toast")) {
     if (form.isConnected) dialog.close();
     toast(answer);
@@ -237,7 +269,7 @@ function sendFile(fields, file, progress) {
     const request = new XMLHttpRequest();
     progress.stop = () => request.abort();
     request.upload.onprogress = (event) => progress.show(event.loaded);
-    request.onload = () => resolve(answerIn(request.responseText));
+    request.onload = () => resolve(answerIn({ status: request.status, isOwn: request.getResponseHeader("gfs-page") !== null, text: request.responseText }));
     request.onerror = () => resolve(unknownOutcome());
     request.onabort = () => resolve(null);
     request.open("POST", `upload?${fields}`);
@@ -245,10 +277,38 @@ function sendFile(fields, file, progress) {
   });
 }
 
+// Asks whether to replace a file, unless the user has answered for all. Returns the fields of the form, or nothing to skip it.
+async function askToReplace(form, progress) {
+  const typed = form.querySelector("[name=typed]");
+  if (progress.forAll === "skip") return null;
+  // Files that would be gone for good need their own consent.
+  if (progress.forAll === "replace for good" || (progress.forAll === "replace" && !typed)) {
+    if (typed) typed.value = form.querySelector(".typed").textContent;
+    return fieldsOf(form);
+  }
+  if (progress.hasMore) {
+    const button = (label, onclick) => Object.assign(element("button", "", label), { type: "button", onclick });
+    const skip = form.querySelector("[data-close]");
+    const skipAll = button("Skip all", () => {
+      progress.forAll = "skip";
+      dialog.close();
+    });
+    const replaceAll = button("Replace all", () => {
+      if (!form.reportValidity()) return;
+      progress.forAll = typed ? "replace for good" : "replace";
+      form.requestSubmit();
+    });
+    skip.textContent = "Skip";
+    skip.after(skipAll, replaceAll);
+  }
+  return askUser(form);
+}
+
 async function uploadFile(directory, { name, file }, progress) {
   const path = `${directory.replace(/\/$/, "")}/${name}`;
   const answer = await fetchDialog(`ask?${new URLSearchParams({ do: "upload", path, parents: name.includes("/") ? "yes" : "" })}`);
-  const fields = "atOnce" in answer.dataset ? fieldsOf(answer) : await askUser(answer);
+  const ask = answer.matches("form") ? askToReplace : askUser;
+  const fields = "atOnce" in answer.dataset ? fieldsOf(answer) : await ask(answer, progress);
   if (!fields || progress.isStopped) return false;
   const outcome = await sendFile(fields, file, progress);
   if (!outcome || outcome.matches(".toast")) return outcome !== null;
@@ -263,7 +323,7 @@ async function uploadAll(directory, files) {
   const [text, bar, stop] = [element("p"), element("progress"), element("button", "", "Stop")];
   const box = element("div", "toast upload", element("div", "", text, bar), stop);
   let [sentBytes, stored] = [0, 0];
-  const progress = { isStopped: false, stop() {}, show: (bytes) => (bar.value = sentBytes + bytes) };
+  const progress = { isStopped: false, forAll: null, hasMore: false, stop() {}, show: (bytes) => (bar.value = sentBytes + bytes) };
   bar.max = files.reduce((sum, { file }) => sum + file.size, 1);
   bar.ariaLabel = "Upload";
   stop.onclick = () => {
@@ -274,6 +334,7 @@ async function uploadAll(directory, files) {
   for (const [index, entry] of files.entries()) {
     if (progress.isStopped) break;
     text.textContent = `Uploading file ${index + 1} of ${files.length}`;
+    progress.hasMore = index + 1 < files.length;
     if (await uploadFile(directory, entry, progress)) stored++;
     sentBytes += entry.file.size;
   }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_client::fs::{At, Attributes, EntryId, Error, ErrorKind, Gfs, Usage, Versioning, Volume};
+use gfs_client::fs::{At, Attributes, Error, ErrorKind, Gfs, LinkSecret, Usage, Versioning, Volume};
 use gfs_proto::path::FilePath;
 use tokio::time::timeout;
 
@@ -16,20 +16,13 @@ pub(crate) const RESERVED: &str = "/.gfs";
 /// How long a screen waits for the totals of a directory, which need an answer from each volume below it.
 const TOTALS_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Clone)]
-pub(crate) struct SharedFile {
-    pub(crate) path: String,
-    pub(crate) id: EntryId,
-    pub(crate) lifetime: Duration,
-}
-
 pub(crate) trait Sharing: Sync {
-    /// Makes a share link, and returns its URL.
-    fn share(&self, file: SharedFile) -> Result<String, Failure>;
+    /// The public address of a share link.
+    fn url(&self, secret: &LinkSecret, file_name: &str) -> String;
 }
 
 pub(crate) struct Context<'a> {
-    /// Only for lookups and downloads. Changes go through `shell`.
+    /// Only for lookups, downloads and new share links. Other changes go through `shell`.
     pub(crate) fs: &'a Gfs,
     pub(crate) shell: &'a dyn Shell,
     /// `None` without a login.

@@ -17,10 +17,12 @@ mod server;
 mod shell;
 mod viewer;
 
+pub use hyper::HeaderMap;
+
 pub use crate::front_page::{answer_for_master, show_cluster};
 pub use crate::server::{Account, Authenticator, Config, Credentials, LoginServer, Page, PublicUrl};
 pub use crate::shell::{
     BucketSettings, CommandLine, Content, Expected, Failure, LifecycleRule, LifecycleRun, ListedKey,
-    ObjectMetadata, Outcome, Shell, SlowRequest,
+    NewEntry, ObjectMetadata, Outcome, Reader, Readers, Shell, SlowRequest,
 };
 pub use crate::viewer::Viewer;

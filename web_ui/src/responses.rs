@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Response, StatusCode};
 use maud::Markup;
@@ -11,12 +11,17 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 /// For users' files: even if a browser shows one, it has no origin and runs nothing.
 pub(crate) const SANDBOX: &str = "sandbox; default-src 'none'; frame-ancestors 'none'";
-const HEADERS: [(&str, &str); 7] = [
+/// When a client should try again after a 503. By then a stalled download gives way.
+const RETRY_SECONDS: u64 = 10;
+const HEADERS: [(&str, &str); 8] = [
+    // The script tells the answers of the web UI from those of a proxy by this.
+    ("gfs-page", "1"),
     ("content-security-policy", POLICY),
     ("x-content-type-options", "nosniff"),
     ("x-frame-options", "DENY"),
-    // With `no-referrer`, browsers may also leave out the `Origin` of our own forms.
-    ("referrer-policy", "same-origin"),
+    // Hides the path of a session, also in the history that other pages of this origin can read. With `no-referrer`,
+    // browsers may also leave out the `Origin` of our own forms.
+    ("referrer-policy", "origin"),
     ("cache-control", "no-store"),
     ("cross-origin-resource-policy", "same-origin"),
     ("cross-origin-opener-policy", "same-origin"),
@@ -39,12 +44,21 @@ pub(crate) fn text(status: StatusCode, line: &str) -> Response<String> {
     response(status, "text/plain; charset=utf-8", format!("{line}\n"))
 }
 
+pub(crate) fn busy(line: &str) -> Response<String> {
+    let mut response = text(StatusCode::SERVICE_UNAVAILABLE, line);
+    response.headers_mut().insert(header::RETRY_AFTER, RETRY_SECONDS.into());
+    response
+}
+
 pub(crate) fn redirect(location: &str) -> Response<String> {
     let mut response = text(StatusCode::SEE_OTHER, "");
+    set_header(&mut response, header::LOCATION, location);
     response
-        .headers_mut()
-        .extend(HeaderValue::try_from(location).ok().map(|value| (header::LOCATION, value)));
-    response
+}
+
+/// A value with control characters is left out.
+pub(crate) fn set_header<B>(response: &mut Response<B>, name: HeaderName, value: &str) {
+    response.headers_mut().extend(HeaderValue::try_from(value).ok().map(|value| (name, value)));
 }
 
 pub(crate) fn asset(name: &str) -> Option<Response<String>> {

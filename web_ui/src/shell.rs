@@ -9,6 +9,11 @@ use gfs_client::fs::{self, Attributes, EntryId, Version};
 use gfs_proto::text::{escape_controls, shell_quote};
 use tokio::io::AsyncRead;
 
+/// The bit of a mode that gives new entries the group of their directory.
+pub(crate) const SET_GID: u32 = 0o2000;
+/// The bit of a mode that lets users delete only their own entries in a directory.
+pub(crate) const STICKY: u32 = 0o1000;
+
 /// The data of an upload.
 pub type Content = Box<dyn AsyncRead + Unpin + Send>;
 
@@ -20,6 +25,10 @@ pub trait Shell: Send + Sync {
     fn keys(&self, skipped: usize, count: usize) -> BoxFuture<'_, Result<Vec<ListedKey>, Failure>>;
     /// The settings of the bucket with this directory. Only for administrators and gateways.
     fn bucket<'a>(&'a self, directory: &'a Attributes) -> BoxFuture<'a, Result<BucketSettings, Failure>>;
+    /// The rows of `gfs access who`. `buckets` is the directory of the buckets.
+    fn readers<'a>(&'a self, buckets: &'a str, path: &'a str) -> BoxFuture<'a, Result<Readers, Failure>>;
+    /// The mode that new directories in this bucket inherit. Only the bucket's own directory keeps it private.
+    fn mode_to_pass_on<'a>(&'a self, bucket: &'a Attributes) -> BoxFuture<'a, Result<u32, Failure>>;
     fn is_bucket_name(&self, name: &str) -> bool;
     /// Fails if the user has logged in with a key that does not reach this path. The masters know only tokens.
     fn check_reach<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<(), Failure>>;
@@ -37,6 +46,27 @@ pub trait Shell: Send + Sync {
 pub struct ObjectMetadata {
     pub content_type: String,
     pub tags: BTreeMap<String, String>,
+}
+
+/// Who can read an entry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Readers {
+    pub rows: Vec<Reader>,
+    /// What the rows leave out, such as other names of the file.
+    pub notes: Vec<String>,
+}
+
+/// A way to read an entry, in words.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Reader {
+    /// Such as `user`, `key` or `link`.
+    pub kind: String,
+    pub name: String,
+    pub reason: String,
+    /// Whether it needs neither a token nor a key.
+    pub is_anonymous: bool,
+    /// Whether it depends on the request, as with a condition in a policy.
+    pub is_conditional: bool,
 }
 
 /// A slow or failed operation, in words.
@@ -57,6 +87,24 @@ pub struct CommandLine {
     flags: Vec<String>,
     operands: Vec<String>,
     pub expected: Option<Expected>,
+    /// For `mkdir` and `put`. Without it, the umask of this process decides.
+    pub new_entry: Option<NewEntry>,
+}
+
+/// What a new entry has from its first moment. `None` leaves the choice to the masters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NewEntry {
+    pub mode: u32,
+    pub owner: Option<u32>,
+    pub group: Option<u32>,
+    /// Whether gateways must know that it was closed by default, and may be published.
+    pub is_private_bucket: bool,
+}
+
+impl NewEntry {
+    pub(crate) const fn with_mode(mode: u32) -> Self {
+        Self { mode, owner: None, group: None, is_private_bucket: false }
+    }
 }
 
 /// The entry that the user has seen. A command that finds another one fails.
@@ -90,6 +138,17 @@ impl CommandLine {
         Self { expected, ..self }
     }
 
+    pub(crate) fn making(self, new_entry: Option<NewEntry>) -> Self {
+        Self { new_entry, ..self }
+    }
+
+    /// `chown` without its path; `None` if it would change nothing.
+    pub(crate) fn chown(owner: Option<u32>, group: Option<u32>) -> Option<Self> {
+        let owner = owner.map(|uid| uid.to_string()).unwrap_or_default();
+        let both = owner + &group.map(|gid| format!(":{gid}")).unwrap_or_default();
+        (!both.is_empty()).then(|| Self::new("chown").operand(both))
+    }
+
     /// The words of the command, from `gfs` on.
     pub fn words(&self) -> Vec<&str> {
         let flags = self.flags.iter().map(String::as_str);
@@ -103,10 +162,20 @@ impl CommandLine {
     }
 }
 
-/// As it has to be typed in bash.
+/// As it has to be typed in bash. There, a new directory gets its mode from the umask, and the rest from further commands.
 impl fmt::Display for CommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.words().into_iter().map(quote).collect::<Vec<_>>().join(" "))
+        let line = self.words().into_iter().map(quote).collect::<Vec<_>>().join(" ");
+        let (Some(new), "mkdir", [path]) = (self.new_entry, self.verb, &self.operands[..]) else {
+            return f.write_str(&line);
+        };
+        match !new.mode & 0o777 {
+            0o022 => f.write_str(&line)?,
+            umask => write!(f, "(umask {umask:03o}; {line})")?,
+        }
+        let sticky = (new.mode & STICKY != 0).then(|| Self::new("chmod").operand("+t"));
+        let mut further = Self::chown(new.owner, new.group).into_iter().chain(sticky);
+        further.try_for_each(|command| write!(f, " && {}", command.operand(path)))
     }
 }
 
@@ -128,7 +197,15 @@ pub enum Outcome {
     Done,
     ShareLink(String),
     Token(String),
-    Key { id: String, secret: String },
+    /// `readable` says what the user can read without having been granted it.
+    NewUser {
+        token: String,
+        readable: Option<String>,
+    },
+    Key {
+        id: String,
+        secret: String,
+    },
 }
 
 /// Why a screen can't be shown, or an action has failed.
@@ -166,6 +243,8 @@ pub struct ListedKey {
     pub user: Option<String>,
     pub created: SystemTime,
     pub expires: Option<SystemTime>,
+    /// Whether it is also refused while the token of its user has expired.
+    pub ends_with_user: bool,
 }
 
 /// What gateways know of a bucket.
@@ -209,6 +288,21 @@ mod tests {
         let add =
             CommandLine::new("user add").operand("--admin").option("--uid", "--root").option("--gid", "");
         assert_eq!(add.words(), ["gfs", "user", "add", "--uid=--root", "--", "--admin"]);
+    }
+
+    #[test]
+    fn new_directory_is_shown_with_its_umask() {
+        for (new, shown) in [
+            (NewEntry::with_mode(0o755), "gfs mkdir /a"),
+            (NewEntry::with_mode(0o2770), "(umask 007; gfs mkdir /a)"),
+            (NewEntry::with_mode(0o1777), "(umask 000; gfs mkdir /a) && gfs chmod +t /a"),
+            (
+                NewEntry { group: Some(7), ..NewEntry::with_mode(0o750) },
+                "(umask 027; gfs mkdir /a) && gfs chown :7 /a",
+            ),
+        ] {
+            assert_eq!(CommandLine::new("mkdir").operand("/a").making(Some(new)).to_string(), shown);
+        }
     }
 
     #[test]

@@ -1,6 +1,14 @@
 //! Who looks at the web UI, and which screens they get. For a token this only hides what the masters would refuse.
 
-use gfs_client::fs::{AccessMode, Attributes, Identity, User, UserKind};
+use gfs_client::fs::{AccessMode, Attributes, Gfs, Identity, ShareLink, User, UserKind};
+
+/// The user whose token the gateway of `gfs single` has.
+const SINGLE_GATEWAY: &str = "single-gateway";
+
+/// Whether gfs itself has made this user, and looks after its token.
+pub(crate) fn is_internal(user: &User) -> bool {
+    user.kind == UserKind::Gateway && user.name == SINGLE_GATEWAY
+}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Viewer {
@@ -26,6 +34,7 @@ pub(crate) enum Screen {
     Buckets,
     Trash,
     Locks,
+    Links,
     Keys,
     Users,
 }
@@ -41,6 +50,7 @@ impl Screen {
             Self::Buckets => "buckets",
             Self::Trash => "trash",
             Self::Locks => "locks",
+            Self::Links => "links",
             Self::Keys => "keys",
             Self::Users => "users",
         }
@@ -56,6 +66,7 @@ impl Screen {
             Self::Buckets => "Buckets",
             Self::Trash => "Trash",
             Self::Locks => "Locks",
+            Self::Links => "Share links",
             Self::Keys => "Keys",
             Self::Users => "Users",
         }
@@ -75,6 +86,11 @@ impl Viewer {
     pub(crate) fn user(&self) -> Option<&User> {
         let (Self::Client(identity) | Self::LoggedIn(identity)) = self else { return None };
         identity.user.as_ref()
+    }
+
+    /// The directory to which the viewer's token is confined, or the root.
+    pub(crate) fn home(&self) -> &str {
+        self.user().and_then(|user| user.directory.as_deref()).unwrap_or("/")
     }
 
     pub(crate) fn is_root_key(&self) -> bool {
@@ -109,12 +125,19 @@ impl Viewer {
             }
             Screen::Slow => self.is_admin() || self.user().is_some_and(|user| user.kind == UserKind::Monitor),
             Screen::Trash | Screen::Locks if self.is_root_key() => false,
-            Screen::Files | Screen::Buckets | Screen::Trash | Screen::Locks => {
+            Screen::Buckets if self.home() != "/" => false,
+            Screen::Links if self.is_in_open_cluster() => false,
+            Screen::Files | Screen::Buckets | Screen::Trash | Screen::Locks | Screen::Links => {
                 !matches!(self.kind(), UserKind::Monitor | UserKind::Backup)
             }
             Screen::Keys => self.is_admin(),
             Screen::Users => self.knows_users() || self.is_in_open_cluster(),
         }
+    }
+
+    /// The share links at or below a path that the masters show this viewer. A cluster that is being upgraded has none.
+    pub(crate) async fn known_links(&self, fs: &Gfs, path: &str) -> Vec<ShareLink> {
+        if self.has(Screen::Links) { fs.share_links(path).await.unwrap_or_default() } else { Vec::new() }
     }
 
     /// Whether the mode of a directory lets the viewer list it. The web UI asks for nothing else on its own, because each

@@ -361,7 +361,7 @@ impl Chunkserver {
             _ if self.gate.mode() != Mode::Closed => Ok(()),
             Caller::Server(server) => chunk.check_member(server.uuid, version),
             // The call was admitted while the cluster was still unsecured, and the cluster has been secured since.
-            Caller::Stranger | Caller::Invited(_) | Caller::User(_) => {
+            Caller::Stranger | Caller::Invited(_) | Caller::User(_) | Caller::Link(_) => {
                 Err(Error::unavailable(closed_error()))
             }
         }

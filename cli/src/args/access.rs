@@ -1,10 +1,10 @@
-//! The arguments of `gfs login`, `logout`, `whoami`, `user`, `invite`, `key` and `access`.
+//! The arguments of `gfs login`, `logout`, `whoami`, `user`, `invite` and `access`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::ClientSettings;
+use super::{AccessApply, AccessExport, ClientSettings};
 use crate::values::expiry::Expiry;
 use crate::values::owners::find_group;
 
@@ -62,6 +62,10 @@ pub(crate) enum User {
     List(Plain),
     /// Change when a user's token expires
     Renew(UserRenew),
+    /// Refuse a user's token and S3 keys until `gfs user enable`, and end its sessions and share links
+    Disable(UserName),
+    /// Accept the token and S3 keys of a disabled user again
+    Enable(UserName),
     /// Remove a user: its token ends with its next call
     Remove(UserRemove),
 }
@@ -152,6 +156,14 @@ pub(crate) struct UserRenew {
 }
 
 #[derive(Args, Debug)]
+pub(crate) struct UserName {
+    /// The user, as `gfs user list` shows it
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Args, Debug)]
 pub(crate) struct UserRemove {
     /// The user, as `gfs user list` shows it
     pub(crate) name: String,
@@ -186,6 +198,14 @@ pub(crate) struct Invite {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Access {
+    /// Show who can read a file or directory, and why
+    Who(AccessWho),
+    /// Print users, keys, policies and buckets as an access file
+    Export(AccessExport),
+    /// Make users, keys, policies and buckets as an access file describes them
+    Apply(AccessApply),
+    /// Allow share links, or end all of them and refuse new ones
+    ShareLinks(AccessShareLinks),
     /// Give an unsecured cluster its keys, so that it can be secured
     Prepare(AccessPrepare),
     /// Show whether the cluster is secured, and who still comes without credentials
@@ -208,6 +228,45 @@ pub(crate) enum Access {
     RenewCa(AccessRotateCa),
     /// Print the cluster's CA certificate as PEM, for Prometheus and S3 clients
     Ca(Plain),
+}
+
+const WHO_HELP: &str = "\
+Lists the users, S3 keys, policies and share links through which a file can be read, or a directory be listed, and whether \
+it is public. It needs the token of an administrator.
+
+Examples:
+  gfs access who /payroll/2026.csv
+  gfs access who --all /payroll              also says why the others can't";
+
+#[derive(Args, Debug)]
+#[command(after_help = WHO_HELP)]
+pub(crate) struct AccessWho {
+    /// The file or directory
+    pub(crate) path: String,
+    /// Also list the users, keys and links that can't read it
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// The directory whose subdirectories are the buckets, as for `gfs gateway`
+    #[arg(long, value_name = "PATH", default_value = "/")]
+    pub(crate) root: String,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Switch {
+    /// Users can make share links, as in a new cluster
+    On,
+    /// All share links end for good, and nobody can make one
+    Off,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct AccessShareLinks {
+    /// Whether there are share links
+    pub(crate) switch: Switch,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
 }
 
 const PREPARE_HELP: &str = "\
@@ -288,86 +347,6 @@ pub(crate) struct AccessRotateCa {
     /// With --finish: lock out the users that `gfs access status` names, but no server and no running program
     #[arg(long, requires = "finish", conflicts_with = "anyway")]
     pub(crate) lock_out_clients: bool,
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-const KEY_CREATE_HELP: &str = "\
-A right is for a path of the cluster and everything below it. Without --read, --write, --manage and --policy, the key may do everything.
-The secret can't be shown again. The masters store it unencrypted, because signatures can't be checked without it. Backups contain it, too.
-
-Examples:
-  gfs key create
-  gfs key create --read /photos --write /photos/new
-  gfs key create --manage /photos
-  gfs key create --policy readonly.json
-  gfs key create --user alice --expires 90d";
-
-#[derive(Subcommand, Debug)]
-pub(crate) enum Key {
-    /// Make a key, and show its secret this one time
-    Create(KeyCreate),
-    /// List the keys and their rights
-    List(KeyList),
-    /// Change when a key expires
-    Renew(KeyRenew),
-    /// Remove keys
-    Remove(KeyRemove),
-}
-
-#[derive(Args, Debug)]
-#[command(after_help = KEY_CREATE_HELP)]
-pub(crate) struct KeyCreate {
-    /// The key may read this path
-    #[arg(long, value_name = "PATH")]
-    pub(crate) read: Vec<String>,
-    /// The key may read and write this path
-    #[arg(long, value_name = "PATH")]
-    pub(crate) write: Vec<String>,
-    /// The key may write this path, and change the settings of its buckets: policies, CORS, lifecycles, versions
-    #[arg(long, value_name = "PATH")]
-    pub(crate) manage: Vec<String>,
-    /// The key may do what this policy allows; JSON, as for a user of MinIO. With -, read the standard input
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["read", "write", "manage"])]
-    pub(crate) policy: Option<PathBuf>,
-    /// The key acts for this user: owners and modes hold, too
-    #[arg(long, value_name = "NAME")]
-    pub(crate) user: Option<String>,
-    /// When the key expires: a time such as 90d, a date in UTC, or never
-    #[arg(long, value_name = "WHEN", value_parser = Expiry::parse)]
-    pub(crate) expires: Option<Expiry>,
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-const KEY_RENEW_HELP: &str = "\
-The secret stays the same. A key that has expired becomes valid again, with its presigned URLs. A time counts from now. \
-Gateways before 0.12.0 refuse every key that has a date.";
-
-#[derive(Args, Debug)]
-#[command(after_help = KEY_RENEW_HELP)]
-pub(crate) struct KeyRenew {
-    /// Id of the key, as `gfs key list` shows it
-    pub(crate) key: String,
-    /// When the key expires: a time such as 90d, a date in UTC, or never
-    #[arg(long, value_name = "WHEN", value_parser = Expiry::parse)]
-    pub(crate) expires: Expiry,
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct KeyList {
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-#[derive(Args, Debug)]
-#[command(after_help = "Gateways accept a removed key for five seconds more.")]
-pub(crate) struct KeyRemove {
-    /// Ids of the keys, as `gfs key list` shows them
-    #[arg(required = true)]
-    pub(crate) keys: Vec<String>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

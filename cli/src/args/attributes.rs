@@ -162,6 +162,7 @@ Settings:
   retention=MODE:TIME     how long a locked directory keeps new files: governance:30d, compliance:7y or none
   longest-retention=TIME  the longest compliance retention in a locked directory; at first ten years
   expire=DAYS        the objects of a bucket expire so long after their last change, such as 30d; off for never
+  private=on         new entries in a directory, such as buckets, are closed to other users; for administrators
   public=read        everybody may read the objects of a bucket through S3, without a key; off for nobody
 
 A directory passes replication, trash and code on to everything below it that has no value of its own; `default` takes the own \

@@ -30,7 +30,7 @@ pub(super) const GROUPS: [Group; 6] = [
     },
     Group {
         heading: "Access",
-        commands: &["login", "logout", "whoami", "user", "key", "webhook", "invite", "access"],
+        commands: &["login", "logout", "whoami", "user", "key", "share", "webhook", "invite", "access"],
     },
     Group {
         heading: "Servers",

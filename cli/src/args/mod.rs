@@ -4,6 +4,7 @@
 //! May use: `values`.
 
 mod access;
+mod access_file;
 mod attributes;
 mod backup;
 mod cluster;
@@ -13,12 +14,14 @@ mod events;
 mod foreign_syntax;
 mod hadoop;
 mod help_groups;
+mod keys;
 mod listing;
 mod locks;
 #[cfg(test)]
 mod manual_tables;
 mod namespace;
 mod serve;
+mod share_links;
 mod sync;
 mod traces;
 mod transfer;
@@ -34,9 +37,10 @@ use std::sync::OnceLock;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub(crate) use access::{
-    Access, AccessPrepare, Invite, InvitedRole, Key, KeyCreate, KeyList, KeyRemove, KeyRenew, Login, Logout,
-    Plain, Transport, User, UserAdd, UserRemove, UserRenew,
+    Access, AccessPrepare, AccessWho, Invite, InvitedRole, Login, Logout, Plain, Switch, Transport, User,
+    UserAdd, UserName, UserRemove, UserRenew,
 };
+pub(crate) use access_file::{AccessApply, AccessExport};
 pub(crate) use attributes::{Chmod, Chown, NewLength, Set, Tag, Touch, Truncate};
 pub(crate) use backup::{Backup, BackupKey, Restore};
 pub(crate) use cluster::chunkservers::{
@@ -56,6 +60,7 @@ pub(crate) use diagnose::{Bundle, Calls, DebugCommand, Explain, Log};
 pub(crate) use events::{Watch, Webhook, WebhookAdd, WebhookList, WebhookRemove, WebhookSkip};
 pub(crate) use foreign_syntax::normalize_arguments;
 pub(crate) use hadoop::{Hadoop, HadoopConfig};
+pub(crate) use keys::{Key, KeyChange, KeyCreate, KeyList, KeyRemove, KeyRenew, KeyRights, KeySecret};
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};
 pub(crate) use locks::{Lock, Locks};
 pub(crate) use namespace::{Ln, Mkdir, Mv, Rm, Snapshot};
@@ -65,6 +70,7 @@ pub(crate) use serve::master_and_chunkserver::{Chunkserver, DetachDisk, Master, 
 pub(crate) use serve::mount::Mount;
 pub(crate) use serve::single::{Health, Single};
 pub(crate) use serve::web_ui::WebUi;
+pub(crate) use share_links::{Share, ShareList, ShareRevoke};
 pub(crate) use sync::SyncTrees;
 pub(crate) use traces::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
@@ -279,12 +285,15 @@ pub(crate) enum Command {
     Logout(Logout),
     /// Show who you are for the cluster
     Whoami(Plain),
-    /// Make, list and remove users and their tokens
+    /// Make, list, disable and remove users and their tokens
     #[command(subcommand)]
     User(User),
+    /// List and revoke the share links of the web UI
+    #[command(subcommand)]
+    Share(Share),
     /// Print an invitation, with which servers join a secured cluster
     Invite(Invite),
-    /// Turn authentication and TLS on or off in a running cluster, and rotate its CA and keys
+    /// Show who can read a path; keep users, keys and buckets in a file; secure the cluster, and rotate its CA
     #[command(subcommand)]
     Access(Access),
     /// Set up Spark and Hadoop

@@ -3,7 +3,7 @@
 //!
 //! May use: `args`, `config`, `connection`, `exit`, `files`, `listeners`, `output`, `process`, `values`.
 
-mod access;
+pub(crate) mod access;
 mod attributes;
 pub(crate) mod backup;
 pub(crate) mod cluster;
@@ -25,7 +25,7 @@ mod web_ui;
 
 use anyhow::Result;
 
-use self::access::{login, s3_keys, securing, user_and_invite};
+use self::access::{login, s3_keys, securing, share_links, user_and_invite};
 use self::attributes::{chmod, chown, set, tag, touch, truncate};
 use self::backup::{backup_and_restore, key_files};
 use self::cluster::{chunks, chunkservers, compare, df, disks, fsck, masters, settings, status};
@@ -122,6 +122,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Logout(args) => login::logout(&top, &args),
         Command::Whoami(args) => run_connected(&top, &args.settings, login::whoami, &args).await,
         Command::User(args) => user_and_invite::run(&top, args).await,
+        Command::Share(args) => share_links::run(&top, args).await,
         Command::Invite(args) => run_connected(&top, &args.settings, user_and_invite::invite, &args).await,
         Command::Access(args) => securing::run(&top, args).await,
         Command::Hadoop(args::Hadoop::Config(args)) => {

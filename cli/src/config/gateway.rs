@@ -24,6 +24,7 @@ pub(super) struct GatewayFile {
     root: Option<String>,
     domain: Vec<String>,
     proxies: Vec<String>,
+    web_ui_url: Vec<String>,
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
     tls_names: Vec<String>,
@@ -46,6 +47,7 @@ impl GatewayFile {
             root: file.take_text("root")?,
             domain: file.take_texts("domain"),
             proxies: file.take_texts("proxies"),
+            web_ui_url: file.take_texts("web-ui-url"),
             tls_cert: file.take_one("tls-cert", |text| Ok(PathBuf::from(text)))?,
             tls_key: file.take_one("tls-key", |text| Ok(PathBuf::from(text)))?,
             tls_names: file.take_texts("tls-names"),
@@ -90,6 +92,7 @@ pub(crate) fn gateway_settings(
     for proxy in split_names(if flags.proxies.is_empty() { &file.proxies } else { &flags.proxies }) {
         config.proxies.push(proxy.parse().map_err(|why| usage_error(format!("--proxies: {why}")))?);
     }
+    config.web_ui_urls = split_names(&[flags.web_ui_url, file.web_ui_url].concat());
     config.tls_min = flags.tls_min.or(file.tls_min).unwrap_or(config.tls_min);
     config.cors = flags.cors.or(file.cors).unwrap_or(config.cors);
     config.disks_encrypted = flags.disks_encrypted || file.disks_encrypted;

@@ -93,6 +93,10 @@ const GAUGES: &[(&str, &str)] = &[
     ("gfs_master_leads", "1 on the root group's leader, while it has a majority."),
     ("gfs_master_reachable", "1 if the master answers the leader."),
     ("gfs_master_ready", "1 if this master can answer lookups."),
+    (
+        "gfs_master_share_links",
+        "Stored share links, with those that have expired since the last one was made.",
+    ),
     ("gfs_master_term", "The present term of the replicated log."),
     ("gfs_old_version_bytes", "Size of the old file versions."),
     ("gfs_old_versions", "Old file versions and delete markers."),

@@ -18,6 +18,8 @@ pub(crate) enum Setting {
     Expire(Option<u32>),
     /// Whether everybody may read the objects of a bucket.
     Public(bool),
+    /// Whether new entries in a directory lose the rights of others.
+    Private(bool),
     Versions(Versioning),
     /// An object lock. It can't be taken away.
     Lock,
@@ -69,6 +71,7 @@ impl Setting {
                 .map(Self::MaxEntries),
             "expire" => parse_value(value, "off", parse_days).map(Self::Expire),
             "public" => parse_value(value, "off", parse_read).map(|read| Self::Public(read.is_some())),
+            "private" => parse_value(value, "off", parse_on).map(|on| Self::Private(on.is_some())),
             "versions" => parse_versioning(value).map(Self::Versions),
             "lock" if value.trim().eq_ignore_ascii_case("on") => Ok(Self::Lock),
             "lock" => Err(format!(
@@ -80,7 +83,7 @@ impl Setting {
             _ => Err(format!(
                 "there is no setting {name:?}: write replication=N, trash=TIME, max-bytes=SIZE, max-entries=N, \
                  code=K+M, after=TIME, racks=N, versions=on, lock=on, retention=MODE:TIME, longest-retention=TIME, \
-                 expire=DAYS or public=read"
+                 expire=DAYS, public=read or private=on"
             )),
         }
     }
@@ -139,6 +142,11 @@ fn parse_read(value: &str) -> Result<(), String> {
     is_read.then_some(()).ok_or_else(|| format!("{value:?} is not valid: write read"))
 }
 
+fn parse_on(value: &str) -> Result<(), String> {
+    let is_on = value.trim().eq_ignore_ascii_case("on");
+    is_on.then_some(()).ok_or_else(|| format!("{value:?} is not valid: write on"))
+}
+
 fn require_above_zero(limit: u64) -> Result<u64, String> {
     if limit == 0 {
         Err("a limit of 0 would refuse everything: write a larger one".to_owned())
@@ -166,6 +174,8 @@ mod tests {
             ("expire=off", Setting::Expire(None)),
             ("public=read", Setting::Public(true)),
             ("public=off", Setting::Public(false)),
+            ("private=on", Setting::Private(true)),
+            ("private=off", Setting::Private(false)),
             ("versions=suspended", Setting::Versions(Versioning::Suspended)),
             ("retention=none", Setting::Retention(None)),
             ("Trash= Default", Setting::Trash(None)),

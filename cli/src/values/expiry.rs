@@ -37,6 +37,32 @@ impl Expiry {
     }
 }
 
+/// The value of `--expires` for an S3 key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum KeyExpiry {
+    Own(Expiry),
+    /// When the token of the key's user expires.
+    WithUser,
+}
+
+impl KeyExpiry {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if text.trim().eq_ignore_ascii_case("with-user") {
+            Ok(Self::WithUser)
+        } else {
+            Expiry::parse(text).map(Self::Own)
+        }
+    }
+
+    /// The key's own date.
+    pub(crate) fn date(self) -> Option<SystemTime> {
+        match self {
+            Self::Own(expiry) => expiry.date,
+            Self::WithUser => None,
+        }
+    }
+}
+
 /// `expires 2030-12-31 00:00:00 UTC, in 90 days`. Capitals mark what needs attention.
 pub(crate) fn show_expiry(date: Option<SystemTime>, now: SystemTime) -> String {
     let Some(date) = date else { return "never expires".to_owned() };

@@ -102,6 +102,8 @@ pub struct User {
     pub directory: Option<String>,
     /// When the token expires, by the clocks of the masters; `None` for never. A date needs cluster version 18.
     pub expires: Option<SystemTime>,
+    /// Whether the token and the user's S3 keys are refused. A new token doesn't change that. Needs cluster version 22.
+    pub is_disabled: bool,
 }
 
 impl User {
@@ -110,7 +112,7 @@ impl User {
         Self { name: name.into(), kind, uid, gid, ..Self::default() }
     }
 
-    fn from_wire(record: pb::UserRecord) -> Self {
+    pub(crate) fn from_wire(record: pb::UserRecord) -> Self {
         let kind = match record.kind() {
             pb::UserKind::User => UserKind::User,
             pb::UserKind::Admin => UserKind::Admin,
@@ -119,13 +121,24 @@ impl User {
             pb::UserKind::Monitor => UserKind::Monitor,
             pb::UserKind::Backup => UserKind::Backup,
         };
-        let pb::UserRecord { name, uid, gid, groups, root, confinement, expires_ms, .. } = record;
+        let pb::UserRecord { name, uid, gid, groups, root, confinement, expires_ms, is_disabled, .. } =
+            record;
         let expires = expires_ms.map(to_system_time);
-        Self { name, kind, uid, gid, groups, root, directory: confinement.map(|to| to.path), expires }
+        Self {
+            name,
+            kind,
+            uid,
+            gid,
+            groups,
+            root,
+            directory: confinement.map(|to| to.path),
+            expires,
+            is_disabled,
+        }
     }
 
     fn to_wire(&self, confinement: Option<pb::Confinement>) -> pb::UserRecord {
-        let Self { name, kind, uid, gid, groups, root, directory: _, expires } = self.clone();
+        let Self { name, kind, uid, gid, groups, root, directory: _, expires, is_disabled } = self.clone();
         let expires_ms = expires.map(|date| to_unix_ms(date).raw());
         let kind = match kind {
             UserKind::User => pb::UserKind::User,
@@ -135,7 +148,18 @@ impl User {
             UserKind::Monitor => pb::UserKind::Monitor,
             UserKind::Backup => pb::UserKind::Backup,
         };
-        pb::UserRecord { name, kind: kind.into(), uid, gid, groups, root, id: 0, confinement, expires_ms }
+        pb::UserRecord {
+            name,
+            kind: kind.into(),
+            uid,
+            gid,
+            groups,
+            root,
+            id: 0,
+            confinement,
+            expires_ms,
+            is_disabled,
+        }
     }
 }
 
@@ -147,6 +171,11 @@ pub struct Identity {
     pub mode: AccessMode,
     /// `None` for a client without a token.
     pub user: Option<User>,
+    /// When the user's own token expires. If a gateway acts for the user, `user` has the date of the gateway's token.
+    /// Masters before 0.16.0 don't tell it; it is in the past then.
+    pub user_expires: Option<SystemTime>,
+    /// Changes whenever the user's sessions end: with a new token, with other rights, and when the user is disabled.
+    pub token_id: u64,
     /// The cluster's CA certificates in DER, the newest last. An unsecured cluster has none.
     pub authorities: Vec<Vec<u8>>,
     /// Whether `/metrics` needs no token.
@@ -187,6 +216,8 @@ pub struct AccessStatus {
     /// While the CA is rotated: users who have not saved the new one with their token, or who
     /// run a program that has not.
     pub outdated_users: Vec<String>,
+    /// Whether users can make share links.
+    pub share_links: bool,
 }
 
 /// A server in the [`AccessStatus`].
@@ -251,6 +282,8 @@ pub enum AccessChange {
     FinishRenewalDespiteClients,
     /// Ends all invitations, and revokes the keys of chunkservers that are no members.
     EndInvitations,
+    /// Allows share links, or ends all of them and refuses new ones. Needs cluster version 22.
+    ShareLinks(bool),
 }
 
 /// Puts a user into a field that masters read only if they know all its limits.
@@ -292,6 +325,12 @@ impl Core {
         let reply = self.identify(pb::IdentifyRequest::default()).await?;
         Ok(Identity {
             mode: AccessMode::from_wire(reply.mode),
+            // Older masters don't say, and then the date must count as past.
+            user_expires: match reply.user_expires_ms {
+                Some(date) => (date > 0).then(|| to_system_time(date)),
+                None => reply.user.as_ref().map(|_| SystemTime::UNIX_EPOCH),
+            },
+            token_id: reply.user.as_ref().map_or(0, |user| user.id),
             user: reply.user.map(User::from_wire),
             authorities: reply.contact.unwrap_or_default().authorities.into_iter().map(Vec::from).collect(),
             open_metrics: reply.open_metrics,
@@ -329,6 +368,7 @@ impl Core {
             servers: servers.collect(),
             strangers: strangers.collect(),
             outdated_users: reply.outdated_users,
+            share_links: !reply.share_links_are_off,
         })
     }
 
@@ -342,6 +382,14 @@ impl Core {
 
     #[gfs_transport::boxed]
     pub(crate) async fn change_access(&self, change: AccessChange) -> Result<()> {
+        if matches!(change, AccessChange::ShareLinks(_)) {
+            // Older masters would call the change a mistake. They don't know this call either.
+            let probe = &pb::ListLinksRequest { path: "/.gfs".to_owned(), ..Default::default() };
+            self.ask_upgraded_leader(|master: Master| async move {
+                master.sharing().list_links(probe.clone()).await
+            })
+            .await?;
+        }
         let lock_out_clients = matches!(
             change,
             AccessChange::CloseDespiteClients { .. } | AccessChange::FinishRenewalDespiteClients
@@ -355,6 +403,7 @@ impl Core {
             }
             AccessChange::FinishRenewalDespiteClients => (Change::FinishRenewal(true), false),
             AccessChange::EndInvitations => (Change::EndInvitations(true), false),
+            AccessChange::ShareLinks(is_on) => (Change::ShareLinks(is_on), false),
             AccessChange::Open => (Change::Open(true), false),
             AccessChange::PlainData(is_plain) => (Change::PlainData(is_plain), false),
             AccessChange::RenewPasses => (Change::RenewPasses(true), false),
@@ -368,16 +417,45 @@ impl Core {
     }
 
     pub(crate) async fn add_user(self: &Arc<Self>, user: &User) -> Result<Token> {
-        self.put_user(Box::pin(self.request_to_put(user)).await?).await
+        let token = self.put_user(request_with(Box::pin(self.record_of(user)).await?)).await?;
+        self.disable_if_wanted(user).await.map(|()| token)
     }
 
     pub(crate) async fn replace_user(self: &Arc<Self>, user: &User) -> Result<Token> {
-        self.put_user(pb::PutUserRequest { replace: true, ..Box::pin(self.request_to_put(user)).await? })
-            .await
+        let request = request_with(Box::pin(self.record_of(user)).await?);
+        let token = self.put_user(pb::PutUserRequest { replace: true, ..request }).await?;
+        self.disable_if_wanted(user).await.map(|()| token)
     }
 
-    async fn request_to_put(self: &Arc<Self>, user: &User) -> Result<pb::PutUserRequest> {
-        let Some(path) = &user.directory else { return Ok(request_with(user.to_wire(None))) };
+    /// Disables first and enables last, so that the user never has more rights than before or after.
+    #[gfs_transport::boxed]
+    pub(crate) async fn update_user(self: &Arc<Self>, user: &User) -> Result<()> {
+        let record = self.record_of(user).await?;
+        self.disable_if_wanted(user).await?;
+        self.observe_rev(ask!(self.update_user(pb::UpdateUserRequest { user: Some(record) }))?.rev);
+        if user.is_disabled { Ok(()) } else { self.enable_user(&user.name).await }
+    }
+
+    async fn disable_if_wanted(&self, user: &User) -> Result<()> {
+        if user.is_disabled { self.disable_user(&user.name).await } else { Ok(()) }
+    }
+
+    pub(crate) async fn disable_user(&self, name: &str) -> Result<()> {
+        self.send_disable_user(pb::DisableUserRequest { name: name.to_owned(), is_disabled: true }).await
+    }
+
+    pub(crate) async fn enable_user(&self, name: &str) -> Result<()> {
+        self.send_disable_user(pb::DisableUserRequest { name: name.to_owned(), is_disabled: false }).await
+    }
+
+    #[gfs_transport::boxed]
+    async fn send_disable_user(&self, request: pb::DisableUserRequest) -> Result<()> {
+        self.observe_rev(ask!(self.disable_user(request))?.rev);
+        Ok(())
+    }
+
+    async fn record_of(self: &Arc<Self>, user: &User) -> Result<pb::UserRecord> {
+        let Some(path) = &user.directory else { return Ok(user.to_wire(None)) };
         let path = parse_path(path)?;
         let (mut way, mut directory) = (String::new(), 0);
         // The masters follow no link on the way to a token's directory.
@@ -392,7 +470,7 @@ impl Core {
             directory = found.id.raw();
         }
         let confinement = pb::Confinement { path: path.to_string(), directory };
-        Ok(request_with(user.to_wire(Some(confinement))))
+        Ok(user.to_wire(Some(confinement)))
     }
 
     /// Stores a user. The token is made here, so the masters see only its hash, and a retry is harmless.

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use gfs_transport::Environment;
 use gfs_transport::leader::MasterChannel;
 use gfs_transport::link::Links;
+use gfs_types::access::LinkSecret;
 use gfs_types::id::ClusterId;
 use gfs_types::size::ChunkBytes;
 use gfs_types::volume::{Group, Volume};
@@ -49,6 +50,33 @@ async fn connect_to_root_group(
     masters: &[String],
     options: Options,
 ) -> Result<Arc<Core>> {
+    let (core, stop) = start_for_root_group(environment, masters, options).await?;
+    tokio::spawn(
+        stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), core.masters.notebook())),
+    );
+    if core.masters.has_volumes() {
+        core.refresh_volumes().await?;
+    }
+    Ok(core)
+}
+
+/// Connects as the holder of a share link, which may only ask the root group about its file.
+#[gfs_transport::boxed]
+pub(crate) async fn connect_with_link(
+    masters: &[String],
+    options: Options,
+    link: &LinkSecret,
+) -> Result<Arc<Core>> {
+    let environment = Environment::real();
+    let net = gfs_transport::tls::token_net(environment.net.clone(), vec![link.to_token()], None)?;
+    Ok(start_for_root_group(&Environment { net, ..environment }, masters, options.validate()?).await?.0)
+}
+
+async fn start_for_root_group(
+    environment: &Environment,
+    masters: &[String],
+    options: Options,
+) -> Result<(Arc<Core>, CancellationToken)> {
     let masters = MasterChannel::new(environment, masters)?;
     let sessions = Arc::new(Sessions::new(environment, &masters, options.patience, SessionScope::default()));
     let (cluster, chunk_bytes) = sessions.discover_cluster().await?;
@@ -67,14 +95,7 @@ async fn connect_to_root_group(
         volumes,
         runtime: Handle::current(),
     };
-    let (core, stop) = start(sessions, shared, Group::ROOT, cluster, Weak::new());
-    tokio::spawn(
-        stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), masters.notebook())),
-    );
-    if masters.has_volumes() {
-        core.refresh_volumes().await?;
-    }
-    Ok(core)
+    Ok(start(sessions, shared, Group::ROOT, cluster, Weak::new()))
 }
 
 /// A client for a lock: with the same connections and settings, but with sessions and caches of its own.

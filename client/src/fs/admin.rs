@@ -313,6 +313,12 @@ impl Admin {
         /// Sets when a user's token expires, also if it has expired; `None` for never. The token stays the same, so its
         /// connections and locks are not interrupted.
         renew_user(name: &str, expires: Option<SystemTime>) -> (), fails "`NotFound`; `Unsupported`.";
+        /// Changes all of a user but its kind. Its token stays; its sessions and locks end if its ids or its directory change.
+        update_user(user: &User) -> (), fails "`NotFound`; `InvalidInput` for another kind; `Unsupported`.";
+        /// Refuses a user's token and S3 keys until it is enabled. Its sessions and share links end for good.
+        disable_user(name: &str) -> (), fails "`NotFound`; `InvalidInput` for the caller's own user; `Unsupported`.";
+        /// Accepts the token and the S3 keys of a disabled user again.
+        enable_user(name: &str) -> (), fails "`NotFound`; `Unsupported`.";
         /// Removes a user and revokes its token. The user's files stay.
         remove_user(name: &str) -> (), fails "`NotFound`; `Unsupported`.";
         /// An invitation for masters and shadows, and how long it lasts.

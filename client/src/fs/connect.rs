@@ -14,7 +14,7 @@ use crate::values::client_options::{Durability, Options};
 /// The addresses of one or more masters, `host:port` each. Made from a text with commas between them, or from a
 /// list of texts. One address is enough: the client then learns the others.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Masters(Vec<String>);
+pub struct Masters(pub(super) Vec<String>);
 
 impl Masters {
     fn new<T: AsRef<str>>(addresses: &[T]) -> Self {

@@ -158,3 +158,23 @@ volumeClaimTemplates:
       {{- end }}
       resources: {requests: {storage: {{ $size | quote }}}}
 {{- end }}
+
+{{/* An init container, so that no bucket is made before. Its pod needs the volumes `token` and `tmp`. */}}
+{{- define "gfs.privateBuckets" -}}
+{{- $root := .Values.gateway.root -}}
+- name: private-buckets
+  {{- include "gfs.image" . | nindent 2 }}
+  {{- include "gfs.restrictedContainer" . | nindent 2 }}
+  command: [sh, -ec]
+  args:
+    - gfs mkdir -p {{ $root }}; gfs set {{ $root }} private=on
+      {{- with .Values.gateway.buckets }}; gfs mkdir -p{{ range . }} {{ trimSuffix "/" $root }}/{{ . }}{{ end }}{{ end }}
+  env:
+    {{- include "gfs.env" . | nindent 4 }}
+    - {name: GFS_TOKEN_FILE, value: /secrets/token/token}
+  resources: {{ toJson .Values.controller.resources }}
+  terminationMessagePolicy: FallbackToLogsOnError
+  volumeMounts:
+    - {name: tmp, mountPath: /tmp}
+    - {name: token, mountPath: /secrets/token, readOnly: true}
+{{- end }}

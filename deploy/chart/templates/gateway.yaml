@@ -47,6 +47,9 @@ spec:
           resources: {{ toJson .Values.gateway.resources }}
           volumeMounts:
             - {name: token, mountPath: /secrets/gateway, readOnly: true}
+        {{- if .Values.gateway.privateBuckets }}
+        {{- include "gfs.privateBuckets" . | nindent 8 }}
+        {{- end }}
       containers:
         - name: server
           {{- include "gfs.image" . | nindent 10 }}
@@ -57,6 +60,9 @@ spec:
             - --metrics=:9001
             - --root={{ .Values.gateway.root }}
             - --token-file=/secrets/gateway/token
+            {{- if and (.Values.ui).enabled (.Values.ui).url }}
+            - {{ printf "--web-ui-url=%s" .Values.ui.url | quote }}
+            {{- end }}
             {{- range .Values.gateway.extraArgs }}
             - {{ . | quote }}
             {{- end }}

@@ -44,6 +44,9 @@ spec:
             - --listen=:7080
             - {{ printf "--url=%s" (.Values.ui.url | default "http://localhost:7080") | quote }}
             - --buckets={{ .Values.gateway.root }}
+            {{- with .Values.ui.proxies }}
+            - {{ printf "--proxies=%s" (join "," .) | quote }}
+            {{- end }}
           env: {{- include "gfs.env" . | nindent 12 }}
           ports:
             - {name: http, containerPort: 7080}

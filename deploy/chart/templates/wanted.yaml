@@ -44,4 +44,5 @@ data:
   restoreAddress: {{ .Release.Name }}-restore.{{ include "gfs.domain" . }}:7200
   s3Url: "{{ if .Values.gateway.count }}{{ include "gfs.s3Url" . }}{{ end }}"
   s3Root: {{ .Values.gateway.root | quote }}
-  buckets: {{ join " " .Values.gateway.buckets | quote }}
+  {{- /* The controller might make a bucket before it can be private. The gateways make those. */}}
+  buckets: {{ .Values.gateway.privateBuckets | default false | ternary "" (join " " .Values.gateway.buckets) | quote }}

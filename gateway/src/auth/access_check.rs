@@ -98,6 +98,8 @@ impl KeyCache {
         {
             return key.into_key();
         }
+        // The age counts from the question, so that a slow answer does not prolong it.
+        let asked = Instant::now();
         let key = access_keys::find_even_if_expired(&self.fs, id)
             .await
             .map_err(|error| self.lookup_error(error))?;
@@ -116,7 +118,7 @@ impl KeyCache {
         if cache.len() >= KNOWN_MAX {
             cache.clear();
         }
-        cache.insert(id.to_owned(), (Instant::now(), key.clone()));
+        cache.insert(id.to_owned(), (asked, key.clone()));
         key.into_key()
     }
 
@@ -280,7 +282,14 @@ mod tests {
         for expires in [None, Some(UNIX_EPOCH)] {
             let (id, secret) = (String::new(), String::new());
             let key = Key { id, secret, grants: Vec::new(), user: None, created: UNIX_EPOCH };
-            let full = FullKey { key, managed: Vec::new(), policy: None, expires, is_hidden: false };
+            let full = FullKey {
+                key,
+                managed: Vec::new(),
+                policy: None,
+                expires,
+                ends_with_user: false,
+                is_hidden: false,
+            };
             let cached = Lookup::Valid(Arc::new(KnownKey::new(full).unwrap()));
             assert_eq!(cached.is_current(Duration::ZERO), expires.is_none());
         }

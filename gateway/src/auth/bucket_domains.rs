@@ -46,6 +46,11 @@ impl BucketDomains {
         is_bucket_name(&target.bucket).then_some(target)
     }
 
+    /// Whether this value of `Host` is the subdomain of a bucket.
+    pub(crate) fn is_host_of_bucket(&self, host: &str) -> bool {
+        self.bucket_in(&name_of_host(host)).is_some()
+    }
+
     fn bucket_in(&self, name: &str) -> Option<String> {
         let bucket = self.0.iter().find_map(|domain| name.strip_suffix(domain.as_str())?.strip_suffix('.'));
         bucket.filter(|bucket| !bucket.is_empty()).map(str::to_owned)

@@ -14,14 +14,14 @@ use crate::auth::audit::{Event, Line};
 use crate::auth::operations::{Need, Operation};
 use crate::auth::origin::add_upload_facts;
 use crate::auth::request_context::{Gateway, RequestContext, access_denied, unsigned_refusal};
-use crate::auth::ruling::{Case, Ruling};
+use crate::auth::ruling::{Case, KnownKey, Ruling, Way};
 use crate::error::{failed_with, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::policy::actions::Action;
 use crate::policy::condition::{ConditionKey, Fact, Facts};
 use crate::policy::statement::{Question, Statement};
 use crate::settings::cache::Bucket;
-use crate::storage::confinement::{Borrower, Confinement};
+use crate::storage::confinement::{Audience, Borrower, Confinement};
 use crate::storage::file_permissions::Right;
 use crate::storage::rights::Rights;
 
@@ -57,15 +57,7 @@ pub(crate) struct Decision {
 impl RequestContext {
     fn case<'a>(&'a self, bucket: &'a str, bucket_path: &'a str, known: Option<&'a Bucket>) -> Case<'a> {
         let is_owner = self.user().is_none() || self.caller.owns_bucket.get() == Some(&true);
-        let (key, settings) = (self.caller.key.as_deref(), known.map(|known| &known.settings));
-        let has_new_owner = known.is_some_and(|known| {
-            known
-                .settings
-                .policy
-                .as_ref()
-                .is_some_and(|policy| policy.record.owner != known.directory.owner.unwrap_or(0))
-        });
-        Case { key, bucket, bucket_path, settings, is_owner, has_new_owner }
+        Case::new(self.caller.key.as_deref(), bucket, bucket_path, known, is_owner)
     }
     fn user(&self) -> Option<&KeyUser> {
         self.caller.key.as_ref()?.full.key.user.as_ref()
@@ -74,8 +66,7 @@ impl RequestContext {
         self.caller.key.as_ref().map(|key| key.full.key.id.as_str())
     }
     fn facts(&self) -> Facts {
-        let user = self.user().map(|user| (user.name.clone(), user.uid));
-        let facts = Facts::of_caller(self.key_id().map(str::to_owned), user);
+        let facts = KnownKey::facts_of(self.caller.key.as_deref());
         self.caller.peer.add_facts(facts, &self.caller.authorizer.proxies, &self.headers)
     }
     fn facts_of(&self, asked: Asked<'_>) -> Facts {
@@ -177,12 +168,12 @@ impl RequestContext {
         let (has_right, lent_by) = self.authorize_with_headers(asked, case, &facts)?;
         let address = asked.address(case.bucket_path);
         let need = asked.operation.need;
-        let is_own = has_right && (lent_by.is_none() || self.is_enough(need, &address, case).await?);
-        let lent_by = lent_by.filter(|_| !is_own);
-        if !is_own && lent_by.is_none() {
-            return Err(self.no_right(asked.operation));
-        }
-        let is_confined = lent_by.is_some() || case.has_deny();
+        let is_enough = has_right && lent_by.is_some() && self.is_enough(need, &address, case).await?;
+        let (lent_by, is_confined) = match case.way(has_right, lent_by, is_enough) {
+            Way::Refused => return Err(self.no_right(asked.operation)),
+            Way::Own { is_confined } => (None, is_confined),
+            Way::Lent(statement) => (Some(statement), true),
+        };
         let directory = if is_confined { self.directory_at(case.bucket_path).await? } else { None };
         let lent = match (lent_by, known, &directory) {
             (Some(statement), Some(known), Some(directory)) => {
@@ -256,10 +247,7 @@ impl RequestContext {
     async fn is_enough(&self, need: Need, address: &ObjectAddress, case: Case<'_>) -> S3Result<bool> {
         let store = &self.caller.gateway.store;
         let path = if address.key.is_empty() { address.bucket.clone() } else { address.path() };
-        if need == Need::List
-            && case.key_policy().is_none()
-            && !case.key.is_some_and(|key| key.rights.may_read(&path))
-        {
+        if need == Need::List && !case.lists_all_of(&path) {
             return Ok(false);
         }
         let right = match need {
@@ -300,12 +288,12 @@ impl RequestContext {
         }) else {
             return Ok(None);
         };
-        let owner = record.lender.clone().map(|name| KeyUser { name, uid: record.owner });
+        let owner = KeyUser::lender_of(record);
         let lender = self.caller.authorizer.users.gateway_for(owner.as_ref()).await.map_err(|error| {
             match *error.code() == S3ErrorCode::AccessDenied {
                 true => s3_error!(
                     AccessDenied,
-                    "the bucket's owner is no user any more, so its policy allows nothing"
+                    "the bucket's owner is disabled, or no user any more, so its policy allows nothing"
                 ),
                 false => error,
             }
@@ -318,7 +306,9 @@ impl RequestContext {
             }
         }
         let key_id = self.key_id().map(str::to_owned);
-        Ok(Some((lender, Borrower { key_id, is_everybody: statement.is_for_everybody() })))
+        let audience =
+            if statement.is_for_everybody() { Audience::everybody(Some(record)) } else { Audience::Named };
+        Ok(Some((lender, Borrower { key_id, audience })))
     }
 
     fn rights_in_list(

@@ -8,7 +8,7 @@ pub(crate) mod access_check;
 mod audit;
 pub(crate) mod bucket_domains;
 mod decision;
-mod operations;
+pub(crate) mod operations;
 pub(crate) mod origin;
 pub(crate) mod request_context;
 pub(crate) mod ruling;

@@ -71,6 +71,11 @@ impl Peer {
     }
 }
 
+/// The address of a request's client, as far as `proxies` tell it; else `peer`.
+pub fn client_address(peer: IpAddr, proxies: &[Network], headers: &HeaderMap) -> IpAddr {
+    Peer { address: peer, has_tls: false }.client(proxies, headers).unwrap_or(peer)
+}
+
 fn entries_from_last<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let values = headers.get_all(name).into_iter().rev();
     values.flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b',')).map(<[u8]>::trim_ascii)

@@ -10,6 +10,7 @@ use crate::policy::document::{self, Refusal, Subject};
 use crate::policy::statement::{Policy, Question, Statement};
 use crate::policy::stored::BucketPolicy;
 use crate::settings::Settings;
+use crate::settings::cache::Bucket;
 use crate::storage::rights::Rights;
 
 /// A bucket's `Deny` does not keep its managers from these: nobody could mend the policy.
@@ -31,6 +32,12 @@ impl KnownKey {
     }
     pub(crate) fn secret(&self) -> &str {
         &self.full.key.secret
+    }
+    /// The facts that say who sends a request; `None` stands for an unsigned one.
+    pub(crate) fn facts_of(key: Option<&Self>) -> Facts {
+        let key = key.map(|key| &key.full.key);
+        let user = key.and_then(|key| key.user.as_ref()).map(|user| (user.name.clone(), user.uid));
+        Facts::of_caller(key.map(|key| key.id.clone()), user)
     }
 }
 
@@ -73,7 +80,40 @@ impl Ruling<'_> {
     }
 }
 
+/// With whose rights a request runs that no `Deny` refuses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Way<'a> {
+    Refused,
+    /// With those of the key and its user. If it is confined, it follows no symbolic links.
+    Own {
+        is_confined: bool,
+    },
+    /// With those of the bucket's owner, by this `Allow`. It is always confined.
+    Lent(&'a Statement),
+}
+
 impl<'a> Case<'a> {
+    pub(crate) fn new(
+        key: Option<&'a KnownKey>,
+        bucket: &'a str,
+        bucket_path: &'a str,
+        known: Option<&'a Bucket>,
+        is_owner: bool,
+    ) -> Self {
+        let has_new_owner = known.is_some_and(|known| {
+            let policy = known.settings.policy.as_ref();
+            policy.is_some_and(|policy| policy.record.owner != known.directory.owner.unwrap_or(0))
+        });
+        Self {
+            key,
+            bucket,
+            bucket_path,
+            settings: known.map(|known| &known.settings),
+            is_owner,
+            has_new_owner,
+        }
+    }
+
     pub(crate) fn bucket_policy(self) -> Option<&'a BucketPolicy> {
         self.settings?.policy.as_ref()
     }
@@ -115,8 +155,7 @@ impl<'a> Case<'a> {
         if need == Need::EachKey {
             return self.rule_on_batch(facts);
         }
-        let resource =
-            |bucket: &str| object.map_or_else(|| bucket.to_owned(), |key| format!("{bucket}/{key}"));
+        let resource = |bucket: &str| resource_of(bucket, object);
         let mut has_right = self.has_grant(need, object);
         if let Some(policy) = self.key_policy() {
             let question = Question { allowed_by, denied_by, resource: &resource(self.bucket), facts };
@@ -139,6 +178,50 @@ impl<'a> Case<'a> {
         }
         let lending = policy.rules.permissions(question).filter(|statement| self.is_in_force(statement));
         Ruling::Open { has_right, lent_by: lending.min_by_key(|statement| statement.is_for_everybody()) }
+    }
+
+    /// Chooses the way after [`Ruling::Open`]. `is_enough` says whether the key's own right needs no lent one.
+    pub(crate) fn way(self, has_right: bool, lent_by: Option<&'a Statement>, is_enough: bool) -> Way<'a> {
+        match lent_by {
+            Some(statement) if !(has_right && is_enough) => Way::Lent(statement),
+            _ if has_right => Way::Own { is_confined: self.has_deny() },
+            _ => Way::Refused,
+        }
+    }
+
+    /// Whether a list by the key's own right shows all of this directory, and not only the paths of its grants.
+    pub(crate) fn lists_all_of(self, path: &str) -> bool {
+        self.key_policy().is_some() || self.key.is_some_and(|key| key.rights.may_read(path))
+    }
+
+    /// The statements about a request that apply with only one of two sets of facts.
+    pub(crate) fn depending_on_request(
+        self,
+        operation: Operation,
+        object: Option<&str>,
+        one: &Facts,
+        other: &Facts,
+    ) -> Vec<&'a Statement> {
+        let Operation { allowed_by, denied_by, .. } = operation;
+        let mut asked: Vec<(&Policy, String)> = Vec::new();
+        if let Some(policy) = self.key_policy() {
+            asked.push((policy, resource_of(self.bucket, object)));
+            asked.extend(object.is_none().then(|| (policy, format!("{}/", self.bucket))));
+        }
+        asked.extend(
+            self.bucket_policy().map(|policy| (&policy.rules, resource_of(&policy.record.bucket, object))),
+        );
+        let mut found: Vec<&Statement> = Vec::new();
+        for (policy, resource) in asked {
+            let [one, other] = [one, other]
+                .map(|facts| policy.applying(Question { allowed_by, denied_by, resource: &resource, facts }));
+            for statement in one.iter().chain(&other) {
+                if one.contains(statement) != other.contains(statement) && !found.contains(statement) {
+                    found.push(statement);
+                }
+            }
+        }
+        found
     }
 
     /// Lets `DeleteObjects` begin if the caller might delete some object.
@@ -173,6 +256,10 @@ impl<'a> Case<'a> {
             .is_some_and(|policy| hides(policy, self.bucket) || hides(policy, &format!("{}/", self.bucket)))
             || self.bucket_policy().is_some_and(|policy| hides(&policy.rules, &policy.record.bucket))
     }
+}
+
+fn resource_of(bucket: &str, object: Option<&str>) -> String {
+    object.map_or_else(|| bucket.to_owned(), |key| format!("{bucket}/{key}"))
 }
 
 #[cfg(test)]

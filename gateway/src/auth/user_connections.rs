@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gfs_client::fs::{Door, Gfs};
+use gfs_client::fs::{Door, Gfs, User};
 use parking_lot::Mutex;
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
-use crate::access_keys::KeyUser;
+use crate::access_keys::{FullKey, KeyUser};
 use crate::auth::request_context::Gateway;
 use crate::config::{Config, LONG_TIMEOUT, TIMEOUT, connect};
 use crate::error::{failed_with, to_s3_error};
@@ -21,6 +21,8 @@ const USERS_MAX: usize = 256;
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
 /// How long a user's ids and groups are cached before the masters are asked again.
 const KNOWN_FOR: Duration = Duration::from_secs(5);
+/// The same for a user whose token has expired, if a key expires with it.
+const EXPIRED_FOR: Duration = Duration::from_secs(1);
 
 /// Requests that come at the same time share one attempt to connect.
 type Connecting = Arc<OnceCell<Arc<Gateway>>>;
@@ -53,16 +55,59 @@ impl UserConnections {
         Self { config, own, connections: Mutex::default(), places: Arc::new(Semaphore::new(USERS_MAX)) }
     }
 
-    /// The gateway that serves the keys of this user. Its connection stays open while a clone of it exists.
+    /// The gateway that serves a key; `None` stands for an unsigned request. Refuses a key whose user has lost access.
+    pub(crate) async fn gateway_for_key(&self, key: Option<&FullKey>) -> S3Result<Arc<Gateway>> {
+        let Some((key, user)) = key.and_then(|key| Some((key, key.key.user.as_ref()?))) else {
+            return Ok(self.own.clone());
+        };
+        let has_expired = |gateway: &Gateway| {
+            key.has_expired_with(gateway.store.acting.as_ref().and_then(|acting| acting.user_expires))
+        };
+        let mut found = self.gateway_of_user(user, KNOWN_FOR).await;
+        // The user may have been renewed.
+        if found.as_ref().is_ok_and(|gateway| has_expired(gateway)) {
+            found = self.gateway_of_user(user, EXPIRED_FOR).await;
+        }
+        match found {
+            Ok(gateway) if has_expired(&gateway) => Err(s3_error!(
+                InvalidAccessKeyId,
+                "this access key has expired with its user: ask an administrator to run `gfs user renew`"
+            )),
+            Err(error) if *error.code() == S3ErrorCode::AccessDenied => {
+                Err(Box::pin(self.explain_refusal(user)).await)
+            }
+            found => found,
+        }
+    }
+
+    /// The gateway that has the rights of this user. Its connection stays open while a clone of it exists.
     pub(crate) async fn gateway_for(&self, user: Option<&KeyUser>) -> S3Result<Arc<Gateway>> {
-        let Some(user) = user else { return Ok(self.own.clone()) };
-        if let Some(gateway) = self.take_turn_to_check(user) {
+        match user {
+            Some(user) => self.gateway_of_user(user, KNOWN_FOR).await,
+            None => Ok(self.own.clone()),
+        }
+    }
+
+    /// Asks the masters again if what is known about the user is older than `age_max`.
+    async fn gateway_of_user(&self, user: &KeyUser, age_max: Duration) -> S3Result<Arc<Gateway>> {
+        // Guard stale_user: no request passes while another one waits for the answer.
+        if let Some(gateway) = self.gateway_older_than(user, age_max) {
+            let asked = Instant::now();
             let is_current = match gateway.store.fs.identity().await {
-                Ok(identity) => identity.user.as_ref() == gateway.store.user(),
+                Ok(identity) => gateway.store.acting.as_ref().is_some_and(|acting| {
+                    identity.user.as_ref() == Some(&acting.user)
+                        && identity.user_expires == acting.user_expires
+                }),
+                Err(error) if error.is_timeout() => return Err(to_s3_error(error)),
                 Err(_) => false,
             };
-            if !is_current {
-                self.connections.lock().remove(user);
+            let mut connections = self.connections.lock();
+            let is_same =
+                |known: &&mut Connection| known.gateway.get().is_some_and(|held| Arc::ptr_eq(held, &gateway));
+            match connections.get_mut(user).filter(is_same) {
+                Some(known) if is_current => known.checked = known.checked.max(asked),
+                Some(_) => drop(connections.remove(user)),
+                None => {}
             }
         }
         let connecting = {
@@ -76,13 +121,21 @@ impl UserConnections {
         connecting.get_or_try_init(|| Box::pin(self.connect_user(user))).await.cloned()
     }
 
-    /// If it is time to ask the masters again whether the user has changed, returns the user's gateway and
-    /// restarts the timer, so that only one request asks.
-    fn take_turn_to_check(&self, user: &KeyUser) -> Option<Arc<Gateway>> {
-        let mut connections = self.connections.lock();
-        let connection = connections.get_mut(user).filter(|known| known.checked.elapsed() >= KNOWN_FOR)?;
-        connection.checked = Instant::now();
-        connection.gateway.get().cloned()
+    fn gateway_older_than(&self, user: &KeyUser, age_max: Duration) -> Option<Arc<Gateway>> {
+        let connections = self.connections.lock();
+        connections.get(user).filter(|known| known.checked.elapsed() >= age_max)?.gateway.get().cloned()
+    }
+
+    /// Says why the masters don't let the gateway act for the user of a key.
+    async fn explain_refusal(&self, wanted: &KeyUser) -> S3Error {
+        let Ok(users) = self.own.store.fs.user_access("/").await else { return no_such_user(wanted) };
+        let found = users.iter().map(|access| &access.user).find(|user| user.name == wanted.name);
+        match why_refused(wanted, found) {
+            Some(why) => {
+                s3_error!(AccessDenied, "the key's user {} {why}: ask an administrator", wanted.name)
+            }
+            None => no_such_user(wanted),
+        }
     }
 
     async fn connect_user(&self, wanted: &KeyUser) -> S3Result<Arc<Gateway>> {
@@ -94,17 +147,19 @@ impl UserConnections {
         };
         let (fs, long_timeout_fs) =
             tokio::try_join!(connect(TIMEOUT), connect(LONG_TIMEOUT)).map_err(refusal)?;
-        let user = fs.identity().await.map_err(refusal)?.user;
+        let identity = fs.identity().await.map_err(refusal)?;
+        let user_expires = identity.user_expires;
         // Guard key_of_a_user: the masters must see this connection as the key's user. Otherwise a gateway without
         // a token would serve the key as an anonymous client, and a later user of the same name would get it.
-        let Some(user) = user.filter(|user| wanted.is(user)) else {
+        let Some(user) = identity.user.filter(|user| why_refused(wanted, Some(user)).is_none()) else {
             tokio::join!(fs.close(), long_timeout_fs.close());
             return Err(no_such_user(wanted));
         };
         let own = &self.own.store;
         Door::share_latencies(&own.fs, &[&fs, &long_timeout_fs]);
         let to_close = [fs.clone(), long_timeout_fs.clone()];
-        let acting = Some(Arc::new(Acting { user, own: own.fs.clone(), to_close, _place: place }));
+        let acting =
+            Some(Arc::new(Acting { user, user_expires, own: own.fs.clone(), to_close, _place: place }));
         let store = ObjectStore { fs, long_timeout_fs, acting, ..own.share() };
         Ok(Arc::new(Gateway { store, ..self.own.share() }))
     }
@@ -136,7 +191,20 @@ impl UserConnections {
     }
 }
 
+/// Why no gateway acts for `wanted`; `None` if they do. `found` is the user who has that name.
+pub(crate) fn why_refused(wanted: &KeyUser, found: Option<&User>) -> Option<&'static str> {
+    match found.filter(|user| wanted.is(user)) {
+        None => Some("was removed, or has got another uid"),
+        Some(user) if user.is_disabled => Some("is disabled"),
+        Some(user) if user.directory.is_some() => Some("is confined to a directory, and so can have no keys"),
+        Some(_) => None,
+    }
+}
+
 fn no_such_user(user: &KeyUser) -> S3Error {
     let name = &user.name;
-    s3_error!(AccessDenied, "the key's user {name} was removed, or this gateway lacks the token of a gateway")
+    s3_error!(
+        AccessDenied,
+        "the key's user {name} was removed or disabled, or this gateway lacks the token of a gateway"
+    )
 }

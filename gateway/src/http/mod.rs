@@ -9,5 +9,6 @@ pub(crate) mod https;
 mod incoming_body;
 pub(crate) mod monitoring_port;
 pub(crate) mod routing;
+pub(crate) mod sandbox;
 pub(crate) mod server;
 mod traces;

@@ -29,6 +29,7 @@ use crate::http::congestion::CongestionControl;
 use crate::http::health_paths::{Health, HealthChecks};
 use crate::http::https::{Accepted, Https};
 use crate::http::routing::{Router, error_to_response};
+use crate::http::sandbox::Sandbox;
 use crate::http::traces::{self, TracedBody};
 use crate::http::{cors, incoming_body};
 use crate::metrics::{GaugeGuard, Metrics};
@@ -59,6 +60,7 @@ pub(crate) struct Server {
     pub(crate) connections: Arc<Semaphore>,
     /// `None` if the gateway speaks plain HTTP.
     pub(crate) https: Option<Https>,
+    pub(crate) sandbox: Sandbox,
 }
 
 /// Whether a client uses the port's protocol, or sends plain HTTP to an HTTPS port.
@@ -162,6 +164,7 @@ impl Server {
         let expects = request.headers().contains_key(EXPECT);
         let is_read = Arc::new(AtomicBool::new(false));
         let is_preflight = request.method() == Method::OPTIONS;
+        let needs_sandbox = self.sandbox.is_needed_for(request.headers());
         let (answered, permission) = match protocol {
             Protocol::Expected => {
                 let mut request = incoming_body::with_checked_body(request, received, is_read.clone());
@@ -186,6 +189,9 @@ impl Server {
             permission.add_to(answered.headers_mut());
         }
         cors::add_vary(answered.headers_mut(), is_preflight);
+        if needs_sandbox {
+            Sandbox::add_to(answered.headers_mut());
+        }
         if expects && !is_read.load(Ordering::Relaxed) {
             // The request was answered before its body was read. Close the connection, as S3 does, because
             // boto3 would not use the connection correctly after such an answer.

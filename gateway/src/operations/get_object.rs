@@ -253,7 +253,7 @@ impl Gateway {
             {
                 return Err(no_such_key());
             }
-            self.check_may_open(address, &attributes).await?;
+            self.store.check_may_open(&address.bucket, &attributes).await?;
             return Ok(Object { file: None, attributes, length: 0, content: None, version: None });
         }
         let opened = self.store.fs.open_with_attributes(at, &[CONTENT, HEADERS, TAGS]).await;
@@ -266,16 +266,8 @@ impl Gateway {
             }
             Err(error) => return Err(to_no_such_key_or_s3_error(error)),
         };
-        self.check_may_open(address, &attributes).await?;
+        self.store.check_may_open(&address.bucket, &attributes).await?;
         Object::of_file(file, attributes).await
-    }
-
-    async fn check_may_open(&self, address: &ObjectAddress, entry: &Attributes) -> S3Result<()> {
-        self.store.check_readable(entry)?;
-        if self.store.has_limits() {
-            self.store.check_is_behind_no_deny(&address.bucket, entry).await?;
-        }
-        Ok(())
     }
 
     pub(crate) async fn get_object(

@@ -12,7 +12,7 @@ use crate::s3s_fixes::xml_bodies::NEW_BUCKET;
 
 /// Limits on tags, as in S3.
 pub(crate) const OBJECT_TAGS_MAX: usize = 10;
-const BUCKET_TAGS_MAX: usize = 50;
+pub(crate) const BUCKET_TAGS_MAX: usize = 50;
 const TAG_NAME_MAX: usize = 128;
 const TAG_VALUE_MAX: usize = 256;
 

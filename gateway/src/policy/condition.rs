@@ -34,6 +34,10 @@ impl ConditionKey {
         (Self::Encryption, "s3:x-amz-server-side-encryption"),
     ];
 
+    /// The keys that can differ between two requests of one caller to read the same object or prefix.
+    pub(crate) const CHOSEN_BY_READER: [Self; 4] =
+        [Self::Delimiter, Self::Referer, Self::SecureTransport, Self::SourceIp];
+
     /// The actions whose requests can have this key.
     pub(super) fn actions(self) -> Actions {
         match self {
@@ -114,6 +118,8 @@ pub(super) struct Condition {
     pub(super) test: Test,
     pub(super) is_negated: bool,
     pub(super) if_exists: bool,
+    /// For people: the key, the operator and the values.
+    pub(super) text: String,
 }
 
 impl Condition {

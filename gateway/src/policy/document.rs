@@ -392,5 +392,6 @@ fn parse_condition(operator: &str, name: &str, values: &[&str]) -> Result<Condit
             )));
         }
     };
-    Ok(Condition { key, test, is_negated: plain.contains("Not"), if_exists: plain != operator })
+    let text = format!("{name} {operator} {}", values.join(", "));
+    Ok(Condition { key, test, is_negated: plain.contains("Not"), if_exists: plain != operator, text })
 }

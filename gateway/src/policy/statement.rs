@@ -30,6 +30,13 @@ impl Statement {
     pub(crate) fn is_for_everybody(&self) -> bool {
         self.principals == Principals::Everybody
     }
+    pub(crate) fn is_deny(&self) -> bool {
+        self.effect == Effect::Deny
+    }
+    /// The conditions as they were written.
+    pub(crate) fn conditions_text(&self) -> String {
+        self.conditions.iter().map(|condition| condition.text.as_str()).collect::<Vec<_>>().join(" and ")
+    }
     pub(crate) fn is_allow_for_everybody(&self) -> bool {
         self.effect == Effect::Allow && self.is_for_everybody()
     }
@@ -70,6 +77,11 @@ impl Policy {
     /// The statements that allow the request, whatever a `Deny` says.
     pub(crate) fn permissions<'a>(&'a self, question: Question<'_>) -> impl Iterator<Item = &'a Statement> {
         self.matching(Effect::Allow, question)
+    }
+
+    /// Each `Allow` and `Deny` that matches the request.
+    pub(crate) fn applying(&self, question: Question<'_>) -> Vec<&Statement> {
+        self.matching(Effect::Allow, question).chain(self.matching(Effect::Deny, question)).collect()
     }
 
     /// The statements that allow the caller one of these actions, for some resource and on some condition.

@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::document::{self, RESOURCE_PREFIX, Refusal, Subject};
 use super::statement::Policy;
 
+/// An entry of [`PolicyRecord::users`] that no principal can have. Older gateways skip it, and keep the bucket hidden. A
+/// new field would make them refuse all requests to the bucket.
+const CLOSED_BUCKET: &str = "*";
+
 /// A policy, and what its names meant when it was stored.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -20,9 +24,20 @@ pub(crate) struct PolicyRecord {
     /// The name of that owner; `None` if an `Allow` lends the gateway's own rights.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lender: Option<String>,
-    /// The uids of the principals that are users.
+    /// The uids of the principals that are users, and perhaps [`CLOSED_BUCKET`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) users: BTreeMap<String, u32>,
+}
+
+impl PolicyRecord {
+    /// Whether an `Allow` for `*` was stored while the bucket's directory was closed to others, and so is meant to pass it.
+    pub(crate) fn publishes_closed_bucket(&self) -> bool {
+        self.users.contains_key(CLOSED_BUCKET)
+    }
+    pub(crate) fn set_publishes_closed_bucket(&mut self, is_so: bool) {
+        self.users.remove(CLOSED_BUCKET);
+        self.users.extend(is_so.then(|| (CLOSED_BUCKET.to_owned(), 0)));
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -62,8 +62,7 @@ impl CorrectingRoute {
             Some(id) => Some(self.keys.find_key(id).await?),
             None => None,
         };
-        let user = key.as_ref().and_then(|key| key.full.key.user.as_ref());
-        let gateway = self.authorizer.users.gateway_for(user).await?;
+        let gateway = self.authorizer.users.gateway_for_key(key.as_ref().map(|key| &key.full)).await?;
         if key.as_ref().is_some_and(|key| key.full.is_hidden) && !gateway.store.guarded.is_active() {
             gateway.store.guarded.activate();
         }

@@ -135,6 +135,10 @@ impl Settings {
         Ok(differences)
     }
 
+    pub(crate) fn check_sizes(&self) -> Result<(), SettingsError> {
+        self.differences(&BTreeMap::new()).map(drop)
+    }
+
     /// Whether the public statements of the policy are off.
     pub(crate) fn restricts_public_access(&self) -> bool {
         self.public_access_block.is_some_and(|block| block.restrict)

@@ -2,7 +2,7 @@
 //!
 //! Whoever can write in a bucket can plant a symbolic link there, also while a request runs. So such a request walks
 //! from the bucket by ids and names, and follows no link. Users hide files by their modes, so what is lent to `*` never
-//! reaches an entry that is closed to others.
+//! reaches an entry that is closed to others, except the directory of a private bucket that was published as such.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use s3s::{S3Result, s3_error};
 
 use crate::error::{failed_with, to_s3_error};
 use crate::mapping::object_paths::{ObjectAddress, UPLOADS};
-use crate::storage::file_permissions::{Right, may, others_may};
+use crate::policy::stored::PolicyRecord;
+use crate::storage::file_permissions::{Right, group_may, may, others_may};
 use crate::storage::object_store::ObjectStore;
 
 #[derive(Debug)]
@@ -26,11 +27,41 @@ pub(crate) struct Confinement {
 pub(crate) struct Borrower {
     /// `None` for an unsigned request.
     pub(crate) key_id: Option<String>,
-    /// Whether the `Allow` is for `*`.
-    pub(crate) is_everybody: bool,
+    pub(crate) audience: Audience,
+}
+
+/// For whom an `Allow` is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Audience {
+    Named,
+    /// `*`.
+    Everybody,
+    /// `*`, in a bucket that was closed to others when its policy was stored.
+    EverybodyInClosedBucket,
+}
+
+impl Audience {
+    /// The audience of an `Allow` for `*` in this policy.
+    pub(crate) fn everybody(policy: Option<&PolicyRecord>) -> Self {
+        match policy.is_some_and(PolicyRecord::publishes_closed_bucket) {
+            true => Self::EverybodyInClosedBucket,
+            false => Self::Everybody,
+        }
+    }
+
+    /// Whether the mode of the bucket's own directory lets the audience pass. `chmod 700` hides each bucket from the public.
+    pub(crate) fn passes_bucket(self, bucket: &Attributes, right: Right) -> bool {
+        self.passes(bucket, right) || (self == Self::EverybodyInClosedBucket && group_may(bucket, right))
+    }
+    fn passes(self, entry: &Attributes, right: Right) -> bool {
+        self == Self::Named || others_may(entry, right)
+    }
 }
 
 impl Borrower {
+    pub(crate) fn is_everybody(&self) -> bool {
+        self.audience != Audience::Named
+    }
     /// What is stored with the borrower's uploads, so that it can't use those of others.
     pub(crate) fn name(&self) -> &str {
         self.key_id.as_deref().unwrap_or("*")
@@ -62,7 +93,13 @@ impl ObjectStore {
     }
 
     fn is_open(&self, entry: &Attributes, right: Right) -> bool {
-        !self.borrower().is_some_and(|borrower| borrower.is_everybody) || others_may(entry, right)
+        let Some(Confinement { bucket, borrower: Some(borrower), .. }) = self.confinement.as_deref() else {
+            return true;
+        };
+        match entry.id == bucket.id {
+            true => borrower.audience.passes_bucket(entry, right),
+            false => borrower.audience.passes(entry, right),
+        }
     }
     /// Whether the mode of an entry gives this store a right.
     pub(crate) fn may(&self, entry: &Attributes, right: Right) -> bool {
@@ -81,6 +118,15 @@ impl ObjectStore {
         if !entry.is_directory() && !may(self.user(), entry, Right::Read) {
             let whom = if self.borrower().is_some() { "the bucket's owner" } else { "the key's user" };
             return Err(s3_error!(AccessDenied, "the mode of this file does not let {whom} read it"));
+        }
+        Ok(())
+    }
+
+    /// Refuses an entry that a key of this bucket has led to, if the store must not read it.
+    pub(crate) async fn check_may_open(&self, bucket: &str, entry: &Attributes) -> S3Result<()> {
+        self.check_readable(entry)?;
+        if self.has_limits() {
+            self.check_is_behind_no_deny(bucket, entry).await?;
         }
         Ok(())
     }

@@ -33,6 +33,10 @@ pub(crate) fn others_may(entry: &Attributes, right: Right) -> bool {
     entry.is_stub || entry.mode & right as u32 == right as u32
 }
 
+pub(crate) fn group_may(entry: &Attributes, right: Right) -> bool {
+    (entry.mode >> 3) & right as u32 == right as u32
+}
+
 #[cfg(test)]
 mod tests {
     use gfs_client::fs::UserKind;

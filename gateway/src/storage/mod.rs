@@ -1,6 +1,6 @@
 //! Objects in the cluster: how they are staged, published and listed, with the rights of a user or of the gateway.
 //!
-//! May use: `access_keys`, `error`, `mapping`, `metrics`, `settings`, `transfer`.
+//! May use: `access_keys`, `error`, `mapping`, `metrics`, `policy`, `private_buckets`, `settings`, `transfer`.
 
 mod abandoned_uploads;
 pub(crate) mod bucket_walk;

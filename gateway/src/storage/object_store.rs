@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use gfs_client::fs::{Attributes, Cause, Changes, Error, Gfs, New, User, Version, VersionId};
@@ -16,6 +17,7 @@ use crate::mapping::stored_metadata::{
     random_id,
 };
 use crate::mapping::versions::NewLock;
+use crate::private_buckets;
 use crate::storage::confinement::Confinement;
 use crate::storage::guarded_buckets::GuardedBuckets;
 use crate::transfer::memory_pool::MemoryPool;
@@ -53,6 +55,8 @@ pub(crate) struct ObjectStore {
 /// What an `ObjectStore` needs to act for a user. Dropping it ends the user's sessions.
 pub(crate) struct Acting {
     pub(crate) user: User,
+    /// The date of the user's own token.
+    pub(crate) user_expires: Option<SystemTime>,
     /// The connection with the gateway's own rights. Only for the directory of unfinished uploads.
     pub(crate) own: Gfs,
     pub(crate) to_close: [Gfs; 2],
@@ -158,6 +162,21 @@ pub(crate) enum ContentSource<'a> {
 }
 
 impl ObjectStore {
+    /// A store with the rights of these connections.
+    pub(crate) fn new(root: BucketRoot, fs: Gfs, long_timeout_fs: Gfs, memory: MemoryPool) -> Self {
+        let (guarded, new_objects_in_a_row) = (Arc::default(), 0.into());
+        Self {
+            root,
+            fs,
+            long_timeout_fs,
+            memory,
+            acting: None,
+            confinement: None,
+            guarded,
+            new_objects_in_a_row,
+        }
+    }
+
     pub(crate) fn user(&self) -> Option<&User> {
         self.acting.as_ref().map(|acting| &acting.user)
     }
@@ -379,9 +398,13 @@ impl ObjectStore {
         }
     }
 
-    /// Makes the missing directories above an object, and returns the deepest one.
+    /// Makes the missing directories above an object, and returns the deepest one, with the mode that it passes on.
     pub(crate) async fn create_parent_directories(&self, address: &ObjectAddress) -> S3Result<Attributes> {
         let mut parent = self.check_bucket(&address.bucket).await?;
+        if self.user().is_some() || parent.mode & SET_GID != 0 {
+            parent.mode =
+                private_buckets::mode_to_pass_on(self.own_fs(), &parent).await.map_err(to_s3_error)?;
+        }
         for directory in address.parent_paths() {
             let found = async {
                 let at = self.at(&directory).await?;

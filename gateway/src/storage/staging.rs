@@ -18,7 +18,7 @@ use s3s::{S3Result, s3_error};
 use crate::error::{failed_with, quota_exceeded, retry_on_conflict, to_s3_error};
 use crate::mapping::object_paths::{ObjectAddress, UPLOADS};
 use crate::mapping::symlinks::select_symlinks;
-use crate::storage::file_permissions::{Right, may};
+use crate::storage::file_permissions::{Right, may, others_may};
 use crate::storage::object_store::{ATTEMPTS, ObjectStore, SET_GID, too_many_conflicts};
 
 pub(crate) const USER_PREFIX: &str = "user-";
@@ -220,6 +220,10 @@ impl ObjectStore {
             shared = find_or_make(fs, place, UPLOADS, Changes::new()).await?;
         }
         let Some(user) = self.user() else { return Ok(()) };
+        // In a private directory the masters have closed it to others. Its entries are private by themselves.
+        if !others_may(&shared, Right::Search) {
+            fs.change(shared.id, Changes::new().mode(shared.mode | 0o011)).await?;
+        }
         let private = Changes::new().mode(0o700).owner(user.uid).group(user.gid);
         let private = find_or_make(fs, shared.id, &format!("{USER_PREFIX}{}", user.uid), private).await?;
         if private.owner != Some(user.uid) {

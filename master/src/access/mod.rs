@@ -22,7 +22,7 @@ use gfs_proto::{Environment, Error, Result, pb};
 use gfs_raft::Node;
 use gfs_state::View;
 use gfs_state::admin::access;
-use gfs_state::lookup::read;
+use gfs_state::lookup::{read, share_links};
 use gfs_state::schema::access::AccessSettings;
 use parking_lot::Mutex;
 
@@ -184,7 +184,7 @@ impl Access {
             return self.gate.identify(credential);
         };
         if let Some(caller) = self.look_up_secret(*hash, acting_for.as_ref())?
-            && self.check_expiry(&caller, acting_for.is_some()).is_ok()
+            && self.check_is_valid(&caller, acting_for.is_some()).is_ok()
         {
             return Ok(caller);
         }
@@ -203,13 +203,23 @@ impl Access {
             };
             Error::NotLoggedIn { what }
         })?;
-        self.check_expiry(&caller, acting_for.is_some())?;
+        self.check_is_valid(&caller, acting_for.is_some())?;
         Ok(caller)
     }
 
     /// Uses this machine's clock. The state's clock never goes back, so one wrong date would end tokens for good.
-    fn check_expiry(&self, caller: &Caller, is_gateway_acting: bool) -> Result<()> {
+    fn check_is_valid(&self, caller: &Caller, is_gateway_acting: bool) -> Result<()> {
         let Caller::User(user) = caller else { return Ok(()) };
+        if user.is_disabled {
+            let name = &user.name;
+            // A gateway passes the text on, also to the readers of a public bucket.
+            let what = if is_gateway_acting {
+                "the gateway, or the user for whom it acts, is disabled: see `gfs user list`".to_owned()
+            } else {
+                format!("the user {name} is disabled: an administrator can run `gfs user enable {name}`")
+            };
+            return Err(Error::NotLoggedIn { what });
+        }
         if !has_expired(user.expires, self.environment.clock.wall()) {
             return Ok(());
         }
@@ -235,7 +245,11 @@ impl Access {
             let now = read::clock(&view)?.max(self.environment.clock.wall());
             let invitation =
                 access::invitation(&view, hash)?.filter(|invitation| invitation.expires_at > now);
+            let link = share_links::find(&view, hash)?.filter(|link| link.expires_at > now);
             view.check()?;
+            if link.is_some() {
+                return Ok(Some(Caller::Link(hash)));
+            }
             return Ok(invitation.map(|found| {
                 Caller::Invited(if found.for_masters { Role::Master } else { Role::Chunkserver })
             }));
@@ -244,7 +258,8 @@ impl Access {
             Some(name) => {
                 let Some(row) = access::user(&view, name)? else { return Ok(None) };
                 // The gateway's token is the one in use. The user's S3 keys have their own dates.
-                User { expires: holder.expires, ..act_for(&holder, row.user)? }
+                let is_disabled = holder.is_disabled || row.user.is_disabled;
+                User { expires: holder.expires, is_disabled, ..act_for(&holder, row.user)? }
             }
             None => holder,
         };

@@ -48,6 +48,7 @@ fn call_of_ann() -> Call {
         root: false,
         confinement: None,
         expires: None,
+        is_disabled: false,
     };
     let address = "[::ffff:10.0.0.9]:5000".parse().ok();
     Call { caller: Caller::User(user.into()), address, ..Call::default() }

@@ -12,6 +12,7 @@ use gfs_proto::trail::{self, TrailId};
 use gfs_proto::volume::Group;
 use gfs_state::lookup::path_walk;
 use gfs_state::lookup::volumes::own_volume;
+use gfs_state::schema::share_links::ShareLink;
 use gfs_state::{Address, AttributeChange, Command, Condition, SmallFile};
 
 use super::Service;
@@ -56,6 +57,7 @@ fn named_entries(command: &Command) -> NamedEntries {
         Command::Move { source, target, .. } | Command::MoveIf { source, target, .. } => {
             two(address_of_name(source), address_of_name(target))
         }
+        Command::AddShareLink { link, .. } => one((&link.path).into()),
         Command::Expedite { entry }
         | Command::AddChunk { file: entry, .. }
         | Command::PublishInto { file: entry, .. }
@@ -81,6 +83,12 @@ fn note_subject(subject: impl FnOnce() -> Subject) {
 /// Notes, for the audit log, that the call makes a change that concerns no particular file or directory.
 pub(super) fn note_change(what: impl Display) {
     note_subject(|| Subject { is_change: true, what: what.to_string(), path: None, target: None });
+}
+
+/// Notes what the call does with a share link.
+pub(super) fn note_link(verb: &str, link: &ShareLink, is_change: bool) {
+    let path = Some(link.path.to_string());
+    note_subject(|| Subject { is_change, what: format!("{verb} the {link}"), path, target: None });
 }
 
 impl Service {

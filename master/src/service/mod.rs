@@ -19,6 +19,7 @@ mod monitor;
 mod overflow;
 mod queued_close;
 mod restoring;
+mod sharing;
 mod traces;
 mod volumes;
 
@@ -47,6 +48,7 @@ use gfs_proto::pb::masters_server::MastersServer;
 use gfs_proto::pb::peer_server::PeerServer;
 use gfs_proto::pb::registry_server::RegistryServer;
 use gfs_proto::pb::servers_server::ServersServer;
+use gfs_proto::pb::sharing_server::SharingServer;
 use gfs_proto::pb::trails_server::TrailsServer;
 use gfs_proto::pb::versions_server::VersionsServer;
 use gfs_proto::pb::volumes_server::VolumesServer;
@@ -199,6 +201,7 @@ impl Service {
         let trails = TrailsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let insight = InsightServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let checks = ChecksServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let sharing = SharingServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let volumes = VolumesServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
         // The router clones this closure for each call, so it holds no `Service`.
         let cluster = self.node.cluster();
@@ -218,6 +221,7 @@ impl Service {
             .add_service(InterceptedService::new(masters, check))
             .add_service(InterceptedService::new(trails, check))
             .add_service(InterceptedService::new(insight, check))
+            .add_service(InterceptedService::new(sharing, check))
             .add_service(InterceptedService::new(volumes, check))
             .add_service(
                 RegistryServer::new(self.clone())

@@ -32,6 +32,8 @@ impl Monitored for Service {
             gauge!("gfs_master_applied_index")
                 .set(gauge_value(self.node.watch_applied_index().borrow().raw()));
             gauge!("gfs_master_ready").set(gauge_value(self.readiness().is_ok().into()));
+            let links = gfs_state::lookup::share_links::count(&self.node.view()).unwrap_or(0);
+            gauge!("gfs_master_share_links").set(gauge_value(links.into()));
             gauge!("gfs_master_calls").set(gauge_value((CALLS_MAX - self.calls.available_permits()) as u64));
             if let Some(free) = self.node.free_bytes(self.node.id()) {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));

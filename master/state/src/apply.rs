@@ -5,7 +5,7 @@ use gfs_proto::id::ServerId;
 use gfs_proto::id::{ChunkHandle, LogIndex};
 use gfs_proto::time::UnixMs;
 
-use super::admin::{access, checks, own_volume, registration, version_upgrade, volume_list};
+use super::admin::{access, checks, own_volume, registration, share_links, version_upgrade, volume_list};
 use super::change::Change;
 use super::chunks::lease::{self, BaseMembers};
 use super::chunks::{
@@ -352,6 +352,11 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             registration::set_server_plans(change, server, drains, maintenance_until)
         }
         Command::ChangeAccess { change: wanted } => access::change_access(change, wanted),
+        Command::AddShareLink { link, token } => share_links::add(change, link, *token),
+        Command::EndShareLink { secret } => {
+            change.end_share_links(vec![*secret]);
+            Ok(Applied::Done {})
+        }
         &Command::Lock { client, target, range, widens, ref about } => {
             locks::lock(change, &locks::WantedLock { client, target, range, widens, about })
         }

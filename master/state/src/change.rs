@@ -1,6 +1,7 @@
 //! The changes that one command makes. They are collected in memory on top of the state (an `Overlay`), and are
 //! written only if the command succeeds. So a refused command changes nothing.
 
+mod share_links;
 pub(crate) mod trash_index;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,7 @@ use crate::schema::format::{
     WatchedChunk, system,
 };
 use crate::schema::reply::{Applied, Rejected, Reply};
+use crate::schema::share_links::LinkCondition;
 use crate::schema::table::{Overlay, Table, View, Writes};
 use crate::session;
 
@@ -276,6 +278,7 @@ impl<'a> Change<'a> {
         self.overlay.put(Table::Name, format::name_key(parent, name), encode(&entry));
     }
     pub(crate) fn remove_name(&mut self, parent: EntryId, name: &str) {
+        self.end_share_links_with(LinkCondition::Name { directory: parent, name });
         self.overlay.remove(Table::Name, format::name_key(parent, name));
     }
     /// Records a hard link: a name of a file other than the one in its `place`.

@@ -26,6 +26,8 @@ pub fn is_restoring(view: &dyn View) -> Result<bool, Rejected> {
 
 /// Ids were skipped, and the sessions ended, just before.
 pub(crate) fn begin(change: &mut Change<'_>, former: &[(MasterId, String)]) -> Result<Applied, Rejected> {
+    // They may have ended in the lost period.
+    change.end_all_share_links();
     if change.level() >= LOCKS_LEVEL {
         locks::void_unknown_marks(change)?;
     }

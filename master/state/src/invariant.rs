@@ -55,6 +55,7 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     events::check(view, &entries)?;
     volumes::check(view, &entries, &counters)?;
     super::admin::access::check_invariants(view)?;
+    crate::lookup::share_links::check_invariants(view)?;
     check_members(view, &counters)
 }
 

@@ -14,6 +14,7 @@ mod model;
 pub(crate) mod namespace;
 mod script;
 mod sessions;
+mod share_links;
 mod user_sessions;
 mod versions;
 mod volumes;

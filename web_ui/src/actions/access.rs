@@ -1,4 +1,4 @@
-//! Makes and removes keys for S3, users and tokens.
+//! Makes, renews and removes keys for S3, users and tokens, and disables users.
 
 use gfs_client::fs::{User, UserKind};
 use maud::{Markup, html};
@@ -8,6 +8,7 @@ use crate::address::Fields;
 use crate::context::{Context, checked_path};
 use crate::look::values::name;
 use crate::shell::{CommandLine, Failure};
+use crate::viewer::is_internal;
 
 const KINDS: [(&str, &str); 5] = [
     ("user", "User: may do what owners and modes allow"),
@@ -25,7 +26,7 @@ fn with_expiry(command: CommandLine, fields: &Fields) -> CommandLine {
     command.option("--expires", fields.text("expires").trim())
 }
 
-async fn plain_users(context: &Context<'_>) -> Result<Vec<User>, Failure> {
+pub(super) async fn plain_users(context: &Context<'_>) -> Result<Vec<User>, Failure> {
     let users =
         if context.viewer.knows_users() { context.fs.admin().list_users().await? } else { Vec::new() };
     Ok(users.into_iter().filter(|user| user.kind == UserKind::User).collect())
@@ -53,14 +54,35 @@ pub(super) async fn create_key(context: &Context<'_>, fields: &Fields) -> Result
             label.field { span { (label) } textarea name=(right) rows="2" spellcheck="false" autocapitalize="off" { (fields.text(right)) } small { "One path on each line, such as " (name(&example)) } }
         }
         @if !users.is_empty() { (choice("Acts for", "user", fields.text("user"), &options)) }
-        (expiry_input(fields, "Empty for never."))
+        (expiry_input(fields, if users.is_empty() { "Empty for never." } else { "If empty, a user's key ends with its user, and other keys never." }))
     };
+    let follows_user = fields.has("user") && fields.text("expires").trim().is_empty();
     let command = with_expiry(command.option("--user", fields.text("user")), fields);
+    let command = command.flag_if(follows_user, "--expires=with-user");
     Ok(Plan {
         body,
         lack: wrong.or(lack),
         ..Plan::new("New key", "Create", command, "The key is made.".to_owned())
     })
+}
+
+/// The dialog that gives a token or key a new date.
+fn renewal(title: &'static str, command: CommandLine, subject: &str, fields: &Fields, more: &str) -> Plan {
+    let typed = fields.find("expires").unwrap_or("90d").trim();
+    let body = html! {
+        p { "The secret of " strong { (name(subject)) } " stays the same. If it has expired, it becomes valid again." }
+        (input("Expires", "expires", typed, &format!("Such as 90d from now, a date, or never. {more}")))
+    };
+    let lack = typed.is_empty().then(|| "Type when it expires.".to_owned());
+    let command = command.operand(subject).option("--expires", typed);
+    Plan { body, lack, ..Plan::new(title, "Renew", command, format!("Renewed {subject}.")) }
+}
+
+pub(super) fn renew_key(fields: &Fields) -> Result<Plan, Failure> {
+    let id: String = fields.required("key-id")?;
+    let more = if fields.has("user") { "Type with-user to let it end with its user." } else { "" };
+    let plan = renewal("Renew this key", CommandLine::new("key renew"), &id, fields, more);
+    Ok(plan.keeping(fields, &["key-id", "user"]))
 }
 
 pub(super) fn remove_key(fields: &Fields) -> Result<Plan, Failure> {
@@ -103,7 +125,7 @@ pub(super) async fn add_user(context: &Context<'_>, fields: &Fields) -> Result<P
     let body = html! {
         (input("Name", "name", user, ""))
         (choice("Kind", "kind", kind, &KINDS))
-        div.fields.of-users {
+        div.fields.three.of-users {
             (input("uid", "uid", uid, "Owns the user's files."))
             (input("gid", "gid", gid, "Usually the uid."))
             (input("Further groups", "groups", groups, "Such as 100,2000."))
@@ -112,6 +134,18 @@ pub(super) async fn add_user(context: &Context<'_>, fields: &Fields) -> Result<P
     };
     let command = with_expiry(command, fields);
     Ok(Plan { body, lack, warning, ..Plan::new("Add a user", "Add", command, format!("{user} is added.")) })
+}
+
+/// The user whom an action is about.
+async fn named_user(context: &Context<'_>, fields: &Fields) -> Result<User, Failure> {
+    let user: String = fields.required("user")?;
+    match context.fs.admin().list_users().await?.into_iter().find(|known| known.name == user) {
+        Some(found) if is_internal(&found) => {
+            Err(Failure::new(format!("`gfs single` serves S3 as {user}, and looks after its token itself.")))
+        }
+        Some(found) => Ok(found),
+        None => Err(Failure::new(format!("{user} was removed meanwhile."))),
+    }
 }
 
 /// The name of the user whom an action is about, and the field that notes who that was when the dialog opened.
@@ -126,8 +160,7 @@ async fn other_user(
         )));
     }
     // `user add --replace` would make a user who is missing.
-    let found = context.fs.admin().list_users().await?.into_iter().find(|known| known.name == user);
-    let found = found.ok_or_else(|| Failure::new(format!("{user} was removed meanwhile.")))?;
+    let found = named_user(context, fields).await?;
     let seen = format!("{} {} {} {:?} {}", found.kind.name(), found.uid, found.gid, found.groups, found.root);
     let seen = found.directory.map_or(seen.clone(), |path| format!("{seen} {path}"));
     if fields.has("asked") && fields.text("seen") != seen {
@@ -139,7 +172,7 @@ async fn other_user(
 pub(super) async fn new_token(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (user, seen) = other_user(context, fields).await?;
     let body = html! {
-        p { "The present token of " strong { (name(&user)) } " ends at once, wherever it is used." }
+        p { "The present token of " strong { (name(&user)) } " ends at once, wherever it is used. So do the user's share links." }
         (expiry_input(fields, "Empty keeps the present date."))
     };
     let command = with_expiry(CommandLine::new("user add").operand(&user).flag_if(true, "--replace"), fields);
@@ -148,9 +181,34 @@ pub(super) async fn new_token(context: &Context<'_>, fields: &Fields) -> Result<
         .keeping(fields, &["user"]))
 }
 
+pub(super) async fn renew_user(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    let user = named_user(context, fields).await?;
+    Ok(renewal("Renew this token", CommandLine::new("user renew"), &user.name, fields, "")
+        .keeping(fields, &["user"]))
+}
+
+pub(super) async fn disable_user(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    let (user, seen) = other_user(context, fields).await?;
+    let body = html! {
+        p { "The token and the keys of " strong { (name(&user)) } " are refused until you enable the user again. The files stay." }
+        p.muted { "The user's sessions and share links end for good." }
+    };
+    let command = CommandLine::new("user disable").operand(&user);
+    let plan = Plan::new("Disable this user?", "Disable", command, format!("Disabled {user}."));
+    Ok(Plan { body, hidden: vec![seen], is_destructive: true, ..plan }.keeping(fields, &["user"]))
+}
+
+pub(super) async fn enable_user(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    let (user, seen) = other_user(context, fields).await?;
+    let body = html! { p { "The token and the keys of " strong { (name(&user)) } " are accepted again, unless they have expired." } };
+    let command = CommandLine::new("user enable").operand(&user);
+    let plan = Plan::new("Enable this user?", "Enable", command, format!("Enabled {user}."));
+    Ok(Plan { body, hidden: vec![seen], ..plan }.keeping(fields, &["user"]))
+}
+
 pub(super) async fn remove_user(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (user, seen) = other_user(context, fields).await?;
-    let body = html! { p { "The token and the keys of " strong { (name(&user)) } " end. The files stay." } };
+    let body = html! { p { "The token, the keys and the share links of " strong { (name(&user)) } " end. The files stay." } };
     let plan = Plan::new(
         "Remove this user?",
         "Remove",

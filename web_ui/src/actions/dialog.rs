@@ -38,6 +38,7 @@ pub(super) fn preview(plan: &Plan, fields: &Fields) -> Markup {
     let commands: Vec<String> = plan.commands.iter().map(ToString::to_string).collect();
     html! {
         div #preview {
+            @if let Some(effect) = &plan.effect { (effect) }
             @if let Some(warning) = &plan.warning {
                 label.note.yellow { input type="checkbox" name="accepted" required checked[fields.has("accepted")]; span { (sentence(warning)) } }
             }
@@ -51,7 +52,7 @@ pub(super) fn preview(plan: &Plan, fields: &Fields) -> Markup {
     }
 }
 
-fn message(title: &str, body: Markup) -> Markup {
+pub(super) fn message(title: &str, body: Markup) -> Markup {
     html! { div.dialog { h2 #dialog-title { (title) } (body) footer { button.primary type="button" data-close { "Close" } } } }
 }
 
@@ -82,6 +83,10 @@ pub(super) fn done(plan: &Plan, outcome: &Outcome) -> Markup {
             );
         }
         Outcome::Token(token) => secret("Token, for gfs login", token),
+        Outcome::NewUser { token, readable } => html! {
+            (secret("Token, for gfs login", token))
+            @if let Some(readable) = readable { div.field { span { "Access" } p { (sentence(readable)) } } }
+        },
         Outcome::Key { id, secret: key } => html! {
             (secret("Access key id", id))
             (secret("Secret access key", key))

@@ -10,7 +10,9 @@ use gfs_proto::path::Name;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_rough_duration};
 use maud::{Markup, html};
 
+use super::new_entries::{is_bucket_path, make_in, make_parents, new_file};
 use super::plan::{Plan, input};
+use super::share_links::ending_links;
 use crate::address::{Fields, directory_of, join_path, last_name};
 use crate::context::{Context, checked_path};
 use crate::look::parts::{self, ROWS_MAX};
@@ -19,6 +21,8 @@ use crate::shell::{CommandLine, Expected, Failure};
 
 /// A directory with more entries than this is compared by its totals alone: each key that is typed repeats the search.
 const COMPARED_ENTRIES_MAX: usize = 2000;
+
+const PRIVATE_BUCKET: &str = "A new bucket is closed to other users. Permissions, in its details, opens it.";
 
 /// The path and the entry that an action is about. Fails if it is not the entry that the screen has shown.
 pub(super) async fn shown_entry<'a>(
@@ -56,7 +60,7 @@ async fn fate(context: &Context<'_>, path: &str, entry: &Attributes) -> (Markup,
     (parts::note(Color::Yellow, warning), Some(last_name(path).to_owned()))
 }
 
-pub(super) fn make_directory(fields: &Fields) -> Result<Plan, Failure> {
+pub(super) async fn make_directory(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (above, typed) = (checked_path(fields.text("in"))?, fields.text("name"));
     let path = join_path(above, typed);
     let lack = match Name::parse(typed) {
@@ -65,13 +69,11 @@ pub(super) fn make_directory(fields: &Fields) -> Result<Plan, Failure> {
         Ok(_) => checked_path(&path).err().map(|failure| failure.text),
     };
     let body = input("Name", "name", typed, &format!("In {}", escape_controls(above)));
-    let plan = Plan::new(
-        "New directory",
-        "Create",
-        CommandLine::new("mkdir").operand(&path),
-        format!("Made {path}."),
-    );
-    Ok(Plan { body, lack, ..plan }.keeping(fields, &["in"]))
+    let effect = is_bucket_path(context, &path)
+        .then(|| html! { p.muted { "S3 sees it as a bucket. " (PRIVATE_BUCKET) } });
+    let plan =
+        Plan::new("New directory", "Create", make_in(context, above, &path).await?, format!("Made {path}."));
+    Ok(Plan { body, lack, effect, ..plan }.keeping(fields, &["in"]))
 }
 
 pub(super) async fn upload(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
@@ -82,6 +84,7 @@ pub(super) async fn upload(context: &Context<'_>, fields: &Fields) -> Result<Pla
         if fields.has("asked") { fields.parsed("seen") } else { existing.as_ref().map(Into::into) };
     let put = CommandLine::new("put").operand(format!("./{}", last_name(path))).operand(path);
     let put = put.flag_if(seen.is_some(), "--force").expecting(seen.map(Expected::Version));
+    let put = put.making(new_file(context));
     let mut plan = Plan::new("Replace this file?", "Replace", put, format!("Stored {path}."))
         .keeping(fields, &["path", "parents"]);
     match existing {
@@ -91,7 +94,7 @@ pub(super) async fn upload(context: &Context<'_>, fields: &Fields) -> Result<Pla
         Some(entry) if seen == Some(entry.version()) => {
             let (fate, typed) = fate(context, path, &entry).await;
             let size = entry.length.map(|length| format!("{}, ", show_bytes(length))).unwrap_or_default();
-            let body = html! { p { strong { (name(path)) } " exists: " (size) "modified " (moment(ms_of(entry.modified), context.now_ms)) "." } (fate) };
+            let body = html! { p { strong { (name(path)) } " exists: " (size) "modified " (moment(ms_of(entry.modified), context.now_ms)) "." } (fate) (ending_links(context, path).await) };
             plan.hidden.push(("seen", entry.version().to_string()));
             return Ok(Plan { body, typed, is_destructive: true, ..plan });
         }
@@ -100,8 +103,8 @@ pub(super) async fn upload(context: &Context<'_>, fields: &Fields) -> Result<Pla
             return Err(Failure::new(format!("{path} has changed meanwhile. Upload it again.")));
         }
     }
-    if fields.has("parents") && context.find(directory_of(path)).await?.is_none() {
-        plan.commands.insert(0, CommandLine::new("mkdir").operand(directory_of(path)).flag_if(true, "-p"));
+    if fields.has("parents") {
+        plan.commands.splice(..0, make_parents(context, path).await?);
     }
     Ok(Plan { title: "Upload", verb: "Upload", needs_no_question: true, ..plan })
 }
@@ -132,7 +135,7 @@ pub(super) async fn rename(context: &Context<'_>, fields: &Fields) -> Result<Pla
         },
     };
     let hint = "A path moves it to another directory. Nothing is replaced.";
-    let body = html! { p { strong { (name(path)) } } (input("New name", "to", typed, hint)) };
+    let body = html! { p { strong { (name(path)) } } (input("New name", "to", typed, hint)) (ending_links(context, path).await) };
     let command = CommandLine::new("mv").operand(path).operand(&target);
     Ok(Plan { body, lack, ..Plan::new("Rename", "Rename", command, format!("Renamed to {target}.")) }
         .keeping(fields, &["path", "id"]))
@@ -273,14 +276,19 @@ async fn removal(
     let path = fields.text("path");
     let (fate, typed) = fate(context, path, entry).await;
     let plan = Plan::new("", "Delete", command.operand(path), format!("Deleted {path}."));
-    Plan { body: html! { (what) (fate) }, typed, is_destructive: true, ..plan }
-        .keeping(fields, &["path", "id"])
+    Plan {
+        body: html! { (what) (fate) (ending_links(context, path).await) },
+        typed,
+        is_destructive: true,
+        ..plan
+    }
+    .keeping(fields, &["path", "id"])
 }
 
-pub(super) fn create_bucket(context: &Context<'_>, fields: &Fields) -> Plan {
+pub(super) async fn create_bucket(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let typed = fields.text("name").trim();
     let lack = (!context.shell.is_bucket_name(typed)).then(|| "Type a name that S3 allows.".to_owned());
-    let body = input("Name", "name", typed, "3 to 63 small letters, digits, dots and dashes.");
-    let command = CommandLine::new("mkdir").operand(join_path(context.buckets, typed));
-    Plan { body, lack, ..Plan::new("New bucket", "Create", command, format!("Made the bucket {typed}.")) }
+    let body = html! { (input("Name", "name", typed, "3 to 63 small letters, digits, dots and dashes.")) p.muted { (PRIVATE_BUCKET) } };
+    let command = make_in(context, context.buckets, &join_path(context.buckets, typed)).await?;
+    Ok(Plan { body, lack, ..Plan::new("New bucket", "Create", command, format!("Made the bucket {typed}.")) })
 }

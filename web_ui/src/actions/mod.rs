@@ -8,10 +8,14 @@ mod dialog;
 mod disks;
 mod files;
 mod locks;
+mod new_entries;
 mod objects;
+mod permissions;
 mod plan;
+mod readers;
 mod servers;
 mod settings;
+mod share_links;
 mod trash;
 
 use futures::FutureExt;
@@ -25,13 +29,14 @@ use crate::shell::{Content, Failure, Outcome};
 pub(crate) use dialog::{refusal, unknown_outcome};
 
 /// The actions that S3 has too. Only these are open to the root key.
-const OF_ROOT_KEY: [&str; 11] = [
+const OF_ROOT_KEY: [&str; 12] = [
     "mkdir",
     "upload",
     "rename",
     "delete",
     "delete-selected",
     "share",
+    "revoke-link",
     "tag",
     "create-bucket",
     "delete-bucket",
@@ -57,14 +62,18 @@ async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
         }
     }
     match fields.text("do") {
-        "mkdir" => files::make_directory(fields),
+        "mkdir" => files::make_directory(context, fields).await,
         "upload" => files::upload(context, fields).await,
         "rename" => files::rename(context, fields).await,
         "delete" => files::delete(context, fields).await,
         "delete-selected" => files::delete_selected(context, fields).boxed().await,
-        "share" => objects::share(context, fields).await,
+        "share" => share_links::share(context, fields).await,
+        "revoke-link" => share_links::revoke(fields),
+        "share-links" => share_links::switch(context, fields).await,
+        "permissions" => permissions::change(context, fields).await,
+        "private-buckets" => permissions::private_buckets(context, fields).await,
         "tag" => objects::tag(context, fields).await,
-        "create-bucket" => Ok(files::create_bucket(context, fields)),
+        "create-bucket" => files::create_bucket(context, fields).await,
         "delete-bucket" => files::delete_bucket(context, fields).await,
         "set" => settings::change(context, fields).await,
         "restore" => trash::restore(fields),
@@ -72,9 +81,13 @@ async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
         "empty" => trash::empty(context, fields).await,
         "end-holder" => locks::end_holder(context, fields).await,
         "create-key" => access::create_key(context, fields).await,
+        "renew-key" => access::renew_key(fields),
         "remove-key" => access::remove_key(fields),
         "add-user" => access::add_user(context, fields).await,
         "new-token" => access::new_token(context, fields).await,
+        "renew-user" => access::renew_user(context, fields).await,
+        "disable-user" => access::disable_user(context, fields).await,
+        "enable-user" => access::enable_user(context, fields).await,
         "remove-user" => access::remove_user(context, fields).await,
         "drain" => servers::drain(context, fields).await,
         "maintenance" => servers::maintenance(context, fields).await,
@@ -89,6 +102,9 @@ async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
 
 /// The dialog of an action. `key` lets its form be sent once.
 pub(crate) async fn ask(context: &Context<'_>, fields: &Fields, key: &str) -> Result<Markup, Failure> {
+    if fields.text("do") == "readers" {
+        return readers::show(context, fields).await;
+    }
     Ok(dialog::form(&plan(context, fields).await?, fields, key, None))
 }
 
@@ -115,15 +131,15 @@ pub(crate) async fn run(
             outcome = context.shell.run(command.clone(), content.take_if(|_| is_last)).await;
             if let Err(failure) = &mut outcome
                 && index > 0
-                && plan.is_destructive
+                && !plan.needs_no_question
             {
                 failure.text =
                     format!("Stopped after {index} of {} commands: {}", plan.commands.len(), failure.text);
             }
         }
     }
-    if let (Some(file), Some(sharing)) = (&plan.shared, context.sharing) {
-        outcome = outcome.and_then(|_| sharing.share(file.clone())).map(Outcome::ShareLink);
+    if let (Ok(_), Some(link)) = (&outcome, &plan.shared) {
+        outcome = link.make(context).await;
     }
     match outcome {
         Ok(outcome) => Answer::Done(dialog::done(&plan, &outcome)),

@@ -1,47 +1,14 @@
-//! Shares a file, and changes its tags and content type.
-
-use std::time::Duration;
+//! Changes the tags and the content type of a file.
 
 use gfs_proto::text::escape_controls;
 use maud::html;
 
 use super::files::shown_entry;
-use super::plan::{Plan, choice, input};
+use super::plan::{Plan, input};
 use crate::address::Fields;
-use crate::context::{Context, SharedFile};
+use crate::context::Context;
 use crate::look::values::name;
 use crate::shell::{CommandLine, Expected, Failure};
-
-/// A week, as for the presigned URLs of S3.
-const LINK_SECONDS_MAX: u64 = 7 * 86_400;
-const LINK_LIFETIMES: [(&str, &str); 3] = [("3600", "1 hour"), ("86400", "1 day"), ("604800", "7 days")];
-
-pub(super) async fn share(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
-    if context.sharing.is_none() {
-        return Err(Failure::new("Share links need a fixed address: run `gfs ui --login`."));
-    }
-    let (path, entry) = shown_entry(context, fields).await?;
-    // Tell the user, and not the receiver, that the file can't be read.
-    context.fs.open_to_read(path).await?;
-    let seconds = fields.parsed::<u64>("seconds").unwrap_or(86_400).min(LINK_SECONDS_MAX);
-    let plan = Plan {
-        title: "Share this file?",
-        verb: "Make link",
-        body: html! {
-            p { "Anybody with the link can download " strong { (name(path)) } " without a login." }
-            (choice("Expires after", "seconds", &seconds.to_string(), &LINK_LIFETIMES))
-            p.muted { "The link ends earlier if the file is renamed or replaced, if you lose your access, or if the web UI restarts." }
-        },
-        shared: Some(SharedFile {
-            path: path.to_owned(),
-            id: entry.id,
-            lifetime: Duration::from_secs(seconds),
-        }),
-        done: format!("It downloads {path}, and is shown only this once."),
-        ..Plan::default()
-    };
-    Ok(plan.keeping(fields, &["path", "id"]))
-}
 
 /// The command names only what the user has changed: a line of text can't show every tag exactly.
 pub(super) async fn tag(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {

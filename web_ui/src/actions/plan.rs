@@ -3,8 +3,8 @@
 use gfs_proto::text::escape_controls;
 use maud::{Markup, html};
 
+use super::share_links::WantedLink;
 use crate::address::Fields;
-use crate::context::SharedFile;
 use crate::shell::{CommandLine, Failure};
 
 #[derive(Default)]
@@ -18,8 +18,9 @@ pub(super) struct Plan {
     /// The fields that say what the action is about. The form sends them again.
     pub(super) hidden: Vec<(&'static str, String)>,
     pub(super) commands: Vec<CommandLine>,
-    /// A share link to make. That changes nothing in the cluster, so it has no command.
-    pub(super) shared: Option<SharedFile>,
+    pub(super) shared: Option<WantedLink>,
+    /// What the typed values would mean. It follows each key.
+    pub(super) effect: Option<Markup>,
     /// Why the action can't run with what was typed so far.
     pub(super) lack: Option<String>,
     /// What the user has to accept with a tick.

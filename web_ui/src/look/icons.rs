@@ -34,6 +34,8 @@ pub(crate) enum Icon {
     Clock,
     Exit,
     Tag,
+    Eye,
+    Shield,
 }
 
 impl Icon {
@@ -76,6 +78,10 @@ impl Icon {
             Self::Clock => "M3 12a9 9 0 1 0 18 0 9 9 0 0 0-18 0M12 7v5l3 2",
             Self::Exit => "M10 4H5v16h5M10 12h10M16 8l4 4-4 4",
             Self::Tag => "M4 4h8l9 9-8 8-9-9zM8.5 8.5h.01",
+            Self::Eye => {
+                "M2.5 12c4.5-8.5 14.5-8.5 19 0-4.5 8.5-14.5 8.5-19 0zM9.5 12a2.5 2.5 0 1 0 5 0 2.5 2.5 0 0 0-5 0"
+            }
+            Self::Shield => "M12 3l8 3v6c0 4.5-3.5 7.5-8 9-4.5-1.5-8-4.5-8-9V6z",
             Self::Pause => "M9 6v12M15 6v12",
         }
     }

@@ -1,10 +1,14 @@
 //! The frame around every screen: the document, the sidebar, and the places that the script fills.
 
+use std::time::SystemTime;
+
+use gfs_client::fs::AccessMode;
 use gfs_proto::overview::{ClusterOverview, Color};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::look::icons::Icon;
-use crate::look::values::name;
+use crate::look::parts;
+use crate::look::values::{ms_of, name};
 use crate::viewer::{Screen, Viewer};
 
 type Group = (&'static str, &'static [(Screen, Icon)]);
@@ -27,7 +31,7 @@ const GROUPS: [Group; 3] = [
             (Screen::Locks, Icon::Lock),
         ],
     ),
-    ("Access", &[(Screen::Keys, Icon::Key), (Screen::Users, Icon::User)]),
+    ("Access", &[(Screen::Links, Icon::Link), (Screen::Keys, Icon::Key), (Screen::Users, Icon::User)]),
 ];
 
 pub(crate) struct Frame<'a> {
@@ -93,19 +97,28 @@ impl Frame<'_> {
                 Some(user) => (
                     Icon::User,
                     name(&user.name),
-                    html! { (user.kind.name()) " \u{b7} " (identity.mode.name()) " cluster" },
+                    html! { (user.kind.name()) " \u{b7} " (state_of(identity.mode)) " cluster" },
                 ),
-                None => (Icon::User, html! { "No login" }, html! { (identity.mode.name()) " cluster" }),
+                None => (Icon::User, html! { "No login" }, html! { (state_of(identity.mode)) " cluster" }),
             },
         };
         let has_session = matches!(self.viewer, Viewer::LoggedIn(_) | Viewer::RootKey(_));
         html! {
-            span.emblem { (icon) } div { strong { (title) } small { (text) } }
+            span.emblem { (icon) }
+            div {
+                strong { (title) } small { (text) }
+                (parts::expiry_tag(self.viewer.user().and_then(|user| user.expires), ms_of(SystemTime::now())))
+            }
             @if has_session {
                 form #logout method="post" action="logout" { button.quiet type="submit" title="Log out" aria-label="Log out" { (Icon::Exit) } }
             }
         }
     }
+}
+
+/// The manual's word for a mode.
+fn state_of(mode: AccessMode) -> &'static str {
+    if mode == AccessMode::Closed { "secured" } else { "unsecured" }
 }
 
 /// A page with one message, and without a sidebar.

@@ -11,7 +11,12 @@ pub(crate) struct LoginForm<'a> {
     /// The screen after the login.
     pub(crate) next: &'a str,
     pub(crate) problem: Option<&'a str>,
+    /// The browser has come with the cookie of a session that this process does not have.
+    pub(crate) is_login_unknown: bool,
 }
+
+const UNKNOWN_LOGIN: &str = "Your login is unknown here: it has ended, or the web UI has restarted. If you have only just logged in, \
+                             several web UIs answer at this address, and an administrator must stop all but one.";
 
 impl LoginForm<'_> {
     pub(crate) fn document(&self) -> Markup {
@@ -19,6 +24,7 @@ impl LoginForm<'_> {
             div #login .dialog {
                 h2 { "Log in" }
                 @if let Some(problem) = self.problem { div.failure role="alert" { (parts::note(Color::Red, problem)) } }
+                @if self.is_login_unknown { div #unknown-login role="status" { (parts::note(Color::Yellow, UNKNOWN_LOGIN)) } }
                 @if let Some(id) = self.key_id {
                     form method="post" action="./" {
                         input type="hidden" name="next" value=(self.next);

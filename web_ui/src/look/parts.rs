@@ -1,12 +1,16 @@
 //! Small parts of screens: marks of state, commands, buttons, bars and the turning of pages.
 
+use std::time::SystemTime;
+
+use gfs_proto::access::expiry::{WARNING_PERIOD, to_system_time};
 use gfs_proto::overview::Color;
 use gfs_proto::text::escape_controls;
 use maud::{Markup, Render, html};
 
 use crate::address::{Fields, Link};
 use crate::look::icons::Icon;
-use crate::look::values::{percent, sentence};
+use crate::look::values::{moment, ms_of, percent, sentence};
+use crate::viewer::Viewer;
 
 /// Rows of a table on one page.
 pub(crate) const ROWS_MAX: usize = 50;
@@ -19,6 +23,19 @@ pub(crate) fn sign(color: Color) -> Markup {
 /// A state: its color, repeated by a sign and words.
 pub(crate) fn state(color: Color, words: &str) -> Markup {
     html! { span.state.(color.name()) { (Icon::of(color)) (words) } }
+}
+
+/// The date of a token or key, if it has one.
+pub(crate) fn expiry_tag(expires: Option<SystemTime>, now_ms: u64) -> Markup {
+    let now = to_system_time(now_ms);
+    html! {
+        @if let Some(date) = expires {
+            span.tag.beside.yellow[date <= now + WARNING_PERIOD] {
+                @if date <= now { "expired " } @else { "expires " }
+                (moment(ms_of(date), now_ms))
+            }
+        }
+    }
 }
 
 /// A command or a secret, with a button that copies it.
@@ -121,6 +138,14 @@ pub(crate) fn counted_pager(screen: &Link, skipped: usize, left: usize) -> Marku
 /// The top of a side panel.
 pub(crate) fn panel_heading(icon: Icon, title: impl Render, close: &Link) -> Markup {
     html! { header { span.emblem { (icon) } h2 { (title) } a.button.quiet href=(close) data-stay aria-label="Close the details" { (Icon::Cross) } } }
+}
+
+/// The buttons of a side panel that show and change who may use its entry.
+pub(crate) fn access_buttons(viewer: &Viewer, about: impl Fn(Link) -> Link) -> Markup {
+    html! {
+        @if !viewer.is_root_key() { (button(Icon::Shield, "Permissions", &about(Link::ask("permissions")))) }
+        @if viewer.knows_users() { (button(Icon::Eye, "Who can read this?", &about(Link::ask("readers")))) }
+    }
 }
 
 /// A line of a list of facts.

@@ -75,6 +75,21 @@ pub(crate) fn moment(at_ms: u64, now_ms: u64) -> Markup {
     html! { time datetime=(date(at_ms)) { (text) } }
 }
 
+/// A mode as `ls -l` shows it: `rwxrws---`.
+pub(crate) fn show_mode(mode: u32) -> String {
+    let class = |(shift, special, letter): (u32, u32, char)| {
+        let has = |bit: u32| mode >> shift & bit != 0;
+        let last = match (mode & special != 0, has(1)) {
+            (false, false) => '-',
+            (false, true) => 'x',
+            (true, false) => letter.to_ascii_uppercase(),
+            (true, true) => letter,
+        };
+        [if has(4) { 'r' } else { '-' }, if has(2) { 'w' } else { '-' }, last]
+    };
+    [(6, 0o4000, 's'), (3, 0o2000, 's'), (0, 0o1000, 't')].into_iter().flat_map(class).collect()
+}
+
 /// A number in the largest unit that divides it, as `gfs set` reads it: `10GiB`, `36h`.
 fn in_largest_unit(number: u64, units: &[(&str, u64)]) -> String {
     let fitting = units.iter().find(|(_, factor)| number.is_multiple_of(*factor));
@@ -104,6 +119,14 @@ mod tests {
     fn names_stay_text() {
         assert_eq!(name("<script>\u{202e}\"").into_string(), r"<bdi>&lt;script&gt;\u{202e}&quot;</bdi>");
         assert!(sentence("run `gfs ls <b>`").into_string().contains("run <code>gfs ls &lt;b&gt;</code>"));
+    }
+
+    #[test]
+    fn modes_show_their_special_bits() {
+        assert_eq!(
+            [0o640, 0o2770, 0o1777, 0o4600].map(show_mode),
+            ["rw-r-----", "rwxrws---", "rwxrwxrwt", "rwS------"]
+        );
     }
 
     #[test]

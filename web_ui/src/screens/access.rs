@@ -3,15 +3,19 @@
 use std::time::SystemTime;
 
 use gfs_client::fs::{User, UserKind};
-use gfs_proto::access::expiry::{WARNING_PERIOD, to_system_time};
+use gfs_proto::text::count_of;
 use maud::{Markup, html};
 
 use crate::address::{Fields, Link};
 use crate::context::Context;
 use crate::look::icons::Icon;
-use crate::look::parts::{self, ROWS_MAX};
+use crate::look::parts::{self, ROWS_MAX, expiry_tag};
 use crate::look::values::{moment, ms_of, name};
 use crate::shell::{Failure, ListedKey};
+use crate::viewer::is_internal;
+
+/// The keys that are searched for those of expired users. The screen reads them at each refresh.
+const SEARCHED_KEYS_MAX: usize = 10_000;
 
 pub(super) async fn keys(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
     let skipped = parts::skipped_rows(query);
@@ -33,19 +37,8 @@ pub(super) async fn keys(context: &Context<'_>, query: &Fields) -> Result<Markup
     })
 }
 
-fn expiry_tag(expires: Option<SystemTime>, now_ms: u64) -> Markup {
-    let now = to_system_time(now_ms);
-    html! {
-        @if let Some(date) = expires {
-            span.tag.beside.yellow[date <= now + WARNING_PERIOD] {
-                @if date <= now { "expired " } @else { "expires " }
-                (moment(ms_of(date), now_ms))
-            }
-        }
-    }
-}
-
 fn key_row(key: &ListedKey, now_ms: u64) -> Markup {
+    let ask = |action| Link::ask(action).with("key-id", &key.id);
     let rights = html! {
         @if key.has_policy { div.right { span.tag.accent { "policy" } " " code { "gfs key list" } " shows it" } }
         @for path in &key.manages { div.right { span.tag.accent { "manage" } " " (name(path)) } }
@@ -54,11 +47,16 @@ fn key_row(key: &ListedKey, now_ms: u64) -> Markup {
     };
     html! {
         tr {
-            td.main { span.row { (Icon::Key) code { (name(&key.id)) } } (expiry_tag(key.expires, now_ms)) div.narrow { (rights) } }
+            td.main.tagged { span.row { (Icon::Key) code { (name(&key.id)) } } (expiry_tag(key.expires, now_ms))
+                @if key.ends_with_user { span.tag.beside { "ends with its user" } }
+                div.narrow { (rights) } }
             td.grow.cut.wide { (rights) }
             td.extra { @if let Some(user) = &key.user { span.short { (name(user)) } } @else { span.muted { "itself" } } }
             td.number.extra.muted { (moment(ms_of(key.created), now_ms)) }
-            td.actions { (parts::row_button(Icon::Trash, "Remove", &key.id, &Link::ask("remove-key").with("key-id", &key.id))) }
+            td.actions {
+                (parts::row_button(Icon::Clock, "Renew", &key.id, &ask("renew-key").with("user", key.user.as_deref().unwrap_or_default())))
+                (parts::row_button(Icon::Trash, "Remove", &key.id, &ask("remove-key")))
+            }
         }
     }
 }
@@ -76,14 +74,19 @@ pub(super) async fn users(context: &Context<'_>, query: &Fields) -> Result<Marku
     let mut users = context.fs.admin().list_users().await?;
     users.retain(|user| user.name.contains(query.text("find").trim()));
     let skipped = parts::skipped_rows(query).min(users.len());
+    let rows = users[skipped..].iter().take(ROWS_MAX);
+    let keys = match rows.clone().any(|user| has_expired(user.expires, context.now_ms)) {
+        true => context.shell.keys(0, SEARCHED_KEYS_MAX).await?,
+        false => Vec::new(),
+    };
     Ok(html! {
         (parts::heading("Users", TEXT, parts::main_button(Icon::Plus, "Add user", &Link::ask("add-user"))))
         div.card {
             div.toolbar { (parts::search("users", "Name", query, &[])) }
             @if users.is_empty() { p.padded.muted { "No user matches." } } @else {
                 table {
-                    thead { tr { th.grow { "Name" } th { "Kind" } th.number.wide { "uid" } th.number.wide { "gid" } th.extra { "Further groups" } th.actions { span.unseen { "Actions" } } } }
-                    tbody { @for user in users[skipped..].iter().take(ROWS_MAX) { (user_row(user, context.viewer.name() == Some(&user.name), context.now_ms)) } }
+                    thead { tr { th.grow { "Name" } th.wide { "Kind" } th.number.wide { "uid" } th.number.wide { "gid" } th.extra { "Further groups" } th.actions { span.unseen { "Actions" } } } }
+                    tbody { @for user in rows { (user_row(context, user, &keys)) } }
                 }
             }
             (parts::counted_pager(&Link::to("users").with("find", query.text("find")), skipped, users.len() - skipped))
@@ -91,19 +94,52 @@ pub(super) async fn users(context: &Context<'_>, query: &Fields) -> Result<Marku
     })
 }
 
-fn user_row(user: &User, is_viewer: bool, now_ms: u64) -> Markup {
-    let ask = |action| Link::ask(action).with("user", &user.name);
+fn has_expired(date: Option<SystemTime>, now_ms: u64) -> bool {
+    date.is_some_and(|date| ms_of(date) <= now_ms)
+}
+
+/// Says whether a user's token is refused, and whether S3 still accepts keys of that user.
+fn state_tag(user: &User, keys: &[ListedKey], now_ms: u64) -> Markup {
+    let outlives_user = |key: &&ListedKey| {
+        key.user.as_ref() == Some(&user.name) && !key.ends_with_user && !has_expired(key.expires, now_ms)
+    };
+    let valid = keys.iter().filter(outlives_user).count() as u64;
+    html! {
+        @if user.is_disabled { span.tag.beside.yellow { "disabled" } }
+        @else if has_expired(user.expires, now_ms) && valid > 0 { span.tag.beside.yellow { "expired, " (count_of(valid, "key")) " still valid" } }
+        @else { (expiry_tag(user.expires, now_ms)) }
+    }
+}
+
+fn user_row(context: &Context<'_>, user: &User, keys: &[ListedKey]) -> Markup {
+    let is_viewer = context.viewer.name() == Some(&user.name);
+    let button = |icon, label, action| {
+        parts::row_button(icon, label, &user.name, &Link::ask(action).with("user", &user.name))
+    };
     let groups: Vec<String> = user.groups.iter().map(u32::to_string).collect();
+    let kind = html! {
+        span.tag.accent[user.kind == UserKind::Admin] { (user.kind.name()) @if user.root { ", also for root" } @if let Some(path) = &user.directory { ", only in " (name(path)) } }
+    };
     html! {
         tr {
-            td.grow.cut { span.row { (Icon::User) (name(&user.name)) } @if is_viewer { span.tag.beside { "you" } } (expiry_tag(user.expires, now_ms)) }
-            td { span.tag.accent[user.kind == UserKind::Admin] { (user.kind.name()) @if user.root { ", also for root" } @if let Some(path) = &user.directory { ", only in " (name(path)) } } }
+            td.grow.cut.tagged {
+                span.row { (Icon::User) (name(&user.name)) }
+                @if is_viewer { span.tag.beside { "you" } }
+                @if is_internal(user) { span.tag.beside title="gfs single serves S3 with this user" { "internal" } }
+                (state_tag(user, keys, context.now_ms))
+                div.narrow { div.right { (kind) } }
+            }
+            td.wide { (kind) }
             td.number.wide { (user.uid) }
             td.number.wide { (user.gid) }
             td.extra.muted { span.short { (groups.join(", ")) } }
-            td.actions { @if !is_viewer {
-                (parts::row_button(Icon::Key, "New token", &user.name, &ask("new-token")))
-                (parts::row_button(Icon::Trash, "Remove", &user.name, &ask("remove-user")))
+            td.actions { @if !is_internal(user) {
+                @if !is_viewer || user.expires.is_some() { (button(Icon::Clock, "Renew", "renew-user")) }
+                @if !is_viewer {
+                    @if user.is_disabled { (button(Icon::Check, "Enable", "enable-user")) } @else { (button(Icon::Pause, "Disable", "disable-user")) }
+                    (button(Icon::Key, "New token", "new-token"))
+                    (button(Icon::Trash, "Remove", "remove-user"))
+                }
             } }
         }
     }

@@ -1,15 +1,16 @@
-//! The side panel of a bucket: its versions, lock, public access and lifecycle.
+//! The side panel of a bucket: its permissions, versions, lock, public access and lifecycle.
 
 use gfs_client::fs::{Attributes, ObjectLock, Usage, Versioning};
 use gfs_proto::overview::Color;
 use gfs_proto::text::{count_of, show_bytes};
 use maud::{Markup, html};
 
+use super::share_links;
 use crate::address::Link;
 use crate::context::Context;
 use crate::look::icons::Icon;
 use crate::look::parts::{self, fact};
-use crate::look::values::{exact_time, moment, name};
+use crate::look::values::{exact_time, moment, name, show_mode};
 use crate::shell::{BucketSettings, Failure, LifecycleRun};
 
 /// The settings of a bucket; `None` if the viewer may not know them.
@@ -33,7 +34,25 @@ pub(super) fn marks(usage: Option<&Usage>, settings: &Known) -> Markup {
     }
 }
 
-pub(super) fn show(
+/// The tag that says which other users get into a bucket. A private bucket has none.
+pub(super) fn readers_mark(bucket: &Attributes) -> Markup {
+    html! {
+        @if let Some(rights) = rights_in(bucket.mode) { span.tag.beside.yellow { "all users " (rights) } }
+        @else if let (Some(rights), Some(group @ 1..)) = (rights_in(bucket.mode >> 3), bucket.group) { span.tag.beside { "group " (group) " " (rights) } }
+    }
+}
+
+/// What the last three bits of a mode allow in a bucket.
+fn rights_in(mode: u32) -> Option<&'static str> {
+    match mode & 0o7 {
+        0o3 | 0o7 => Some("can write"),
+        0o5 => Some("can read"),
+        0o1 => Some("can read known names"),
+        _ => None,
+    }
+}
+
+pub(super) async fn show(
     context: &Context<'_>,
     path: &str,
     bucket: &Attributes,
@@ -42,6 +61,7 @@ pub(super) fn show(
     close: &Link,
 ) -> Markup {
     let known = settings.as_ref().and_then(|settings| settings.as_ref().ok());
+    let about = |link: Link| link.with("path", path).with("id", bucket.id.raw());
     html! {
         aside #panel .card aria-label="Details" {
             (parts::panel_heading(Icon::Bucket, name(&bucket.name), close))
@@ -51,8 +71,10 @@ pub(super) fn show(
                     @if usage.versions > 0 { (fact("Older versions", format!("{}, {}", count_of(usage.versions, "version"), show_bytes(usage.version_bytes)))) }
                     (fact("Object lock", usage.object_lock.map_or_else(|| "off".to_owned(), lock_text)))
                 }
+                (fact("Owner, group", format!("{}, {}", bucket.owner.unwrap_or(0), bucket.group.unwrap_or(0))))
+                (fact("Mode", html! { code { (show_mode(bucket.mode)) } }))
                 @if !context.viewer.is_in_open_cluster() {
-                    (fact("Other users with a token", match bucket.mode & 0o7 { 0o3 | 0o7 => "can write", 0o5 => "can read", _ => "can't list it" }))
+                    (fact("Other users with a token", rights_in(bucket.mode).unwrap_or("can't enter it")))
                 }
                 @if let Some(known) = known {
                     (fact("Public access", match known.public.as_str() { "read" => "anybody can read", "custom" => "by its policy", other => other }))
@@ -67,8 +89,10 @@ pub(super) fn show(
             }
             div.buttons {
                 a.button href=(Link::to("files").with("path", path)) { (Icon::Folder) "Objects" }
-                (parts::button(Icon::Settings, "Settings", &Link::ask("set").with("path", path).with("id", bucket.id.raw())))
+                (parts::button(Icon::Settings, "Settings", &about(Link::ask("set"))))
+                (parts::access_buttons(&context.viewer, about))
             }
+            (share_links::of_entry(context, path).await)
         }
     }
 }

@@ -28,6 +28,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         (parts::heading("Buckets", text, create))
         div.split {
             div.card {
+                @if context.viewer.knows_users() { (private_switch(context).await) }
                 @if listing.rows.is_empty() {
                     (parts::empty(Icon::Bucket, "No buckets yet", "Make a bucket, then a key for it. `gfs gateway` serves it.", ""))
                 } @else {
@@ -42,10 +43,22 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
                 (listing.pager(&Link::to("buckets"), query))
             }
             @if let Some(((bucket, usage), settings)) = rows.iter().find(|((bucket, _), _)| bucket.name == chosen) {
-                (bucket_panel::show(context, &join_path(context.buckets, chosen), bucket, usage.as_ref(), settings, &page))
+                (bucket_panel::show(context, &join_path(context.buckets, chosen), bucket, usage.as_ref(), settings, &page).await)
             }
         }
     })
+}
+
+/// Shows the setting `private` of the buckets' directory. A cluster that is being upgraded has none.
+async fn private_switch(context: &Context<'_>) -> Markup {
+    let Ok(is_on) = context.fs.is_private(context.buckets).await else { return html! {} };
+    let (text, label) = match is_on {
+        true => ("New buckets are private.", "Turn off"),
+        false => {
+            ("All users can read new buckets that are made through S3 or in a shell.", "Make them private")
+        }
+    };
+    html! { div.toolbar { span.muted { (text) } (parts::button(Icon::Shield, label, &Link::ask("private-buckets").with("on", !is_on))) } }
 }
 
 fn row(
@@ -63,9 +76,9 @@ fn row(
         tr.chosen[bucket.name == chosen] {
             td.grow.cut {
                 a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::Bucket) (name(&bucket.name)) }
+                @if !context.viewer.is_in_open_cluster() { (bucket_panel::readers_mark(bucket)) }
                 (volume_mark(bucket))
                 (bucket_panel::marks(usage, settings))
-                @if bucket.mode & 0o3 == 0o3 && !context.viewer.is_in_open_cluster() { span.tag.beside.yellow { "all users can write" } }
             }
             td.number.wide { (known(usage.map(|usage| show_count(usage.files)))) }
             td.number { (known(usage.map(|usage| show_bytes(usage.bytes)))) }

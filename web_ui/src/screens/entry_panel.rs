@@ -1,4 +1,4 @@
-//! The side panel of a file. Only raster images and text get a preview. Of the extended attributes it shows only tags
+//! The side panel of a file or directory. Only raster images and text get a preview. Of the extended attributes it shows only tags
 //! and the content type, because others hold secrets.
 
 use std::time::Duration;
@@ -8,12 +8,12 @@ use gfs_proto::overview::Color;
 use gfs_proto::text::{escape_controls, show_bytes, show_count};
 use maud::{Markup, html};
 
-use super::versions;
+use super::{share_links, versions};
 use crate::address::{Link, join_path};
 use crate::context::{Context, checked_path};
 use crate::look::icons::Icon;
 use crate::look::parts::{self, fact};
-use crate::look::values::{moment, ms_of, name};
+use crate::look::values::{moment, ms_of, name, show_mode};
 
 /// The beginning of a file that is read for its preview.
 const TEXT_BYTES_MAX: u64 = 8 << 10;
@@ -39,14 +39,6 @@ pub(super) fn icon_of(entry: &Attributes) -> Icon {
         _ if entry.is_symlink() => Icon::Link,
         _ => Icon::File,
     }
-}
-
-pub(super) fn show_mode(mode: u32) -> String {
-    "rwxrwxrwx"
-        .chars()
-        .enumerate()
-        .map(|(index, letter)| if mode & (0o400 >> index) == 0 { '-' } else { letter })
-        .collect()
 }
 
 /// The panel of the entry `chosen` in a directory. Empty if none is chosen, or if it has gone without a version.
@@ -101,7 +93,9 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
                 @if !entry.is_symlink() && context.has_settings(&path) { (parts::button(Icon::Settings, "Settings", &about(Link::ask("set")))) }
                 (parts::button(Icon::Rename, "Rename", &about(Link::ask("rename"))))
                 (parts::button(Icon::Trash, "Delete", &about(Link::ask("delete"))))
+                @if !entry.is_symlink() { (parts::access_buttons(&context.viewer, about)) }
             }
+            @if !entry.is_symlink() { (share_links::of_entry(context, &path).await) }
             (versions::list(context, &path, &older))
         }
     }

@@ -7,14 +7,14 @@ use gfs_proto::overview::Color;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
 use maud::{Markup, html};
 
-use super::entry_panel::{self, icon_of, show_mode};
+use super::entry_panel::{self, icon_of};
 use super::sorting::{Column, Order, SORTED_MAX};
 use super::versions;
 use crate::address::{Fields, Link, directory_of, join_path, last_name};
 use crate::context::{Context, RESERVED, checked_path, is_reserved, reserved_failure};
 use crate::look::icons::Icon;
 use crate::look::parts::{self, ROWS_MAX};
-use crate::look::values::{moment, ms_of, name};
+use crate::look::values::{moment, ms_of, name, show_mode};
 use crate::shell::Failure;
 
 /// A page of a directory.
@@ -79,8 +79,7 @@ impl Listing {
 }
 
 pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
-    let home = context.viewer.user().and_then(|user| user.directory.as_deref()).unwrap_or("/");
-    let typed = checked_path(query.find("path").unwrap_or(home))?;
+    let typed = checked_path(query.find("path").unwrap_or(context.viewer.home()))?;
     context.shell.check_reach(typed).await?;
     let top = context.fs.attributes(typed).await?;
     // The path of a file shows its directory, with the file's panel.
@@ -191,6 +190,9 @@ fn row(
     let path = join_path(directory, &entry.name);
     let about = |link: Link| link.with("path", &path).with("id", entry.id.raw());
     let details = page.clone().with("file", &entry.name);
+    let more = html! {
+        a.button.quiet href=(details) data-stay title="Details" aria-label={ "Details " (escape_controls(&entry.name)) } { (Icon::More) }
+    };
     let size = if entry.is_file() { entry.length } else { usage.map(|usage| usage.bytes) };
     html! {
         tr.chosen[entry.name == chosen] {
@@ -204,8 +206,9 @@ fn row(
             td.number.wide.muted { (moment(ms_of(entry.modified), context.now_ms)) }
             td.extra.muted { code { (show_mode(entry.mode)) } }
             td.actions {
-                div.narrow { a.button.quiet href=(details) data-stay aria-label={ "Details " (escape_controls(&entry.name)) } { (Icon::More) } }
+                div.narrow { (more) }
                 div.wide {
+                    @if entry.is_directory() { (more) }
                     @if entry.is_file() {
                         a.button.quiet href=(about(Link::to("download"))) download title="Download" aria-label={ "Download " (escape_controls(&entry.name)) } { (Icon::Download) }
                     }

@@ -9,6 +9,7 @@ mod buckets;
 mod entry_panel;
 mod files;
 mod locks;
+mod share_links;
 mod slow;
 mod sorting;
 mod trash;
@@ -35,6 +36,7 @@ pub(crate) fn screen_at(path: &str) -> Option<Screen> {
         Screen::Buckets,
         Screen::Trash,
         Screen::Locks,
+        Screen::Links,
         Screen::Keys,
         Screen::Users,
     ];
@@ -65,6 +67,7 @@ pub(crate) async fn show(
         Screen::Buckets => buckets::show(context, query).await,
         Screen::Trash => trash::show(context, query).await,
         Screen::Locks => locks::show(context, query).await,
+        Screen::Links => share_links::show(context, query).await,
         Screen::Keys => access::keys(context, query).await,
         Screen::Users => access::users(context, query).await,
         Screen::Overview | Screen::Servers | Screen::Disks if path == "quotas" => {

@@ -13,15 +13,18 @@ use maud::{DOCTYPE, html};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 
-use super::site::Site;
+use super::site::{PublicUrl, Site, is_navigation};
 use crate::address::Fields;
 use crate::responses::{self, header_of};
+use crate::screens;
 
 const COOKIE: &str = "gfs-page";
 /// A wall screen outlives restarts of its browser. The cookie is worthless once the process has ended.
 const COOKIE_SECONDS: u64 = 365 * 86_400;
 /// Forms that may be open at a time. The oldest one expires.
 const FORM_KEYS_MAX: usize = 1024;
+/// The screens that are needed most when no leader can confirm a login.
+pub(super) const CLUSTER_SCREENS: [&str; 3] = ["", "servers", "disks"];
 
 pub(super) struct Guard {
     site: Site,
@@ -45,6 +48,11 @@ pub(super) fn foreign_request() -> Response<String> {
     responses::text(StatusCode::FORBIDDEN, "This request comes from another website.")
 }
 
+/// Other websites may lead to a screen, because looking at one changes nothing.
+pub(super) fn is_screen(path: &str) -> bool {
+    CLUSTER_SCREENS.contains(&path) || screens::screen_at(path).is_some()
+}
+
 fn refuse(why: &str) -> Box<Response<String>> {
     Box::new(responses::text(StatusCode::FORBIDDEN, why))
 }
@@ -66,26 +74,25 @@ impl Guard {
     }
 
     pub(super) fn has_cookie(&self, request: &Parts) -> bool {
-        cookies_of(request)
-            .filter_map(|cookie| cookie.trim().split_once('='))
-            .any(|(name, value)| name == COOKIE && is_same(&self.cookie, value))
+        cookies_of(request).any(|value| is_same(&self.cookie, value))
     }
 
-    /// Adds the cookie to an answer. With 0 seconds, the browser deletes it.
-    pub(super) fn with_cookie(
+    /// Adds the cookie to an answer, for a directory of the web UI at `url`. With 0 seconds, the browser deletes it.
+    pub(super) fn set_cookie(
         &self,
-        mut response: Response<String>,
-        request: &Parts,
+        response: &mut Response<String>,
+        url: &PublicUrl,
+        directory: &str,
         seconds: u64,
-    ) -> Response<String> {
-        let url = self.site.url_of(request);
+    ) {
         let secure = if url.is_encrypted { "; Secure" } else { "" };
         let cookie = format!(
-            "{COOKIE}={}; Path={}/{}/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}",
-            self.cookie, url.path, self.directory
+            "{COOKIE}={}; Path={}/{directory}/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}",
+            self.cookie, url.path
         );
-        response.headers_mut().extend(HeaderValue::try_from(cookie).ok().map(|cookie| (SET_COOKIE, cookie)));
-        response
+        if let Ok(cookie) = HeaderValue::try_from(cookie) {
+            response.headers_mut().append(SET_COOKIE, cookie);
+        }
     }
 
     /// Returns the path below the web UI's directory, or else the answer to the request.
@@ -107,7 +114,7 @@ impl Guard {
         if !has_cookie {
             return Err(refuse("This browser is not let in. Run `gfs ui` for a new link."));
         }
-        if self.site.is_from_elsewhere(request) {
+        if self.site.is_from_elsewhere(request) && !(is_navigation(request) && is_screen(path)) {
             return Err(Box::new(foreign_request()));
         }
         Ok(path)
@@ -128,7 +135,9 @@ impl Guard {
         let onward = html! { (DOCTYPE) html lang="en" { head {
             meta http-equiv="refresh" content="0; url=./"; meta name="color-scheme" content="light dark"; link rel="icon" href="icon.svg"; title { "gfs" }
         } } };
-        Box::new(self.with_cookie(responses::html(StatusCode::OK, onward), request, COOKIE_SECONDS))
+        let mut response = responses::html(StatusCode::OK, onward);
+        self.set_cookie(&mut response, &self.site.url_of(request), &self.directory, COOKIE_SECONDS);
+        Box::new(response)
     }
 
     pub(super) fn new_form_key(&self) -> String {
@@ -147,12 +156,12 @@ impl Guard {
     }
 }
 
-/// The cookies of a request. Those of other programs on this host may be no text.
-fn cookies_of(request: &Parts) -> impl Iterator<Item = &str> {
+/// The values of the web UI's cookies in a request. Those of other programs on this host may be no text.
+pub(super) fn cookies_of(request: &Parts) -> impl Iterator<Item = &str> {
     let cookies = request
         .headers
         .get_all("cookie")
         .into_iter()
         .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    cookies.filter_map(|cookie| str::from_utf8(cookie).ok())
+    cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(COOKIE)?.strip_prefix('='))
 }

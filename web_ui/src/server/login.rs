@@ -6,60 +6,84 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use gfs_client::fs::Gfs;
+use gfs_client::fs::{self, Gfs, LinkSecret, SharedFile};
+use gfs_proto::text::escape_controls;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::RETRY_AFTER;
 use hyper::http::request::Parts;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use super::connections::{self, Handler};
-use super::expiring::Expiring;
-use super::failed_logins::{self, FailedLogins};
-use super::guard::foreign_request;
-use super::share_links::{CloseOnDrop, ShareLink, Sharer};
-use super::site::Site;
-use super::transfer::{self, Body, Purpose, whole_body};
-use super::{Account, Config, Credentials, Page};
+use super::connections::{self, Connection, Handler};
+use super::guard::{CLUSTER_SCREENS, cookies_of, foreign_request, is_screen};
+use super::login_checks::LoginChecks;
+use super::sessions::Sessions;
+use super::share_links::ShareLinks;
+use super::site::{PublicUrl, Site, is_marked_as_foreign, is_navigation};
+use super::transfer::{Body, whole_body};
+use super::{Account, Config, Credentials, Page, failed_logins};
 use crate::address::Fields;
 use crate::look::login_form::LoginForm;
+use crate::responses::{self, header_of};
 use crate::shell::Failure;
-use crate::{responses, screens};
+use crate::viewer::Viewer;
 
 /// A long working day. There is no idle timeout, because screens refresh by themselves.
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// Each session has a connection to the masters.
 const SESSIONS_MAX: usize = 1024;
-/// Each link holds a path and a token.
-const LINKS_MAX: usize = 16_000;
 /// Enough for a token, and the address of a screen with a long path.
 const FORM_BYTES_MAX: usize = 64 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request waits for the check of its token. The script gives up after ten seconds.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The screens that are needed most when no leader can confirm a login.
-const CLUSTER_SCREENS: [&str; 3] = ["", "servers", "disks"];
+/// The length of the random name that the script gives its browser, in hex digits.
+const BROWSER_DIGITS: usize = 32;
 
-/// Checks credentials with the cluster. An error means that the cluster has not answered.
+/// Checks credentials and share links with the cluster.
 pub trait Authenticator: Send + Sync {
-    /// `None` if the credentials are wrong.
+    /// `None` if the credentials are wrong. An error means that the cluster has not answered.
     fn log_in<'a>(&'a self, credentials: &'a Credentials) -> BoxFuture<'a, Result<Option<Account>, Failure>>;
-    /// False once the credentials of this connection are revoked or expired.
-    fn is_valid<'a>(
+    /// Who the user of this connection is now; `None` if the credentials are revoked, expired or disabled.
+    fn viewer<'a>(
         &'a self,
         credentials: &'a Credentials,
         fs: &'a Gfs,
-    ) -> BoxFuture<'a, Result<bool, Failure>>;
+    ) -> BoxFuture<'a, Result<Option<Viewer>, Failure>>;
     fn accepts_root_key(&self) -> bool;
+    fn open_link<'a>(&'a self, secret: &'a LinkSecret) -> BoxFuture<'a, fs::Result<SharedFile>>;
+    /// The address of a request's client: `peer`, unless that is a trusted proxy.
+    fn client_address(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr;
 }
 
-#[derive(Clone)]
 struct Session {
     page: Arc<Page>,
     credentials: Credentials,
+    /// The address at which the user has logged in.
+    url: PublicUrl,
+    /// The same for all logins of one browser; `None` if its script has sent none.
+    browser: Option<String>,
+}
+
+impl Session {
+    /// Sets the cookie for the session's own path, and for the path at which its browser asks for the way there.
+    fn with_cookies(&self, mut response: Response<String>, seconds: u64) -> Response<String> {
+        let (guard, way) =
+            (&self.page.guard, self.browser.as_ref().map(|browser| format!("resume/{browser}")));
+        for directory in std::iter::once(&guard.directory).chain(&way) {
+            guard.set_cookie(&mut response, &self.url, directory, seconds);
+        }
+        response
+    }
+
+    /// Leads the browser to a screen. `home` is the way from the present address to the login form.
+    fn enter(&self, home: &str, next: &str) -> Response<String> {
+        let onward = format!("{home}{}/{}", self.page.guard.directory, screen_or_home(next));
+        self.with_cookies(responses::redirect(&onward), SESSION_LIFETIME.as_secs())
+    }
 }
 
 /// The web UI of many users.
@@ -67,9 +91,9 @@ pub struct LoginServer {
     config: Config,
     site: Site,
     authenticator: Box<dyn Authenticator>,
-    sessions: Expiring<Session>,
-    links: Arc<Expiring<Arc<ShareLink>>>,
-    failed: FailedLogins,
+    sessions: Sessions<Arc<Session>>,
+    links: ShareLinks,
+    checks: LoginChecks,
     actions: TaskTracker,
 }
 
@@ -77,10 +101,10 @@ impl Handler for LoginServer {
     fn answer(
         self: Arc<Self>,
         request: Request<Incoming>,
-        peer: IpAddr,
+        connection: Arc<Connection>,
     ) -> BoxFuture<'static, Response<Body>> {
         let (request, body) = request.into_parts();
-        async move { self.route(&request, body, peer).await }.boxed()
+        async move { self.route(&request, body, &connection).await }.boxed()
     }
 
     fn actions(&self) -> &TaskTracker {
@@ -90,13 +114,20 @@ impl Handler for LoginServer {
 
 impl LoginServer {
     pub fn new(config: Config, authenticator: Box<dyn Authenticator>) -> Self {
+        if let Some(url) = config.url.as_ref().filter(|url| !url.path.is_empty()) {
+            tracing::warn!(
+                %url,
+                "the address of the web UI has a path: other pages on that host could act with the logins of its users; \
+                 give the web UI a host name of its own"
+            );
+        }
         Self {
             site: config.site(),
             config,
             authenticator,
-            sessions: Expiring::new(SESSIONS_MAX),
-            links: Arc::new(Expiring::new(LINKS_MAX)),
-            failed: FailedLogins::default(),
+            sessions: Sessions::new(SESSIONS_MAX),
+            links: ShareLinks::new(),
+            checks: LoginChecks::new(),
             actions: TaskTracker::new(),
         }
     }
@@ -111,9 +142,22 @@ impl LoginServer {
         Box::pin(connections::serve(Arc::new(self), listener, tls, stop))
     }
 
-    async fn route(&self, request: &Parts, body: Incoming, peer: IpAddr) -> Response<Body> {
+    /// Whether the credentials of a session are still valid. If not, it ends.
+    async fn check(&self, session: &Session) -> Result<bool, Failure> {
+        let Account { fs, viewer: at_login, .. } = &session.page.account;
+        // A token has another id after its user was disabled, even if no request came meanwhile.
+        let is_same_token = |now: &Viewer| !matches!((now, at_login), (Viewer::LoggedIn(now), Viewer::LoggedIn(then)) if now.token_id != then.token_id);
+        let Some(viewer) = self.authenticator.viewer(&session.credentials, fs).await?.filter(is_same_token)
+        else {
+            self.sessions.remove(|other| Arc::ptr_eq(&other.page, &session.page));
+            return Ok(false);
+        };
+        *session.page.viewer.lock() = viewer;
+        Ok(true)
+    }
+
+    async fn route(&self, request: &Parts, body: Incoming, connection: &Connection) -> Response<Body> {
         self.sessions.remove_expired(Instant::now());
-        self.links.remove_expired(Instant::now());
         let path = request.uri.path().trim_start_matches('/');
         let response = match (&request.method, path.split_once('/')) {
             _ if !self.site.is_own_host(request) => responses::text(
@@ -121,11 +165,17 @@ impl LoginServer {
                 "This server does not answer to that name. Use its IP address, or name this address in `gfs ui --url` or \
                  `gfs single --console-url`.",
             ),
-            (&Method::GET, Some(("shared", secret))) => return self.send_shared_file(secret).boxed().await,
-            (_, Some((directory, rest))) => {
-                return self.continue_session(directory, rest, request, body).boxed().await;
+            (&Method::GET | &Method::HEAD, Some(("shared", link))) => {
+                return self.links.answer(&*self.authenticator, link, request, connection).boxed().await;
             }
-            (&Method::POST, None) => self.log_in(request, body, peer).boxed().await,
+            (&Method::GET, Some(("resume", rest))) => self.resume(rest, request),
+            (_, Some((directory, rest))) => {
+                return self.continue_session(directory, rest, request, body, connection).boxed().await;
+            }
+            (&Method::POST, None) => {
+                let peer = self.authenticator.client_address(connection.peer, &request.headers);
+                self.log_in(request, body, peer).boxed().await
+            }
             (_, None) if let Some(asset) = responses::asset(path) => asset,
             (_, None) => self.form(StatusCode::OK, &Fields::of_query(&request.uri), None),
         };
@@ -137,25 +187,40 @@ impl LoginServer {
             key_id: self.authenticator.accepts_root_key().then(|| fields.text("id")),
             next: screen_or_home(fields.text("next")),
             problem,
+            is_login_unknown: fields.text("login") == "unknown",
         };
-        responses::html(status, form.document())
+        let mut response = responses::html(status, form.document());
+        if [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&status) {
+            response.headers_mut().insert(RETRY_AFTER, failed_logins::WINDOW.as_secs().into());
+        }
+        response
+    }
+
+    /// The answer to a login form that has another origin than the web UI expects.
+    fn refuse_origin(&self, request: &Parts, peer: IpAddr) -> Response<String> {
+        if is_marked_as_foreign(request) {
+            return foreign_request();
+        }
+        if self.checks.take_log_line(peer) {
+            let origin: String = escape_controls(header_of(request, "origin")).chars().take(256).collect();
+            tracing::warn!(%peer, ?origin, "login from an unknown address refused: if it is your proxy's, name it in --url or --console-url");
+        }
+        responses::text(
+            StatusCode::FORBIDDEN,
+            "This request comes from another website. If you have opened the web UI through a proxy, an administrator must \
+             name that address in `gfs ui --url` or `gfs single --console-url`.",
+        )
     }
 
     async fn log_in(&self, request: &Parts, body: Incoming, peer: IpAddr) -> Response<String> {
         if self.site.is_from_elsewhere(request) {
-            return foreign_request();
+            return self.refuse_origin(request, peer);
         }
         let fields = match timeout(FORM_TIMEOUT, Limited::new(body, FORM_BYTES_MAX).collect()).await {
             Ok(Ok(form)) => Fields::parse(&form.to_bytes()),
             Ok(Err(_)) | Err(_) => {
                 return responses::text(StatusCode::BAD_REQUEST, "The form is cut, or too large.");
             }
-        };
-        let Some(attempt) = self.failed.begin(peer, Instant::now()) else {
-            let problem = "Too many logins have failed. Try again in a minute.";
-            let mut response = self.form(StatusCode::TOO_MANY_REQUESTS, &fields, Some(problem));
-            response.headers_mut().insert(RETRY_AFTER, failed_logins::WINDOW.as_secs().into());
-            return response;
         };
         let credentials = match fields.find("token") {
             Some(token) => Credentials::Token(token.trim().to_owned()),
@@ -164,40 +229,49 @@ impl LoginServer {
                 secret: fields.text("secret").to_owned(),
             },
         };
-        let account = match self.authenticator.log_in(&credentials).await {
-            Ok(Some(account)) => account,
-            Ok(None) => {
-                tracing::warn!(%peer, "login to the web UI refused");
-                let problem = match &credentials {
-                    Credentials::Token(_) => {
-                        "This token is incomplete, revoked, expired, or of another cluster."
-                    }
-                    Credentials::RootKey { .. } => {
-                        "The id or the secret is wrong. Other keys than the root key can't log in."
-                    }
-                };
-                return self.form(StatusCode::FORBIDDEN, &fields, Some(problem));
-            }
-            Err(failure) => return self.form(StatusCode::SERVICE_UNAVAILABLE, &fields, Some(&failure.text)),
+        let account = match self.checks.check(&*self.authenticator, &credentials, peer).await {
+            Ok(account) => account,
+            Err(refusal) => return self.form(refusal.status, &fields, Some(&refusal.problem)),
         };
-        self.failed.note_success(attempt);
         // No user has a space in the name.
         let user = account.viewer.name().unwrap_or("root key").to_owned();
         tracing::info!(%peer, %user, "logged in to the web UI");
-        let (links, url) = (self.links.clone(), self.site.url_of(request));
-        let sharer = Some(Sharer { links, user: user.clone(), credentials: credentials.clone(), url });
         let page = Arc::new(Page {
-            sharer,
+            links_at: Some(self.site.url_in_links(request)),
             actions: self.actions.clone(),
             ..Page::new(self.config.clone(), account)
         });
-        let (directory, ends) = (&page.guard.directory, Instant::now() + SESSION_LIFETIME);
-        if !self.sessions.insert(directory, &user, ends, Session { page: page.clone(), credentials }) {
+        let is_name =
+            |name: &&str| name.len() == BROWSER_DIGITS && name.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let browser = fields.find("browser").filter(is_name).map(str::to_owned);
+        let session = Arc::new(Session { page, credentials, url: self.site.url_of(request), browser });
+        if !self.sessions.insert(
+            &session.page.guard.directory,
+            &user,
+            Instant::now() + SESSION_LIFETIME,
+            session.clone(),
+        ) {
             let problem = "Too many users are logged in. Try again later, or run your own `gfs ui`.";
             return self.form(StatusCode::SERVICE_UNAVAILABLE, &fields, Some(problem));
         }
-        let onward = responses::redirect(&format!("{directory}/{}", screen_or_home(fields.text("next"))));
-        page.guard.with_cookie(onward, request, SESSION_LIFETIME.as_secs())
+        session.url.announce(session.enter("", fields.text("next")))
+    }
+
+    /// Leads a browser from the login form to its session. A script learns only whether there is one, never its path.
+    fn resume(&self, path: &str, request: &Parts) -> Response<String> {
+        let (browser, step) = path.split_once('/').unwrap_or_default();
+        let is_own = |session: &Arc<Session>| {
+            session.browser.as_deref() == Some(browser) && session.page.guard.has_cookie(request)
+        };
+        let (session, query) = (self.sessions.matching(is_own).pop(), Fields::of_query(&request.uri));
+        let may_be_tab = is_navigation(request) || header_of(request, "sec-fetch-dest").is_empty();
+        match session {
+            _ if step != "enter" || !may_be_tab => {
+                responses::text(StatusCode::OK, if session.is_some() { "yes" } else { "no" })
+            }
+            Some(session) => session.enter("../../", query.text("next")),
+            None => to_login_form("../../", query.text("next"), request),
+        }
     }
 
     async fn continue_session(
@@ -206,79 +280,39 @@ impl LoginServer {
         path: &str,
         request: &Parts,
         body: Incoming,
+        connection: &Connection,
     ) -> Response<Body> {
         let Some(session) =
             self.sessions.find(directory).filter(|session| session.page.guard.has_cookie(request))
         else {
-            return to_login_form(path, request).map(whole_body);
+            return without_session(path, request).map(whole_body);
         };
+        connection.keep();
         if request.method == Method::POST && path == "logout" && !self.site.is_from_elsewhere(request) {
-            self.sessions.remove(directory);
-            return session.page.guard.with_cookie(responses::redirect("../"), request, 0).map(whole_body);
+            self.sessions.remove(|other| {
+                Arc::ptr_eq(other, &session) || (other.browser.is_some() && other.browser == session.browser)
+            });
+            return session.with_cookies(responses::redirect("../"), 0).map(whole_body);
         }
         match self.may_continue(&session, path).await {
-            Ok(true) => session.page.route(request, body).boxed().await,
-            Ok(false) => {
-                self.sessions.remove(directory);
-                to_login_form(path, request).map(whole_body)
-            }
-            Err(failure) => responses::text(StatusCode::SERVICE_UNAVAILABLE, &failure.text).map(whole_body),
+            Ok(true) => session.page.clone().route(request, body, connection).boxed().await,
+            Ok(false) => without_session(path, request).map(whole_body),
+            Err(failure) => responses::busy(&failure.text).map(whole_body),
         }
     }
 
     async fn may_continue(&self, session: &Session, path: &str) -> Result<bool, Failure> {
-        let check = self.authenticator.is_valid(&session.credentials, &session.page.account.fs);
         let shows_files = !CLUSTER_SCREENS.contains(&path) && responses::asset(path).is_none();
         // The masters check a token again at each call. Nothing else checks the root key.
         if shows_files && matches!(session.credentials, Credentials::RootKey { .. }) {
-            return check.await;
+            return self.check(session).await;
         }
-        Ok(!matches!(timeout(CHECK_TIMEOUT, check).await, Ok(Ok(false))))
-    }
-
-    /// Its refusals name no path and no server: the receiver of a link is a stranger.
-    async fn send_shared_file(&self, secret: &str) -> Response<Body> {
-        let gone = || {
-            responses::text(
-                StatusCode::NOT_FOUND,
-                "This link has expired, or its file is gone. Ask for a new link.",
-            )
-        };
-        let unavailable =
-            || responses::text(StatusCode::SERVICE_UNAVAILABLE, "The file is unavailable. Try again later.");
-        let Some(link) = self.links.find(secret) else { return gone().map(whole_body) };
-        let account = match self.authenticator.log_in(&link.credentials).await {
-            Ok(Some(account)) => account,
-            Ok(None) => {
-                self.links.remove(secret);
-                return gone().map(whole_body);
-            }
-            Err(_) => return unavailable().map(whole_body),
-        };
-        // All users of the root key share one connection.
-        let closing =
-            matches!(link.credentials, Credentials::Token(_)).then(|| CloseOnDrop(account.fs.clone()));
-        if account.shell.check_reach(&link.file.path).await.is_err() {
-            return unavailable().map(whole_body);
-        }
-        let file = Fields::default().with("path", &link.file.path).with("id", link.file.id.raw());
-        match transfer::send_file(&account.fs, &file, Purpose::Download, link.transfers.clone()).boxed().await
-        {
-            Ok(response) => response.map(|body| {
-                Body::new(body.map_frame(move |frame| {
-                    // The connection lasts as long as the body.
-                    let _kept = &closing;
-                    frame
-                }))
-            }),
-            Err((status, _)) if status.is_server_error() => unavailable().map(whole_body),
-            Err(_) => gone().map(whole_body),
-        }
+        Ok(!matches!(timeout(CHECK_TIMEOUT, self.check(session)).await, Ok(Ok(false))))
     }
 }
 
 /// The answer to a browser without a session. After the login it gets the screen that it has asked for.
-fn to_login_form(path: &str, request: &Parts) -> Response<String> {
+fn without_session(path: &str, request: &Parts) -> Response<String> {
     if request.method != Method::GET {
         return responses::text(
             StatusCode::FORBIDDEN,
@@ -286,17 +320,21 @@ fn to_login_form(path: &str, request: &Parts) -> Response<String> {
         );
     }
     let asked = request.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
-    match screen_or_home(&asked) {
-        "" => responses::redirect("../"),
-        next => responses::redirect(&format!("../?next={}", urlencoding::encode(next))),
-    }
+    to_login_form("../", &asked, request)
+}
+
+/// `home` is the way from the present address to the login form.
+fn to_login_form(home: &str, next: &str, request: &Parts) -> Response<String> {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    query.extend_pairs(Some(("next", screen_or_home(next))).filter(|(_, next)| !next.is_empty()));
+    query.extend_pairs(cookies_of(request).next().map(|_| ("login", "unknown")));
+    responses::redirect(format!("{home}?{}", query.finish()).trim_end_matches('?'))
 }
 
 /// Any website can choose where a login leads, so that must be a screen.
 fn screen_or_home(next: &str) -> &str {
     let path = next.split('?').next().unwrap_or_default();
-    let is_screen = CLUSTER_SCREENS.contains(&path) || screens::screen_at(path).is_some();
-    if is_screen && next.bytes().all(|byte| byte.is_ascii_graphic()) { next } else { "" }
+    if is_screen(path) && next.bytes().all(|byte| byte.is_ascii_graphic()) { next } else { "" }
 }
 
 #[cfg(test)]

@@ -4,14 +4,18 @@
 //! May use: `actions`, `address`, `cluster`, `context`, `look`, `responses`, `screens`, `shell`, `viewer`.
 
 mod connections;
-mod expiring;
 mod failed_logins;
 mod guard;
 mod login;
+mod login_checks;
+mod ranges;
 mod routes;
+mod sessions;
 mod share_links;
 mod site;
+mod stalls;
 mod transfer;
+mod turns;
 
 use std::sync::Arc;
 
@@ -19,19 +23,18 @@ use futures::future::BoxFuture;
 use gfs_client::fs::Gfs;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
 
 use self::guard::Guard;
 pub use self::login::{Authenticator, LoginServer};
-use self::share_links::Sharer;
 pub use self::site::PublicUrl;
 use self::site::Site;
+use self::turns::{Limits, Turns};
 use crate::shell::Shell;
 use crate::viewer::Viewer;
 
-/// Uploads and downloads at a time, for one browser or one share link. Each holds some MiB.
+/// Uploads and downloads at a time, for one browser. Each holds some MiB.
 const TRANSFERS_MAX: usize = 4;
 
 #[derive(Clone)]
@@ -72,9 +75,9 @@ pub struct Page {
     guard: Guard,
     /// With the last answer of the masters.
     viewer: Mutex<Viewer>,
-    /// Makes share links; `None` if the web UI runs without logins.
-    sharer: Option<Sharer>,
-    transfers: Arc<Semaphore>,
+    /// The address in share links; `None` if the web UI runs without logins.
+    links_at: Option<PublicUrl>,
+    transfers: Turns,
     actions: TaskTracker,
 }
 
@@ -83,8 +86,8 @@ impl Page {
         Self {
             guard: Guard::new(config.site()),
             viewer: Mutex::new(account.viewer.clone()),
-            sharer: None,
-            transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
+            links_at: None,
+            transfers: Turns::new(Limits { of_group: TRANSFERS_MAX, in_all: TRANSFERS_MAX }),
             actions: TaskTracker::new(),
             config,
             account,

@@ -1,6 +1,5 @@
 //! Passes each admitted request to its screen, action or transfer.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -20,7 +19,7 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use super::Page;
-use super::connections::Handler;
+use super::connections::{Connection, Handler};
 use super::transfer::{self, Body, Purpose, whole_body};
 use crate::actions::{self, Answer};
 use crate::address::Fields;
@@ -37,6 +36,9 @@ const FRAME_TIMEOUT: Duration = Duration::from_secs(1);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 /// The largest form: a hundred long paths for a key.
 const FORM_BYTES_MAX: usize = 1 << 20;
+/// How long a transfer waits for the other transfers of its browser, as those of a selection do.
+const TURN_TIMEOUT: Duration = Duration::from_secs(300);
+const NO_TURN: &str = "Your other uploads and downloads still run. Try again when one has ended.";
 
 struct ThroughSdk {
     admin: Admin,
@@ -93,10 +95,20 @@ fn refusal(status: StatusCode, text: &str) -> Response<String> {
     responses::html(status, actions::refusal(&Failure::new(text)))
 }
 
+async fn read_form(body: Incoming) -> Option<Fields> {
+    let form =
+        timeout(transfer::SILENCE_MAX, Limited::new(body, FORM_BYTES_MAX).collect()).await.ok()?.ok()?;
+    Some(Fields::parse(&form.to_bytes()))
+}
+
 impl Handler for Page {
-    fn answer(self: Arc<Self>, request: Request<Incoming>, _: IpAddr) -> BoxFuture<'static, Response<Body>> {
+    fn answer(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        connection: Arc<Connection>,
+    ) -> BoxFuture<'static, Response<Body>> {
         let (request, body) = request.into_parts();
-        async move { self.route(&request, body).await }.boxed()
+        async move { self.route(&request, body, &connection).await }.boxed()
     }
 
     fn actions(&self) -> &TaskTracker {
@@ -105,11 +117,17 @@ impl Handler for Page {
 }
 
 impl Page {
-    pub(super) async fn route(self: Arc<Self>, request: &Parts, body: Incoming) -> Response<Body> {
+    pub(super) async fn route(
+        self: Arc<Self>,
+        request: &Parts,
+        body: Incoming,
+        connection: &Connection,
+    ) -> Response<Body> {
         let path = match self.guard.admit(request) {
             Ok(path) => path,
             Err(answer) => return answer.map(whole_body),
         };
+        connection.keep();
         let query = Fields::of_query(&request.uri);
         let response = match (&request.method, path) {
             (&Method::GET, "") if !self.account.viewer.has(Screen::Overview) => responses::redirect("files"),
@@ -120,14 +138,21 @@ impl Page {
             _ if self.account.viewer == Viewer::Wall => {
                 responses::text(StatusCode::FORBIDDEN, "This web UI is read-only.")
             }
-            (&Method::GET, "download") => return self.send_file(&query, Purpose::Download).boxed().await,
-            (&Method::GET, "image") => return self.send_file(&query, Purpose::Image).boxed().await,
+            (&Method::GET | &Method::HEAD, "download" | "image") => {
+                let purpose = if path == "image" { Purpose::Image } else { Purpose::Download };
+                return self.send_file(request, &query, purpose, connection).boxed().await;
+            }
             (&Method::GET, "ask" | "preview") => self.ask(path, &query).await,
             (&Method::GET, _) if let Some(screen) = screens::screen_at(path) => {
                 self.show(screen, path, &query).await
             }
-            (&Method::POST, "act") => self.receive_form(body).await,
-            (&Method::POST, "upload") => self.receive_file(request, query, body).await,
+            // A proxy refuses the long address that a selection would need.
+            (&Method::POST, "ask" | "preview" | "act") => match read_form(body).await {
+                Some(fields) if path == "act" => self.act(fields, None).await,
+                Some(fields) => self.ask(path, &fields).await,
+                None => refusal(StatusCode::BAD_REQUEST, "The form is cut, or too large."),
+            },
+            (&Method::POST, "upload") => self.receive_file(request, query, body, connection).await,
             _ => responses::text(StatusCode::NOT_FOUND, "The web UI has no such address."),
         };
         response.map(whole_body)
@@ -137,7 +162,7 @@ impl Page {
         Context {
             fs: &self.account.fs,
             shell: &*self.account.shell,
-            sharing: self.sharer.as_ref().map(|sharer| sharer as &dyn Sharing),
+            sharing: self.links_at.as_ref().map(|url| url as &dyn Sharing),
             viewer: self.viewer.lock().clone(),
             buckets: &self.config.buckets,
             now_ms: ms_of(SystemTime::now()),
@@ -187,20 +212,21 @@ impl Page {
         responses::html(StatusCode::OK, dialog.unwrap_or_else(|failure| actions::refusal(&failure)))
     }
 
-    async fn send_file(&self, query: &Fields, purpose: Purpose) -> Response<Body> {
+    async fn send_file(
+        &self,
+        request: &Parts,
+        query: &Fields,
+        purpose: Purpose,
+        connection: &Connection,
+    ) -> Response<Body> {
+        let Some(turn) = self.transfers.wait(&connection.receiver, TURN_TIMEOUT).await else {
+            return responses::busy(NO_TURN).map(whole_body);
+        };
         if let Err(failure) = self.account.shell.check_reach(query.text("path")).await {
             return responses::text(StatusCode::FORBIDDEN, &failure.text).map(whole_body);
         }
-        let sent = transfer::send_file(&self.account.fs, query, purpose, self.transfers.clone()).await;
+        let sent = transfer::send_file(&self.account.fs, request, query, purpose, turn).await;
         sent.unwrap_or_else(|(status, failure)| responses::text(status, &failure.text).map(whole_body))
-    }
-
-    async fn receive_form(self: Arc<Self>, body: Incoming) -> Response<String> {
-        let form = Limited::new(body, FORM_BYTES_MAX).collect();
-        match timeout(transfer::SILENCE_MAX, form).await {
-            Ok(Ok(form)) => self.act(Fields::parse(&form.to_bytes()), None).await,
-            Ok(Err(_)) | Err(_) => refusal(StatusCode::BAD_REQUEST, "The form is cut, or too large."),
-        }
     }
 
     async fn receive_file(
@@ -208,11 +234,14 @@ impl Page {
         request: &Parts,
         fields: Fields,
         body: Incoming,
+        connection: &Connection,
     ) -> Response<String> {
         let Ok(length) = responses::header_of(request, "content-length").parse() else {
             return refusal(StatusCode::LENGTH_REQUIRED, "An upload must announce its length.");
         };
-        let _turn = self.transfers.clone().acquire_owned().await;
+        let Some(_turn) = self.transfers.wait(&connection.receiver, TURN_TIMEOUT).await else {
+            return responses::busy(NO_TURN);
+        };
         let (content, feed) = transfer::receive(body, length);
         tokio::join!(self.act(fields, Some(content)), feed).0
     }

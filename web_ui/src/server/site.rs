@@ -3,8 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+use hyper::header::{HeaderValue, SET_COOKIE};
 use hyper::http::request::Parts;
-use hyper::{Method, Uri};
+use hyper::{Response, Uri};
 
 use crate::responses::{self, header_of, host_and_port_of};
 
@@ -21,6 +22,18 @@ pub struct PublicUrl {
 impl PublicUrl {
     fn origin(&self) -> String {
         format!("{}://{}", if self.is_encrypted { "https" } else { "http" }, self.authority)
+    }
+
+    /// Sets the cookie that tells an S3 gateway on this host where the web UI is, so that it sandboxes objects of the same
+    /// origin. With a path in the address, the value `1` asks for a sandbox at all ports.
+    pub(super) fn announce(&self, mut response: Response<String>) -> Response<String> {
+        let place = if self.path.is_empty() { self.authority.as_str() } else { "1" };
+        let secure = if self.is_encrypted { "; Secure" } else { "" };
+        let cookie = format!("gfs-web-ui={place}; Path=/; Max-Age=31536000; HttpOnly; SameSite=Lax{secure}");
+        if let Ok(cookie) = HeaderValue::try_from(cookie) {
+            response.headers_mut().append(SET_COOKIE, cookie);
+        }
+        response
     }
 }
 
@@ -69,6 +82,11 @@ impl Site {
         public.unwrap_or_else(|| self.direct_url(host_and_port_of(request)))
     }
 
+    /// The address in share links. Their receivers can't use a forwarded port of their sender.
+    pub(super) fn url_in_links(&self, request: &Parts) -> PublicUrl {
+        self.url.clone().unwrap_or_else(|| self.url_of(request))
+    }
+
     pub(super) fn is_own_host(&self, request: &Parts) -> bool {
         // With TLS the browser has checked the name against the certificate.
         self.is_encrypted
@@ -78,10 +96,19 @@ impl Site {
 
     pub(super) fn is_from_elsewhere(&self, request: &Parts) -> bool {
         let is_own_form = self.url_of(request).origin() == header_of(request, "origin");
-        // Other ports of this host count as the same site, so their requests have the cookie.
-        matches!(header_of(request, "sec-fetch-site"), "same-site" | "cross-site")
-            || (request.method != Method::GET && !is_own_form)
+        is_marked_as_foreign(request) || (!request.method.is_safe() && !is_own_form)
     }
+}
+
+/// Whether the browser says that another website has caused the request.
+pub(super) fn is_marked_as_foreign(request: &Parts) -> bool {
+    // Other ports and subdomains count as the same site, so their requests have the cookie.
+    matches!(header_of(request, "sec-fetch-site"), "same-site" | "cross-site")
+}
+
+/// Whether the answer replaces what a tab shows, so that no script gets it. Browsers say so only over HTTPS and loopback.
+pub(super) fn is_navigation(request: &Parts) -> bool {
+    request.method.is_safe() && header_of(request, "sec-fetch-dest") == "document"
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hasher};
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -10,18 +11,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use gfs_client::fs::{self, At, ErrorKind, File, Gfs, Reader, Version, VersionId};
-use gfs_proto::text::escape_controls;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, HeaderValue};
+use hyper::http::request::Parts;
 use hyper::{Response, StatusCode};
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf};
-use tokio::sync::Semaphore;
 
+use super::guard::new_secret;
+use super::ranges::{self, Offer};
+use super::turns::Turn;
 use crate::address::{Fields, last_name};
 use crate::context::checked_path;
-use crate::responses;
 use crate::screens::{IMAGE_BYTES_MAX, image_type};
 use crate::shell::{Content, Failure};
 
@@ -29,6 +30,8 @@ use crate::shell::{Content, Failure};
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Data of an upload that has arrived, and that the SDK has not taken yet.
 const PIPE_BYTES: usize = 1 << 20;
+/// Browsers neither show nor run a file of this type.
+pub(super) const DOWNLOAD_TYPE: &str = "application/octet-stream";
 
 /// An error in a body makes hyper break the connection.
 pub(super) type Body = UnsyncBoxBody<Bytes, fs::Error>;
@@ -54,12 +57,12 @@ fn refusal_of(error: fs::Error) -> Refusal {
 
 pub(super) async fn send_file(
     fs: &Gfs,
+    request: &Parts,
     query: &Fields,
     purpose: Purpose,
-    turns: Arc<Semaphore>,
+    turn: Arc<Turn>,
 ) -> Result<Response<Body>, Refusal> {
     let path = checked_path(query.text("path")).map_err(|failure| (StatusCode::BAD_REQUEST, failure))?;
-    let turn = turns.acquire_owned().await;
     let at = match query.find("version") {
         Some(version) => file_of_version(fs, path, version).await?,
         None => At::from(path),
@@ -73,25 +76,30 @@ pub(super) async fn send_file(
     }
     let length = entry.length.unwrap_or(0);
     let content_type = match purpose {
-        Purpose::Download => "application/octet-stream",
+        Purpose::Download => DOWNLOAD_TYPE,
         Purpose::Image => image_type(&file.read_at(0, 16).await.map_err(refusal_of)?)
             .filter(|_| length <= IMAGE_BYTES_MAX)
             .ok_or_else(|| (StatusCode::UNSUPPORTED_MEDIA_TYPE, Failure::new("This file has no preview.")))?,
     };
-    let (reader, sent) = (file.reader_within(0..length), DefaultHasher::new());
-    let download = Download { fs: fs.clone(), file, seen: entry.version(), length, reader, sent };
-    let frames = futures::stream::try_unfold(download, Download::next).map_ok(move |bytes| {
-        // The turn lasts as long as the body.
-        let _kept = &turn;
-        Frame::data(bytes)
-    });
-    let mut response =
-        responses::response(StatusCode::OK, content_type, StreamBody::new(frames).boxed_unsync());
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_LENGTH, length.into());
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(responses::SANDBOX));
-    headers.insert(CONTENT_DISPOSITION, attachment(last_name(path)));
-    Ok(response)
+    let seen = entry.version();
+    // Attributes show a write late. A download must not be resumed with the rest of another content.
+    let is_outdated =
+        ranges::has_condition(request) && !fs.exact_version(file.id()).await.is_ok_and(|now| now == seen);
+    let tag = if is_outdated { new_secret() } else { seen.to_string() };
+    let head = match (Offer { name: last_name(path), content_type, length, tag }).answer(request) {
+        Ok(head) => head,
+        Err(refusal) => return Ok(refusal.map(whole_body)),
+    };
+    Ok(head.map(|range| {
+        let (reader, sent) = (file.reader_within(range.clone()), DefaultHasher::new());
+        let download = Download { fs: fs.clone(), file, seen, range, reader, sent };
+        let frames = futures::stream::try_unfold(download, Download::next).map_ok(move |bytes| {
+            // The turn lasts as long as the body.
+            let _kept = &turn;
+            Frame::data(bytes)
+        });
+        StreamBody::new(frames).boxed_unsync()
+    }))
 }
 
 async fn file_of_version(fs: &Gfs, path: &str, version: &str) -> Result<At, Refusal> {
@@ -106,7 +114,7 @@ struct Download {
     fs: Gfs,
     file: File,
     seen: Version,
-    length: u64,
+    range: Range<u64>,
     reader: Reader,
     /// The hash of the bytes so far.
     sent: DefaultHasher,
@@ -116,7 +124,7 @@ impl Download {
     async fn next(mut self) -> fs::Result<Option<(Bytes, Self)>> {
         let Some(bytes) = self.reader.next().await? else { return Ok(None) };
         self.sent.write(&bytes);
-        let may_go_on = self.reader.position() < self.length || self.is_content_the_same().await?;
+        let may_go_on = self.reader.position() < self.range.end || self.is_content_the_same().await?;
         Ok(may_go_on.then_some((bytes, self)))
     }
 
@@ -125,17 +133,12 @@ impl Download {
         if self.fs.exact_version(self.file.id()).await.is_ok_and(|now| now == self.seen) {
             return Ok(true);
         }
-        let (mut reader, mut present) = (self.file.reader_within(0..self.length), DefaultHasher::new());
+        let (mut reader, mut present) = (self.file.reader_within(self.range.clone()), DefaultHasher::new());
         while let Some(bytes) = reader.next().await? {
             present.write(&bytes);
         }
         Ok(present.finish() == self.sent.finish())
     }
-}
-
-fn attachment(name: &str) -> HeaderValue {
-    let value = format!("attachment; filename*=UTF-8''{}", urlencoding::encode(&escape_controls(name)));
-    HeaderValue::try_from(value).unwrap_or(HeaderValue::from_static("attachment"))
 }
 
 /// The content of an upload, and the future that feeds it. That future reads the body to its end even if the upload has

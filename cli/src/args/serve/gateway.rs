@@ -40,6 +40,9 @@ pub(crate) struct Gateway {
     /// Addresses or ranges of the proxies whose X-Forwarded-For and X-Forwarded-Proto policies believe
     #[arg(long, value_name = "RANGE,..", value_delimiter = ',')]
     pub(crate) proxies: Vec<String>,
+    /// URL of a web UI with a login: objects that may be served on its origin can't run scripts
+    #[arg(long, value_name = "URL,..", value_delimiter = ',')]
+    pub(crate) web_ui_url: Vec<String>,
     /// Speak HTTPS with this certificate and its chain, in PEM; it is read again when it changes
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,

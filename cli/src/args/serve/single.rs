@@ -20,7 +20,8 @@ Environment:
   GFS_S3_BUCKETS  buckets to make, with commas between them; or MINIO_DEFAULT_BUCKETS
 
 Examples:
-  GFS_S3_BUCKETS=photos,logs gfs single --data ~/s3
+  GFS_S3_BUCKETS=photos,logs gfs single --data ~/s3 --private-buckets
+  gfs single --data ~/s3 --access-file access.toml
   gfs single --data /mnt/disk{1...4}
   gfs single --data /srv/gfs --s3 :9443 --tls-cert /etc/ssl/s3.pem
   gfs single --data /srv/gfs --advertise 10.0.0.1";
@@ -46,6 +47,12 @@ pub(crate) struct Single {
     /// Memory of all chunkservers together for received data and for coding [default: 128MiB for each drive]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) buffer: Option<u64>,
+    /// Close new buckets to other users, as `gfs set / private=on` does [env: GFS_PRIVATE_BUCKETS]
+    #[arg(long)]
+    pub(crate) private_buckets: bool,
+    /// Apply this file of users, keys and buckets at each start, as `gfs access apply` does [env: GFS_ACCESS_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) access_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) gateway: Gateway,
     #[command(flatten)]
@@ -83,7 +90,8 @@ pub(crate) struct MinioServer {
 fn hide_flag_of_gateway(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "data" | "advertise" | "master_port" | "chunkserver_port" | "scrub_period" | "log" => flag,
-        "buffer" | "console_address" | "console_url" => flag,
+        "buffer" | "console_address" | "console_url" | "private_buckets" | "access_file" => flag,
+        "proxies" => flag.help("Addresses or ranges of the proxies in front of S3 and the web UI"),
         "s3" => flag
             .help("Address for S3: HOST:PORT, or :PORT for every address of this machine [default: :9000]"),
         "config" => {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use gfs_gateway::Network;
 use gfs_page::PublicUrl;
 
 use crate::args::common_flags::ClientSettings;
@@ -32,6 +33,9 @@ pub(crate) struct WebUi {
     /// The address that browsers use, if it is that of a proxy or has another name
     #[arg(long, value_name = "URL", requires = "login")]
     pub(crate) url: Option<PublicUrl>,
+    /// Addresses or ranges of the proxies whose X-Forwarded-For names the client, for the log and the limit on failed logins
+    #[arg(long, value_name = "RANGE,..", value_delimiter = ',', requires = "login", value_parser = |text: &str| text.trim().parse::<Network>())]
+    pub(crate) proxies: Vec<Network>,
     /// Speak HTTPS with this certificate and its chain, in PEM; it is read again when it changes
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! Reads the policy of a key as people save it: in UTF-8 or UTF-16, bare or as `mc admin policy info` prints it.
+//! Reads the policy and the secret of a key as people save them: in UTF-8 or UTF-16; a policy bare or as `mc admin policy info` prints it.
 
 use std::fs::File;
 use std::io::Read;
@@ -15,6 +15,15 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The path `-` means the standard input.
 pub(super) fn read_policy(path: &Path) -> Result<String> {
+    read_with(path, decode)
+}
+
+/// The whole text without the spaces and line ends around it. The path `-` means the standard input.
+pub(super) fn read_secret(path: &Path) -> Result<String> {
+    read_with(path, |bytes| Some(decode_text(bytes)?.trim().to_owned()))
+}
+
+fn read_with(path: &Path, decode: fn(&[u8]) -> Option<String>) -> Result<String> {
     let mut bytes = Vec::new();
     let read = if path == Path::new("-") {
         std::io::stdin().lock().take(FILE_BYTES_MAX).read_to_end(&mut bytes)
@@ -28,11 +37,15 @@ pub(super) fn read_policy(path: &Path) -> Result<String> {
 }
 
 /// Replaces no character, because a `Deny` would then miss its resource.
+fn decode_text(bytes: &[u8]) -> Option<String> {
+    match EncodedText::detect(bytes) {
+        EncodedText::Utf8(bytes) => std::str::from_utf8(bytes).ok().map(str::to_owned),
+        EncodedText::Utf16(units) => String::from_utf16(&units).ok(),
+    }
+}
+
 fn decode(bytes: &[u8]) -> Option<String> {
-    let text = match EncodedText::detect(bytes) {
-        EncodedText::Utf8(bytes) => std::str::from_utf8(bytes).ok()?.to_owned(),
-        EncodedText::Utf16(units) => String::from_utf16(&units).ok()?,
-    };
+    let text = decode_text(bytes)?;
     Some(policy_in_output_of_mc(&text).unwrap_or(&text).to_owned())
 }
 

@@ -12,8 +12,8 @@ use gfs_proto::id::{MasterId, ServerId, shorten_server_id};
 use gfs_proto::text::{escape_controls, show_rough_duration};
 use serde_json::{Value, json};
 
-use crate::args::{Access, AccessPrepare, Plain, TopSettings, Transport};
-use crate::cmd::access::login;
+use crate::args::{Access, AccessPrepare, Plain, Switch, TopSettings, Transport};
+use crate::cmd::access::{access_file, login, who_can_read};
 use crate::config::CommandSettings;
 use crate::connection::master_certificate;
 use crate::connection::session::{Session, run_connected};
@@ -27,6 +27,10 @@ const PEM_LINE: usize = 64;
 
 pub(crate) async fn run(top: &TopSettings, args: Access) -> Result<()> {
     let (settings, change) = match args {
+        Access::Who(args) => return run_connected(top, &args.settings, who_can_read::run, &args).await,
+        Access::Export(args) => return access_file::export(top, &args).await,
+        Access::Apply(args) => return access_file::apply(top, &args).await,
+        Access::ShareLinks(args) => (args.settings, AccessChange::ShareLinks(args.switch == Switch::On)),
         Access::Prepare(args) => return prepare(top, &args).await,
         Access::Status(args) => return run_connected(top, &args.settings, print_status, &args).await,
         Access::Ca(args) => return run_connected(top, &args.settings, print_ca_certificates, &args).await,
@@ -87,6 +91,10 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
             "clients exchange file data without TLS: whoever listens on the network can read and change it",
         ),
         AccessChange::PlainData(false) => (json!({"plain_data": false}), "file data travels through TLS"),
+        AccessChange::ShareLinks(true) => (json!({"share_links": true}), "users can make share links"),
+        AccessChange::ShareLinks(false) => {
+            (json!({"share_links": false}), "all share links have ended, and nobody can make one")
+        }
         AccessChange::RenewPasses => {
             (json!({"renewed": "passes"}), "all chunk access tokens end; clients fetch new ones")
         }
@@ -242,6 +250,7 @@ fn status_as_json(status: &AccessStatus) -> Value {
         "access": status.mode.name(), "open_metrics": status.open_metrics, "plain_data": status.plain_data,
         "renewing": status.is_renewing, "servers": servers.collect::<Vec<_>>(),
         "strangers": strangers.collect::<Vec<_>>(), "outdated_users": status.outdated_users,
+        "share_links": status.share_links,
     })
 }
 
@@ -253,6 +262,7 @@ fn status_as_text(status: &AccessStatus) -> String {
     let notes = [
         (status.plain_data, "clients exchange file data without TLS (`gfs access data tls`)"),
         (status.open_metrics, "/metrics needs no token"),
+        (!status.share_links, "share links are turned off (`gfs access share-links on`)"),
         (status.is_renewing, "a new CA is about to replace the old one (`gfs access rotate-ca --finish`)"),
     ];
     lines.extend(notes.into_iter().filter(|(holds, _)| *holds).map(|(_, note)| note.to_owned()));

@@ -4,22 +4,29 @@ use std::ffi::CString;
 use std::time::SystemTime;
 
 use anyhow::Result;
-use gfs_client::fs::{Error, Gfs, Token, User, UserKind};
+use futures::{StreamExt, TryStreamExt};
+use gfs_client::fs::{Attributes, Error, Gfs, Token, User, UserKind};
 use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
-use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserRemove, UserRenew};
+use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserName, UserRemove, UserRenew};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
 use crate::values::date::to_unix_ms;
 use crate::values::expiry::{expiry_suffix, show_expiry};
 
+/// How many entries of a directory `gfs user add` examines, and how many of them it names.
+const EXAMINED_MAX: usize = 200;
+const NAMED_MAX: usize = 10;
+
 pub(crate) async fn run(top: &TopSettings, args: args::User) -> Result<()> {
     match args {
         args::User::Add(args) => run_connected(top, &args.settings, add, &args).await,
         args::User::List(args) => run_connected(top, &args.settings, list, &args).await,
         args::User::Renew(args) => run_connected(top, &args.settings, renew, &args).await,
+        args::User::Disable(args) => run_connected(top, &args.settings, disable, &args).await,
+        args::User::Enable(args) => run_connected(top, &args.settings, enable, &args).await,
         args::User::Remove(args) => run_connected(top, &args.settings, remove, &args).await,
     }
 }
@@ -49,6 +56,12 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
         exit::print_to_stderr(&format!(
             "{name}: {rights}. The token is shown only once; `gfs login` saves it"
         ));
+        // The token must be printed whatever fails here.
+        if !args.replace
+            && let Ok(Some(readable)) = describe_readable(&session.fs, &user).await
+        {
+            exit::print_to_stderr(&readable);
+        }
     }
     session.print(&value, || token.to_text())?;
     if is_own && user.kind == UserKind::Admin {
@@ -58,6 +71,42 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
         await_end_of_old_token(&session.fs).await?;
     }
     Ok(())
+}
+
+/// Says what a new user can read in the root directory; `None` if its kind or its confinement says that already.
+pub(crate) async fn describe_readable(fs: &Gfs, user: &User) -> Result<Option<String>> {
+    if !matches!(user.kind, UserKind::User | UserKind::Host) || user.root || user.directory.is_some() {
+        return Ok(None);
+    }
+    let entries: Vec<Attributes> = fs.list("/").stream().take(EXAMINED_MAX + 1).try_collect().await?;
+    let is_cut = entries.len() > EXAMINED_MAX;
+    let mut open = Vec::new();
+    // A volume that does not answer must not delay the token.
+    for entry in entries.iter().take(EXAMINED_MAX).filter(|entry| !entry.is_symlink() && !entry.is_stub) {
+        if fs
+            .access_of_user(entry.id, &user.name)
+            .await?
+            .is_some_and(|found| found.may_read || found.may_enter)
+        {
+            open.push(format!("/{}", escape_controls(&entry.name)));
+        }
+    }
+    let more = open.len().saturating_sub(NAMED_MAX);
+    open.truncate(NAMED_MAX);
+    open.extend((more > 0).then(|| format!("and {more} more")));
+    let (name, open) = (&user.name, open.join(", "));
+    let scope = if is_cut { format!(" of the first {EXAMINED_MAX} entries in /") } else { String::new() };
+    let mut text = if open.is_empty() {
+        format!("{name} can read nothing{scope} yet.")
+    } else {
+        format!(
+            "{name} can read{scope}: {open}. `gfs chmod o= PATH` closes a bucket or directory to other users."
+        )
+    };
+    if !fs.is_private("/").await? {
+        text.push_str(" New buckets are open to all users, unless you run `gfs set / private=on`.");
+    }
+    Ok(Some(text))
 }
 
 /// Fails if a volume may still accept a token that was replaced.
@@ -87,8 +136,9 @@ fn wanted_kind(args: &UserAdd) -> Option<UserKind> {
 fn describe_user(args: &UserAdd, old: Option<User>) -> Result<User> {
     let kept = old.as_ref().and_then(|old| old.directory.clone()).filter(|_| !args.no_directory);
     let expires = choose_expiry(args, old.as_ref())?;
+    let is_disabled = old.as_ref().is_some_and(|old| old.is_disabled);
     let mut user = describe_kind_and_ids(args, old)?;
-    user.expires = expires;
+    (user.expires, user.is_disabled) = (expires, is_disabled);
     user.directory = args.directory.as_deref().map(normalize_path).or(kept);
     if let Some(path) =
         user.directory.as_ref().filter(|_| !matches!(user.kind, UserKind::User | UserKind::Host))
@@ -178,6 +228,22 @@ async fn renew(session: &Session, args: &UserRenew) -> Result<()> {
     })
 }
 
+async fn disable(session: &Session, args: &UserName) -> Result<()> {
+    let name = &args.name;
+    session.fs.admin().disable_user(name).await.map_err(explain_missing_user)?;
+    session.print(&json!({"user": name, "disabled": true}), || {
+        format!("{name} is disabled: its token and S3 keys are refused, and its sessions and share links have ended")
+    })
+}
+
+async fn enable(session: &Session, args: &UserName) -> Result<()> {
+    let name = &args.name;
+    session.fs.admin().enable_user(name).await.map_err(explain_missing_user)?;
+    session.print(&json!({"user": name, "disabled": false}), || {
+        format!("{name} is enabled: its token and S3 keys are accepted again")
+    })
+}
+
 pub(crate) async fn remove_user(fs: &Gfs, args: &UserRemove) -> Result<()> {
     // Remove the user's S3 keys, so that a later user with this name doesn't inherit them. Do that before removing
     // the user, who may be the caller. Callers that are not administrators fail at `find`, before any change.
@@ -205,12 +271,14 @@ pub(crate) fn as_json(user: &User) -> Value {
     json!({
         "user": user.name, "kind": user.kind.name(), "uid": user.uid, "gid": user.gid, "groups": user.groups,
         "root": user.root, "directory": user.directory, "expires_ms": user.expires.map(to_unix_ms),
+        "disabled": user.is_disabled,
     })
 }
 
 pub(crate) fn describe_rights(user: &User) -> String {
     let only = user.directory.as_ref().map(|path| format!("; only in {}", escape_controls(path)));
-    describe_kind(user) + &only.unwrap_or_default() + &expiry_suffix(user.expires)
+    let disabled = if user.is_disabled { "  DISABLED" } else { "" };
+    describe_kind(user) + &only.unwrap_or_default() + &expiry_suffix(user.expires) + disabled
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the name of the other kinds says all")]

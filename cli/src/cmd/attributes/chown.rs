@@ -9,16 +9,16 @@ use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::values::owners::Ownership;
+
+pub(crate) fn changes_for(wanted: Ownership) -> Changes {
+    let changes = wanted.owner.into_iter().fold(Changes::new(), Changes::owner);
+    wanted.group.into_iter().fold(changes, Changes::group)
+}
 
 pub(crate) async fn run(session: &Session, args: &Chown) -> Result<()> {
     let fs = &session.fs;
-    let mut changes = Changes::new();
-    if let Some(owner) = args.owner.owner {
-        changes = changes.owner(owner);
-    }
-    if let Some(group) = args.owner.group {
-        changes = changes.group(group);
-    }
+    let changes = changes_for(args.owner);
     let paths = expand_patterns(fs, &args.paths, PathUse::Change).await?;
     for_each_path(paths, leader_probe(fs), async |path| {
         let at = At::from(path);

@@ -1,6 +1,7 @@
 //! `gfs set`: replication, erasure code, time in the trash, versions, and the limits of a directory.
 
 use anyhow::{Result, bail};
+use futures::StreamExt;
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs, Usage};
 use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
 use serde_json::{Value, json};
@@ -16,6 +17,9 @@ use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::values::entry_setting::Setting;
 use crate::values::units::show_duration;
+
+/// How many entries are examined for a note.
+const EXAMINED_MAX: usize = 1000;
 
 pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
     let fs = &session.fs;
@@ -36,6 +40,9 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
     if args.recursive && args.changes.iter().any(|setting| setting.is_of_coding()) {
         return Err(usage_error("a code already covers the files below the directory: leave out -R"));
     }
+    if args.recursive && args.changes.iter().any(|setting| matches!(setting, Setting::Private(_))) {
+        return Err(usage_error("a closed directory already hides everything below it: leave out -R"));
+    }
     let purpose = if args.changes.is_empty() { PathUse::Look } else { PathUse::Change };
     let paths = expand_patterns(fs, std::slice::from_ref(&args.path), purpose).await?;
     for_each_path(paths, leader_probe(fs), async |path| {
@@ -43,12 +50,19 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
             let entry = fs.attributes(path).await?;
             let usage = fs.own_usage(path).await?;
             let bucket = bucket::Report::read(fs, path, &entry).await;
-            let text = || bucket.add_to_text(as_text(path, &entry, &usage), &usage);
-            return session.print(&bucket.add_to_json(as_json(path, &entry, &usage)), text);
+            let (mut value, mut text) = (as_json(path, &entry, &usage), as_text(path, &entry, &usage));
+            if entry.is_directory() && fs.is_private(path).await.unwrap_or(false) {
+                value["private"] = true.into();
+                text.push_str("\n  private      on: new entries in it are closed to other users");
+            }
+            return session.print(&bucket.add_to_json(value), || bucket.add_to_text(text, &usage));
         }
         let top = fs.attributes(path).await?;
         if !top.is_directory() && args.changes.iter().any(|setting| setting.is_limit()) {
             return Err(usage_error(format!("{path} is not a directory: only directories have limits")));
+        }
+        if change_privacy(fs, path, &args.changes).await? == Some(true) && !session.json {
+            note_open_entries(fs, path).await;
         }
         coding::change(fs, path, &top, &args.changes).await?;
         versions::change(fs, path, &top, &args.changes).await?;
@@ -76,6 +90,31 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
     .await
 }
 
+/// Returns the new value, if the settings have one.
+async fn change_privacy(fs: &Gfs, path: &str, settings: &[Setting]) -> Result<Option<bool>> {
+    let wanted = settings
+        .iter()
+        .rev()
+        .find_map(|one| if let Setting::Private(is_on) = one { Some(*is_on) } else { None });
+    if let Some(is_private) = wanted {
+        fs.set_private(path, is_private).await?;
+    }
+    Ok(wanted)
+}
+
+/// Says that `private=on` has not closed the entries that exist.
+async fn note_open_entries(fs: &Gfs, path: &str) {
+    let is_open = |entry: &Attributes| entry.mode & 0o007 != 0 && !entry.is_symlink() && entry.name != ".gfs";
+    let entries =
+        fs.list(path).stream().take(EXAMINED_MAX).filter_map(|entry| async { entry.ok().filter(is_open) });
+    if let Some(open) = std::pin::pin!(entries).next().await {
+        let word = shell_quote(&format!("{}/{}", path.trim_end_matches('/'), open.name)).to_string();
+        print_to_stderr(&format!(
+            "gfs: entries that exist stay open to other users: `gfs chmod o= {word}` closes one"
+        ));
+    }
+}
+
 /// Says that the settings of a directory don't apply to the volumes below it.
 async fn note_volumes_below(fs: &Gfs, directory: &Attributes) {
     if fs.known_volumes().is_empty() || !directory.is_directory() || directory.volume() != 0 {
@@ -96,6 +135,7 @@ pub(crate) async fn change_one(fs: &Gfs, args: &Set, id: EntryId) -> Result<()> 
     if entry.id != id {
         bail!("{} was replaced meanwhile", args.path);
     }
+    change_privacy(fs, &args.path, &args.changes).await?;
     coding::change(fs, &args.path, &entry, &args.changes).await?;
     versions::change(fs, &args.path, &entry, &args.changes).await?;
     bucket::change(fs, &args.path, &entry, &args.changes).await?;
@@ -132,6 +172,7 @@ fn add_setting(changes: Changes, setting: Setting, entry: &Attributes, is_top: b
         | Setting::After(_)
         | Setting::Racks(_)
         | Setting::Public(_)
+        | Setting::Private(_)
         | Setting::Versions(_)
         | Setting::Lock
         | Setting::Retention(_)

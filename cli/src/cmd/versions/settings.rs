@@ -29,7 +29,8 @@ pub(crate) async fn change(fs: &Gfs, path: &str, directory: &Attributes, changes
             | Setting::MaxBytes(_)
             | Setting::MaxEntries(_)
             | Setting::Expire(_)
-            | Setting::Public(_) => {}
+            | Setting::Public(_)
+            | Setting::Private(_) => {}
         }
     }
     let Some(lock) = lock else {

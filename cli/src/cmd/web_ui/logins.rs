@@ -1,15 +1,16 @@
-//! Checks the tokens and the root key with which users log in to the web UI.
+//! Checks the tokens and the root key with which users log in to the web UI, and the secrets of share links.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use gfs_client::fs::{self, ErrorKind, Gfs, Token};
+use gfs_client::fs::{self, ErrorKind, Gfs, LinkSecret, SharedFile, Token};
 use gfs_client::tokens::TokenSource;
-use gfs_gateway::root_key;
-use gfs_page::{Account, Authenticator, Credentials, Failure, Viewer};
+use gfs_gateway::{Network, root_key};
+use gfs_page::{Account, Authenticator, Credentials, Failure, HeaderMap, Viewer};
 use tokio::time::timeout;
 
 use super::shell::Commands;
@@ -31,6 +32,8 @@ pub(crate) struct Logins {
     pub(crate) masters: Vec<String>,
     pub(crate) timeout: Duration,
     pub(crate) gateway: Option<OwnGateway>,
+    /// The proxies whose `X-Forwarded-For` is believed.
+    pub(crate) proxies: Vec<Network>,
 }
 
 impl Logins {
@@ -77,10 +80,10 @@ impl Logins {
     }
 }
 
-async fn has_valid_token(fs: &Gfs) -> Result<bool, Failure> {
+async fn viewer_with_token(fs: &Gfs) -> Result<Option<Viewer>, Failure> {
     match fs.identity().await {
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(false),
-        identity => Ok(identity?.user.is_some()),
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
+        identity => Ok(Some(identity?).filter(|identity| identity.user.is_some()).map(Viewer::LoggedIn)),
     }
 }
 
@@ -92,18 +95,29 @@ impl Authenticator for Logins {
         }
     }
 
-    fn is_valid<'a>(
+    fn viewer<'a>(
         &'a self,
         credentials: &'a Credentials,
         fs: &'a Gfs,
-    ) -> BoxFuture<'a, Result<bool, Failure>> {
+    ) -> BoxFuture<'a, Result<Option<Viewer>, Failure>> {
         match credentials {
-            Credentials::Token(_) => has_valid_token(fs).boxed(),
-            Credentials::RootKey { id, secret } => self.is_root_key(id, secret).boxed(),
+            Credentials::Token(_) => viewer_with_token(fs).boxed(),
+            Credentials::RootKey { id, secret } => {
+                async move { Ok(self.is_root_key(id, secret).await?.then(|| Viewer::RootKey(id.clone()))) }
+                    .boxed()
+            }
         }
     }
 
     fn accepts_root_key(&self) -> bool {
         self.gateway.is_some()
+    }
+
+    fn open_link<'a>(&'a self, secret: &'a LinkSecret) -> BoxFuture<'a, fs::Result<SharedFile>> {
+        SharedFile::open(&self.masters, secret, self.timeout).boxed()
+    }
+
+    fn client_address(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
+        gfs_gateway::client_address(peer, &self.proxies, headers)
     }
 }

@@ -98,7 +98,8 @@ pub(crate) async fn run_with_login(top: &args::TopSettings, args: &args::WebUi) 
              proxy with HTTPS in --url"
         )));
     }
-    let server = LoginServer::new(bound.config, Box::new(Logins { masters, timeout, gateway: None }));
+    let logins = Logins { masters, timeout, gateway: None, proxies: args.proxies.clone() };
+    let server = LoginServer::new(bound.config, Box::new(logins));
     let mut signal = StopSignal::listen()?;
     print_value(json, &json!({"page": server.link()}), || server.link())?;
     server.serve(bound.listener, async move { signal.wait().await }.boxed()).await;

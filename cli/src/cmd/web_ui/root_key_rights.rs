@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use gfs_client::fs::Gfs;
 use gfs_gateway::root_key::check_reach;
 
-use crate::args::Command;
+use crate::args::{Command, Share};
 use crate::files::remote_path::utf8_remote_path;
 use crate::values::entry_setting::Setting;
 
@@ -35,6 +35,11 @@ pub(super) async fn check(fs: &Gfs, root: &str, command: &Command) -> Result<()>
             // The id must be that of a version: S3 has no trash.
             fs.file_version(args.path.as_str(), id).await?;
             vec![args.path.as_str()]
+        }
+        Command::Share(Share::Revoke(args)) if let [id] = &args.ids[..] => {
+            let link = fs.share_links(root).await?.into_iter().find(|link| link.id == *id);
+            let link = link.context("no file in a bucket has this link: it may have ended")?;
+            return Ok(check_reach(fs, root, &link.path).await?);
         }
         _ => bail!(REFUSAL),
     };

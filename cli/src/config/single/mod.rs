@@ -16,6 +16,7 @@ use anyhow::Result;
 use gfs_proto::size::PAYLOAD_BYTES_MAX;
 
 pub(crate) use self::drives::Redundancy;
+use self::variables::ACCESS_FILE_NAME;
 pub(crate) use self::variables::{Variables, WantedBucket, WantedConsole, WantedKey, is_variable_of_single};
 use crate::args::{self, LogFormat};
 use crate::exit::usage_error;
@@ -36,6 +37,8 @@ pub(crate) struct SingleSettings {
     pub(crate) gateway: args::Gateway,
     pub(crate) key: WantedKey,
     pub(crate) buckets: Vec<WantedBucket>,
+    pub(crate) private_buckets: bool,
+    pub(crate) access_file: Option<PathBuf>,
     pub(crate) console: Option<WantedConsole>,
     pub(crate) ignored: Vec<IgnoredSetting>,
 }
@@ -69,6 +72,8 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
         chunkserver_port,
         scrub_period,
         buffer,
+        private_buckets,
+        access_file,
         mut gateway,
         minio,
     } = flags;
@@ -101,6 +106,10 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
     let (key, buckets) = (variables.take_key()?, variables.take_buckets()?);
     let scrub_period = scrub_period.or(variables.take_scrub_period()?);
     let console = variables.take_console(minio.console_address, minio.console_url);
+    // Objects are sandboxed where they could get at the web UI's logins.
+    gateway.web_ui_url.extend(console.iter().filter_map(|console| Some(console.url.as_ref()?.to_string())));
+    let private_buckets = variables.take_private_buckets()? || private_buckets;
+    let access_file = access_file.or(variables.take(ACCESS_FILE_NAME).map(PathBuf::from));
     let ignored = variables.into_ignored();
     let host = advertise.as_deref().map_or("127.0.0.1", str::trim);
     let masters = server_addresses(host, "--master-port", master_port, Redundancy::of(paths.len()).masters)?;
@@ -118,7 +127,18 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
     let drives = std::iter::zip(paths, chunkservers)
         .map(|(path, chunkserver)| WantedDrive { path, master: masters.next(), chunkserver })
         .collect();
-    Ok(SingleSettings { drives, scrub_period, buffer_bytes, gateway, key, buckets, console, ignored })
+    Ok(SingleSettings {
+        drives,
+        scrub_period,
+        buffer_bytes,
+        gateway,
+        key,
+        buckets,
+        private_buckets,
+        access_file,
+        console,
+        ignored,
+    })
 }
 
 fn divide_buffer(bytes: u64, drives: u64) -> Result<u64> {

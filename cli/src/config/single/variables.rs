@@ -14,13 +14,15 @@ use gfs_proto::access::decode_saved_text;
 
 use super::IgnoredSetting;
 use crate::exit::usage_error;
-use crate::values::units::parse_scrub_period;
+use crate::values::units::{parse_scrub_period, parse_switch};
 
 /// The first one that is set counts. Each also has a form with `_FILE`.
 const KEY_NAMES: [&str; 3] = ["GFS_S3_KEY", "MINIO_ROOT_USER", "MINIO_ACCESS_KEY"];
 const SECRET_NAMES: [&str; 3] = ["GFS_S3_SECRET", "MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY"];
 const BUCKETS_NAMES: [&str; 2] = ["GFS_S3_BUCKETS", "MINIO_DEFAULT_BUCKETS"];
 const SCRUB_PERIOD_NAME: &str = "GFS_SCRUB_PERIOD";
+const PRIVATE_BUCKETS_NAME: &str = "GFS_PRIVATE_BUCKETS";
+pub(super) const ACCESS_FILE_NAME: &str = "GFS_ACCESS_FILE";
 /// The minimum is MinIO's. A longer text than the maximum comes from a wrong file.
 const SECRET_BYTES: std::ops::RangeInclusive<usize> = 8..=256;
 /// This much of a file is read: enough for the longest secret in UTF-16.
@@ -95,7 +97,9 @@ pub(crate) struct Variables {
 }
 
 pub(crate) fn is_variable_of_single(name: &str) -> bool {
-    name.starts_with("GFS_S3_") || name.starts_with("MINIO_") || name == SCRUB_PERIOD_NAME
+    name.starts_with("GFS_S3_")
+        || name.starts_with("MINIO_")
+        || [SCRUB_PERIOD_NAME, PRIVATE_BUCKETS_NAME, ACCESS_FILE_NAME].contains(&name)
 }
 
 impl Variables {
@@ -162,6 +166,11 @@ impl Variables {
     pub(super) fn take_scrub_period(&mut self) -> Result<Option<Duration>> {
         let period = self.take(SCRUB_PERIOD_NAME).map(|text| parse_scrub_period(&text)).transpose();
         period.map_err(|why| usage_error(format!("{SCRUB_PERIOD_NAME}: {why}")))
+    }
+
+    pub(super) fn take_private_buckets(&mut self) -> Result<bool> {
+        let is_on = self.take(PRIVATE_BUCKETS_NAME).map_or(Ok(false), |text| parse_switch(&text));
+        is_on.map_err(|why| usage_error(format!("{PRIVATE_BUCKETS_NAME}: {why}")))
     }
 
     fn take_first(&mut self, names: impl IntoIterator<Item = String>) -> Option<Setting> {

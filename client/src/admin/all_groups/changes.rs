@@ -34,6 +34,9 @@ impl Scope {
         set_min_replicas(replicas: u32);
         change_access(change: AccessChange);
         renew_user(name: &str, expires: Option<SystemTime>);
+        update_user(user: &User);
+        disable_user(name: &str);
+        enable_user(name: &str);
         remove_user(name: &str);
         revoke_server(server: ServerId);
     }

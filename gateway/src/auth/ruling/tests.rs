@@ -36,6 +36,7 @@ fn callers() -> Vec<Option<KnownKey>> {
                 managed,
                 policy: policy.map(str::to_owned),
                 expires: None,
+                ends_with_user: false,
                 is_hidden: true,
             })
             .unwrap(),

@@ -8,6 +8,7 @@ use s3s::S3Result;
 use crate::error::to_s3_error;
 use crate::mapping::stored_metadata::CONTENT;
 use crate::storage::bucket_walk::ListQuery;
+use crate::storage::confinement::Borrower;
 use crate::storage::file_permissions::Right;
 use crate::storage::object_store::ObjectStore;
 use crate::storage::rights::Rights;
@@ -46,7 +47,7 @@ pub(super) enum Start {
 pub(super) fn visible_old_versions(store: &ObjectStore, bucket: &str) -> OldVersions {
     let list = store.fs.old_versions(bucket);
     // Guard public_versions: the request has the connection of the bucket's owner, who sees more.
-    if store.borrower().is_some_and(|borrower| borrower.is_everybody) { list.only_public() } else { list }
+    if store.borrower().is_some_and(Borrower::is_everybody) { list.only_public() } else { list }
 }
 
 pub(super) struct OldVersionReader<'a> {

@@ -16,7 +16,7 @@ use gfs_state::Command;
 use gfs_state::admin::access::{self, INVITATION_LIFETIME};
 use gfs_state::lookup::{path_permissions, read};
 use gfs_state::schema::access::{AccessChange, AccessRefusal, AccessSettings, KeyProof};
-use gfs_state::schema::command::{CONFINEMENT_LEVEL, EXPIRY_LEVEL};
+use gfs_state::schema::command::{CONFINEMENT_LEVEL, EXPIRY_LEVEL, SHARING_LEVEL};
 use std::sync::Arc;
 use tonic::{Request, Response};
 
@@ -76,7 +76,7 @@ impl pb::access_server::Access for Service {
         if settings.as_ref().map_or(0, |settings| settings.serial.raw()) < policy.serial {
             return Err(Error::unavailable("this master is catching up").into());
         }
-        let mut user = None;
+        let (mut user, mut user_expires_ms) = (None, None);
         let mut monitors = Monitors::default();
         if let Caller::User(caller) = current_call().caller {
             if let (Some(origin), Some(settings)) = (request.extensions().get::<Origin>(), &settings) {
@@ -85,6 +85,8 @@ impl pb::access_server::Access for Service {
             if matches!(caller.kind, UserKind::Gateway | UserKind::Admin) {
                 monitors = policy.monitors.clone();
             }
+            let own = access::user(&self.node.view(), &caller.name).map_err(Error::from)?;
+            user_expires_ms = own.map(|row| row.user.expires.map_or(0, UnixMs::raw));
             user = Some(User::clone(&caller).into());
         }
         let contact = Some(self.access.contact(settings.as_deref()));
@@ -96,6 +98,7 @@ impl pb::access_server::Access for Service {
             open_metrics: policy.open_metrics,
             monitors: monitors.permanent(),
             expiring_monitors: monitors.expiring(),
+            user_expires_ms,
         }))
     }
 
@@ -142,13 +145,14 @@ impl pb::access_server::Access for Service {
         if replace && !knows_expiry {
             self.check_never_expires(&user.name)?;
         }
-        if user.expires.is_some() {
-            self.check_volumes_have_version(EXPIRY_LEVEL)?;
-        } else if user.has_newer_limits() {
-            self.check_volumes_have_version(CONFINEMENT_LEVEL)?;
-        }
+        self.check_volumes_can_read(&user)?;
+        let name = user.name.clone();
         let change = AccessChange::PutUser { user, token: parse_hash(&token_hash)?, replace };
-        let rev = self.change_access(change).await?;
+        let mut rev = self.change_access(change).await?;
+        // `gfs login --data` must work whatever has happened to its user.
+        if matches!(current_call().caller, Caller::Server(_)) && self.is_disabled(&name)? {
+            rev = self.change_access(AccessChange::SetDisabled { name, is_disabled: false }).await?;
+        }
         // The token is meant to work everywhere at once. But a silent volume must not keep anybody from logging in.
         if let Err(error) = self.update_all_volumes().await {
             tracing::debug!(%error, "a volume will learn of a user later");
@@ -167,6 +171,28 @@ impl pb::access_server::Access for Service {
             self.check_volumes_have_version(EXPIRY_LEVEL)?;
         }
         let change = AccessChange::RenewUser { name, expires: expires_ms.map(UnixMs::from_raw) };
+        Ok(Response::new(pb::RevReply { rev: self.change_access(change).await? }))
+    }
+
+    async fn update_user(&self, request: Request<pb::UpdateUserRequest>) -> Answer<pb::RevReply> {
+        self.require_keys(Method::AccessUpdateUser).await?;
+        let user = parse_user(request.into_inner().user)?;
+        self.check_volumes_can_read(&user)?;
+        Ok(Response::new(pb::RevReply { rev: self.change_access(AccessChange::UpdateUser { user }).await? }))
+    }
+
+    async fn disable_user(&self, request: Request<pb::DisableUserRequest>) -> Answer<pb::RevReply> {
+        self.require_keys(Method::AccessDisableUser).await?;
+        let pb::DisableUserRequest { name, is_disabled } = request.into_inner();
+        check_name(&name)?;
+        if is_disabled {
+            if matches!(current_call().caller, Caller::User(caller) if caller.name == name) {
+                let what = "you can't disable your own user: do it with the token of another administrator";
+                return Err(Error::bad_argument(what).into());
+            }
+            self.check_volumes_have_version(SHARING_LEVEL)?;
+        }
+        let change = AccessChange::SetDisabled { name, is_disabled };
         Ok(Response::new(pb::RevReply { rev: self.change_access(change).await? }))
     }
 
@@ -216,7 +242,7 @@ impl pb::access_server::Access for Service {
             {
                 return Err(Error::from(&AccessRefusal::NotInvited {}).into());
             }
-            Caller::Stranger | Caller::User(_) | Caller::Server(_) => KeyProof::Nothing {},
+            Caller::Stranger | Caller::User(_) | Caller::Server(_) | Caller::Link(_) => KeyProof::Nothing {},
         };
         Ok(Response::new(self.certify(&request, role, proof).await?))
     }
@@ -288,6 +314,20 @@ impl Service {
             )));
         }
         Ok(())
+    }
+
+    fn is_disabled(&self, name: &str) -> Result<bool> {
+        Ok(access::user(&self.node.view(), name)?.is_some_and(|row| row.user.is_disabled))
+    }
+
+    fn check_volumes_can_read(&self, user: &User) -> Result<()> {
+        if user.expires.is_some() {
+            self.check_volumes_have_version(EXPIRY_LEVEL)
+        } else if user.has_newer_limits() {
+            self.check_volumes_have_version(CONFINEMENT_LEVEL)
+        } else {
+            Ok(())
+        }
     }
 
     fn has_expiry(&self, name: &str) -> Result<bool> {
@@ -440,7 +480,7 @@ fn parse_applicant(request: &pb::CertifyRequest) -> Result<(Uuid, PublicKey)> {
     Ok((uuid, PublicKey::parse(&request.public_key)?))
 }
 
-fn parse_hash(bytes: &[u8]) -> Result<Fingerprint> {
+pub(crate) fn parse_hash(bytes: &[u8]) -> Result<Fingerprint> {
     Fingerprint::from_slice(bytes).ok_or_else(|| Error::bad_argument("the hash of a secret has 32 bytes"))
 }
 
@@ -460,8 +500,8 @@ fn check_name(name: &str) -> Result<()> {
 
 fn parse_user(record: Option<pb::UserRecord>) -> Result<User> {
     let record = record.filter(|record| pb::UserKind::try_from(record.kind).is_ok());
-    let user =
-        User::from(record.ok_or_else(|| Error::bad_argument("the masters don't know this kind of user"))?);
+    let record = record.ok_or_else(|| Error::bad_argument("the masters don't know this kind of user"))?;
+    let user = User { is_disabled: false, ..User::from(record) };
     check_name(&user.name)?;
     if user.groups.len() > GROUPS_MAX {
         let what = "the list of groups".to_owned();

@@ -220,6 +220,7 @@ impl Service {
             servers: status.servers,
             strangers,
             outdated_users: status.outdated_users.into_iter().collect(),
+            share_links_are_off: gfs_state::lookup::share_links::are_turned_off(&self.node.view()),
         };
         Ok(Status { reply, uninformed_user: status.uninformed_users.pop_first() })
     }
@@ -297,6 +298,7 @@ impl Service {
             }
             Some(Change::Open(_)) => AccessChange::SetClosed { is_closed: false, open_metrics: false },
             Some(Change::PlainData(is_plain)) => AccessChange::SetPlainData { is_plain },
+            Some(Change::ShareLinks(is_on)) => AccessChange::SetShareLinks { is_on },
             Some(Change::RenewPasses(_)) => AccessChange::RaisePassEpoch { by: PASS_EPOCHS },
             Some(Change::RenewAuthority(_)) => {
                 AccessChange::AddAuthority { authority: Authority::generate()? }

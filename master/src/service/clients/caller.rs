@@ -3,14 +3,14 @@
 
 use std::collections::HashMap;
 
-use gfs_proto::access::{Caller, UserKind, current_call};
+use gfs_proto::access::{Caller, current_call};
 use gfs_proto::id::{ClientId, EntryId, LogIndex};
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
 use gfs_raft::ReadView;
 use gfs_state::lookup::permissions::{self, DataUse};
 use gfs_state::lookup::read;
-use gfs_state::schema::actor::{Actor, ActorKind};
+use gfs_state::schema::actor::Actor;
 use gfs_state::schema::table::SearchCache;
 use gfs_state::{Command, Proposal, Rejected, apply};
 use parking_lot::RwLock;
@@ -45,14 +45,7 @@ impl SearchCache for SearchedDirectories {
 /// Callers that may not use the RPC at all were refused earlier.
 fn calling_actor() -> Option<Actor> {
     let Caller::User(user) = current_call().caller else { return None };
-    let kind = match user.kind {
-        UserKind::Admin | UserKind::Gateway => return None,
-        UserKind::User | UserKind::Monitor | UserKind::Backup => ActorKind::User {},
-        UserKind::Host if user.root => ActorKind::HostWithRoot {},
-        UserKind::Host => ActorKind::Host {},
-    };
-    let (confinement, groups) = (user.confinement.clone(), user.groups.clone());
-    Some(Actor { token: user.id, confinement, kind, uid: user.uid, gid: user.gid, groups })
+    Actor::of(&user)
 }
 
 /// The command that opens a session for the caller. No version check is needed: if a cluster has users, its masters

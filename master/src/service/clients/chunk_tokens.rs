@@ -49,7 +49,7 @@ impl Service {
         let user = match current_call().caller {
             Caller::Stranger | Caller::Invited(_) => return Ok(None),
             Caller::User(user) => user.id,
-            Caller::Server(_) => 0,
+            Caller::Server(_) | Caller::Link(_) => 0,
         };
         let Some(settings) = self.access.settings()? else { return Ok(None) };
         let root = &settings.pass_root.0;

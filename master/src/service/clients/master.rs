@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gfs_plan as plan;
 use gfs_plan::placement::Wanted;
+use gfs_proto::access::{Caller, current_call};
 use gfs_proto::id::{ChunkIndex, ClientId, EntryId, LogIndex, ServerId};
 use gfs_proto::leader::VOLUMES_KEY;
 use gfs_proto::path::{FilePath, Name};
@@ -45,6 +46,31 @@ const EARLIER_CHUNKS_WAIT: Duration = Duration::from_millis(250);
 /// The number of entries on a page, if the client wants `wanted`; 0 means the default.
 pub(crate) fn page_limit(wanted: u32) -> usize {
     (if wanted == 0 { PAGE_DEFAULT } else { wanted.min(PAGE_MAX) }) as usize
+}
+
+/// The number of chunks of a file, and some of them.
+pub(crate) type ChunkPage = (u32, Vec<(ChunkIndex, Chunk)>);
+
+pub(crate) fn chunks_to_locate(
+    view: &ReadView,
+    request: &pb::LocateRequest,
+) -> Result<ChunkPage, gfs_state::Rejected> {
+    let (file, first) = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.first));
+    read_chunk_page(view, file, first, request.count.clamp(1, LOCATE_MAX) as usize)
+}
+
+impl Service {
+    pub(crate) fn locate_reply(
+        &self,
+        (chunk_count, chunks): &ChunkPage,
+        rev: u64,
+    ) -> Result<pb::LocateReply> {
+        let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
+        let chunks = self.with_read_chunk_tokens(chunks)?;
+        let slow =
+            self.soft.with(|cluster, _, _| cluster.slow_or_draining_servers().map(ServerId::raw).collect());
+        Ok(pb::LocateReply { chunks, chunk_count: *chunk_count, rev, slow })
+    }
 }
 
 #[gfs_proto::boxed]
@@ -338,17 +364,14 @@ impl pb::master_server::Master for Service {
 
     async fn locate(&self, request: Request<pb::LocateRequest>) -> Answer<pb::LocateReply> {
         let request = request.into_inner();
+        // Guard link_reads_other_files: a link has no actor, so no mode would stop it.
+        if let Caller::Link(secret) = current_call().caller {
+            return Ok(Response::new(Box::pin(self.locate_shared_file(secret, request)).await?));
+        }
         let file = EntryId::from_raw(request.file);
         self.note_lookup_by_id("locate the data of", file);
-        let first = ChunkIndex::from_raw(request.first);
-        let count = request.count.clamp(1, LOCATE_MAX) as usize;
-        let found = |view: &ReadView| read_chunk_page(view, file, first, count);
-        let ((chunk_count, chunks), rev) = self.read_state(request.freshness, found).await?;
-        let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
-        let chunks = self.with_read_chunk_tokens(chunks)?;
-        let slow =
-            self.soft.with(|cluster, _, _| cluster.slow_or_draining_servers().map(ServerId::raw).collect());
-        Ok(Response::new(pb::LocateReply { chunks, chunk_count, rev, slow }))
+        let (page, rev) = self.read_state(request.freshness, |view| chunks_to_locate(view, &request)).await?;
+        Ok(Response::new(self.locate_reply(&page, rev)?))
     }
 
     async fn check_chunks(&self, request: Request<pb::CheckChunksRequest>) -> Answer<pb::CheckChunksReply> {

@@ -167,7 +167,7 @@ impl Service {
 
     /// The channel to a volume's leader. Updates carry the cluster's keys, so it needs TLS even if the cluster is not
     /// secured.
-    pub(super) fn channel_to(&self, row: &VolumeRow) -> Result<MasterChannel> {
+    pub(in crate::service) fn channel_to(&self, row: &VolumeRow) -> Result<MasterChannel> {
         let masters = Volume::from(row).masters;
         self.with_contact(row.group, |contact| {
             if let Some((_, channel)) = contact.channel.as_ref().filter(|(known, _)| *known == masters) {

@@ -9,6 +9,7 @@ use gfs_proto::access::certificate::AUTHORITIES_MAX;
 use gfs_proto::access::{Fingerprint, Monitors, User, UserKind};
 use gfs_proto::id::Uuid;
 
+use crate::admin::share_links;
 use crate::change::Change;
 use crate::lookup::read;
 use crate::schema::access::{
@@ -18,6 +19,7 @@ use crate::schema::access::{
 use crate::schema::codec::decode;
 use crate::schema::format::system;
 use crate::schema::reply::{Applied, Rejected};
+use crate::schema::share_links::LinkCondition;
 use crate::schema::table::{Table, View};
 
 /// How long an invitation is valid.
@@ -42,7 +44,7 @@ pub(crate) fn monitor_tokens(view: &dyn View) -> Result<Vec<Fingerprint>, Reject
 pub fn monitors(view: &dyn View) -> Result<Monitors, Rejected> {
     let mut monitors = Monitors::default();
     for token in monitor_tokens(view)? {
-        if let Some(user) = user_with_token(view, token)? {
+        if let Some(user) = user_with_token(view, token)?.filter(|user| !user.is_disabled) {
             monitors.insert(token, user.expires);
         }
     }
@@ -127,8 +129,12 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
         }
         AccessChange::RemoveUser { name } => {
             let row = existing_user(change.view(), name)?;
+            change.end_share_links_with(LinkCondition::User(name));
             remove_user(change, &row)?;
         }
+        AccessChange::UpdateUser { user } => update_user(change, user)?,
+        AccessChange::SetDisabled { name, is_disabled } => set_disabled(change, name, *is_disabled)?,
+        AccessChange::SetShareLinks { is_on } => share_links::turn_on_or_off(change, *is_on),
         &AccessChange::Invite { secret, for_masters } => invitations::invite(change, secret, for_masters)?,
         AccessChange::NoteKey { uuid, key, proof } => {
             note_key(change, *uuid, *key, proof, settings.is_closed)?
@@ -156,10 +162,15 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
 }
 
 fn put_user(change: &mut Change<'_>, new: &User, token: Fingerprint, replace: bool) -> Result<(), Rejected> {
-    match user(change.view(), &new.name)? {
+    let old = user(change.view(), &new.name)?;
+    let is_disabled = new.is_disabled || old.as_ref().is_some_and(|old| old.user.is_disabled);
+    match old {
         // The request is repeated.
         Some(old) if old.token == token => return Ok(()),
-        Some(old) if replace => remove_user(change, &old)?,
+        Some(old) if replace => {
+            change.end_share_links_with(LinkCondition::User(&new.name));
+            remove_user(change, &old)?;
+        }
         Some(_) => return Err(AccessRefusal::UserExists { name: new.name.clone() }.into()),
         None => {}
     }
@@ -169,8 +180,34 @@ fn put_user(change: &mut Change<'_>, new: &User, token: Fingerprint, replace: bo
     if new.kind == UserKind::Monitor && monitor_tokens(change.view())?.len() >= MONITORS_MAX {
         return Err(AccessRefusal::TooManyMonitors {}.into());
     }
-    let user = User { id: change.change_counter(), ..new.clone() };
+    let user = User { id: change.change_counter(), is_disabled, ..new.clone() };
     put_user_row(change, &UserRow { user, token })
+}
+
+fn update_user(change: &mut Change<'_>, new: &User) -> Result<(), Rejected> {
+    let UserRow { user: old, token } = existing_user(change.view(), &new.name)?;
+    if old.kind != new.kind {
+        return Err(AccessRefusal::OtherKind { name: old.name }.into());
+    }
+    let mut user = User { id: old.id, is_disabled: old.is_disabled, ..new.clone() };
+    // Sessions and caches keep the rights of an id.
+    if user != (User { expires: user.expires, ..old }) {
+        user.id = change.change_counter();
+    }
+    change.put_system_row(key_of(system::USERS, new.name.as_bytes()), &UserRow { user, token });
+    Ok(())
+}
+
+fn set_disabled(change: &mut Change<'_>, name: &str, is_disabled: bool) -> Result<(), Rejected> {
+    let mut row = existing_user(change.view(), name)?;
+    if is_disabled && !row.user.is_disabled {
+        // With a new id, the token can't use its sessions again.
+        row.user.id = change.change_counter();
+        change.end_share_links_with(LinkCondition::User(name));
+    }
+    row.user.is_disabled = is_disabled;
+    change.put_system_row(key_of(system::USERS, name.as_bytes()), &row);
+    Ok(())
 }
 
 /// The name and the token must be free.

@@ -26,6 +26,7 @@ use crate::schema::codec::decode;
 use crate::schema::command::{INCARNATIONS_LEVEL, LATE_REPORTS_LEVEL, PRECONDITIONS_LEVEL, WriteReport};
 use crate::schema::format::{self, Chunk, Entry, Point, WatchedChunk, system};
 use crate::schema::reply::{Applied, Limit, Rejected};
+use crate::schema::share_links::LinkCondition;
 use crate::schema::table::{Table, View};
 
 /// Maximum number of chunks in one `NoteWrites` command.
@@ -116,6 +117,8 @@ pub fn watched_chunks_of(view: &dyn View, file: EntryId) -> Result<Vec<(ChunkHan
 
 /// Puts a chunk on the list of watched chunks, because a client may write it from now on.
 pub(crate) fn watch_chunk(change: &mut Change<'_>, file: EntryId, index: ChunkIndex, chunk: &Chunk) {
+    // Guard link_serves_new_content: the masters learn of the write itself only later.
+    change.end_share_links_with(LinkCondition::Content(file));
     if change.cluster_has_attributes() {
         let point = Point { version: chunk.version, serial: 0 };
         change.put_or_remove_watched_chunk(chunk.handle, file, Some(&WatchedChunk { index, point }));
@@ -419,6 +422,7 @@ pub(crate) fn set_length_and_unwatch(
     if !file.is_file() || length > limit {
         return Err(Rejected::BadLength { asked: length, limit });
     }
+    change.end_share_links_with(LinkCondition::Content(file.id));
     file.more.length = Some(length).filter(|_| file.chunk_count > 0);
     for index in file.chunk_count.saturating_sub(UNWATCHED_MAX)..file.chunk_count {
         let handle = read::file_chunk(change.view(), file.id, ChunkIndex::from_raw(index))?;

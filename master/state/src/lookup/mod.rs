@@ -19,6 +19,8 @@ pub mod path_permissions;
 pub mod path_walk;
 pub mod permissions;
 pub mod read;
+pub mod share_links;
 pub mod small_trees;
 pub mod trash_index;
+pub mod user_access;
 pub mod volumes;

@@ -12,6 +12,7 @@ use crate::schema::codec::decode;
 use crate::schema::command::OBJECT_RECORDS_LEVEL;
 use crate::schema::format::{self, Entry};
 use crate::schema::reply::{Applied, Limit, Rejected};
+use crate::schema::share_links::LinkCondition;
 use crate::schema::table::{Table, View};
 
 /// Maximum total size of an entry's values in bytes, as on Linux.
@@ -54,6 +55,7 @@ pub(crate) fn set_or_remove_attribute(
 /// notice the change itself if the writer restores the modification time. The caller stores the entry.
 pub(crate) fn mark_file_written(change: &mut Change<'_>, file: &mut Entry) -> Result<(), Rejected> {
     file.mark_content_changed(change.date(), change.change_counter());
+    change.end_share_links_with(LinkCondition::Content(file.id));
     if file.more.extended == 0 || change.level() < OBJECT_RECORDS_LEVEL {
         return Ok(());
     }

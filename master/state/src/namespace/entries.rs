@@ -19,6 +19,7 @@ use crate::lookup::read;
 use crate::lookup::{confinement, file_versions, frozen, path_walk, volumes};
 use crate::metadata::directory_sums;
 use crate::metadata::extended_attributes;
+use crate::metadata::private_directories::close_if_private;
 use crate::metadata::quota;
 use crate::namespace::delegated_directories;
 use crate::namespace::links;
@@ -306,6 +307,7 @@ pub(crate) fn insert_entry(
         extended_attributes::put_attributes(change, &mut entry, &changes.extended)?;
         quota::check_addition(change.view(), ancestors, entry.own_sums())?;
     }
+    close_if_private(change, directory, &mut entry)?;
     change.put_in_directory(&mut entry, parent, name);
     directory_sums::update_ancestors_after_add(change, ancestors, &entry)?;
     note::created(change, note::Name { ancestors, name }, &entry)?;
@@ -533,6 +535,9 @@ pub(crate) fn move_entry(
         to.versioned().is_some(),
     );
     versions::note_arrival(change, (&to.ancestors, &to.name), &mut entry, arrival)?;
+    if from.parent != to.parent {
+        close_if_private(change, to.directory()?, &mut entry)?;
+    }
     links::move_name(change, &mut entry, &from, &to);
     directory_sums::update_ancestors_after_move(change, &from.ancestors, &to.ancestors, &entry)?;
     Ok(MovedEntry { from: Some(from), slot: to, entry, replaced })

@@ -21,6 +21,7 @@ use crate::lookup::permissions;
 use crate::lookup::{read, volumes};
 use crate::metadata::directory_sums;
 use crate::metadata::extended_attributes;
+use crate::metadata::private_directories::close_if_private;
 use crate::metadata::quota;
 use crate::namespace::cut_search::{self, Found};
 use crate::namespace::delegated_directories;
@@ -258,6 +259,7 @@ fn publish_copy(change: &mut Change<'_>, build: SnapshotBuild) -> Result<Applied
     let mut entry = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
     change.detach_entry(&entry);
     versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
+    close_if_private(change, slot.directory()?, &mut entry)?;
     change.put_in_directory(&mut entry, slot.parent, &slot.name);
     directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
     note::created(change, slot.as_name(), &entry)?;

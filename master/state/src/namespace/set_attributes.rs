@@ -12,6 +12,7 @@ use crate::lookup::permissions::{self, DataUse};
 use crate::lookup::read;
 use crate::metadata::directory_sums;
 use crate::metadata::extended_attributes;
+use crate::metadata::private_directories::close_if_private;
 use crate::metadata::quota;
 use crate::namespace::delegated_directories;
 use crate::namespace::entries::{self, MovedEntry};
@@ -145,6 +146,10 @@ pub(crate) fn finish_move(
     }
     if *changes != Changes::default() {
         apply_changes(change, &mut entry, changes)?;
+    }
+    // An upload gets its mode with its final name.
+    if changes.mode.is_some() {
+        close_if_private(change, slot.directory()?, &mut entry)?;
     }
     if object_lock::protect_if_locked(change, (&slot.ancestors, &slot.name), &mut entry, changes)? {
         object_lock::close_chunks(change, &entry, length.is_some())?;

@@ -15,6 +15,7 @@ use crate::lookup::permissions;
 use crate::lookup::{read, volumes};
 use crate::metadata::directory_sums;
 use crate::metadata::extended_attributes;
+use crate::metadata::private_directories::close_if_private;
 use crate::namespace::delegated_directories;
 use crate::namespace::entries::NameSlot;
 use crate::namespace::versions::{self, Arrival};
@@ -122,6 +123,7 @@ pub(crate) fn make_snapshot(
         permissions::restrict_copy(change.view(), &mut entry);
         if made.is_empty() {
             permissions::adopt_copy(change.view(), slot.directory()?, &mut entry);
+            close_if_private(change, slot.directory()?, &mut entry)?;
             versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
         }
         extended_attributes::copy_attributes(change, old, &mut entry)?;

@@ -9,6 +9,7 @@ use crate::change::Change;
 use crate::events::note;
 use crate::lookup::file_versions::{self, VersionPath};
 use crate::lookup::{frozen, path_walk, permissions, read};
+use crate::metadata::private_directories::close_if_private;
 use crate::metadata::{directory_sums, quota};
 use crate::namespace::entries::NameSlot;
 use crate::namespace::returning::{self, Successor};
@@ -72,6 +73,9 @@ pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) 
     }
     if entry.more.former_version.is_none() {
         versions::note_new_path(change, &mut entry, None, slot.versioned().is_some());
+    }
+    if entry.more.deleted_from.last().is_none_or(|former| former.id != slot.parent) {
+        close_if_private(change, slot.directory()?, &mut entry)?;
     }
     quota::uncount_deleted(change, &entry)?;
     entry.more.forget_deletion();

@@ -9,6 +9,7 @@ use gfs_proto::time::UnixMs;
 
 use crate::schema::codec::{Encodable, record, tagged, versioned};
 use crate::schema::reply::Rejected;
+use crate::schema::share_links::{LINKS_MAX, LINKS_OF_USER_MAX};
 
 /// Maximum numbers of revoked keys and of monitors (users that read metrics). Every server stores both lists, and
 /// gets them after each change.
@@ -62,6 +63,8 @@ const KINDS: [UserKind; 6] =
 const CONFINED: u8 = 0x80;
 /// Like [`CONFINED`], and before it, for a token that expires. The date follows.
 const EXPIRING: u8 = 0x81;
+/// Like [`EXPIRING`], and before it, for a disabled user.
+const DISABLED: u8 = 0x82;
 
 pub(crate) fn encode_confinement(confinement: Option<&Confinement>, out: &mut Vec<u8>) {
     if let Some(Confinement { path, directory }) = confinement {
@@ -98,6 +101,7 @@ impl Encodable for User {
     fn encode_into(&self, out: &mut Vec<u8>) {
         self.id.encode_into(out);
         self.name.encode_into(out);
+        out.extend(self.is_disabled.then_some(DISABLED));
         if let Some(date) = self.expires {
             out.push(EXPIRING);
             date.encode_into(out);
@@ -112,6 +116,7 @@ impl Encodable for User {
         Some(Self {
             id: Encodable::decode_from(bytes)?,
             name: Encodable::decode_from(bytes)?,
+            is_disabled: bytes.strip_prefix(&[DISABLED]).map(|rest| *bytes = rest).is_some(),
             expires: decode_expiry(bytes)?,
             confinement: decode_confinement(bytes)?,
             kind: Encodable::decode_from(bytes)?,
@@ -235,6 +240,19 @@ versioned! {
             name: String,
             expires: Option<UnixMs>,
         }
+        /// Changes a user's ids, groups, confinement and date. Its token stays, but its sessions end with its rights.
+        15 UpdateUser since 22 {
+            user: User,
+        }
+        /// Disabling a user ends its sessions and share links for good.
+        16 SetDisabled since 22 {
+            name: String,
+            is_disabled: bool,
+        }
+        /// Turning share links off ends all of them.
+        17 SetShareLinks since 22 {
+            is_on: bool,
+        }
     }
 }
 
@@ -262,6 +280,12 @@ tagged! {
         7 HasOtherKey {}
         8 Revoked {}
         9 TokenInUse {}
+        /// This and the following are from cluster version 22 on.
+        10 OtherKind {
+            name: String,
+        }
+        11 LinksAreOff {}
+        12 TooManyLinks {}
     }
 }
 
@@ -290,6 +314,16 @@ impl From<&AccessRefusal> for gfs_proto::Error {
                 "this key is revoked: remove the directory `tls` in each data directory of this server",
             ),
             AccessRefusal::TokenInUse {} => Self::bad_argument("another user has this token: make a new one"),
+            AccessRefusal::OtherKind { name } => Self::bad_argument(format!(
+                "the user {name} is of another kind, which only a new token can change: use `gfs user add {name} --replace`"
+            )),
+            AccessRefusal::LinksAreOff {} => Self::Denied {
+                what: "share links are turned off: an administrator can run `gfs access share-links on`"
+                    .to_owned(),
+            },
+            AccessRefusal::TooManyLinks {} => Self::bad_argument(format!(
+                "a user has at most {LINKS_OF_USER_MAX} share links, and a cluster {LINKS_MAX}: end some with `gfs share revoke`"
+            )),
         }
     }
 }
@@ -297,6 +331,13 @@ impl From<AccessRefusal> for Rejected {
     fn from(why: AccessRefusal) -> Self {
         Self::Access { why }
     }
+}
+
+fn describe(user: &User) -> String {
+    let until = user.expires.map(|date| format!(", until {date} ms")).unwrap_or_default();
+    let confined =
+        user.confinement.as_ref().map(|to| format!(", confined to {:?}", to.path)).unwrap_or_default();
+    format!("{:?}: {:?}, uid {}, gid {}{until}{confined}", user.name, user.kind, user.uid, user.gid)
 }
 
 /// Describes the change for logs, without keys and hashes.
@@ -317,15 +358,14 @@ impl std::fmt::Display for AccessChange {
             Self::RaisePassEpoch { by } => write!(f, "raise the epoch of chunk access tokens by {by}"),
             Self::AddAuthority { .. } => f.write_str("add a new CA"),
             Self::DropOldAuthority { .. } => f.write_str("drop the old CA"),
-            Self::PutUser { user, .. } => {
-                write!(
-                    f,
-                    "give a token to {:?}: {:?}, uid {}, gid {}",
-                    user.name, user.kind, user.uid, user.gid
-                )?;
-                user.expires.map_or(Ok(()), |date| write!(f, ", until {date} ms"))?;
-                user.confinement.as_ref().map_or(Ok(()), |to| write!(f, ", confined to {:?}", to.path))
+            Self::PutUser { user, .. } => write!(f, "give a token to {}", describe(user)),
+            Self::UpdateUser { user } => {
+                write!(f, "change the user {}, groups {:?}", describe(user), user.groups)
             }
+            Self::SetDisabled { name, is_disabled: true } => write!(f, "disable the user {name:?}"),
+            Self::SetDisabled { name, .. } => write!(f, "enable the user {name:?}"),
+            Self::SetShareLinks { is_on: true } => f.write_str("allow share links"),
+            Self::SetShareLinks { .. } => f.write_str("end all share links, and refuse new ones"),
             Self::RenewUser { name, expires: Some(date) } => {
                 write!(f, "renew the token of {name:?} until {date} ms")
             }

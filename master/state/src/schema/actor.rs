@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use gfs_proto::access::Confinement;
+use gfs_proto::access::{Confinement, User, UserKind};
 use gfs_proto::id::EntryId;
 
 use crate::schema::access::{decode_confinement, encode_confinement};
@@ -97,6 +97,18 @@ pub(crate) fn without_set_id_bits(mode: u32) -> u32 {
 }
 
 impl Actor {
+    /// `None` for a user to whom owners and modes don't apply.
+    pub fn of(user: &User) -> Option<Self> {
+        let kind = match user.kind {
+            UserKind::Admin | UserKind::Gateway => return None,
+            UserKind::User | UserKind::Monitor | UserKind::Backup => ActorKind::User {},
+            UserKind::Host if user.root => ActorKind::HostWithRoot {},
+            UserKind::Host => ActorKind::Host {},
+        };
+        let (confinement, groups) = (user.confinement.clone(), user.groups.clone());
+        Some(Self { token: user.id, confinement, kind, uid: user.uid, gid: user.gid, groups })
+    }
+
     pub fn has_root(&self) -> bool {
         self.kind == ActorKind::HostWithRoot {}
     }

@@ -7,6 +7,7 @@ mod parts;
 mod properties;
 mod text;
 
+use gfs_proto::access::Fingerprint;
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, ClientId, ClusterId, EntryId, MasterId, RequestId, ServerId, Uuid,
 };
@@ -28,6 +29,7 @@ use crate::schema::file_versions::{ObjectLock, ProtectionChange, VersionRemoval}
 use crate::schema::format::{EntryKind, Point, ServerDirectories};
 use crate::schema::forms::Form;
 use crate::schema::locks::HolderInfo;
+use crate::schema::share_links::ShareLink;
 use crate::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow};
 
 use declaration::{Effect, commands};
@@ -746,6 +748,15 @@ commands! {
             copies: Vec<TruncatedCopy>,
             /// As in [`Command::TruncateFrozen`].
             frozen: Vec<(ChunkHandle, ChunkVersion)>,
+        }
+        /// Stores a share link, if its user may read the file and nobody can be writing it. A repeat changes nothing.
+        136 AddShareLink since 22, Grows {
+            link: ShareLink,
+            /// The id of the user's token: compare-and-set.
+            token: u64,
+        }
+        137 EndShareLink since 22, Keeps {
+            secret: Fingerprint,
         }
     }
 }

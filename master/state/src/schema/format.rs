@@ -54,6 +54,7 @@
 //!             3b                                    OwnVolume
 //!             40 to 42                              events and their queues (`events.rs`)
 //!             4c                                    nothing: some directory has had an erasure code
+//!             4d to 4f                              share links (`share_links.rs`)
 //! entry       id(8)                                 Entry
 //!             id(8) 01                              Sums of a directory that is not empty
 //!             id(8) 02 name                         bytes of an extended attribute

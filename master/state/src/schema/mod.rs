@@ -17,6 +17,7 @@ pub mod format;
 pub mod forms;
 pub mod locks;
 pub mod reply;
+pub mod share_links;
 pub mod table;
 pub mod volumes;
 

@@ -28,11 +28,10 @@ fn prepare() -> AccessChange {
     let pass_root = SecretBytes(vec![0x78]);
     AccessChange::Prepare { authority: authority(1), pass_root, is_closed: false, servers: vec![LISTED] }
 }
-fn put_user(token: u8, replace: bool) -> AccessChange {
-    let name = "al".to_owned();
-    let user = User {
+fn monitor() -> User {
+    User {
         id: 0,
-        name,
+        name: "al".to_owned(),
         kind: UserKind::Monitor,
         uid: 1000,
         gid: 100,
@@ -40,8 +39,14 @@ fn put_user(token: u8, replace: bool) -> AccessChange {
         root: false,
         confinement: None,
         expires: None,
-    };
-    AccessChange::PutUser { user, token: hash(token), replace }
+        is_disabled: false,
+    }
+}
+fn put_user(token: u8, replace: bool) -> AccessChange {
+    AccessChange::PutUser { user: monitor(), token: hash(token), replace }
+}
+fn set_disabled(is_disabled: bool) -> AccessChange {
+    AccessChange::SetDisabled { name: "al".to_owned(), is_disabled }
 }
 fn renew(expires_ms: Option<u64>) -> AccessChange {
     AccessChange::RenewUser { name: "al".to_owned(), expires: expires_ms.map(UnixMs::from_raw) }
@@ -234,6 +239,9 @@ fn changes_and_rows_of_access_keep_their_golden_bytes() {
         AccessChange::ConfirmAuthority { token: hash(1), authority: hash(2) },
         AccessChange::EndInvitations {},
         renew(Some(9)),
+        AccessChange::UpdateUser { user: User { is_disabled: true, ..monitor() } },
+        set_disabled(true),
+        AccessChange::SetShareLinks { is_on: true },
     ];
     let mut text = golden_enum(AccessChange::TAGS, &changes, AccessChange::tag);
     let mut world = prepared();
@@ -317,4 +325,39 @@ fn renewal_changes_only_the_date_and_needs_its_version() {
     ] {
         assert_eq!(command.required_level(), 18);
     }
+}
+
+#[test]
+fn disabled_user_stays_disabled_until_it_is_enabled() {
+    let mut world = prepared();
+    apply(&mut world, put_user(1, false)).unwrap();
+    assert_eq!(apply(&mut world, set_disabled(true)), Err(Rejected::TooEarly {}));
+    world.line("level 22");
+    let stored = |world: &World| access::user(&world.memory, "al").unwrap().unwrap().user;
+    let first = stored(&world);
+    apply(&mut world, set_disabled(true)).unwrap();
+    assert_ne!(stored(&world).id, first.id, "its sessions have ended");
+    for change in [put_user(2, true), renew(None), AccessChange::UpdateUser { user: monitor() }] {
+        apply(&mut world, change.clone()).unwrap();
+        assert!(stored(&world).is_disabled, "{change}");
+        assert_eq!(access::monitors(&world.memory), Ok(gfs_proto::access::Monitors::default()));
+    }
+    apply(&mut world, set_disabled(false)).unwrap();
+    assert!(!stored(&world).is_disabled);
+}
+
+#[test]
+fn changed_user_keeps_its_token_but_not_its_sessions() {
+    let mut world = prepared();
+    world.line("level 22");
+    apply(&mut world, put_user(1, false)).unwrap();
+    let mut update = |user| {
+        apply(&mut world, AccessChange::UpdateUser { user })?;
+        Ok(access::user_with_token(&world.memory, hash(1))?.unwrap().id)
+    };
+    let first = update(monitor());
+    assert_eq!(update(User { expires: Some(UnixMs::from_raw(9)), ..monitor() }), first);
+    assert!(update(User { groups: Vec::new(), ..monitor() }).unwrap() > first.unwrap());
+    let other_kind = Rejected::from(AccessRefusal::OtherKind { name: "al".to_owned() });
+    assert_eq!(update(User { kind: UserKind::Admin, ..monitor() }), Err(other_kind));
 }

@@ -267,6 +267,8 @@ impl Model {
 | Command::BeginIncarnation { .. }
 | Command::EndRestore { .. } | Command::DropSavedRows { .. }
             | Command::ChangeAccess { .. }
+            | Command::AddShareLink { .. }
+            | Command::EndShareLink { .. }
             | Command::RegisterMaster { .. } => panic!("the model has no {command}"),
         }
     }

@@ -249,6 +249,7 @@ fn each_kind_of_caller_may_make_only_its_calls() {
             root: false,
             confinement: None,
             expires: None,
+            is_disabled: false,
         };
         Caller::User(user.into())
     };

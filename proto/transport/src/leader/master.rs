@@ -18,6 +18,7 @@ use gfs_types::pb::locks_client::LocksClient;
 use gfs_types::pb::master_client::MasterClient;
 use gfs_types::pb::masters_client::MastersClient;
 use gfs_types::pb::servers_client::ServersClient;
+use gfs_types::pb::sharing_client::SharingClient;
 use gfs_types::pb::trails_client::TrailsClient;
 use gfs_types::pb::versions_client::VersionsClient;
 use gfs_types::pb::volumes_client::VolumesClient;
@@ -132,6 +133,10 @@ impl Master {
     }
     pub fn insight(self) -> InsightClient<InterceptedService<Channel, ExpectedCluster>> {
         InsightClient::with_interceptor(self.channel, self.expected_cluster)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+    pub fn sharing(self) -> SharingClient<InterceptedService<Channel, ExpectedCluster>> {
+        SharingClient::with_interceptor(self.channel, self.expected_cluster)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
     pub fn trails(self) -> TrailsClient<InterceptedService<Channel, ExpectedCluster>> {

@@ -11,6 +11,7 @@ pub mod expiry;
 mod monitors;
 mod secret;
 mod secret_text;
+mod share_link;
 pub mod table;
 
 use std::fmt;
@@ -27,6 +28,11 @@ pub use credential::{Credential, Fingerprint, Role, ServerIdentity};
 pub use monitors::Monitors;
 pub use secret::{Invitation, Token, random_secret};
 pub use secret_text::{EncodedText, SavedPart, SecretLines, decode_saved_text, split_saved_text};
+pub use share_link::{LINK_LIFETIME_MAX, LinkId, LinkSecret};
+
+/// The extended attribute that makes a directory private, if it has the value [`PRIVATE_ON`].
+pub const PRIVATE_ATTRIBUTE: &str = "trusted.gfs.private";
+pub const PRIVATE_ON: &[u8] = b"on";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Mode {
@@ -140,6 +146,8 @@ pub struct User {
     pub confinement: Option<Arc<Confinement>>,
     /// When the token expires. If a gateway acts for the user, this is the date of the gateway's token.
     pub expires: Option<UnixMs>,
+    /// Whether the token is refused, and so is a gateway that acts for the user.
+    pub is_disabled: bool,
 }
 
 impl User {
@@ -152,20 +160,23 @@ impl User {
 impl From<pb::UserRecord> for User {
     fn from(record: pb::UserRecord) -> Self {
         let kind = record.kind().into();
-        let pb::UserRecord { id, name, uid, gid, groups, root, confinement, expires_ms, .. } = record;
+        let pb::UserRecord { id, name, uid, gid, groups, root, confinement, expires_ms, is_disabled, .. } =
+            record;
         let confinement = confinement.map(|pb::Confinement { path, directory }| {
             Arc::new(Confinement { path, directory: EntryId::from_raw(directory) })
         });
         let expires = expires_ms.map(UnixMs::from_raw);
-        Self { id, name, kind, uid, gid, groups, root, confinement, expires }
+        Self { id, name, kind, uid, gid, groups, root, confinement, expires, is_disabled }
     }
 }
 impl From<User> for pb::UserRecord {
-    fn from(User { id, name, kind, uid, gid, groups, root, confinement, expires }: User) -> Self {
+    fn from(
+        User { id, name, kind, uid, gid, groups, root, confinement, expires, is_disabled }: User,
+    ) -> Self {
         let confinement =
             confinement.map(|to| pb::Confinement { path: to.path.clone(), directory: to.directory.raw() });
         let (kind, expires_ms) = (pb::UserKind::from(kind).into(), expires.map(UnixMs::raw));
-        Self { id, name, kind, uid, gid, groups, root, confinement, expires_ms }
+        Self { id, name, kind, uid, gid, groups, root, confinement, expires_ms, is_disabled }
     }
 }
 
@@ -179,6 +190,8 @@ pub enum Caller {
     Invited(Role),
     User(Arc<User>),
     Server(ServerIdentity),
+    /// Has shown the secret of a share link, which has this hash.
+    Link(Fingerprint),
 }
 
 impl fmt::Display for Caller {
@@ -188,6 +201,7 @@ impl fmt::Display for Caller {
             Self::Invited(role) => write!(f, "an invited {}", role.name()),
             Self::User(user) => write!(f, "the user {}", user.name),
             Self::Server(server) => write!(f, "a {}", server.role.name()),
+            Self::Link(hash) => write!(f, "the share link {}", LinkId::of(*hash)),
         }
     }
 }

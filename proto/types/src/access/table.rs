@@ -20,14 +20,25 @@ impl Method {
         matches!(self, Self::MastersBackup | Self::ChecksNoteBackup)
     }
 
+    /// Whether the holder of a share link may make this call. `Locate` answers only for the link's file.
+    fn is_for_links(self) -> bool {
+        matches!(
+            self,
+            Self::SharingOpenLink | Self::MasterLocate | Self::MasterLeader | Self::MastersNextLeader
+        )
+    }
+
     pub fn check(self, caller: &Caller, mode: Mode) -> Result<()> {
         let allowed = self.allowed();
         let may = match caller {
             _ if allowed == Allowed::Everybody => true,
             Caller::Stranger => return self.check_stranger(mode),
             Caller::Invited(_) => false,
+            Caller::Link(_) => self.is_for_links(),
             // A master counts as an administrator: it holds the certificate authority's key anyway.
-            Caller::Server(server) if server.role == Role::Master => allowed != Allowed::Chunkservers,
+            Caller::Server(server) if server.role == Role::Master => {
+                !matches!(allowed, Allowed::Chunkservers | Allowed::Links)
+            }
             Caller::Server(_) => matches!(allowed, Allowed::Members | Allowed::Chunkservers),
             Caller::User(user) if user.kind == UserKind::Backup && self.is_for_backups() => true,
             Caller::User(user) => match allowed {
@@ -37,7 +48,7 @@ impl Method {
                 Allowed::Admins | Allowed::KeyHolders => user.kind == UserKind::Admin,
                 Allowed::Monitors => matches!(user.kind, UserKind::Monitor | UserKind::Admin),
                 Allowed::Gateways => matches!(user.kind, UserKind::Gateway | UserKind::Admin),
-                Allowed::Masters | Allowed::Chunkservers => false,
+                Allowed::Masters | Allowed::Chunkservers | Allowed::Links => false,
             },
         };
         let who = match allowed {
@@ -50,6 +61,7 @@ impl Method {
             Allowed::Gateways => "it needs the token of a gateway",
             Allowed::Masters => "only masters may",
             Allowed::Chunkservers => "only chunkservers may",
+            Allowed::Links => "it needs a share link",
         };
         Err(Error::Denied { what: format!("{caller} may not call {}: {who}", self.name()) })
     }

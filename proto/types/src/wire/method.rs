@@ -40,6 +40,8 @@ pub enum Allowed {
     Gateways,
     Masters,
     Chunkservers,
+    /// Only the holder of a share link.
+    Links,
 }
 
 /// When a call is written to the audit log. Refused calls always are.

@@ -1,9 +1,12 @@
 //! What the access keys of the S3 gateway allow: their grants, their users, and their end. The objects are empty, so
 //! that these tests are quick enough for `make mutants`.
 
+mod changes;
 mod expiry;
 mod older_gateways;
-mod policies;
+pub(crate) mod policies;
+mod readers;
+mod sandbox;
 
 use std::process::{Child, Command, Stdio};
 
@@ -84,12 +87,12 @@ impl Gateway {
         send(&self.client(key), request, flags)
     }
 
-    fn ask_unsigned(&self, request: &str, flags: &[&str]) -> String {
+    pub(crate) fn ask_unsigned(&self, request: &str, flags: &[&str]) -> String {
         send(&Client::new(&self.address, Authentication::Anonymous), request, flags)
     }
 
     #[track_caller]
-    fn allows(&self, key: &Key, request: &str) -> String {
+    pub(crate) fn allows(&self, key: &Key, request: &str) -> String {
         let answer = self.ask(key, request, &[]);
         assert!(answer.starts_with("HTTP/1.1 20"), "{request}: {answer}");
         answer

@@ -1,5 +1,6 @@
 //! `gfs single` and `gfs health`: the first start, changed variables, kills, and growth into a cluster.
 
+mod access;
 mod console;
 mod drives;
 mod image;

@@ -106,11 +106,16 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
         ("backup", pb::UserKind::Backup),
         ("removed", pb::UserKind::Admin),
         ("replaced", pb::UserKind::Admin),
+        ("disabled", pb::UserKind::Admin),
     ] {
         callers.push((name, net_of_token(add_user(&mut admin, name, kind).await, None)));
     }
     let valid = add_user(&mut admin, "replaced", pb::UserKind::Admin).await;
     admin.remove_user(pb::RemoveUserRequest { name: "removed".to_owned() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    fs.admin().disable_user("disabled").await.unwrap();
+    fs.write("/shared", "shared").await.unwrap();
+    let link = fs.share("/shared", access::LINK_LIFETIME_MAX).await.unwrap().secret;
     let gateway = add_user(&mut admin, "second-gateway", pb::UserKind::Gateway).await;
     let user = add_user(&mut admin, "second-user", pb::UserKind::User).await;
     let confined = Token::generate().unwrap();
@@ -130,6 +135,9 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
         ("confined", net_of_token(confined, None)),
         ("gateway-for-admin", net_of_token(gateway.clone(), Some("admin"))),
         ("gateway-for-confined", net_of_token(gateway.clone(), Some("confined"))),
+        ("gateway-for-disabled", net_of_token(gateway.clone(), Some("disabled"))),
+        ("share-link", net_of_token(link.to_token(), None)),
+        ("share-link-for-admin", net_of_token(link.to_token(), Some("admin"))),
         ("gateway-for-backup", net_of_token(gateway, Some("backup"))),
         ("user-for-admin", net_of_token(user, Some("admin"))),
         ("invited", net_of_token(invited, None)),
@@ -138,7 +146,7 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
         ("revoked", net_of_server(&cluster.data_of("chunkserver-3"))),
         ("stranger", Arc::new(TcpNet)),
     ]);
-    let status = cluster.connect().await.unwrap().admin().cluster_status().await.unwrap();
+    let status = fs.admin().cluster_status().await.unwrap();
     let third = cluster.address_of("chunkserver-3").unwrap();
     let server = status.servers.iter().find(|server| server.address == third).unwrap().id;
     admin.revoke(pb::RevokeServerRequest { server }).await.unwrap();

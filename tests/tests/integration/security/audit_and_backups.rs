@@ -9,7 +9,7 @@ fn one_master(closed: bool) -> Shape {
     Shape { masters: 1, shadows: 0, chunkservers: 1, closed, ..Shape::default() }
 }
 
-fn audit_text(cluster: &Cluster) -> String {
+pub(super) fn audit_text(cluster: &Cluster) -> String {
     let file = cluster.data_of(&cluster.names(Role::Master)[0]).join("audit/0000000001.jsonl");
     std::fs::read_to_string(file).unwrap_or_default()
 }

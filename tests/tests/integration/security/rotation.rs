@@ -280,7 +280,7 @@ async fn cluster_comes_back_after_a_year_off() {
 }
 
 /// Replaces the only master by one from a backup, and starts it.
-fn restore(cluster: &mut Cluster, backup: &str, flags: &[&str]) -> String {
+pub(super) fn restore(cluster: &mut Cluster, backup: &str, flags: &[&str]) -> String {
     cluster.kill("master-1").unwrap();
     cluster.empty_data("master-1", false).unwrap();
     let (data, address) = (cluster.data_of("master-1"), cluster.address_of("master-1").unwrap());

@@ -7,6 +7,7 @@ use gfs_tests::{Cluster, OldProgram, Release, Role, Shape, TIMEOUT, compare_stat
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use super::release_at;
 use crate::printed;
 
 /// Number of random changes after each change of the group.
@@ -64,6 +65,11 @@ async fn masters_of_two_releases_have_the_same_state() {
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_of_cluster_version_15_have_the_same_state() {
     compare_with_masters_of(Release::with_cluster_version(15)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masters_of_release_8a99fd44_have_the_same_state() {
+    compare_with_masters_of(release_at("8a99fd44")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

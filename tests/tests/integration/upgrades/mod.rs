@@ -1,5 +1,6 @@
 //! The data, servers and clients of earlier releases.
 
+mod held_version;
 pub(crate) mod mixed_masters;
 pub(crate) mod rolling;
 pub(crate) mod stored_data;

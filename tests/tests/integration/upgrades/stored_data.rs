@@ -296,6 +296,13 @@ async fn secured_cluster_of_release_eb4ebfc1_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn clusters_of_release_8a99fd44_open_whole() {
+    for state in ["clean", "killed", "closed"] {
+        open("8a99fd44", state).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn clusters_of_release_5e3f40ee_open_whole() {
     for state in ["clean", "killed", "closed"] {
         open("5e3f40ee", state).await;

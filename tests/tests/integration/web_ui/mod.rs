@@ -1,7 +1,9 @@
 //! The web UI without a browser: its guards, its transfers, and what masters show. `make test-ui` has the rest.
 
+mod access;
 mod buckets;
 mod locks;
+mod logins;
 mod same_as_shell;
 pub(crate) mod visitor;
 

@@ -11,21 +11,23 @@ use crate::security::authentication::{Person, closed, operate};
 /// A command, the link to the dialog of its action, and what is typed there. `@` is the name of the run, which has a
 /// directory and a user of that name. `{PATH}` is the id of an entry, present or deleted, and `{}` that of the last key.
 #[rustfmt::skip]
-const ACTIONS: [(&str, &str, &str); 20] = [
+const ACTIONS: [(&str, &str, &str); 22] = [
     ("mkdir /@/made", "do=mkdir&in=/@", "name=made"),
     ("put - /@/new", "upload", "/@/new"),
     ("put --force - /@/file", "upload", "/@/file"),
+    ("chmod 600 /@/file", "do=permissions&path=/@/file&id={/@/file}", "mode=600"),
+    ("chown :1001 /@/tree", "do=permissions&path=/@/tree&id={/@/tree}", "group=1001"),
     ("mv /@/file /@/tree", "do=rename&path=/@/file&id={/@/file}", "to=tree"),
     ("set /@/tree replication=2 trash=1d", "do=set&path=/@/tree", "replication=2&trash=1d"),
     ("set /@/tree max-bytes=1GiB max-entries=9", "do=set&path=/@/tree", "max-bytes=1GiB&max-entries=9"),
     ("rm -r /@/tree", "do=delete&path=/@/tree&id={/@/tree}", ""),
     ("undelete /@/deleted --id {/@/deleted} --to /@/back", "do=restore&path=/@/deleted&id={/@/deleted}", "to=/@/back"),
     ("trash empty /@ --id {/@/unwanted}", "do=empty&id={/@/unwanted}", "typed=trash"),
-    ("mkdir /@-bucket", "do=create-bucket", "name=@-bucket"),
     ("rm /@-empty", "do=delete-bucket&path=/@-empty&id={/@-empty}", ""),
+    ("key renew {} --expires never", "do=renew-key&key-id={}", "expires=never"),
     ("key remove {}", "do=remove-key&key-id={}", "typed={}"),
     ("user add @ --uid 2001 --groups 7 --gid 8", "do=add-user", "name=@&uid=2001&groups=7&gid=8"),
-    ("key create --read /@ --write /@/made --user @", "do=create-key", "read=/@&write=/@/made&user=@"),
+    ("key create --read /@ --write /@/made --user @ --expires with-user", "do=create-key", "read=/@&write=/@/made&user=@"),
     ("user add @ --replace", "do=new-token&user=@", "typed=@"),
     ("user remove @", "do=remove-user&user=@", "typed=@"),
     ("server drain s1 --no-wait", "do=drain&server=1", ""),
@@ -173,10 +175,10 @@ async fn do_all(cluster: &Cluster, person: &Person, ui: Option<&Visitor>, run: &
 async fn actions_leave_the_state_and_audit_lines_of_their_commands() {
     let cluster = Cluster::start(Shape { chunkservers: 4, ..closed() }).await.unwrap();
     let kinds: [(&str, &[&str], usize); 5] = [
-        ("admin", &["--admin"], 20),
-        ("user", &["--uid", "1001"], 8),
-        ("host", &["--host"], 8),
-        ("gateway", &["--gateway"], 12),
+        ("admin", &["--admin"], 22),
+        ("user", &["--uid", "1001"], 10),
+        ("host", &["--host"], 10),
+        ("gateway", &["--gateway"], 14),
         ("monitor", &["--monitor"], 0),
     ];
     for (kind, flags, allowed) in kinds {

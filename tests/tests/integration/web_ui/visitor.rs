@@ -24,8 +24,13 @@ impl Answer {
         Self { status, head: head.to_owned(), body: body.to_owned() }
     }
 
-    pub(super) fn header(&self, name: &str) -> &str {
+    pub(crate) fn header(&self, name: &str) -> &str {
         self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap_or_default()
+    }
+
+    /// All headers `Set-Cookie`.
+    pub(super) fn cookies(&self) -> Vec<&str> {
+        self.head.lines().filter_map(|line| line.strip_prefix("set-cookie: ")).collect()
     }
 
     fn into_result(self) -> Result<String, String> {
@@ -62,6 +67,17 @@ pub(crate) fn request(address: &str, line: &str, headers: &[(&str, &str)], body:
 
 pub(crate) fn get(address: &str, path: &str) -> Answer {
     request(address, &format!("GET {path}"), &[], b"")
+}
+
+/// Sends a GET, and waits until the first bytes of its large answer have come.
+pub(super) fn begin_download(address: &str, path: &str, headers: &[(&str, &str)]) -> TcpStream {
+    let socket = begin(address, &format!("GET {path}"), headers, 0);
+    let (mut start, deadline) = ([0; 4096], std::time::Instant::now() + TIMEOUT);
+    while socket.peek(&mut start).unwrap() < start.len() {
+        assert!(std::time::Instant::now() < deadline, "{}", String::from_utf8_lossy(&start));
+        std::thread::yield_now();
+    }
+    socket
 }
 
 /// A running `gfs ui`, and the browser that has opened its link.
@@ -122,14 +138,11 @@ impl Visitor {
 
     /// Asks for a file, and waits until its first bytes have come.
     pub(super) fn begin_download(&self, path: &str) -> TcpStream {
-        let line = format!("GET {}download?path={path}", self.directory);
-        let socket = begin(&self.address, &line, &[("cookie", self.cookie())], 0);
-        let (mut start, deadline) = ([0; 4096], std::time::Instant::now() + TIMEOUT);
-        while socket.peek(&mut start).unwrap() < start.len() {
-            assert!(std::time::Instant::now() < deadline, "{}", String::from_utf8_lossy(&start));
-            std::thread::yield_now();
-        }
-        socket
+        begin_download(
+            &self.address,
+            &format!("{}download?path={path}", self.directory),
+            &[("cookie", self.cookie())],
+        )
     }
 
     pub(super) fn begin_post(&self, path: &str, length: usize) -> TcpStream {

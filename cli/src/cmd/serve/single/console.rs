@@ -36,6 +36,7 @@ pub(super) async fn start(
     let logins = Logins {
         masters: gateway.masters.clone(),
         timeout: TIMEOUT,
+        proxies: gateway.proxies.clone(),
         gateway: Some(OwnGateway { fs, token_file, root }),
     };
     let server = LoginServer::new(config, Box::new(logins));

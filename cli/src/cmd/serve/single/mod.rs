@@ -3,6 +3,7 @@
 //!
 //! May use: `gateway`.
 
+mod access;
 mod children;
 mod console;
 mod directory;
@@ -20,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::access::WantedAccess;
 use self::children::{Children, Role, ServerPlan};
 use self::directory::DataDirectory;
 use self::drives::Drives;
@@ -42,14 +44,25 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<()> {
     // First of all: process 1 gets no signal for which it has no handler.
     let mut signal = StopSignal::listen()?;
-    let SingleSettings { drives, scrub_period, buffer_bytes, gateway, key, buckets, console, ignored } =
-        single_settings(flags, Variables::new(std::env::vars_os()))?;
+    let SingleSettings {
+        drives,
+        scrub_period,
+        buffer_bytes,
+        gateway,
+        key,
+        buckets,
+        private_buckets,
+        access_file,
+        console,
+        ignored,
+    } = single_settings(flags, Variables::new(std::env::vars_os()))?;
     let drives = Drives::open(&drives)?;
     let mut tokens = drives.directories().map(DataDirectory::gateway_token);
     let (log, settings_file) = (gateway.log, settings_file(top, &gateway));
     let own_cluster = args::Gateway { masters: drives.masters(), token_file: tokens.next(), ..gateway };
     // Clients that come early wait in the port's queue, instead of being refused.
     let gateway = BoundGateway::bind(top, own_cluster).await?.with_token_copies(tokens.collect());
+    let access = WantedAccess::read(gateway.root(), private_buckets, access_file.as_deref())?;
     let s3 = gateway.address()?;
     drives.announce(s3)?;
     drives.log_problems();
@@ -66,7 +79,6 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
     let mut children =
         Children::new(ServerPlan { drives: &drives, scrub_period, buffer_bytes, log, settings_file })?;
     let setup = Setup { drives: &drives };
-    let root = gateway.root().to_owned();
     let stop = CancellationToken::new();
     let web_ui = TaskTracker::new();
     let start = async {
@@ -79,7 +91,7 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
                 stop.clone().run_until_cancelled_owned(Box::pin(Upkeep::new(fs.clone(), &drives).run())),
             );
         }
-        children.watch_during(setup.prepare(&fs, &key, &root, &buckets)).await?;
+        children.watch_during(Box::pin(setup.prepare(&fs, &key, &access, &buckets))).await?;
         if !drives.are_several() {
             fs.close().await;
         }
@@ -107,6 +119,7 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
                 served.context("the gateway has failed")
             }
             error = children.watch() => Err(error),
+            never = Box::pin(setup.keep_gateway_token()) => match never {},
             () = signal.wait() => Ok(()),
         };
     }

@@ -1,6 +1,7 @@
-//! What `gfs single` sets up before it serves: tokens, the root key, the buckets and the code. Each start does all
-//! steps, and each step finds out what is missing. So a start can be killed at any moment.
+//! What `gfs single` sets up before it serves: tokens, the root key, the access file, the buckets and the code. Each start
+//! does all steps, and each step finds out what is missing. So a start can be killed at any moment.
 
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use gfs_gateway::{keys, root_key};
 use tokio::time::{Instant, sleep};
 
 use super::POLL;
+use super::access::WantedAccess;
 use super::directory::DataDirectory;
 use super::drives::{Drive, Drives};
 use crate::cmd::access::login::{make_administrator, save_token};
@@ -26,6 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const REMINDER: Duration = Duration::from_secs(15);
 /// How long the start waits for the servers of all drives. After that it goes on without those that may have failed.
 const ALL_SERVERS_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often the gateway's token is tried. S3 fails for about this long after somebody has ended it.
+const TOKEN_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Objects don't change, so coding only has to skip those that are soon deleted.
 const CODE_AFTER: Duration = Duration::from_secs(600);
 
@@ -107,18 +111,19 @@ impl Setup<'_> {
         Err(last_error)
     }
 
-    /// `root` is the directory of the buckets.
     pub(super) async fn prepare(
         &self,
         fs: &Gfs,
         key: &WantedKey,
-        root: &str,
+        access: &WantedAccess,
         buckets: &[WantedBucket],
     ) -> Result<()> {
         let prepared = repeat_while_unavailable(self.awaited_leader(), async || {
             self.ensure_gateway_token(fs).await?;
             ensure_root_key(fs, key).await.context("can't store the key")?;
-            ensure_buckets(fs, root, buckets).await
+            // Before the buckets, so that these are never open.
+            Box::pin(access.apply(fs)).await?;
+            ensure_buckets(fs, &access.root, buckets).await
         });
         prepared.await?;
         self.wait_for_servers(fs).await?;
@@ -179,12 +184,59 @@ impl Setup<'_> {
         Ok(())
     }
 
+    /// Repairs the gateway's user whenever an administrator has removed, disabled or replaced it, or given it a date. The
+    /// gateway finds the new token in its file.
+    pub(super) async fn keep_gateway_token(&self) -> Infallible {
+        let mut watcher = None;
+        let mut has_warned = false;
+        loop {
+            sleep(TOKEN_CHECK_PERIOD).await;
+            match Box::pin(self.check_gateway_token(&mut watcher)).await {
+                Ok(()) => has_warned = false,
+                Err(error) if has_warned || exit::code_of(&error) == exit::UNAVAILABLE => {
+                    tracing::debug!(error = message_of(&error), "can't check the gateway's token");
+                }
+                Err(error) => {
+                    tracing::warn!(error = message_of(&error), "can't repair the gateway's token");
+                    has_warned = true;
+                }
+            }
+        }
+    }
+
+    /// `watcher` keeps a connection with the gateway's token from one check to the next.
+    async fn check_gateway_token(&self, watcher: &mut Option<Gfs>) -> Result<()> {
+        if watcher.is_none() {
+            *watcher = self.try_token(DataDirectory::gateway_token).await?;
+        }
+        if let Some(gateway) = watcher {
+            match gateway.identity().await {
+                Ok(identity) if identity.user.as_ref().is_none_or(|user| user.expires.is_none()) => {
+                    return Ok(());
+                }
+                Err(error) if error.kind() != ErrorKind::PermissionDenied => return Err(error.into()),
+                Ok(_) | Err(_) => *watcher = None,
+            }
+        }
+        let fs = Box::pin(self.log_in()).await?;
+        let repaired = self.ensure_gateway_token(&fs).await;
+        fs.close().await;
+        repaired.inspect(|()| tracing::info!(user = GATEWAY, "repaired the gateway's token"))
+    }
+
     async fn ensure_gateway_token(&self, fs: &Gfs) -> Result<()> {
         if let Some(gateway) = self.try_token(DataDirectory::gateway_token).await? {
+            let user = gateway.identity().await?.user;
             gateway.close().await;
+            if let Some(user) = user.filter(|user| user.expires.is_some()) {
+                fs.admin().renew_user(&user.name, None).await?;
+            }
             return Ok(());
         }
         let token = fs.admin().replace_user(&User::new(GATEWAY, UserKind::Gateway, 0, 0)).await?;
+        if fs.admin().list_users().await?.iter().any(|user| user.name == GATEWAY && user.is_disabled) {
+            fs.admin().enable_user(GATEWAY).await?;
+        }
         self.drives.write_to_each(|directory| save_token(&directory.gateway_token(), &token))
     }
 }
@@ -218,9 +270,6 @@ async fn ensure_root_key(fs: &Gfs, wanted: &WantedKey) -> Result<()> {
 }
 
 async fn ensure_buckets(fs: &Gfs, root: &str, buckets: &[WantedBucket]) -> Result<()> {
-    if root != "/" {
-        fs.create_dir(root).parents().await.with_context(|| format!("can't make --root {root}"))?;
-    }
     for WantedBucket { name, is_public } in buckets {
         let path = format!("{}/{name}", root.trim_end_matches('/'));
         // Look first: a full disk takes no changes, and must not prevent the start.

@@ -34,6 +34,7 @@ fn holder(kind: UserKind, uid: u32) -> User {
         root: false,
         confinement: None,
         expires: None,
+        is_disabled: false,
     }
 }
 fn user(uid: u32) -> Caller {

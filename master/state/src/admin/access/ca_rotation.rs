@@ -35,6 +35,8 @@ pub(super) fn finish(
     pass_root: &SecretBytes,
 ) -> Result<(), Rejected> {
     settings.authorities.remove(0);
+    // Their secrets name the old CA.
+    change.end_all_share_links();
     settings.pass_root = pass_root.clone();
     let earlier: Option<u64> = read::row(change.view(), Table::System, &system::REVOKED_EARLIER)?;
     let revoked = (0..).zip(revoked_keys(change.view())?).filter(|(at, _)| Some(*at) >= earlier);

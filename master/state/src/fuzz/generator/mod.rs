@@ -8,6 +8,7 @@ mod forms;
 mod frozen_ends;
 mod pick;
 mod recipes;
+mod share_links;
 mod versions;
 mod volumes;
 

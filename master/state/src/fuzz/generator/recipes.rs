@@ -17,7 +17,7 @@ use gfs_state::{
 
 use super::Scope;
 use super::pick::Pick;
-use super::{frozen_ends, volumes};
+use super::{frozen_ends, share_links, volumes};
 
 /// How often a command is made, relative to the others, and the function that makes it.
 type Recipe = (u64, fn(&mut Pick<'_, '_>) -> Command);
@@ -207,6 +207,7 @@ const OTHERS: &[Recipe] = &[
     }),
     (6, super::forms::prepare_form),
     (1, super::forms::restore_form),
+    (8, share_links::add_or_end),
     (1, volumes::change_list),
     (1, volumes::change_volume),
 ];
@@ -459,8 +460,8 @@ fn publish_draft(pick: &mut Pick<'_, '_>) -> Command {
 }
 
 fn access_change(pick: &mut Pick<'_, '_>) -> gfs_state::schema::access::AccessChange {
+    use gfs_proto::access::Fingerprint;
     use gfs_proto::access::certificate::{Authority, PrivateKey};
-    use gfs_proto::access::{Fingerprint, User, UserKind};
 
     use gfs_state::schema::access::{AccessChange, KeyProof, SecretBytes};
 
@@ -469,7 +470,7 @@ fn access_change(pick: &mut Pick<'_, '_>) -> gfs_state::schema::access::AccessCh
     let authority = Authority { certificate: vec![few], key: PrivateKey(vec![few]) };
     let pass_root = SecretBytes(vec![few]);
     let name = format!("user-{}", pick.number(3));
-    match pick.number(16) {
+    match pick.number(19) {
         0..=2 => {
             AccessChange::Prepare { authority, pass_root, is_closed: pick.coin(), servers: vec![pick.uuid()] }
         }
@@ -479,19 +480,7 @@ fn access_change(pick: &mut Pick<'_, '_>) -> gfs_state::schema::access::AccessCh
         6 => AccessChange::AddAuthority { authority },
         7 => AccessChange::DropOldAuthority { pass_root },
         8 | 9 => {
-            let kind = if pick.coin() { UserKind::User } else { UserKind::Monitor };
-            let user = User {
-                id: 0,
-                name,
-                kind,
-                uid: 1000,
-                gid: 1000,
-                groups: Vec::new(),
-                root: false,
-                confinement: None,
-                expires: None,
-            };
-            AccessChange::PutUser { user, token: hash, replace: pick.coin() }
+            AccessChange::PutUser { user: share_links::any_user(pick), token: hash, replace: pick.coin() }
         }
         10 if few == 3 => AccessChange::RenewUser { name, expires: Some(UnixMs::from_raw(1)) },
         10 => AccessChange::RemoveUser { name },
@@ -499,6 +488,9 @@ fn access_change(pick: &mut Pick<'_, '_>) -> gfs_state::schema::access::AccessCh
         12 => AccessChange::NoteKey { uuid: pick.uuid(), key: hash, proof: KeyProof::Invitation {} },
         13 => AccessChange::ConfirmAuthority { token: hash, authority: authority.fingerprint() },
         14 => AccessChange::EndInvitations {},
+        15 => AccessChange::UpdateUser { user: share_links::any_user(pick) },
+        16 => AccessChange::SetDisabled { name, is_disabled: pick.coin() },
+        17 => AccessChange::SetShareLinks { is_on: pick.coin() },
         _ => AccessChange::Revoke { uuid: pick.uuid() },
     }
 }

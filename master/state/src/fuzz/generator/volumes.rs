@@ -78,6 +78,7 @@ fn user(pick: &mut Pick<'_, '_>) -> UserRow {
         root: false,
         confinement: None,
         expires: None,
+        is_disabled: false,
     };
     UserRow { user, token: Fingerprint([pick.dice.byte() & 3; 32]) }
 }

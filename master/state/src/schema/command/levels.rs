@@ -30,7 +30,12 @@
 ///   of an expired file
 /// - 20: tags 131 and 132. Directories can have an erasure code, and chunks can have shards
 /// - 21: tags 133 to 135. Final reports, replication changes, grants, snapshots and `ReplaceLost` check more
-pub const LEVEL: u32 = 21;
+/// - 22: tags 136 and 137, and the changes of access from tag 15 on. Commands end share links, and close what enters a
+///   private directory
+pub const LEVEL: u32 = 22;
+
+/// From this cluster version on, there are share links, private directories and disabled users.
+pub const SHARING_LEVEL: u32 = 22;
 
 /// From this cluster version on, commands check what the leader has seen, a revocation records the length of its chunk, and an
 /// append across the border of a chunk is one command.

@@ -2,7 +2,9 @@
 
 use gfs_proto::id::ClientId;
 
-use super::{CODING_LEVEL, CONFINEMENT_LEVEL, Command, EXPIRY_LEVEL, Effect, UNDO_LEVEL, VERSIONS_LEVEL};
+use super::{
+    CODING_LEVEL, CONFINEMENT_LEVEL, Command, EXPIRY_LEVEL, Effect, SHARING_LEVEL, UNDO_LEVEL, VERSIONS_LEVEL,
+};
 use crate::schema::access::AccessChange;
 use crate::schema::volumes::RootNews;
 
@@ -36,6 +38,12 @@ impl Command {
         matches!(self, Self::ChangeAccess { change: AccessChange::PutUser { user, .. } } if user.expires.is_some())
             || matches!(self, Self::FollowRoot { news: RootNews::Users { users, .. }, .. }
                 if users.iter().any(|row| row.user.expires.is_some()))
+    }
+
+    fn has_disabled_user(&self) -> bool {
+        matches!(self, Self::ChangeAccess { change: AccessChange::PutUser { user, .. } } if user.is_disabled)
+            || matches!(self, Self::FollowRoot { news: RootNews::Users { users, .. }, .. }
+                if users.iter().any(|row| row.user.is_disabled))
     }
 
     fn sets_coding_rule(&self) -> bool {
@@ -79,7 +87,9 @@ impl Command {
         {
             return VERSIONS_LEVEL;
         }
-        if self.sets_expiry() {
+        if self.has_disabled_user() {
+            SHARING_LEVEL
+        } else if self.sets_expiry() {
             EXPIRY_LEVEL
         } else if self.has_confinement_or_backup_user() {
             CONFINEMENT_LEVEL

@@ -233,6 +233,10 @@ impl fmt::Display for Command {
             Self::Retain { at, version: Some(version), change } => {
                 write!(f, "retain version {version} of {at}: {change:?}")
             }
+            Self::AddShareLink { link, .. } => write!(f, "make the {link}"),
+            Self::EndShareLink { secret } => {
+                write!(f, "revoke the share link {}", gfs_proto::access::LinkId::of(*secret))
+            }
             Self::RetireVolume {} => f.write_str("retire this volume"),
             Self::SetBackupPeriod { period_ms } => write!(f, "expect a backup every {period_ms} ms"),
             Self::CopyChunk { file, index, old, version, copy, members } => {

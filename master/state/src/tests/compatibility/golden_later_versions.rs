@@ -160,6 +160,7 @@ fn locks() -> Vec<Command> {
     .chain([change_all()])
     .chain(crate::tests::chunks::forms::golden_commands())
     .chain(with_preconditions())
+    .chain(crate::tests::share_links::golden_commands())
     .collect()
 }
 fn with_preconditions() -> [Command; 3] {

@@ -286,6 +286,7 @@ fn newer_limits_keep_their_golden_bytes_and_need_their_version() {
         root: true,
         confinement,
         expires: None,
+        is_disabled: false,
     };
     assert_eq!(encode(&host), [1, 3, 1, b'u', 0x80, 2, b'/', b'a', 9, 3, 0, 0, 0, 1]);
     assert_eq!(decode(&encode(&host)), Ok(host.clone()));

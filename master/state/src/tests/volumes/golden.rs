@@ -60,6 +60,7 @@ fn news() -> [RootNews; 4] {
         root: false,
         confinement: None,
         expires: None,
+        is_disabled: false,
     };
     let server = Server {
         server: ServerId::from_raw(1),

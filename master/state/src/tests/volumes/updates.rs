@@ -24,6 +24,7 @@ fn user(name: &str, token: u8, kind: UserKind) -> UserRow {
         root: false,
         confinement: None,
         expires: None,
+        is_disabled: false,
     };
     UserRow { user, token: Fingerprint([token; 32]) }
 }

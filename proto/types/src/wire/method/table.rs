@@ -147,6 +147,8 @@ classes! {
     AccessChange               KeyHolders   Always   Outline  RootForAll Proceeds Request WithId;
     AccessPutUser              KeyHolders   Always   Outline  Root       Proceeds Request WithId;
     AccessRenewUser            KeyHolders   Always   Outline  Root       Proceeds Request WithId;
+    AccessUpdateUser           KeyHolders   Always   Outline  RootForAll Proceeds Request WithId;
+    AccessDisableUser          KeyHolders   Always   Outline  RootForAll Proceeds Request WithId;
     AccessRemoveUser           KeyHolders   Always   Outline  RootForAll Proceeds Request WithId;
     AccessListUsers            KeyHolders   AsLookup Outline  Root       Proceeds Request WithId;
     AccessInvite               KeyHolders   Always   Outline  Root       Proceeds Request WithId;
@@ -190,4 +192,12 @@ classes! {
     EventsSetQueue             Gateways     Always   Messages Own        Proceeds Request WithId;
     EventsListQueues           Gateways     Never    Outline  All        Proceeds Request Never;
     EventsNoteDelivery         Gateways     Never    Outline  Own        Proceeds Request WithId;
+    SharingAddLink             FileUsers    Always   Outline  Root       Waits    Request WithId;
+    SharingListLinks           FileUsers    AsLookup Outline  Root       Proceeds Request WithId;
+    SharingRevokeLink          FileUsers    Always   Outline  Root       Proceeds Request WithId;
+    SharingOpenLink            Links        Always   Outline  Root       Waits    Request WithId;
+    SharingBindLink            Masters      Never    Outline  Always     Waits    Request WithId;
+    SharingExamineLinks        Masters      Never    Outline  Always     Proceeds Request WithId;
+    SharingSetPrivate          FileUsers    Always   Messages Own        Proceeds Request WithId;
+    SharingListUserAccess      Gateways     AsLookup Outline  Own        Proceeds Request WithId;
 }

@@ -11,22 +11,22 @@ use super::{DENIED, Gateway, Key};
 use crate::complaint;
 use crate::security::authentication::{closed, json_of, operate};
 
-pub(super) fn statement(effect: &str, principal: &str, action: &str, resources: &[&str]) -> Value {
+pub(crate) fn statement(effect: &str, principal: &str, action: &str, resources: &[&str]) -> Value {
     let resources: Vec<String> = resources.iter().map(|name| format!("arn:aws:s3:::{name}")).collect();
     json!({"Effect": effect, "Principal": {"AWS": principal}, "Action": action, "Resource": resources})
 }
 
-fn on_condition(mut statement: Value, condition: Value) -> Value {
+pub(super) fn on_condition(mut statement: Value, condition: Value) -> Value {
     statement["Condition"] = condition;
     statement
 }
 
 #[track_caller]
-pub(super) fn assert_status(answer: &str, status: u16) {
+pub(crate) fn assert_status(answer: &str, status: u16) {
     assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{answer}");
 }
 
-pub(super) fn upload_id(answer: &str) -> &str {
+pub(crate) fn upload_id(answer: &str) -> &str {
     answer.split_once("<UploadId>").and_then(|(_, rest)| rest.split_once('<')).expect(answer).0
 }
 
@@ -48,7 +48,7 @@ impl Gateway {
     }
 
     #[track_caller]
-    pub(super) fn put_policy(&self, key: &Key, bucket: &str, statements: &[Value]) {
+    pub(crate) fn put_policy(&self, key: &Key, bucket: &str, statements: &[Value]) {
         assert_status(&self.send_policy(key, bucket, statements), 204);
     }
 
@@ -57,7 +57,7 @@ impl Gateway {
     }
 }
 
-pub(super) async fn start(shape: Shape, files: &[&str]) -> Cluster {
+pub(crate) async fn start(shape: Shape, files: &[&str]) -> Cluster {
     let cluster = Cluster::start(Shape { chunkservers: 1, ..shape }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     for file in files {

@@ -11,7 +11,7 @@ use crate::web_ui::visitor::{Visitor, encode, get, request};
 /// Also returns the address of the web UI, and the fields that name the file `/work/a`.
 async fn start() -> (Instance, String, String) {
     let (mut single, address) = (Instance::new(), Loopback.address("console").unwrap());
-    single.start(&ROOT.variables(), &["--console-address", &address]).await;
+    single.start(&ROOT.variables(), &["--console-address", &address, "--proxies", "127.0.0.0/8"]).await;
     single.put(ROOT, "/work", "");
     single.put(ROOT, "/work/a", "content");
     let fs = Gfs::connect(&single.master).token_file(single.data().join("token")).await.unwrap();
@@ -85,7 +85,12 @@ async fn each_session_has_its_own_rights_and_end() {
     );
     assert_eq!(request(&address, "GET /", &[("host", "other.example")], b"").status, 421);
 
-    assert_eq!(get(&address, &share(&ann, &file, 0)).status, 404);
+    let brief = share(&ann, &file, 1);
+    let has_expired = async || {
+        ensure!(get(&address, &brief).status == 404);
+        Ok(())
+    };
+    eventually("the link expires", STEP_TIMEOUT, has_expired).await.unwrap();
     let (link_of_ann, link_of_boss) = (share(&ann, &file, 3600), share(&boss, &file, 3600));
     assert_eq!(get(&address, &link_of_ann).body, "content");
     printed(&single.run(&["user", "remove", "ann"]));
@@ -99,7 +104,31 @@ async fn each_session_has_its_own_rights_and_end() {
     assert_eq!(get(&address, &link_of_boss).body, "content");
     single.put(ROOT, "/work/a", "replaced");
     assert_eq!(get(&address, &link_of_boss).status, 404);
-    assert!((0..100).any(|_| Visitor::log_in(&address, "token=wrong").err() == Some(429)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_wrong_keys_lock_out_and_only_their_sender() {
+    let (single, address, _) = start().await;
+    let origin = format!("http://{address}");
+    let log_in = |client: &str, form: &str| {
+        request(&address, "POST /", &[("origin", &origin), ("x-forwarded-for", client)], form.as_bytes())
+    };
+    let key = format!("id={}&secret={}", ROOT.id, encode(ROOT.secret));
+    let token = format!("token={}", encode(&std::fs::read_to_string(single.data().join("token")).unwrap()));
+    std::thread::scope(|scope| {
+        for form in [&key, &token].repeat(15) {
+            scope.spawn(move || assert_eq!(log_in("192.0.2.1", form).status, 303));
+        }
+    });
+    assert!((0..20).all(|_| log_in("192.0.2.1", "token=wrong").status == 403));
+    assert_eq!([&key, &token].map(|form| log_in("192.0.2.1", form).status), [303, 303]);
+
+    // What stands before the proxy's own entry, the client has written.
+    let guess = |number| log_in(&format!("198.51.100.{number}, 192.0.2.2"), "id=a&secret=wrong");
+    let locked = (0..100).map(guess).find(|answer| answer.status == 429).unwrap();
+    assert_eq!(locked.header("retry-after"), "60");
+    assert_eq!([log_in("192.0.2.2", &token).status, log_in("192.0.2.1", &key).status], [303, 303]);
+    assert!(single.log().contains("192.0.2.2") && !single.log().contains("198.51.100."), "{}", single.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]

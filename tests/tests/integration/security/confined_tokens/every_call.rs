@@ -130,6 +130,7 @@ async fn ask_by_address(it: &mut Caller, file: Option<pb::Address>, directory: O
         VersionsConfigure ConfigureVersionsRequest { request: it.next(), at: directory.clone() }
         VersionsList ListVersionsRequest { at: directory.clone() }
         EventsWatch WatchDirectoryRequest { at: directory.clone() }
+        SharingSetPrivate SetPrivateRequest { request: it.next(), at: directory.clone() }
     }
     let parts = vec![pb::ChangeRequest { at: file.clone(), ..Default::default() }];
     let request = pb::ChangeAllRequest { request: it.next(), parts, trails: Vec::new() };
@@ -159,6 +160,7 @@ async fn ask_by_id(it: &mut Caller, file: u64) {
         LocksLock LockRequest { client: it.client, target: target, range: range }
         ClaimsClaim ClaimRequest { request: it.next(), directory: it.directory }
         EventsRead ReadEventsRequest { directory: it.directory }
+        SharingAddLink AddLinkRequest { file: file, secret_hash: vec![1; 32].into(), lifetime_ms: 9000 }
     }
 }
 
@@ -210,6 +212,10 @@ async fn no_call_reaches_a_file_outside() {
         let reply: pb::LockList = it.call(Method::LocksList, pb::ListLocksRequest { file }).await.unwrap();
         assert!(reply.locks.is_empty());
     }
+    let id = admin.share(FILE, TIMEOUT).await.unwrap().link.id;
+    let all = pb::ListLinksRequest { path: "/".to_owned(), ..Default::default() };
+    assert_eq!(it.call::<pb::ListLinksReply>(Method::SharingListLinks, all).await.unwrap().links, []);
+    it.call::<()>(Method::SharingRevokeLink, pb::RevokeLinkRequest { id }).await.unwrap_err();
 
     let about_files = Method::ALL
         .iter()

@@ -1,11 +1,11 @@
-//! A bounded table of values that expire, for sessions and share links.
+//! The bounded table of sessions, which expire.
 
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use ring::digest::{Digest, SHA256, digest};
 
-/// One user can fill only one such part of a table.
+/// One user can fill only one such part of the table.
 const PARTS: usize = 16;
 
 struct Row<T> {
@@ -16,13 +16,13 @@ struct Row<T> {
     value: T,
 }
 
-pub(super) struct Expiring<T> {
+pub(super) struct Sessions<T> {
     rows_max: usize,
     /// The oldest first.
     rows: Mutex<Vec<Row<T>>>,
 }
 
-impl<T: Clone> Expiring<T> {
+impl<T: Clone> Sessions<T> {
     pub(super) fn new(rows_max: usize) -> Self {
         Self { rows_max, rows: Mutex::default() }
     }
@@ -48,9 +48,12 @@ impl<T: Clone> Expiring<T> {
         self.rows.lock().iter().find(|row| row.secret.as_ref() == hash.as_ref()).map(|row| row.value.clone())
     }
 
-    pub(super) fn remove(&self, secret: &str) {
-        let hash = digest(&SHA256, secret.as_bytes());
-        self.rows.lock().retain(|row| row.secret.as_ref() != hash.as_ref());
+    pub(super) fn matching(&self, is_wanted: impl Fn(&T) -> bool) -> Vec<T> {
+        self.rows.lock().iter().map(|row| &row.value).filter(|value| is_wanted(value)).cloned().collect()
+    }
+
+    pub(super) fn remove(&self, has_ended: impl Fn(&T) -> bool) {
+        self.rows.lock().retain(|row| !has_ended(&row.value));
     }
 
     pub(super) fn remove_expired(&self, now: Instant) {
@@ -66,7 +69,7 @@ mod tests {
 
     #[test]
     fn row_ends_at_its_time() {
-        let (table, now) = (Expiring::new(2 * PARTS), Instant::now());
+        let (table, now) = (Sessions::new(2 * PARTS), Instant::now());
         assert!(
             table.insert("a", "ann", now, 1) && table.insert("b", "ann", now + Duration::from_secs(1), 2)
         );
@@ -76,7 +79,7 @@ mod tests {
 
     #[test]
     fn user_displaces_only_own_rows() {
-        let (table, ends) = (Expiring::new(PARTS), Instant::now());
+        let (table, ends) = (Sessions::new(PARTS), Instant::now());
         for number in 0..PARTS {
             assert!(table.insert(&number.to_string(), &number.to_string(), ends, number));
         }

@@ -1,0 +1,122 @@
+//! `gfs access export` and `gfs access apply` (decision 0112). `cluster` reads a cluster into a description, `plan` compares
+//! a description with a cluster, and `steps` carries the plan out. None of them knows the file or the command line.
+//!
+//! May use: `policy_file`.
+
+pub(crate) mod cluster;
+pub(crate) mod description;
+pub(crate) mod format;
+#[cfg(test)]
+pub(crate) mod fuzz;
+pub(crate) mod plan;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use gfs_client::fs::Gfs;
+use gfs_proto::path::FilePath;
+use gfs_proto::text::{count_of, escape_controls};
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
+
+use self::cluster::Cluster;
+use self::format::{AccessFile, FILE_BYTES_MAX, Secrets, render};
+use self::plan::{Change, LeftOut, Plan};
+use crate::args::{AccessApply, AccessExport, TopSettings};
+use crate::connection::session::{Session, run_connected};
+use crate::exit::{print_to_stderr, usage_error};
+use crate::files::local_temp_file::TemporaryFile;
+use crate::files::remote_path::normalize_path;
+use crate::output::print_line;
+use crate::values::local_path;
+
+fn parse_root(typed: &str) -> Result<String> {
+    let root = normalize_path(typed);
+    FilePath::parse(&root).map_err(|reason| usage_error(format!("--root {typed:?}: {reason}")))?;
+    Ok(root)
+}
+
+pub(crate) async fn export(top: &TopSettings, args: &AccessExport) -> Result<()> {
+    Box::pin(run_connected(top, &args.settings, export_connected, args)).await
+}
+
+async fn export_connected(session: &Session, args: &AccessExport) -> Result<()> {
+    let root = parse_root(&args.root)?;
+    let description = Box::pin(Cluster::read(&session.fs, &root, None)).await?.describe();
+    let text = render(&description, &root, if args.secrets { Secrets::Include } else { Secrets::LeaveOut });
+    if text.len() > FILE_BYTES_MAX {
+        print_to_stderr(
+            "gfs: this is more than `gfs access apply` reads at once: split it into several files",
+        );
+    }
+    match args.output.as_deref().filter(|path| *path != Path::new("-")) {
+        None => session.print(&json!({"toml": text}), || text.trim_end().to_owned()),
+        Some(path) => {
+            let path = local_path::resolve(path)?;
+            write_private(&path, &text).await.with_context(|| format!("can't write {}", path.display()))
+        }
+    }
+}
+
+/// A new file takes the place of an old one, whose mode may let others read it.
+async fn write_private(path: &Path, text: &str) -> Result<()> {
+    if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+        return Err(usage_error("it is not a regular file: name another one, or leave out --output"));
+    }
+    let (temporary, mut sink) = TemporaryFile::create(path, 0o600)?;
+    sink.write_all(text.as_bytes()).await?;
+    sink.flush().await?;
+    temporary.sync_and_rename(&sink, path, true).await
+}
+
+/// Checks a file against the cluster, and changes nothing. `root` is the directory of the buckets.
+pub(crate) async fn plan_for(fs: &Gfs, file: &AccessFile, root: &str, left_out: LeftOut) -> Result<Plan> {
+    let cluster = Box::pin(Cluster::read(fs, root, Some(&file.description))).await?;
+    Plan::new(&file.description, &cluster, left_out)
+        .map_err(|conflicts| file.refuse(conflicts.into_iter().map(|it| (it.subject, it.setting, it.text))))
+}
+
+pub(crate) async fn apply(top: &TopSettings, args: &AccessApply) -> Result<()> {
+    let root = parse_root(&args.root)?;
+    let path = if args.file == Path::new("-") { args.file.clone() } else { local_path::resolve(&args.file)? };
+    // Before the connection, so that a mistake shows even without a cluster.
+    let file = AccessFile::read(&path, &root)?;
+    let connected =
+        async |session: &Session, args: &AccessApply| apply_connected(session, args, &file, &root).await;
+    Box::pin(run_connected(top, &args.settings, connected, args)).await
+}
+
+async fn apply_connected(session: &Session, args: &AccessApply, file: &AccessFile, root: &str) -> Result<()> {
+    let left_out = if args.prune { LeftOut::Remove } else { LeftOut::Keep };
+    let plan = plan_for(&session.fs, file, root, left_out).await?;
+    if !session.json {
+        plan.changes.iter().try_for_each(|change| print_line(&describe_change(change)))?;
+    }
+    if !args.dry_run {
+        plan.carry_out(&session.fs).await?;
+    }
+    let changes: Vec<Value> = plan.changes.iter().map(change_as_json).collect();
+    session.print(&json!({"dry_run": args.dry_run, "changes": changes, "notes": plan.notes}), || {
+        let count = count_of(plan.changes.len() as u64, "change");
+        let summary = match (plan.changes.is_empty(), args.dry_run) {
+            (true, _) => "nothing to change: the cluster matches the file".to_owned(),
+            (false, true) => format!("{count} would be made; this was a dry run"),
+            (false, false) => format!("made {count}"),
+        };
+        let notes = plan.notes.iter().map(|note| format!("note: {}", escape_controls(note)));
+        notes.chain([summary]).collect::<Vec<_>>().join("\n")
+    })
+}
+
+/// `change key app: secret, rights`
+pub(crate) fn describe_change(Change { action, subject, settings }: &Change) -> String {
+    let colon = if settings.is_empty() { "" } else { ": " };
+    escape_controls(&format!("{} {subject}{colon}{}", action.name(), settings.join(", ")))
+}
+
+fn change_as_json(Change { action, subject, settings }: &Change) -> Value {
+    json!({"action": action.name(), "kind": subject.kind(), "name": subject.name(), "settings": settings})
+}

@@ -1,0 +1,53 @@
+//! `gfs share list` and `gfs share revoke`
+
+use anyhow::Result;
+use gfs_client::fs::ShareLink;
+use gfs_proto::text::escape_controls;
+use serde_json::json;
+
+use crate::args::{Share, ShareList, ShareRevoke, TopSettings};
+use crate::connection::session::{Session, run_connected};
+use crate::exit::{self, failed_with};
+use crate::files::remote_path::normalize_path;
+use crate::values::date::{show_date_from_ms, to_unix_ms};
+
+pub(crate) async fn run(top: &TopSettings, args: Share) -> Result<()> {
+    match args {
+        Share::List(args) => run_connected(top, &args.settings, list, &args).await,
+        Share::Revoke(args) => run_connected(top, &args.settings, revoke, &args).await,
+    }
+}
+
+async fn list(session: &Session, args: &ShareList) -> Result<()> {
+    session.fs.share_links(&normalize_path(&args.path)).await?.iter().try_for_each(|link| {
+        let value = json!({
+            "id": link.id, "path": link.path, "user": link.user, "key": link.key, "paused": link.paused,
+            "created_ms": to_unix_ms(link.created), "expires_ms": to_unix_ms(link.expires),
+        });
+        session.print(&value, || escape_controls(&as_line(link)).to_string())
+    })
+}
+
+fn as_line(link: &ShareLink) -> String {
+    let maker = link.key.as_ref().map_or_else(|| link.user.clone(), |key| format!("the key {key}"));
+    let paused = link.paused.as_ref().map(|why| format!("  PAUSED: {why}")).unwrap_or_default();
+    let until = show_date_from_ms(to_unix_ms(link.expires));
+    format!("{}  until {until}  by {maker}  {}{paused}", link.id, link.path)
+}
+
+/// Revokes the other links too if one has ended already.
+async fn revoke(session: &Session, args: &ShareRevoke) -> Result<()> {
+    let mut outcome = Ok(());
+    for id in &args.ids {
+        match session.fs.revoke_share_link(id.trim()).await {
+            Ok(()) => {
+                session.print(&json!({"id": id, "revoked": true}), || format!("the link {id} has ended"))?
+            }
+            Err(error) if failed_with!(error, NotFound) => {
+                outcome = outcome.and(Err(exit::with_advice(error, "`gfs share list` shows the links")));
+            }
+            Err(error) => outcome = outcome.and(Err(error.into())),
+        }
+    }
+    outcome
+}
