@@ -94,6 +94,15 @@ def run(command: Command, log: Path | None = None) -> list[str]:
         return program.finish()
 
 
+def client_java(
+    directories: Iterable[Path], jars: Iterable[Path] = (CONNECTOR,), options: Iterable[str] = QUICK_START
+) -> list[str]:
+    """The start of a command for a JVM with Hadoop's client."""
+    path = [*directories, HERE.parent / "src/test/resources", *jars]
+    path += [jar for pattern in CLIENT_JARS for jar in sorted(SPARK.glob(f"jars/{pattern}"))]
+    return ["java", *options, "-cp", ":".join(map(str, path))]
+
+
 def java(
     name: str,
     settings: Mapping[str, object],
@@ -102,9 +111,7 @@ def java(
     options: Iterable[str] = QUICK_START,
 ) -> Command:
     """The command for a program in src/test/java, with these settings of Hadoop."""
-    path = [Path(os.environ["GFS_HADOOP_CLASSES"]), HERE.parent / "src/test/resources", *jars]
-    path += [jar for pattern in CLIENT_JARS for jar in sorted(SPARK.glob(f"jars/{pattern}"))]
-    command = ["java", *options, "-cp", ":".join(map(str, path))]
+    command = client_java([Path(os.environ["GFS_HADOOP_CLASSES"])], jars, options)
     command += [f"-Dsetting.{key}={value}" for key, value in settings.items()]
     return [*command, f"io.gfs.hadoop.testing.{name}", *map(str, arguments)]
 
@@ -124,13 +131,19 @@ def spark_settings(directory: Path) -> dict[str, str]:
     }
 
 
-def spark_job(name: str, directory: Path, defaults: str, *arguments: object) -> Command:
-    """The command for a job in jobs/. `defaults` has the format of spark-defaults.conf."""
+def write_spark_defaults(directory: Path, defaults: str) -> Path:
+    """Writes spark-defaults.conf, with these lines at its end."""
     options = " ".join([*QUICK_START, f"-Djava.io.tmpdir={directory}"])
     settings = spark_settings(directory)
     settings["spark.driver.extraJavaOptions"] = settings["spark.executor.extraJavaOptions"] = options
     file = directory / "spark-defaults.conf"
     file.write_text("".join(f"{key} {value}\n" for key, value in settings.items()) + defaults)
+    return file
+
+
+def spark_job(name: str, directory: Path, defaults: str, *arguments: object) -> Command:
+    """The command for a job in jobs/. `defaults` has the format of spark-defaults.conf."""
+    file = write_spark_defaults(directory, defaults)
     # Spark also makes temporary files in its working directory.
     submit: Command = ["env", "-C", directory, SPARK / "bin/spark-submit", "--properties-file", file]
     return [*submit, HERE / f"jobs/{name}.py", *map(str, arguments)]

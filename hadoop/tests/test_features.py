@@ -24,29 +24,18 @@ def test_names_are_stored_as_utf_8(cluster, shell, home, url):
     assert cluster.gfs("cat", f"{home}/größe 😀%20") == "text"
 
 
-def test_symbolic_links_are_followed(cluster, shell, home, url):
-    shell("write", f"{url}/d/a", "text")
-    cluster.gfs("ln", "-s", "d", f"{home}/current")
-    cluster.gfs("ln", "-s", "d/a", f"{home}/link")
-    assert shell("read", f"{url}/link") == shell("read", f"{url}/current/a") == ["text"]
-    assert shell("list", f"{url}/current") == ["a 4"]
-    # Spark reads as many bytes as the listing says.
-    assert shell("list", url) == ["current/", "d/", "link 4"]
+def test_root_is_not_deleted(shell, url):
+    with pytest.raises(JavaError, match="PathIsNotEmptyDirectoryException"):
+        shell("delete-alone", "gfs:///")
+    assert (shell("delete", "gfs:///"), shell("exists", url)) == (["false"], ["true"])
 
 
-def test_deleting_a_link_keeps_its_target(cluster, shell, home, url):
-    shell("write", f"{url}/d/a", "text")
-    cluster.gfs("ln", "-s", "d", f"{home}/current")
-    assert shell("delete", f"{url}/current") == ["true"]
-    assert (shell("list", url), shell("files", url)) == (["d/"], ["a 4"])
-
-
-def test_dangling_link_does_not_break_a_listing(cluster, shell, home, url):
+@pytest.mark.parametrize("command", ["-ls -e", "-count -e"])
+def test_erasure_code_is_named(cluster, shell, home, url, command):
     shell("write", f"{url}/a", "text")
-    cluster.gfs("ln", "-s", "missing", f"{home}/link")
-    assert "a 4" in shell("list", url)
-    with pytest.raises(JavaError, match="FileNotFoundException"):
-        shell("read", f"{url}/link")
+    assert "Replicated" in shell("command", url, command)[1]
+    cluster.gfs("set", home, "code=2+1")
+    assert "2+1" in shell("command", url, command)[1]
 
 
 def test_hard_links_share_appended_data(cluster, shell, home, url):

@@ -4,7 +4,7 @@ from gfs_cluster import GfsCluster
 from programs import CONNECTOR, QUICK_START, java, run, started
 
 
-def test_two_class_loaders_load_the_connector(cluster, url):
+def test_class_loaders_work_together_and_leave_no_threads(cluster, url):
     run(java("ClassLoaders", cluster.settings(), CONNECTOR, f"{url}/a", jars=[]))
 
 

@@ -2,6 +2,7 @@
 
 import re
 import socket
+import subprocess
 from xml.etree import ElementTree
 
 import pytest
@@ -38,6 +39,22 @@ def test_url_without_a_name_means_the_default_cluster(cluster, shell, home, url,
     assert f"{home[1:]}/" in usual("list", cluster.url("", cluster.masters))
 
 
+@pytest.mark.parametrize("namenode", ["127.0.0.1:1", "name_service"])
+def test_authority_of_a_default_hdfs_is_no_master(shell, home, url, namenode):
+    shell("write", f"{url}/a", "text")
+    assert shell.having({"fs.defaultFS": f"hdfs://{namenode}"})("read", f"gfs://{namenode}{home}/a") == [
+        "text"
+    ]
+
+
+def test_printed_settings_name_the_cluster(cluster, shell, home):
+    assert shell("exists", f"gfs://main{home}") == ["true"]
+    assert f"fs.gfs.lake-2.masters {cluster.masters}" in cluster.gfs("hadoop", "config", "--name=lake-2")
+    for name in "", "my_lake", "a b", "lake-", "x" * 64:
+        with pytest.raises(subprocess.CalledProcessError):
+            cluster.gfs("hadoop", "config", f"--name={name}")
+
+
 def test_name_that_file_context_fails_on_is_refused(cluster, shell):
     with pytest.raises(JavaError, match="hyphens"):
         shell.having({"fs.gfs.my_lake.masters": cluster.masters})("list", "gfs://my_lake/")
@@ -61,6 +78,8 @@ def test_several_masters_in_a_url_are_refused(cluster, shell):
         ("fs.gfs.write.buffer", "much", "fs.gfs.write.buffer"),
         ("fs.gfs.token", "secret", "fs.gfs.token.file"),
         ("fs.gfs.locations", "everywhere", "addresses"),
+        ("fs.gfs.links", "hide", "show or follow"),
+        ("fs.gfs.proxy.users", "true", "refuse or share-token"),
         ("fs.gfs.token.file", "/nonexistent/token", "/nonexistent/token"),
     ],
 )

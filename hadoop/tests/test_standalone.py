@@ -7,14 +7,20 @@ from collections import Counter
 
 import pytest
 
+import manual
 from cluster import reserve_ports, wait_until
 from gfs_cluster import GfsCluster
-from programs import QUICK_START, SPARK, run, spark_job, started
+from programs import HERE, QUICK_START, SPARK, started, write_spark_defaults
 from shell import JavaError
 
 HOSTS = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
 FILES = 30
 UID = 1001
+AUTHENTICATION = {
+    "spark.authenticate": "true",
+    "spark.authenticate.secret": "shared",
+    "spark.network.crypto.enabled": "true",
+}
 
 
 @pytest.fixture(scope="module")
@@ -58,8 +64,9 @@ def standalone_spark(directory):
         reservation, port = reserve_ports(1)
         stack.enter_context(reservation)
         url, log = f"spark://127.0.0.1:{port}", directory / "servers.log"
+        options = [f"-D{key}={value}" for key, value in AUTHENTICATION.items()]
         environment = {
-            "SPARK_DAEMON_JAVA_OPTS": " ".join([*QUICK_START, "-Dspark.master.rest.enabled=false"]),
+            "SPARK_DAEMON_JAVA_OPTS": " ".join([*QUICK_START, *options, "-Dspark.master.rest.enabled=false"]),
             "SPARK_LOCAL_DIRS": str(directory),
         }
 
@@ -81,12 +88,11 @@ def standalone_spark(directory):
 
 
 @pytest.fixture(scope="module")
-def job_directory(secured, token_file, tmp_path_factory):
-    """Runs a job, and returns the directory with all of Spark's logs."""
+def job_directory(secured, tmp_path_factory):
+    """Submits a job as the manual does, and returns the directory with all of Spark's logs."""
     directory = tmp_path_factory.mktemp("spark")
     with standalone_spark(directory) as master:
         defaults = f"""{secured.spark_defaults()}
-            spark.hadoop.fs.gfs.token.file {token_file}
             spark.master {master}
             spark.cores.max {len(HOSTS)}
             spark.scheduler.minRegisteredResourcesRatio 1
@@ -99,9 +105,14 @@ def job_directory(secured, token_file, tmp_path_factory):
             spark.eventLog.compress false
             spark.eventLog.rolling.enabled false
         """
-        job = spark_job("scan", directory, defaults, secured.url("/lake/numbers"), FILES)
-        output = run(job, directory / "driver.log")
-    (directory / "driver.out").write_text("\n".join(output))
+        defaults += "".join(f"{key} {value}\n" for key, value in AUTHENTICATION.items())
+        write_spark_defaults(directory, defaults)
+        arguments = f"import sys; sys.argv[1:] = 'gfs:///lake/numbers', {FILES}\n"
+        scan = (HERE / "jobs/scan.py").read_text()
+        (directory / "job.py").write_text(manual.block("SparkSession") + arguments + scan)
+        done = manual.run(manual.block("gfs user add") + manual.block("spark.plugins"), secured, directory)
+    (directory / "driver.out").write_text(done.stdout)
+    assert done.returncode == 0, done.stdout[-4000:]
     return directory
 
 
@@ -124,11 +135,12 @@ def test_tasks_run_where_their_data_is(secured, job_directory):
     assert (local & stored).total() >= 0.9 * FILES, (local, stored)
 
 
-def test_executors_use_a_token_that_no_log_shows(secured, token_file, job_directory):
+def test_executors_use_a_token_that_no_file_or_log_has(secured, job_directory):
     assert len(list(job_directory.glob("*/app-*/*/stderr"))) == len(HOSTS)
+    token_file = job_directory / "job.token"
     token = token_file.read_text().strip()
     files = [file for file in job_directory.rglob("*") if file.is_file()]
-    assert [file for file in files if token.encode() in file.read_bytes()] == []
+    assert [file for file in files if token.encode() in file.read_bytes()] == [token_file]
     assert token not in secured.logs()
     assert {row["owner"] for row in secured.rows("find", "/lake/numbers")} == {UID}
 

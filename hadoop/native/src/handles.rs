@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use crate::failure::{Failure, Result};
 use crate::input::Input;
 use crate::output::Output;
+use crate::runtime::Threads;
 
 pub(crate) enum Object {
     Connection(Gfs),
@@ -32,20 +33,31 @@ impl Object {
     }
 }
 
-static OBJECTS: RwLock<BTreeMap<i64, Arc<Object>>> = RwLock::new(BTreeMap::new());
+struct Row {
+    object: Arc<Object>,
+    /// The object's tasks run there.
+    _threads: Arc<Threads>,
+}
 
-pub(crate) fn add(object: Object) -> i64 {
+static OBJECTS: RwLock<BTreeMap<i64, Row>> = RwLock::new(BTreeMap::new());
+
+pub(crate) fn add(object: Object) -> Result<i64> {
     static NEXT: AtomicI64 = AtomicI64::new(1);
     let handle = NEXT.fetch_add(1, Ordering::Relaxed);
-    OBJECTS.write().insert(handle, Arc::new(object));
-    handle
+    let row = Row { object: Arc::new(object), _threads: Threads::shared()? };
+    OBJECTS.write().insert(handle, row);
+    Ok(handle)
 }
 
 pub(crate) fn find(handle: i64) -> Result<Arc<Object>> {
-    OBJECTS.read().get(&handle).cloned().ok_or_else(|| Failure::other("the stream is closed"))
+    OBJECTS
+        .read()
+        .get(&handle)
+        .map(|row| row.object.clone())
+        .ok_or_else(|| Failure::other("the stream is closed"))
 }
 
 /// Returns the object, so that it is dropped outside the table's lock.
 pub(crate) fn remove(handle: i64) -> Option<Arc<Object>> {
-    OBJECTS.write().remove(&handle)
+    OBJECTS.write().remove(&handle).map(|row| row.object)
 }

@@ -33,7 +33,7 @@ impl Input {
 pub(crate) async fn open(fs: &Gfs, path: &str) -> Result<Reply> {
     let (file, attributes) = fs.open_to_read(path).await?;
     let input = Input { reader: file.seekable_reader().into(), file };
-    Ok(Reply::new().number(handles::add(Object::Input(Box::new(input)))).optional(attributes.length))
+    Ok(Reply::new().number(handles::add(Object::Input(Box::new(input)))?).optional(attributes.length))
 }
 
 fn add_locations(reply: Reply, chunks: &[ChunkLocation]) -> Reply {

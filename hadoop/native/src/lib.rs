@@ -2,6 +2,7 @@
 //!
 //! It offers the SDK's calls to Java threads. The Java classes give them the behaviour of HDFS.
 
+mod accounts;
 mod connection;
 mod failure;
 mod handles;
@@ -9,6 +10,7 @@ mod input;
 mod message;
 mod namespace;
 mod output;
+mod remove;
 mod runtime;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -29,8 +31,9 @@ fn run<'local, T: Default>(
 ) -> T {
     let guarded = |env: &mut Env<'local>| {
         let result = catch_unwind(AssertUnwindSafe(|| {
+            let threads = runtime::Threads::shared()?;
             // The SDK's values start tasks, also when they are dropped.
-            let _context = runtime::shared()?.enter();
+            let _context = threads.enter();
             body(env)
         }));
         let result = result.unwrap_or_else(|_| Err(Failure::bug("a panic, which is on standard error")));
@@ -43,8 +46,13 @@ async fn dispatch(handle: i64, mut arguments: Arguments) -> Result<Reply> {
     match arguments.text()?.as_str() {
         "version" => Ok(Reply::new().text(env!("CARGO_PKG_VERSION"))),
         "connect" => connection::connect(arguments).await,
+        "accountId" => accounts::id(arguments),
+        "accountName" => accounts::name(arguments),
+        "delegate" => connection::delegate(handles::find(handle)?.connection()?, arguments).await,
         "release" => {
-            handles::remove(handle);
+            if let Some(handles::Object::Connection(fs)) = handles::remove(handle).as_deref() {
+                fs.close().await;
+            }
             Ok(Reply::new())
         }
         "unbuffer" => Ok(handles::find(handle)?.input()?.unbuffer().await),

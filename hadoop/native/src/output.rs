@@ -9,6 +9,7 @@ use crate::connection::without_reply;
 use crate::failure::{Failure, Result};
 use crate::handles::{self, Object};
 use crate::message::{Arguments, Reply};
+use crate::namespace::mode_and_group;
 
 pub(crate) struct Output {
     fs: Gfs,
@@ -102,23 +103,23 @@ impl Output {
     }
 }
 
-fn register(fs: &Gfs, file: File, offset: u64, lock: Option<Lock>) -> Reply {
+fn register(fs: &Gfs, file: File, offset: u64, lock: Option<Lock>) -> Result<Reply> {
     let output = Output { fs: fs.clone(), writer: file.writer(offset), file, lock, before_lock: None };
-    Reply::new().number(handles::add(Object::Output(Box::new(output.into())))).number(offset)
+    Ok(Reply::new().number(handles::add(Object::Output(Box::new(output.into())))?).number(offset))
 }
 
 pub(crate) async fn create(fs: &Gfs, path: &str, mut arguments: Arguments) -> Result<Reply> {
-    let (mode, may_replace) = (arguments.number()?, arguments.flag()?);
-    let file = match fs.create(path).mode(mode).await {
+    let (changes, may_replace) = (mode_and_group(&mut arguments)?, arguments.flag()?);
+    let file = match fs.create(path).changes(changes.clone()).await {
         Err(error) if may_replace && error.kind() == ErrorKind::AlreadyExists => {
-            let mut made = fs.write(path, "").fresh().mode(mode).await?;
+            let mut made = fs.write(path, "").fresh().changes(changes).await?;
             // Errors of the file then name its whole path.
             (made.name, made.parent) = (path.to_owned(), None);
             fs.file_from_attributes(&made)?
         }
         created => created?,
     };
-    Ok(register(fs, file, 0, None))
+    register(fs, file, 0, None)
 }
 
 /// Opens a file under its lock, so that its changes land only while the lock is held.
@@ -136,7 +137,7 @@ async fn open_locked(fs: &Gfs, path: &str) -> Result<(File, Lock)> {
 pub(crate) async fn append(fs: &Gfs, path: &str) -> Result<Reply> {
     let (file, lock) = open_locked(fs, path).await?;
     let end = file.len().await?;
-    Ok(register(fs, file, end, Some(lock)))
+    register(fs, file, end, Some(lock))
 }
 
 /// Returns the old length. Never extends the file: the Java side reports that request as an error.

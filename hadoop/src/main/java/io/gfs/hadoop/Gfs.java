@@ -67,9 +67,10 @@ public final class Gfs extends DelegateToFileSystem {
     return fs.listStatusIterator(path);
   }
 
+  /** FileContext's listFiles uses this, and would follow links out of its tree. */
   @Override
   public RemoteIterator<LocatedFileStatus> listLocatedStatus(Path path) throws IOException {
-    return fs.listLocatedStatus(path);
+    return fs.listWithoutLinks(path);
   }
 
   @Override

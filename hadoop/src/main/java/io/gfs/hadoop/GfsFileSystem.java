@@ -36,8 +36,11 @@ import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.io.MultipleIOException;
 import org.apache.hadoop.security.AccessControlException;
 import org.apache.hadoop.security.UserGroupInformation;
+import org.apache.hadoop.security.token.Token;
 import org.apache.hadoop.util.Progressable;
 import org.apache.hadoop.util.functional.RemoteIterators;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /**
  * Hadoop's FileSystem for gfs:// paths. It behaves as HDFS does; docs/use/hadoop.md lists the differences.
@@ -46,6 +49,7 @@ import org.apache.hadoop.util.functional.RemoteIterators;
  */
 public final class GfsFileSystem extends FileSystem {
   static final String SCHEME = "gfs";
+  private static final Logger LOG = LoggerFactory.getLogger(GfsFileSystem.class);
   private static final short REPLICATION_DEFAULT = 3;
   private static final int REPLICATION_MAX = 16;
   private static final List<String> CAPABILITIES = Arrays.asList(CommonPathCapabilities.FS_APPEND,
@@ -53,6 +57,7 @@ public final class GfsFileSystem extends FileSystem {
 
   private final Set<GfsOutputStream> openOutputs = ConcurrentHashMap.newKeySet();
   private URI uri;
+  private Login login;
   private Connection connection;
   private Namespace namespace;
   private volatile Path workingDirectory;
@@ -63,9 +68,10 @@ public final class GfsFileSystem extends FileSystem {
     setConf(configuration);
     Settings settings = new Settings(name, configuration);
     uri = URI.create(SCHEME + "://" + (name.getAuthority() == null ? "/" : name.getRawAuthority()));
-    connection = Connection.of(settings);
-    String user = UserGroupInformation.getCurrentUser().getShortUserName();
-    namespace = new Namespace(connection, new Locations(connection, settings.hosts), user);
+    UserGroupInformation user = UserGroupInformation.getCurrentUser();
+    login = new Login(settings, user);
+    connection = login.connection;
+    namespace = new Namespace(connection, settings, user.getShortUserName());
     workingDirectory = getHomeDirectory();
   }
 
@@ -79,10 +85,20 @@ public final class GfsFileSystem extends FileSystem {
     return uri;
   }
 
-  /** There are no delegation tokens. With a name, Hadoop would look up the URI's authority in DNS. */
   @Override
   public String getCanonicalServiceName() {
-    return null;
+    return login.service();
+  }
+
+  /** Hadoop asks for each job. One that gets no token can still run, with the token files of its machines. */
+  @Override
+  public Token<?> getDelegationToken(String renewer) throws IOException {
+    try {
+      return login.delegate();
+    } catch (Login.Withheld withheld) {
+      LOG.warn("{}: {}", uri, withheld.getMessage());
+      return null;
+    }
   }
 
   @Override
@@ -150,13 +166,34 @@ public final class GfsFileSystem extends FileSystem {
         this::withLocations);
   }
 
+  @Override
+  public RemoteIterator<LocatedFileStatus> listFiles(Path path, boolean recursive) throws IOException {
+    return new FileWalk(this, path, recursive);
+  }
+
+  RemoteIterator<LocatedFileStatus> listWithoutLinks(Path path) throws IOException {
+    return RemoteIterators.filteringRemoteIterator(listLocatedStatus(path), entry -> {
+      if (entry.isSymlink()) {
+        LOG.warn("skipping the symbolic link {}: set fs.gfs.links to follow to enter it", entry.getPath());
+      }
+      return !entry.isSymlink();
+    });
+  }
+
   private LocatedFileStatus withLocations(FileStatus entry) throws IOException {
+    if (entry.isSymlink()) {
+      return withUnknownLocation(entry);
+    }
     try {
       return new LocatedFileStatus(entry, entry.isFile() ? getFileBlockLocations(entry, 0, entry.getLen()) : null);
     } catch (FileNotFoundException | AccessControlException goneOrUnreadable) {
       // One such file must not end the listing.
-      return new LocatedFileStatus(entry, new BlockLocation[] {new BlockLocation(null, null, 0, entry.getLen())});
+      return withUnknownLocation(entry);
     }
+  }
+
+  private static LocatedFileStatus withUnknownLocation(FileStatus entry) {
+    return new LocatedFileStatus(entry, new BlockLocation[] {new BlockLocation(null, null, 0, entry.getLen())});
   }
 
   @Override
@@ -205,7 +242,7 @@ public final class GfsFileSystem extends FileSystem {
   @Override
   public FSDataInputStream open(Path path, int bufferSize) throws IOException {
     Path file = beginRead(path);
-    return new FSDataInputStream(new GfsInputStream(file, connection.callOnExisting("open", file), statistics));
+    return new FSDataInputStream(new GfsInputStream(file, connection, statistics));
   }
 
   @Override
@@ -243,7 +280,7 @@ public final class GfsFileSystem extends FileSystem {
       // Throws unless the file exists.
       namespace.status(file);
     }
-    Object[] arguments = {mode.toShort(), flags.contains(CreateFlag.OVERWRITE)};
+    Object[] arguments = {mode.toShort(), namespace.groupOfNew(file), flags.contains(CreateFlag.OVERWRITE)};
     try {
       return openOutput("create", file, arguments);
     } catch (FileNotFoundException missingParent) {
@@ -269,7 +306,7 @@ public final class GfsFileSystem extends FileSystem {
     } catch (PathIsDirectoryException directory) {
       throw new FileAlreadyExistsException(file + " is a directory");
     }
-    GfsOutputStream stream = new GfsOutputStream(file, Handle.of(opened.number()), openOutputs::remove);
+    GfsOutputStream stream = new GfsOutputStream(file, Handle.of(opened.number(), connection), openOutputs::remove);
     openOutputs.add(stream);
     return new FSDataOutputStream(stream, statistics, opened.number());
   }
@@ -321,13 +358,22 @@ public final class GfsFileSystem extends FileSystem {
     if (owner == null && group == null) {
       throw new IOException("name an owner or a group for " + path);
     }
-    Identity identity = connection.identity;
-    change(path, "owner", identity.ownerId(owner, namespace.user), "group", identity.groupId(group, namespace.user));
+    long uid = connection.identity.ownerId(owner, namespace.user);
+    long gid = connection.identity.groupId(group, namespace.user);
+    // Hadoop's user may have no number. That is no error if the entry is shown with its name already.
+    if (owner != null && uid == Identity.NONE && !getFileStatus(path).getOwner().equals(owner)) {
+      throw Identity.unknown(Accounts.USERS, owner);
+    }
+    if (group != null && gid == Identity.NONE && !getFileStatus(path).getGroup().equals(group)) {
+      throw Identity.unknown(Accounts.GROUPS, group);
+    }
+    change(path, "owner", uid, "group", gid);
   }
 
   @Override
   public void setTimes(Path path, long modifiedMs, long accessedMs) throws IOException {
-    change(path, "modified", modifiedMs, "accessed", accessedMs);
+    // No recursive command sets times, so any link is followed.
+    connection.callOnExisting("change", beginChange(path), true, "modified", modifiedMs, "accessed", accessedMs);
   }
 
   @Override
@@ -347,7 +393,7 @@ public final class GfsFileSystem extends FileSystem {
   }
 
   private void change(Path path, Object... namesAndValues) throws IOException {
-    connection.callOnExisting("change", beginChange(path), namesAndValues);
+    connection.callOnExisting("change", beginChange(path), namespace.followsLinks, namesAndValues);
   }
 
   @Override

@@ -34,10 +34,11 @@ final class GfsInputStream extends FSInputStream
   /** The bytes from {@code position} on. */
   private ByteBuffer buffer = ByteBuffer.allocate(0);
 
-  GfsInputStream(Path path, Message opened, FileSystem.Statistics statistics) throws IOException {
+  GfsInputStream(Path path, Connection connection, FileSystem.Statistics statistics) throws IOException {
     this.path = path;
     this.statistics = statistics;
-    handle = Handle.of(opened.number());
+    Message opened = connection.callOnExisting("open", path);
+    handle = Handle.of(opened.number(), connection);
     fileLength = opened.number();
   }
 

@@ -10,30 +10,59 @@ import java.util.concurrent.ConcurrentHashMap;
 /**
  * An object of the native library: a connection or a stream.
  *
- * <p>Each new handle releases those that the garbage collector has found unreachable. The native methods are not
- * static, so that a handle stays reachable during its calls.
+ * <p>While there are handles, a thread releases those that the garbage collector has found unreachable. The native
+ * methods are not static, so that a handle stays reachable during its calls.
  */
 final class Handle {
   private static final ReferenceQueue<Handle> UNREACHABLE = new ReferenceQueue<>();
   private static final Map<Reference<Handle>, Long> OPEN = new ConcurrentHashMap<>();
+  /** How often the thread looks whether it is still needed. */
+  private static final long IDLE_CHECK_MS = 5000;
+  private static boolean isReleasing;
 
   /** For the calls that need no object. */
-  static final Handle LIBRARY = new Handle(0);
+  static final Handle LIBRARY = new Handle(0, null);
 
   private final long id;
+  /** Stays reachable as long as this handle. */
+  private final Connection connection;
   private final Reference<Handle> reference = new PhantomReference<>(this, UNREACHABLE);
 
-  private Handle(long id) {
+  private Handle(long id, Connection connection) {
     this.id = id;
+    this.connection = connection;
   }
 
-  static Handle of(long id) throws IOException {
-    Handle handle = new Handle(id);
+  static synchronized Handle of(long id, Connection connection) {
+    Handle handle = new Handle(id, connection);
     OPEN.put(handle.reference, id);
-    for (Reference<?> lost = UNREACHABLE.poll(); lost != null; lost = UNREACHABLE.poll()) {
-      release(lost);
+    if (!isReleasing) {
+      Thread thread = new Thread(Handle::releaseUnreachable, "gfs-release");
+      thread.setDaemon(true);
+      thread.setContextClassLoader(null);
+      thread.start();
+      isReleasing = true;
     }
     return handle;
+  }
+
+  private static void releaseUnreachable() {
+    while (keepsReleasing()) {
+      try {
+        Reference<?> lost = UNREACHABLE.remove(IDLE_CHECK_MS);
+        if (lost != null) {
+          release(lost);
+        }
+      } catch (InterruptedException | IOException interrupted) {
+        // A server interrupts the threads of a job that has ended. Its handles still have to be released.
+        Thread.interrupted();
+      }
+    }
+  }
+
+  private static synchronized boolean keepsReleasing() {
+    isReleasing = !OPEN.isEmpty();
+    return isReleasing;
   }
 
   /** May be repeated. */

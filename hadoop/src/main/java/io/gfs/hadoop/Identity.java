@@ -8,19 +8,27 @@ import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 
 /**
- * The user of a connection's token. gfs stores owners as numbers, but MapReduce compares names: so the token's own ids
- * are shown as Hadoop's user, and all others as numbers.
+ * The user of a connection's token, and the names of owners and groups.
+ *
+ * <p>gfs stores numbers, but MapReduce compares an owner with Hadoop's user. So that user's name stands for the token's
+ * own ids, and for no others. All other names are those of this machine.
  */
 final class Identity {
-  private static final long NONE = -1;
+  static final long NONE = -1;
   private static final long ID_MAX = 0xffff_fffeL;
 
+  /** The user's name in the cluster; empty without a token. */
+  final String name;
+  /** Empty unless the token is confined. */
+  private final String directory;
   private final boolean isBoundByModes;
   private final long uid;
   /** The primary group comes first. */
   private final List<Long> groups = new ArrayList<>();
 
   Identity(Message reply) {
+    name = reply.text();
+    directory = reply.text();
     isBoundByModes = reply.flag();
     uid = reply.number();
     for (int left = reply.count(); left > 0; left--) {
@@ -28,20 +36,42 @@ final class Identity {
     }
   }
 
-  String ownerName(long id, String user) {
-    return name(id, uid, user);
+  boolean hasToken() {
+    return !name.isEmpty();
   }
 
-  String groupName(long id, String user) {
-    return name(id, gid(), user);
+  /** Whether the token is that of a plain user, or confined to a directory. */
+  boolean isLimited() {
+    return isBoundByModes || !directory.isEmpty();
   }
 
-  long ownerId(String name, String user) throws IOException {
-    return id(name, uid, user);
+  boolean isConfinedBelow(String path) {
+    return directory.length() > path.length() && directory.startsWith(path.equals("/") ? path : path + "/");
   }
 
-  long groupId(String name, String user) throws IOException {
-    return id(name, gid(), user);
+  /** Whether a new entry can get another group than the user's own. */
+  boolean hasOtherGroups() {
+    return !isBoundByModes || groups.size() > 1;
+  }
+
+  boolean isOtherGroup(long group) {
+    return !isBoundByModes || groups.indexOf(group) > 0;
+  }
+
+  String ownerName(long id, String user) throws IOException {
+    return id != NONE && id == uid ? user : name(Accounts.USERS, id, uid, user);
+  }
+
+  String groupName(long id, String user) throws IOException {
+    return name(Accounts.GROUPS, id, gid(), user);
+  }
+
+  long ownerId(String owner, String user) throws IOException {
+    return id(Accounts.USERS, owner, uid, user);
+  }
+
+  long groupId(String group, String user) throws IOException {
+    return id(Accounts.GROUPS, group, gid(), user);
   }
 
   FsAction rightsOn(FileStatus status, String user) throws IOException {
@@ -52,30 +82,47 @@ final class Identity {
     if (status.getOwner().equals(user)) {
       return mode.getUserAction();
     }
-    return groups.contains(groupId(status.getGroup(), user)) ? mode.getGroupAction() : mode.getOtherAction();
+    for (long group : groups) {
+      if (groupName(group, user).equals(status.getGroup())) {
+        return mode.getGroupAction();
+      }
+    }
+    return mode.getOtherAction();
   }
 
   private long gid() {
     return groups.isEmpty() ? NONE : groups.get(0);
   }
 
-  private String name(long id, long own, String user) {
+  private String name(Accounts accounts, long id, long own, String user) throws IOException {
     if (id == NONE) {
-      return isBoundByModes ? "0" : user;
+      // For the masters, such an entry is root's.
+      return isBoundByModes ? name(accounts, 0, own, user) : user;
     }
-    return id == own ? user : Long.toString(id);
+    String local = accounts.nameOf(id);
+    if (local.isEmpty() || local.equals(user) && hasToken()) {
+      return id == own ? user : Long.toString(id);
+    }
+    return local;
   }
 
-  private static long id(String name, long own, String user) throws IOException {
-    if (name == null) {
+  /** Without a token, Hadoop's user may have no id. It is then shown for the entries that have none. */
+  private long id(Accounts accounts, String text, long own, String user) throws IOException {
+    if (text == null) {
       return NONE;
     }
-    if (name.equals(user)) {
+    if (text.equals(user) && hasToken()) {
       return own;
     }
-    if (!name.matches("[0-9]{1,10}") || Long.parseLong(name) > ID_MAX) {
-      throw new IOException("gfs stores owners and groups as numbers: give the uid or gid of " + name);
+    boolean isNumber = text.matches("[0-9]{1,10}") && Long.parseLong(text) <= ID_MAX;
+    long id = isNumber ? Long.parseLong(text) : accounts.idOf(text);
+    if (id == NONE && !text.equals(user)) {
+      throw unknown(accounts, text);
     }
-    return Long.parseLong(name);
+    return id;
+  }
+
+  static IOException unknown(Accounts accounts, String text) {
+    return new IOException("this machine has no " + accounts.noun + " \"" + text + "\": give the number");
   }
 }

@@ -30,14 +30,24 @@ final class Listing implements RemoteIterator<FileStatus> {
   }
 
   private void fetchPage() throws IOException {
-    Message reply = namespace.connection.call("list", path, after);
+    Message reply = namespace.connection.call("list", path, after, namespace.followsLinks);
     after = reply.text();
     ListedStatus.Page page = new ListedStatus.Page(namespace.locations, path);
     List<FileStatus> fetched = new ArrayList<>();
     for (int left = reply.count(); left > 0; left--) {
-      fetched.add(new ListedStatus(namespace.decodeStatus(Namespace.child(path, reply.text()), reply), page));
+      FileStatus status = namespace.decodeStatus(Namespace.child(path, reply.text()), reply);
+      String link = reply.text();
+      fetched.add(link.isEmpty() ? new ListedStatus(status, page) : asLink(status, link));
     }
     entries = fetched.iterator();
+  }
+
+  /** Spark takes a link for a file. It would skip an empty one, and so silently lose the rows behind the link. */
+  private FileStatus asLink(FileStatus status, String link) {
+    Path target = link.startsWith("/")
+        ? new Path(GfsFileSystem.SCHEME, path.toUri().getAuthority(), link) : Namespace.child(path, link);
+    return new FileStatus(link.length(), false, 1, namespace.connection.chunkBytes, status.getModificationTime(),
+        status.getAccessTime(), status.getPermission(), status.getOwner(), status.getGroup(), target, status.getPath());
   }
 
   @Override

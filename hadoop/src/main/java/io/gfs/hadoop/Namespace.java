@@ -12,7 +12,6 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.PathIOException;
 import org.apache.hadoop.fs.PathIsDirectoryException;
 import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
-import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
 
@@ -25,16 +24,20 @@ final class Namespace {
   /** The mode of the parents that the masters make. */
   private static final int PARENT_MODE = 0755;
   private static final int OWNER_WRITES_AND_ENTERS = 0300;
+  /** The word of HDFS for no erasure code. */
+  private static final String REPLICATED = "Replicated";
 
   final Connection connection;
   final Locations locations;
   /** Hadoop's name for the user. */
   final String user;
+  final boolean followsLinks;
 
-  Namespace(Connection connection, Locations locations, String user) {
+  Namespace(Connection connection, Settings settings, String user) {
     this.connection = connection;
-    this.locations = locations;
     this.user = user;
+    locations = new Locations(connection, settings.hosts);
+    followsLinks = settings.followsLinks;
   }
 
   /** Unlike new Path(directory, name), this takes a name with a colon. */
@@ -44,10 +47,11 @@ final class Namespace {
   }
 
   FileStatus status(Path path) throws IOException {
-    return decodeStatus(path, connection.callOnExisting("status", path));
+    boolean isAboveToken = connection.identity.isConfinedBelow(Connection.text(path));
+    return decodeStatus(path, connection.callOnExisting("status", path, isAboveToken));
   }
 
-  FileStatus decodeStatus(Path path, Message reply) {
+  FileStatus decodeStatus(Path path, Message reply) throws IOException {
     boolean isDirectory = reply.flag();
     long length = reply.number();
     int replication = reply.count();
@@ -73,6 +77,12 @@ final class Namespace {
     return find(path).filter(FileStatus::isDirectory).isPresent();
   }
 
+  /** As on HDFS, a new entry gets its directory's group, if this user may give it. Otherwise Identity.NONE. */
+  long groupOfNew(Path path) throws IOException {
+    long group = connection.identity.hasOtherGroups() ? connection.call("groupAbove", path).number() : Identity.NONE;
+    return connection.identity.isOtherGroup(group) ? group : Identity.NONE;
+  }
+
   /** An existing directory is no error, and keeps its mode. */
   void makeDirectory(Path path, int mode, boolean withParents) throws IOException {
     // Most calls find the directory. A lookup is cheaper than a change, and needs no right to write.
@@ -80,12 +90,13 @@ final class Namespace {
       return;
     }
     int parentMode = mode | OWNER_WRITES_AND_ENTERS;
-    boolean inOneStep = withParents && parentMode == PARENT_MODE;
+    long group = groupOfNew(path);
+    boolean inOneStep = withParents && parentMode == PARENT_MODE && group == Identity.NONE;
     if (withParents && !inOneStep) {
       makeParents(path, parentMode);
     }
     try {
-      connection.call("makeDirectory", path, mode, inOneStep);
+      connection.call("makeDirectory", path, mode, group, inOneStep);
     } catch (FileAlreadyExistsException taken) {
       if (find(path).orElseThrow(() -> belowFile(path)).isFile()) {
         throw taken;
@@ -181,6 +192,9 @@ final class Namespace {
 
   boolean delete(Path path, boolean recursive) throws IOException {
     if (path.isRoot()) {
+      if (!recursive && new Listing(this, path).hasNext()) {
+        throw new PathIsNotEmptyDirectoryException(path.toString());
+      }
       return false;
     }
     try {
@@ -191,42 +205,43 @@ final class Namespace {
     } catch (PathIsNotEmptyDirectoryException notEmpty) {
       // This class takes a path, and has its own message.
       throw new PathIsNotEmptyDirectoryException(path.toString());
-    } catch (AccessControlException denied) {
-      if (!recursive || !isSharedTree(path)) {
-        throw denied;
-      }
-      for (Listing entries = new Listing(this, path); entries.hasNext(); ) {
-        delete(entries.next().getPath(), true);
-      }
-      return delete(path, false);
     }
   }
 
-  /** Whether this user may remove a directory of another one. The masters remove only one's own trees in one step. */
-  private boolean isSharedTree(Path path) throws IOException {
-    FileStatus top = status(path);
-    FileStatus parent = status(path.getParent());
-    return top.isDirectory() && !top.getOwner().equals(user)
-        && connection.identity.rightsOn(parent, user).implies(FsAction.WRITE_EXECUTE)
-        && (!parent.getPermission().getStickyBit() || parent.getOwner().equals(user));
-  }
-
-  /** Space is counted with the directory's replication factor. */
+  /** Space is counted with the directory's replication factor, and includes what a quota counts besides the files. */
   ContentSummary summary(Path path) throws IOException {
     FileStatus status = status(path);
     ContentSummary.Builder summary = new ContentSummary.Builder();
     if (status.isFile()) {
       long length = status.getLen();
+      summary.erasureCodingPolicy(codeOfFile(path));
       return summary.length(length).fileCount(1).spaceConsumed(length * status.getReplication()).build();
     }
     Message usage = connection.callOnExisting("usage", path);
+    summary.erasureCodingPolicy(decodeCode(usage));
     long replicas = usage.number();
     long bytes = usage.number();
+    summary.length(bytes).spaceConsumed((bytes + usage.number()) * replicas);
     long bytesMax = usage.number();
-    summary.length(bytes).spaceConsumed(bytes * replicas).spaceQuota(bytesMax < 0 ? -1 : bytesMax * replicas);
+    summary.spaceQuota(bytesMax < 0 ? -1 : bytesMax * replicas);
     // HDFS counts the directory itself.
     summary.fileCount(usage.number()).directoryCount(usage.number() + 1);
+    // Hadoop subtracts only files and directories from this quota. So the trash and old versions lower the quota.
+    long keptEntries = usage.number();
     long entriesMax = usage.number();
-    return summary.quota(entriesMax < 0 ? -1 : entriesMax + 1).build();
+    return summary.quota(entriesMax < 0 ? -1 : Math.max(entriesMax - keptEntries, 0) + 1).build();
+  }
+
+  private String codeOfFile(Path file) throws IOException {
+    try {
+      return decodeCode(connection.callOnExisting("usage", file.getParent()));
+    } catch (AccessControlException unlistable) {
+      return "unknown";
+    }
+  }
+
+  private static String decodeCode(Message usage) {
+    String code = usage.text();
+    return code.isEmpty() ? REPLICATED : code;
   }
 }

@@ -20,6 +20,8 @@ final class Settings {
   final long writeBufferBytes;
   final String libraryDirectory;
   final Locations.Hosts hosts;
+  final boolean followsLinks;
+  final boolean proxyUsersShareToken;
 
   private final Configuration configuration;
   private final String authority;
@@ -29,7 +31,7 @@ final class Settings {
     // FileSystem takes gfs:/// for the default file system. FileContext must go to the same cluster.
     URI usual = FileSystem.getDefaultUri(configuration);
     URI cluster = uri.getAuthority() == null && GfsFileSystem.SCHEME.equals(usual.getScheme()) ? usual : uri;
-    authority = cluster.getAuthority();
+    authority = isBorrowed(cluster.getAuthority(), usual) ? null : cluster.getAuthority();
     if (configuration.get(key("token")) != null) {
       throw new IOException(key("token")
           + " is refused, because settings reach logs: save the token in a file, and set fs.gfs.token.file");
@@ -49,6 +51,22 @@ final class Settings {
     } catch (IllegalArgumentException unknown) {
       throw refusal("locations", "addresses, names or none");
     }
+    followsLinks = isChosen("links", "show", "follow");
+    proxyUsersShareToken = isChosen("proxy.users", "refuse", "share-token");
+  }
+
+  /** Spark and Hive complete gfs:///path with the authority of the default file system, even if that is HDFS. */
+  private boolean isBorrowed(String name, URI usual) {
+    return name != null && !GfsFileSystem.SCHEME.equals(usual.getScheme()) && name.equals(usual.getAuthority())
+        && configuration.get(PREFIX + name + ".masters") == null;
+  }
+
+  private boolean isChosen(String name, String usual, String other) throws IOException {
+    String value = text(name, usual);
+    if (!value.equalsIgnoreCase(usual) && !value.equalsIgnoreCase(other)) {
+      throw refusal(name, usual + " or " + other);
+    }
+    return value.equalsIgnoreCase(other);
   }
 
   private String findMasters() throws IOException {
