@@ -93,14 +93,20 @@ impl<'a> Target<'a> {
     }
 }
 
-/// The ordinary users. Gateways may not list them, so they know only those that have a key.
+/// The ordinary users. Masters before 0.16.0 don't list them for gateways, which then know only those that have a key.
 async fn known_users(fs: &Gfs) -> Result<Vec<KeyUser>, Error> {
-    match fs.admin().list_users().await {
+    let listed = match fs.admin().list_users().await {
+        Err(error) if failed_with!(error, Denied | NotLoggedIn) => {
+            fs.user_access("/").await.map(|all| all.into_iter().map(|access| access.user).collect())
+        }
+        listed => listed,
+    };
+    match listed {
         Ok(users) => {
             let users = users.into_iter().filter(|user| user.kind == UserKind::User);
             Ok(users.map(|user| KeyUser { name: user.name, uid: user.uid }).collect())
         }
-        Err(error) if failed_with!(error, Denied | NotLoggedIn) => {
+        Err(error) if failed_with!(error, Denied | NotLoggedIn | NotUpgraded) => {
             let mut keys: Vec<_> = access_keys::list(fs).try_collect().await?;
             keys.sort_by_key(|key| std::cmp::Reverse(key.created));
             Ok(keys.into_iter().filter_map(|key| key.user).collect())
@@ -118,8 +124,8 @@ async fn find_lender(fs: &Gfs, target: Target<'_>) -> Result<Option<String>, Pol
     let user = known_users(fs).await?.into_iter().find(|user| user.uid == owner);
     user.map(|user| Some(user.name)).ok_or_else(|| {
         PolicyError::Malformed(format!(
-            "an Allow lends the rights of the bucket's owner, but no user with a key has the uid {owner}: \
-             `gfs key create --user NAME` makes a key, `gfs chown root {}` changes the owner",
+            "an Allow lends the rights of the bucket's owner, but no user has the uid {owner}: \
+             `gfs user add NAME --uid {owner}` adds one, `gfs chown root {}` changes the owner",
             target.path
         ))
     })
@@ -138,7 +144,7 @@ async fn find_principals(fs: &Gfs, rules: &Policy) -> Result<BTreeMap<String, u3
             found.insert(name.clone(), user.uid);
         } else if access_keys::find_even_if_expired(fs, name).await?.is_none() {
             return Err(PolicyError::Malformed(format!(
-                "the principal {name:?} is neither a key nor a user who has one: `gfs key list` shows both"
+                "the principal {name:?} is neither a key nor a user: `gfs key list` and `gfs user list` show them"
             )));
         }
     }

@@ -11,7 +11,7 @@ use crate::lookup::permissions::{self, DataUse};
 use crate::lookup::read;
 use crate::metadata::directory_sums;
 use crate::metadata::quota;
-use crate::schema::command::RELEASED_QUOTA_LEVEL;
+use crate::schema::command::{RELEASED_QUOTA_LEVEL, SHARING_LEVEL};
 use crate::schema::format::{self, Entry, Place, TrashRecord};
 use crate::schema::reply::{Applied, Limit, Rejected};
 use crate::schema::table::Table;
@@ -34,6 +34,11 @@ pub(crate) fn hold_file(
     }
     // Refuse a deleted file that has expired: garbage collection may have removed some of its chunks already.
     if !may_be_held(change, &entry)? {
+        return Err(Rejected::NoSuchEntry { entry: file });
+    }
+    // The cut of a large snapshot makes its top entry anew, without holders.
+    let is_unfinished = read::running_snapshot(change.view())?.is_some_and(|build| build.root == file);
+    if is_unfinished && change.level() >= SHARING_LEVEL {
         return Err(Rejected::NoSuchEntry { entry: file });
     }
     let mut holders = 0;

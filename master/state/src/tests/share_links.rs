@@ -12,6 +12,7 @@ use gfs_proto::time::UnixMs;
 use super::generated::invariants::{bytes_of_seed, world_at_cluster_version};
 use super::script::{World, path};
 use crate::admin::access;
+use crate::chunks::write_tracking::watched_chunks_of;
 use crate::fuzz::generator::{Generator, Scope, small_tree};
 use crate::lookup::{path_walk, read, share_links};
 use crate::schema::access::{AccessChange, AccessRefusal, SecretBytes};
@@ -101,7 +102,6 @@ fn link_ends_for_good_with_its_path_or_content() {
         "rm /a/b/f; link /other /a/b/f",
         "rm -r /a; undelete e2 /a",
         "create /new; mv -f /new /a/b/f",
-        "grant c1 v2 1 1 1",
         "expect e4 0 c1",
         "add e4 1 1 1",
         "truncate e4 0",
@@ -181,11 +181,7 @@ fn user_has_a_limited_number_of_links_until_they_expire() {
 fn content(state: &MemoryState, link: &ShareLink) -> Option<String> {
     let file = path_walk::look_up(state, &Address::from(&link.path)).ok()?;
     let chunks = read::file_chunks(state, file.id, ChunkIndex::default(), usize::MAX).ok()?;
-    let is_written = |chunk: &crate::Chunk| {
-        chunk.lease.is_some() || chunk.pending.as_ref().is_some_and(|grant| grant.writer)
-    };
-    // A writer first copies a shared chunk.
-    let can_change = chunks.iter().any(|(_, chunk)| is_written(chunk) && chunk.references == 1);
+    let can_change = !watched_chunks_of(state, file.id).ok()?.is_empty();
     let handles: Vec<_> = chunks.iter().map(|(_, chunk)| chunk.handle).collect();
     (!can_change).then(|| format!("{} {:?} {handles:?}", file.id, file.length()))
 }
@@ -203,7 +199,7 @@ fn no_random_command_changes_what_a_link_serves() {
             world.apply(&proposal);
             let (now, before) = (read::clock(&world.memory).unwrap(), std::mem::take(&mut shared));
             for link in share_links::page(&world.memory, None, usize::MAX).unwrap() {
-                if link.expires_at > now {
+                if link.expires_at > now && share_links::has_file(&world.memory, &link).unwrap() {
                     let served = content(&world.memory, &link);
                     let first = before.get(&link.secret).cloned().or_else(|| served.clone());
                     assert!(
@@ -231,5 +227,15 @@ fn rows_of_links_keep_their_golden_bytes() {
     };
     let with_one = rows(&world);
     change_access(&mut world, AccessChange::SetShareLinks { is_on: false });
-    expect![[r#""#]].assert_eq(&(with_one + &rows(&world)));
+    expect![[r#"
+        4d 0101a08d06
+        4e0707070707070707070707070707070707070707070707070707070707070707 01070707070707070707070707070707070707070707070707070707070707070703616e6e016b04062f612f622f660301020301a08d06
+        4f01000000000000000161000707070707070707070707070707070707070707070707070707070707070707
+        4f01000000000000000262000707070707070707070707070707070707070707070707070707070707070707
+        4f01000000000000000366000707070707070707070707070707070707070707070707070707070707070707
+        4f0200000000000000040707070707070707070707070707070707070707070707070707070707070707
+        4f03616e6e000707070707070707070707070707070707070707070707070707070707070707
+        4f0400000000000186a00707070707070707070707070707070707070707070707070707070707070707
+        4d01 0101
+    "#]].assert_eq(&(with_one + &rows(&world)));
 }

@@ -31,7 +31,7 @@
 /// - 20: tags 131 and 132. Directories can have an erasure code, and chunks can have shards
 /// - 21: tags 133 to 135. Final reports, replication changes, grants, snapshots and `ReplaceLost` check more
 /// - 22: tags 136 and 137, and the changes of access from tag 15 on. Commands end share links, and close what enters a
-///   private directory
+///   private directory. `Hold` refuses an unfinished snapshot
 pub const LEVEL: u32 = 22;
 
 /// From this cluster version on, there are share links, private directories and disabled users.

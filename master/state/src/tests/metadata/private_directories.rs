@@ -14,7 +14,7 @@ const ARRIVALS: [(&str, u32); 10] = [
     ("mv /open /private/new", 0o755),
     ("create /private/upload; move /private/upload /private/new mode=666", 0o666),
     ("snapshot /open /private/new", 0o755),
-    ("open 1; begin /open /private/new 13:1; build e5 9", 0o755),
+    ("open 1; begin /open /private/new 13:1; build e5 9; build e5 9", 0o755),
     ("rm -r /open; undelete e3 /private/new", 0o755),
 ];
 

@@ -314,3 +314,11 @@ fn large_file_is_copied_in_steps() {
         "#]],
     );
 }
+
+#[test]
+fn unfinished_copy_of_a_file_is_not_held() {
+    let mut world = crate::tests::generated::invariants::world_at_cluster_version(22);
+    world.run_lines("open 1; create /f; begin /f /copy 8:1");
+    assert_eq!(world.line("hold e3 k8"), "rejected: e3: not found");
+    world.run_lines("build e3 9; build e3 9; hold e3 k8; stat /copy");
+}
