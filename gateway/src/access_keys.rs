@@ -7,6 +7,7 @@
 //! Older gateways ignore policies. So the first `Deny` moves all keys to `HIDDEN_DIRECTORY`, and puts a file in the
 //! place of [`DIRECTORY`]. Older programs then find no key, and can't make one.
 
+pub(crate) mod root_record;
 mod storing;
 
 use std::fmt;

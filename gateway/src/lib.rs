@@ -24,7 +24,6 @@ mod notification_rules;
 pub mod object_metadata;
 mod operations;
 mod policy;
-pub mod private_buckets;
 pub mod public_access;
 pub mod readers;
 pub mod root_key;
@@ -52,6 +51,7 @@ pub use crate::config::{CertificateSource, Config, CorsDefault, TlsVersion};
 pub use crate::http::https::{tls_from_files, tls_from_source};
 pub use crate::mapping::object_paths::is_bucket_name;
 pub use crate::policy::network::Network;
+pub use crate::storage::private_buckets;
 
 use crate::auth::access_check::{Authorizer, KeyCache, RequestCheck};
 use crate::auth::bucket_domains::BucketDomains;

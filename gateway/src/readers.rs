@@ -168,12 +168,12 @@ impl Name {
 
     fn find_for_user(&self, name: &str) -> Option<Finding> {
         let access = self.users.iter().find(|access| access.user.name == name)?;
-        Some(if access.can_read_now() {
-            Finding::yes(&access.reason)
-        } else if access.user.is_disabled {
+        Some(if access.user.is_disabled {
             Finding::no("is disabled")
         } else if access.user.expires.is_some_and(|date| date <= SystemTime::now()) {
             Finding::no("has a token that has expired")
+        } else if access.may_read {
+            Finding::yes(&access.reason)
         } else {
             Finding::no(&access.reason)
         })

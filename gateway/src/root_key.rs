@@ -2,20 +2,15 @@
 //!
 //! It is an ordinary key that may write `/`. The reserved directory names it, so that the next root key revokes it.
 
-use gfs_client::fs::{At, Cause, Changes, Error, Gfs, New, Result};
+use gfs_client::fs::{At, Cause, Error, Gfs, Result};
 use gfs_proto::path::FilePath;
 use ring::digest::{SHA256, digest};
 
+use crate::access_keys::root_record::{record_id, recorded_id};
 use crate::access_keys::{self, Grant, Key, NewKey};
 use crate::error::failed_with;
 use crate::mapping::object_paths::{UPLOADS, is_bucket_name};
-use crate::mapping::stored_metadata::{decode_record, encode_record};
 use crate::storage::guarded_buckets::has_deny;
-
-/// Not the directory of the keys, which the first `Deny` of a policy replaces.
-const DIRECTORY: &str = "/.gfs";
-/// The extended attribute of [`DIRECTORY`] with the id of the root key.
-const RECORD: &str = "trusted.gfs.root-key";
 
 /// The root key; `None` if there never was one, or it was removed.
 pub async fn find(fs: &Gfs) -> Result<Option<Key>> {
@@ -75,17 +70,8 @@ pub async fn replace(fs: &Gfs, id: &str, secret: &str) -> Result<()> {
             removed => removed?,
         }
     }
-    fs.make(DIRECTORY, New::directory().parents()).await?;
-    fs.change(DIRECTORY, Changes::new().extended(RECORD, encode_record(&id))).await?;
+    record_id(fs, id).await?;
     let everything = Grant { path: "/".to_owned(), write: true };
     let new = NewKey { grants: vec![everything], ..NewKey::default() };
     access_keys::create_with_any_secret(fs, id, secret, new).await.map(drop)
-}
-
-pub(crate) async fn recorded_id(fs: &Gfs) -> Result<Option<String>> {
-    match fs.attributes_with_extended(DIRECTORY, &[RECORD]).await {
-        Ok(directory) => Ok(decode_record(&directory, RECORD)),
-        Err(error) if failed_with!(error, NotFound) => Ok(None),
-        Err(error) => Err(error),
-    }
 }

@@ -14,7 +14,6 @@ use super::{
 use crate::error::{failed_with, retry_on_conflict};
 use crate::mapping::stored_metadata::encode_record;
 use crate::policy::document::{self, Subject};
-use crate::root_key;
 
 const GRANTS_MAX: usize = 100;
 /// As in MinIO.
@@ -307,7 +306,7 @@ async fn replace_record(fs: &Gfs, file: &KeyFile, record: KeyRecord) -> Result<O
 /// The web UI gives the root key all buckets, whatever its record says, and `gfs single` would restore its secret.
 async fn check_root_key_keeps_rights(fs: &Gfs, id: &str, old: &KeyRecord, new: &KeyRecord) -> Result<()> {
     let is_only_date = *new == KeyRecord { expires_ms: new.expires_ms, ..old.clone() };
-    if is_only_date || root_key::recorded_id(fs).await?.as_deref() != Some(id) {
+    if is_only_date || super::root_record::recorded_id(fs).await?.as_deref() != Some(id) {
         return Ok(());
     }
     Err(Cause::bad_argument(format!(

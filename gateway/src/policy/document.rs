@@ -351,7 +351,8 @@ fn parse_conditions(json: &Json) -> Result<Vec<Condition>> {
 }
 
 fn parse_condition(operator: &str, name: &str, values: &[&str]) -> Result<Condition> {
-    let Some(&(key, _)) = ConditionKey::NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name))
+    let Some(&(key, usual_name)) =
+        ConditionKey::NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name))
     else {
         let known = ConditionKey::NAMES.map(|(_, name)| name).join(", ");
         return Err(Unsupported(format!("the condition key {name:?} is not supported, only {known}")));
@@ -392,6 +393,6 @@ fn parse_condition(operator: &str, name: &str, values: &[&str]) -> Result<Condit
             )));
         }
     };
-    let text = format!("{name} {operator} {}", values.join(", "));
+    let text = format!("{usual_name} {operator} {}", values.join(", "));
     Ok(Condition { key, test, is_negated: plain.contains("Not"), if_exists: plain != operator, text })
 }

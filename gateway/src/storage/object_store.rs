@@ -17,9 +17,9 @@ use crate::mapping::stored_metadata::{
     random_id,
 };
 use crate::mapping::versions::NewLock;
-use crate::private_buckets;
 use crate::storage::confinement::Confinement;
 use crate::storage::guarded_buckets::GuardedBuckets;
+use crate::storage::private_buckets;
 use crate::transfer::memory_pool::MemoryPool;
 use crate::transfer::upload::{LengthReport, UploadBody, read_body_into_memory, write_body_to_file};
 

@@ -90,6 +90,10 @@ pub(super) async fn send_file(
         Ok(head) => head,
         Err(refusal) => return Ok(refusal.map(whole_body)),
     };
+    // Opening checks no right to read, and after the head a refusal could only cut the download.
+    if !head.body().is_empty() {
+        file.read_at(head.body().start, 1).await.map_err(refusal_of)?;
+    }
     Ok(head.map(|range| {
         let (reader, sent) = (file.reader_within(range.clone()), DefaultHasher::new());
         let download = Download { fs: fs.clone(), file, seen, range, reader, sent };

@@ -1,6 +1,6 @@
 //! Share links, private directories, and what each user may read.
 //!
-//! <!-- May use: nothing beside it. -->
+//! May use: `connect`, `error`.
 
 mod links;
 mod readers;

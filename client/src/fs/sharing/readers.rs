@@ -1,7 +1,5 @@
 //! Private directories, and what each user may read.
 
-use std::time::SystemTime;
-
 use gfs_transport::leader::Master;
 use gfs_types::access::{PRIVATE_ATTRIBUTE, PRIVATE_ON};
 use gfs_types::pb;
@@ -21,15 +19,6 @@ pub struct UserAccess {
     pub may_enter: bool,
     /// The rest of a sentence that begins with the user's name, such as "is in its group 2000 (mode 750)".
     pub reason: String,
-}
-
-impl UserAccess {
-    /// Whether the user may read, and is neither disabled nor expired.
-    pub fn can_read_now(&self) -> bool {
-        self.may_read
-            && !self.user.is_disabled
-            && self.user.expires.is_none_or(|date| date > SystemTime::now())
-    }
 }
 
 impl Gfs {

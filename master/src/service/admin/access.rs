@@ -86,7 +86,8 @@ impl pb::access_server::Access for Service {
                 monitors = policy.monitors.clone();
             }
             let own = access::user(&self.node.view(), &caller.name).map_err(Error::from)?;
-            user_expires_ms = own.map(|row| row.user.expires.map_or(0, UnixMs::raw));
+            // 0 stands for no date.
+            user_expires_ms = own.map(|row| row.user.expires.map_or(0, |date| date.raw().max(1)));
             user = Some(User::clone(&caller).into());
         }
         let contact = Some(self.access.contact(settings.as_deref()));

@@ -189,7 +189,7 @@ fn content(state: &MemoryState, link: &ShareLink) -> Option<String> {
 #[test]
 fn no_random_command_changes_what_a_link_serves() {
     let (mut made, mut ended) = (0, 0);
-    for seed in 0..150 {
+    for seed in 0..300 {
         let mut world = world_at_cluster_version(LEVEL.into());
         add_ann(&mut world);
         let bytes = bytes_of_seed(seed);
