@@ -57,7 +57,10 @@ def test_recursive_command_stays_in_its_tree(cluster, shell, home, url, command,
     status, output = shell("command", f"{url}/{top}", command)
     assert state("private", "private/pay") == outside
     if command == "-rm -r":
-        assert (status, shell("files", url)) == ("0", ["pay 6"])
+        assert shell("files", url) == ["pay 6"]
+        # Hadoop removes the matches one by one, and `c` leads nowhere once `a` is gone.
+        missing = [line for line in output.splitlines() if "public/c" in line and "rm:" in line]
+        assert (status, len(missing)) == (("0", 0) if top == "public" else ("1", 1)), output
     else:
         assert state("public/rows") != inside
         assert (status, "leads out of its directory" in output) == ("1", True), output
