@@ -1,7 +1,7 @@
 //! The settings of a bucket as plain values, for programs that set them without S3. They pass the same checks as
 //! requests do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_client::fs::{Attributes, Gfs};
 use s3s::S3Error;
@@ -15,7 +15,7 @@ use crate::access_keys::{self, KeyUser};
 use crate::lifecycle::{FilterForm, Lifecycle, Rule, s3_form};
 use crate::operations::tagging::{BUCKET_TAGS_MAX, validate_tags};
 use crate::policy::condition::ConditionKey;
-use crate::policy::document::{self, RESOURCE_PREFIX, Subject};
+use crate::policy::document::{self, KEY_PRINCIPAL_PREFIX, RESOURCE_PREFIX, Subject};
 use crate::policy::statement::Statement;
 use crate::policy::stored::{BucketPolicy, PolicyRecord, PublicAccessBlock};
 use crate::public_access::{self, PolicyError, Target};
@@ -48,11 +48,13 @@ pub struct CorsRule {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Configuration {
-    /// The JSON of the policy, without each `Allow` that a change of the owner or the mode has turned off.
+    /// The JSON of the policy, without what is off because the owner, the mode or a principal has changed.
     pub policy: String,
+    /// Whether the stored policy has an `Allow`, even one that is off.
+    pub has_stored_allow: bool,
     /// The whole policy, if it is for the public but a `chmod` has hidden the bucket.
     pub hidden_policy: Option<String>,
-    /// The uids that the users in the policy had when it was stored.
+    /// The uids of the users in the policy.
     pub policy_users: BTreeMap<String, u32>,
     pub block: Block,
     pub cors: Vec<CorsRule>,
@@ -61,6 +63,19 @@ pub struct Configuration {
     pub lifecycle_user: Option<KeyUser>,
     pub tags: BTreeMap<String, String>,
     pub is_encrypted: bool,
+}
+
+/// The ordinary users of a cluster with their uids, and the ids of its keys.
+#[derive(Clone, Debug, Default)]
+pub struct Principals {
+    pub users: BTreeMap<String, u32>,
+    pub keys: BTreeSet<String>,
+}
+
+impl Principals {
+    fn has_user(&self, name: &str, uid: u32) -> bool {
+        self.users.get(name) == Some(&uid)
+    }
 }
 
 /// A new value for one setting. An empty value removes the setting.
@@ -78,8 +93,12 @@ pub enum Setting {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct PolicyNeeds {
-    /// Each must be the name of an ordinary user, or the id of a key.
-    pub principals: Vec<String>,
+    /// The principals of each `Allow`. Each must be the name of an ordinary user, or the id of a key.
+    pub allowed: Vec<String>,
+    /// Those among them that must be keys.
+    pub allowed_keys: Vec<String>,
+    /// The principals of each `Deny`. They may be gone: a later one of the same name is denied too.
+    pub denied: Vec<String>,
     /// An `Allow` lends the rights of the bucket's owner, who must be root or an ordinary user.
     pub has_allow: bool,
     pub has_allow_for_everybody: bool,
@@ -98,8 +117,14 @@ pub fn check_key_policy(text: &str) -> Result<(), String> {
 
 pub fn check_bucket_policy(bucket: &str, text: &str) -> Result<PolicyNeeds, String> {
     let rules = document::parse_new(text, Subject::Bucket(bucket)).map_err(|refusal| refusal.to_string())?;
+    let named = |is_deny: bool| -> Vec<String> {
+        let statements = rules.statements.iter().filter(|statement| statement.is_deny() == is_deny);
+        statements.flat_map(Statement::named_principals).cloned().collect()
+    };
     let needs = PolicyNeeds {
-        principals: rules.principals().cloned().collect(),
+        allowed: named(false),
+        allowed_keys: named(false).into_iter().filter(|name| rules.names_as_key(name)).collect(),
+        denied: named(true),
         has_allow: rules.has_allow(),
         has_allow_for_everybody: rules.statements.iter().any(Statement::is_allow_for_everybody),
         is_public: rules.is_public(),
@@ -232,16 +257,58 @@ fn is_hidden(directory: &Attributes, policy: &BucketPolicy) -> bool {
         && !Audience::everybody(Some(&policy.record)).passes_bucket(directory, Right::Search)
 }
 
-fn policy_in_force(name: &str, directory: &Attributes, policy: &BucketPolicy) -> String {
-    let text = policy.text_for(name);
-    let has_same_owner = policy.record.owner == directory.owner.unwrap_or(0);
-    let is_hidden = is_hidden(directory, policy);
-    let is_in_force = |(written, parsed): &(Value, &Statement)| {
-        is_deny(written) || (has_same_owner && !(is_hidden && parsed.is_allow_for_everybody()))
+/// The `Allow` for those of its principals that it still applies to; `None` if there is none.
+fn for_present_principals(
+    mut written: Value,
+    parsed: &Statement,
+    policy: &BucketPolicy,
+    present: &Principals,
+) -> Option<Value> {
+    let spelled = |name: &String| match policy.record.users.get(name) {
+        // Guard later_user: a copy of the policy must not give a later user the rights of a removed one.
+        Some(uid) => present.has_user(name, *uid).then(|| name.clone()),
+        None if !present.keys.contains(name) => None,
+        None if present.users.contains_key(name) && !policy.rules.names_as_key(name) => {
+            Some(format!("{KEY_PRINCIPAL_PREFIX}{name}"))
+        }
+        None => Some(name.clone()),
     };
-    let statements = statements_of(&text).into_iter().zip(&policy.rules.statements);
-    let kept: Vec<Value> = statements.filter(is_in_force).map(|(written, _)| written).collect();
-    if kept.len() == policy.rules.statements.len() { text } else { document_of(&kept) }
+    let names: Vec<String> = parsed.named_principals().iter().filter_map(spelled).collect();
+    if names == parsed.named_principals() {
+        return Some(written);
+    }
+    let as_written = |name: String| {
+        if policy.rules.names_as_key(&name) { format!("{KEY_PRINCIPAL_PREFIX}{name}") } else { name }
+    };
+    let names: Vec<String> = names.into_iter().map(as_written).collect();
+    let fields = written.as_object_mut().filter(|_| !names.is_empty())?;
+    fields.retain(|name, _| !name.eq_ignore_ascii_case("Principal"));
+    fields.insert("Principal".to_owned(), json!({"AWS": names}));
+    Some(written)
+}
+
+fn policy_in_force(
+    name: &str,
+    directory: &Attributes,
+    policy: &BucketPolicy,
+    present: &Principals,
+) -> String {
+    let (text, record) = (policy.text_for(name), &policy.record);
+    let has_lender = record.owner == directory.owner.unwrap_or(0)
+        && record.lender.as_ref().is_none_or(|lender| present.has_user(lender, record.owner));
+    let is_hidden = is_hidden(directory, policy);
+    let in_force = |(written, parsed): (&Value, &Statement)| {
+        if parsed.is_deny() {
+            Some(written.clone())
+        } else if has_lender && !(is_hidden && parsed.is_for_everybody()) {
+            for_present_principals(written.clone(), parsed, policy, present)
+        } else {
+            None
+        }
+    };
+    let all = statements_of(&text);
+    let kept: Vec<Value> = all.iter().zip(&policy.rules.statements).filter_map(in_force).collect();
+    if kept == all { text } else { document_of(&kept) }
 }
 
 /// Whether a policy can publish a bucket with this mode: its group, or the others, must be able to enter it.
@@ -258,8 +325,11 @@ async fn prepare_policy(
     let rules = document::parse_new(text, Subject::Bucket(path.rsplit('/').next().unwrap_or_default()))?;
     let mut open = directory.clone();
     open.mode |= Right::Search as u32;
+    // The principals of a `Deny` need not exist.
+    let mut allows = rules.clone();
+    allows.statements.retain(|statement| !statement.is_deny());
     let mut record =
-        public_access::prepare(fs, Target { path, directory: &open }, text, &rules).await?.record;
+        public_access::prepare(fs, Target { path, directory: &open }, text, &allows).await?.record;
     let is_for_everybody = rules.statements.iter().any(Statement::is_allow_for_everybody);
     record.set_publishes_closed_bucket(is_for_everybody && !others_may(directory, Right::Search));
     if rules.has_deny() {
@@ -268,20 +338,31 @@ async fn prepare_policy(
     Ok(record.try_into()?)
 }
 
-pub async fn read(fs: &Gfs, name: &str, directory: &Attributes) -> Result<Configuration, SettingsError> {
+/// Leaves out what is off because its user or key is gone.
+pub async fn read(
+    fs: &Gfs,
+    name: &str,
+    directory: &Attributes,
+    present: &Principals,
+) -> Result<Configuration, SettingsError> {
     let settings = settings::read(fs, directory.id).await?;
     let PublicAccessBlock { block_acls, ignore_acls, block_policy, restrict } =
         settings.public_access_block.unwrap_or_default();
-    let lifecycle = settings.lifecycle.unwrap_or_default();
-    let policy = settings.policy.as_ref().map(|policy| policy_in_force(name, directory, policy));
+    let has_user =
+        |it: &Lifecycle| it.user.as_ref().is_none_or(|user| present.has_user(&user.name, user.uid));
+    let lifecycle = settings.lifecycle.filter(has_user).unwrap_or_default();
+    let mut policy_users = settings.policy.as_ref().map(|it| it.record.users.clone()).unwrap_or_default();
+    policy_users.retain(|name, uid| present.has_user(name, *uid));
+    let policy = settings.policy.as_ref().map(|policy| policy_in_force(name, directory, policy, present));
     Ok(Configuration {
         policy: policy.unwrap_or_default(),
+        has_stored_allow: settings.policy.as_ref().is_some_and(|policy| policy.rules.has_allow()),
         hidden_policy: settings
             .policy
             .as_ref()
             .filter(|it| is_hidden(directory, it))
             .map(|it| it.text_for(name)),
-        policy_users: settings.policy.map(|policy| policy.record.users).unwrap_or_default(),
+        policy_users,
         block: Block { block_acls, ignore_acls, block_policy, restrict },
         cors: settings.cors.into_iter().flat_map(CorsRules::into_s3).map(from_s3_cors).collect(),
         lifecycle: lifecycle.rules.into_iter().map(in_usual_form).collect(),

@@ -140,7 +140,7 @@ async fn find_principals(fs: &Gfs, rules: &Policy) -> Result<BTreeMap<String, u3
     let users = if is_open { Vec::new() } else { known_users(fs).await? };
     let mut found = BTreeMap::new();
     for name in names {
-        if let Some(user) = users.iter().find(|user| user.name == *name) {
+        if let Some(user) = users.iter().find(|user| user.name == *name && !rules.names_as_key(name)) {
             found.insert(name.clone(), user.uid);
         } else if access_keys::find_even_if_expired(fs, name).await?.is_none() {
             return Err(PolicyError::Malformed(format!(

@@ -239,7 +239,7 @@ fn notes_on(path: &str, real_path: &str, entry: &Attributes) -> Vec<String> {
         ));
     }
     notes.push(
-        "A key also reads this through a symbolic link in another bucket: ask for the path of that link."
+        "If another bucket has a symbolic link to this, its keys may read it too: ask for the path of that link."
             .to_owned(),
     );
     notes

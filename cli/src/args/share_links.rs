@@ -28,7 +28,7 @@ pub(crate) struct ShareList {
 
 #[derive(Args, Debug)]
 pub(crate) struct ShareRevoke {
-    /// Ids of the links, as `gfs share list` shows them
+    /// Ids of the links, as `gfs share list` shows them, or their URLs
     #[arg(required = true)]
     pub(crate) ids: Vec<String>,
     #[command(flatten)]

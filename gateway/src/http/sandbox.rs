@@ -108,10 +108,12 @@ mod tests {
 
     use super::*;
 
+    type Headers<'a> = &'a [(&'a str, &'a str)];
+
     #[test]
     fn only_hosts_that_are_surely_elsewhere_run_scripts() {
         let (own, shared) = (Some("https://ui.test"), Some("https://ui.test/gfs/"));
-        let cases: [(Option<&str>, &[(&str, &str)], bool); 17] = [
+        let cases: [(Option<&str>, Headers<'_>, bool); 17] = [
             (None, &[("host", "ui.test")], false),
             (None, &[("host", "ui.test"), ("cookie", "a=b; gfs-web-ui=1")], true),
             (None, &[("host", "ui.test"), ("cookie", "a=gfs-web-ui=1")], false),

@@ -158,8 +158,9 @@ fn parse_statement(json: &Json, number: usize, subject: Subject<'_>) -> Result<S
             _ => return Err(Malformed(format!("{name:?} is no element of a statement"))),
         }
     }
+    let mut key_principals = Vec::new();
     let principals = match (subject, field("Principal")) {
-        (Subject::Bucket(_), _) => parse_principals(required("Principal")?)?,
+        (Subject::Bucket(_), _) => parse_principals(required("Principal")?, &mut key_principals)?,
         (Subject::Key, None) => Principals::Everybody,
         (Subject::Key, Some(_)) => {
             return Err(Malformed("the policy of a key has no Principal: leave it out".to_owned()));
@@ -179,6 +180,7 @@ fn parse_statement(json: &Json, number: usize, subject: Subject<'_>) -> Result<S
         name,
         effect,
         principals,
+        key_principals,
         actions: Actions::NONE,
         resources: resources.collect::<Result<_>>()?,
         conditions: field("Condition").map(parse_conditions).transpose()?.unwrap_or_default(),
@@ -198,7 +200,10 @@ fn parse_statement(json: &Json, number: usize, subject: Subject<'_>) -> Result<S
     Ok(statement)
 }
 
-fn parse_principals(json: &Json) -> Result<Principals> {
+/// Stands before the id of a key that has the name of a user. Older gateways read the rest as any principal.
+pub(crate) const KEY_PRINCIPAL_PREFIX: &str = "arn:aws:iam::key:user/";
+
+fn parse_principals(json: &Json, keys: &mut Vec<String>) -> Result<Principals> {
     let listed = match json {
         Json::Text(_) | Json::List(_) => json,
         Json::Object(_) => match fields(json, "Principal")? {
@@ -222,6 +227,7 @@ fn parse_principals(json: &Json) -> Result<Principals> {
                 "the principal {text:?} is not supported: name a user, the id of a key, or \"*\""
             ))
         })?;
+        keys.extend(text.strip_prefix(KEY_PRINCIPAL_PREFIX).map(str::to_owned));
         names.push(name.to_owned());
     }
     Ok(if names.iter().any(|name| name == "*") { Principals::Everybody } else { Principals::Named(names) })

@@ -20,6 +20,8 @@ pub(crate) struct Statement {
     pub(crate) name: String,
     pub(super) effect: Effect,
     pub(super) principals: Principals,
+    /// The principals that are written as keys, even if a user has the same name.
+    pub(super) key_principals: Vec<String>,
     pub(super) actions: Actions,
     /// Without `arn:aws:s3:::`.
     pub(super) resources: Vec<Pattern>,
@@ -29,6 +31,10 @@ pub(crate) struct Statement {
 impl Statement {
     pub(crate) fn is_for_everybody(&self) -> bool {
         self.principals == Principals::Everybody
+    }
+    /// Empty for `*`.
+    pub(crate) fn named_principals(&self) -> &[String] {
+        if let Principals::Named(names) = &self.principals { names } else { &[] }
     }
     pub(crate) fn is_deny(&self) -> bool {
         self.effect == Effect::Deny
@@ -69,6 +75,10 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
+    pub(crate) fn names_as_key(&self, name: &String) -> bool {
+        self.statements.iter().any(|statement| statement.key_principals.contains(name))
+    }
+
     /// The first `Deny` that refuses the request.
     pub(crate) fn denial(&self, question: Question<'_>) -> Option<&Statement> {
         self.matching(Effect::Deny, question).next()

@@ -5,6 +5,7 @@
 pub(crate) mod access_file;
 pub(crate) mod login;
 mod policy_file;
+pub(crate) mod readable;
 pub(crate) mod s3_keys;
 pub(crate) mod securing;
 pub(crate) mod share_links;

@@ -1,7 +1,7 @@
 //! `gfs share list` and `gfs share revoke`
 
 use anyhow::Result;
-use gfs_client::fs::ShareLink;
+use gfs_client::fs::{LinkSecret, ShareLink};
 use gfs_proto::text::escape_controls;
 use serde_json::json;
 
@@ -35,11 +35,19 @@ fn as_line(link: &ShareLink) -> String {
     format!("{}  until {until}  by {maker}  {}{paused}", link.id, link.path)
 }
 
+/// The id of the link with this URL; or else the text itself.
+fn id_in(typed: &str) -> String {
+    typed
+        .split('/')
+        .find_map(|part| LinkSecret::parse(part).ok())
+        .map_or_else(|| typed.to_owned(), |link| link.id())
+}
+
 /// Revokes the other links too if one has ended already.
 async fn revoke(session: &Session, args: &ShareRevoke) -> Result<()> {
     let mut outcome = Ok(());
-    for id in &args.ids {
-        match session.fs.revoke_share_link(id.trim()).await {
+    for id in args.ids.iter().map(|typed| id_in(typed.trim())) {
+        match session.fs.revoke_share_link(&id).await {
             Ok(()) => {
                 session.print(&json!({"id": id, "revoked": true}), || format!("the link {id} has ended"))?
             }

@@ -4,21 +4,17 @@ use std::ffi::CString;
 use std::time::SystemTime;
 
 use anyhow::Result;
-use futures::{StreamExt, TryStreamExt};
-use gfs_client::fs::{Attributes, Error, Gfs, Token, User, UserKind};
+use gfs_client::fs::{Error, Gfs, Token, User, UserKind};
 use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
 use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserName, UserRemove, UserRenew};
+use crate::cmd::access::readable::{describe_readable, describe_shared_uid};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
 use crate::values::date::to_unix_ms;
 use crate::values::expiry::{expiry_suffix, show_expiry};
-
-/// How many entries of a directory `gfs user add` examines, and how many of them it names.
-const EXAMINED_MAX: usize = 200;
-const NAMED_MAX: usize = 10;
 
 pub(crate) async fn run(top: &TopSettings, args: args::User) -> Result<()> {
     match args {
@@ -62,6 +58,11 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
         {
             exit::print_to_stderr(&readable);
         }
+        if !args.replace
+            && let Ok(Some(shared)) = describe_shared_uid(&session.fs, &user).await
+        {
+            exit::print_to_stderr(&shared);
+        }
     }
     session.print(&value, || token.to_text())?;
     if is_own && user.kind == UserKind::Admin {
@@ -71,42 +72,6 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
         await_end_of_old_token(&session.fs).await?;
     }
     Ok(())
-}
-
-/// Says what a new user can read in the root directory; `None` if its kind or its confinement says that already.
-pub(crate) async fn describe_readable(fs: &Gfs, user: &User) -> Result<Option<String>> {
-    if !matches!(user.kind, UserKind::User | UserKind::Host) || user.root || user.directory.is_some() {
-        return Ok(None);
-    }
-    let entries: Vec<Attributes> = fs.list("/").stream().take(EXAMINED_MAX + 1).try_collect().await?;
-    let is_cut = entries.len() > EXAMINED_MAX;
-    let mut open = Vec::new();
-    // A volume that does not answer must not delay the token.
-    for entry in entries.iter().take(EXAMINED_MAX).filter(|entry| !entry.is_symlink() && !entry.is_stub) {
-        if fs
-            .access_of_user(entry.id, &user.name)
-            .await?
-            .is_some_and(|found| found.may_read || found.may_enter)
-        {
-            open.push(format!("/{}", escape_controls(&entry.name)));
-        }
-    }
-    let more = open.len().saturating_sub(NAMED_MAX);
-    open.truncate(NAMED_MAX);
-    open.extend((more > 0).then(|| format!("and {more} more")));
-    let (name, open) = (&user.name, open.join(", "));
-    let scope = if is_cut { format!(" of the first {EXAMINED_MAX} entries in /") } else { String::new() };
-    let mut text = if open.is_empty() {
-        format!("{name} can read nothing{scope} yet.")
-    } else {
-        format!(
-            "{name} can read{scope}: {open}. `gfs chmod o= PATH` closes a bucket or directory to other users."
-        )
-    };
-    if !fs.is_private("/").await? {
-        text.push_str(" New buckets are open to all users, unless you run `gfs set / private=on`.");
-    }
-    Ok(Some(text))
 }
 
 /// Fails if a volume may still accept a token that was replaced.

@@ -167,9 +167,10 @@ async fn change_access(fs: &Gfs, command: &Command, line: &CommandLine) -> Resul
                 return Ok(Outcome::Token(token.to_text()));
             }
             // The token can't be shown again, so a failure must not hide it.
-            let readable = user_and_invite::describe_readable(fs, &user).await.unwrap_or_else(|error| {
-                Some(format!("It is unknown what {} can read: {}", user.name, exit::message_of(&error)))
-            });
+            let readable =
+                crate::cmd::access::readable::describe_readable(fs, &user).await.unwrap_or_else(|error| {
+                    Some(format!("It is unknown what {} can read: {}", user.name, exit::message_of(&error)))
+                });
             return Ok(Outcome::NewUser { token: token.to_text(), readable });
         }
         Command::User(args::User::Renew(args)) => admin.renew_user(&args.name, args.expires.date).await?,

@@ -44,6 +44,11 @@ impl LinkSecret {
         URL_SAFE_NO_PAD.encode([self.secret, self.authority.0].concat())
     }
 
+    /// The id under which the link is listed.
+    pub fn id(&self) -> String {
+        LinkId::of(Fingerprint::of(&self.secret)).to_string()
+    }
+
     /// Connections present the secret like that of a token.
     #[doc(hidden)]
     pub fn to_token(&self) -> Token {
@@ -55,7 +60,7 @@ impl LinkSecret {
 
 impl fmt::Debug for LinkSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "share link {}", LinkId::of(Fingerprint::of(&self.secret)))
+        write!(f, "share link {}", self.id())
     }
 }
 

@@ -58,7 +58,7 @@ impl Method {
             Allowed::FileUsers => "it needs a token that may use files",
             Allowed::Admins | Allowed::KeyHolders => "it needs the token of an administrator",
             Allowed::Monitors => "it needs the token of an administrator or a monitor",
-            Allowed::Gateways => "it needs the token of a gateway",
+            Allowed::Gateways => "it needs the token of a gateway or an administrator",
             Allowed::Masters => "only masters may",
             Allowed::Chunkservers => "only chunkservers may",
             Allowed::Links => "it needs a share link",

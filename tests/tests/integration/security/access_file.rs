@@ -40,6 +40,7 @@ user = "gone"
 read = "/"
 manage = ["archive"]
 [buckets.archive]
+private-entries = true
 lock = true
 retention = "governance:365d"
 longest-retention = "2y"
@@ -199,6 +200,7 @@ async fn mistakes_name_their_line_and_change_nothing() {
         ("[keys.app]\nread = 'a'\nsecret-env = 'SECRET'", "not set"),
         ("[keys.'SECRET']", "the id of a key"),
         ("[keys.app]", "needs either"),
+        ("[keys.app]\nread = 's3://photos'", "write a bucket"),
         ("[keys.app]\npolicy = 'missing'", "no policy"),
         ("[keys.app]\nread = 'a'\nuser = 'nobody'", "no user \"nobody\""),
         ("[keys.app]\nread = 'a'\nuser = 'operator'", "ordinary user"),
@@ -296,4 +298,110 @@ async fn interrupted_run_is_closed_and_the_next_one_finishes_it() {
     let expected =
         finished.replace("[1]", "[2]").replace("group = 2", "group = 1").replace("read =", "write =");
     assert_eq!(site.export(), expected);
+}
+
+fn policy(effect: &str, principals: &[&str]) -> String {
+    let statement = serde_json::json!({
+        "Effect": effect, "Principal": {"AWS": principals}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/*"
+    });
+    format!("policy = '{}'", serde_json::json!({"Statement": [statement]}))
+}
+
+impl Site {
+    fn run_all(&self, commands: &str) {
+        commands
+            .split("; ")
+            .for_each(|words| drop(operate(&self.cluster, &Vec::from_iter(words.split(' ')))));
+    }
+
+    /// The keys that can read the object, and "anybody" if it is public.
+    fn readers(&self) -> Vec<String> {
+        let found = json_of(&self.cluster, &["access", "who", "/data/object"]);
+        let rows = found["readers"].as_array().unwrap().iter().filter(|row| row["kind"] != "user");
+        rows.map(|row| row["name"].as_str().unwrap().to_owned()).collect()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn export_revives_nothing_that_has_ended() {
+    let team = "users = { bob.uid = 5, carl.uid = 6 }
+                keys = { app.read = 'other', kept.read = 'other', of-bob = { user = 'bob', read = 'other' } }
+                [buckets.data]\nmode = 750";
+    let allow = policy("Allow", &["bob", "app", "kept"]);
+    let expiring = "lifecycle-user = 'carl'\nlifecycle = [{ id = 'a', days = 1 }]";
+    let cases: [(&str, &str, &[&str]); 7] = [
+        (
+            &allow,
+            "user remove bob; user add bob --uid 7; key create --id new --user bob --read /other",
+            &["app", "kept"],
+        ),
+        (&allow, "user remove bob; key remove app", &["kept"]),
+        (
+            &allow,
+            "user add app --uid 7; key create --id new --user app --read /other",
+            &["app", "kept", "of-bob"],
+        ),
+        (&format!("owner = 'carl'\n{allow}"), "user remove carl", &[]),
+        (&policy("Deny", &["bob", "app"]), "user remove bob; key remove app", &[]),
+        (&policy("Allow", &["*"]), "chmod 700 /data", &[]),
+        (expiring, "user remove carl", &[]),
+    ];
+    for (settings, commands, readers) in cases {
+        let (first, second) = tokio::join!(Site::start(), Site::start());
+        printed(&first.apply(format!("{team}\n{settings}"), &[]));
+        first.run_all(commands);
+        let exported = first.export();
+        assert_eq!(printed(&first.apply(&exported, &[])), UNCHANGED, "{commands}");
+        printed(&second.apply(&exported, &[]));
+        assert_eq!(second.export(), exported, "{commands}");
+        for site in [first, second] {
+            site.run_all("touch /data/object");
+            assert_eq!(site.readers(), readers, "guard later_user: {commands}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_policy_does_not_return_with_the_owner_or_mode() {
+    let cases = [("chmod 700 /data", "policy = ''", &[][..]), ("chown 5 /data", "", &["--prune"])];
+    futures::future::join_all(cases.map(async |(hide, setting, flags)| {
+        let site = Site::start().await;
+        site.run_all(&format!("mkdir /data; touch /data/object; set /data public=read; {hide}"));
+        let file = format!("users.tester = {{}}\n[buckets.data]\nowner = 0\nmode = 755\n{setting}");
+        printed(&site.apply(&file, flags));
+        assert_eq!(site.readers(), [""; 0], "guard dormant_allow: {hide}");
+        assert_eq!(printed(&site.apply(&file, flags)), UNCHANGED);
+    }))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_widens_no_user_or_key_and_needs_a_file() {
+    let site = Site::start().await;
+    site.run_all("mkdir /open; mkdir /homes; set /homes private=on; mkdir /homes/closed; chmod 755 /homes");
+    let file = "users = { ann.uid = 5, bob.uid = 5 }\nkeys.app.read = 'data/*'";
+    let report = printed(&site.apply(file, &[]));
+    for note in ["ann can read: /open. ", "ann and bob share the uid 5", "is no pattern"] {
+        assert!(report.contains(note), "{report}");
+    }
+    site.run_all("key remove app; key create --id app --user ann --read /data/* --expires 30d");
+    site.run_all("user disable ann; user renew bob --expires 30d; user remove tester");
+    assert_eq!(printed(&site.apply(file, &["--prune"])), UNCHANGED);
+    assert_eq!(site.apply("# nothing", &["--prune"]).status.code(), Some(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_at_the_same_time_take_turns() {
+    let site = Site::start().await;
+    let bucket = |number| {
+        format!(
+            "[buckets.data{number}]\n{}\n",
+            policy("Deny", &["*"]).replace("data", &format!("data{number}"))
+        )
+    };
+    let file: String = (0..10).map(bucket).collect();
+    let mut commands = [(); 3].map(|()| site.apply_command(&file, &[]));
+    let runs = commands.each_mut().map(|command| command.spawn().unwrap());
+    let reports = runs.map(|run| printed(&run.wait_with_output().unwrap()));
+    assert_eq!(reports.iter().filter(|report| *report == UNCHANGED).count(), 2, "{reports:?}");
 }

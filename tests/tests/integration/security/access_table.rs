@@ -184,12 +184,16 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
         .map(|(callers, methods)| format!("{}:\n    {}\n", callers.join(" "), methods.join("\n    ")));
     expect_test::expect_file!["access_table.txt"].assert_eq(&lines.collect::<String>());
 
-    // An invitation for masters makes no chunkserver, and a stranger gets no certificate.
+    check_refused_enrolments(master, &invitation).await;
+}
+
+/// An invitation for masters makes no chunkserver, and a stranger gets no certificate.
+async fn check_refused_enrolments(master: String, invitation: &Invitation) {
     let environment = Environment::real();
     let uuid = Uuid::from_bytes([9; 16]);
     let applicant =
         Applicant { role: access::Role::Chunkserver, uuid, cluster: String::new(), masters: vec![master] };
-    for shown in [Some(&invitation), None] {
+    for shown in [Some(invitation), None] {
         let gate = Gate::in_memory(&environment);
         let refused = access::enroll(&gate, &environment, &applicant, shown, &invitation.authorities).await;
         assert!(matches!(refused, Err(Error::NotLoggedIn { .. })), "{refused:?}");

@@ -86,7 +86,10 @@ async fn running_download_gets_no_byte_of_a_later_write() {
         assert!(!works(&cluster, &shared.secret).await, "{path}");
 
         let shared = write_and_share(&fs, path).await;
-        operate(&cluster, &["share", "revoke", &shared.link.id]);
+        operate(
+            &cluster,
+            &["share", "revoke", &format!("https://ui.test/shared/{}/file", shared.secret.to_text())],
+        );
         assert!(!works(&cluster, &shared.secret).await, "{path}");
     }
 }
@@ -116,7 +119,7 @@ async fn links_are_listed_revoked_audited_and_turned_off() {
         .map(|(name, uid)| Person::with_token(&cluster, name, &["--uid", uid]));
     fs.write("/offer", content()).await.unwrap();
     operate(&cluster, &["chown", "1001", "/offer"]);
-    let as_maker = Gfs::connect(&cluster.masters()).token_file(maker.token_file()).await.unwrap();
+    let as_maker = Gfs::connect(cluster.masters()).token_file(maker.token_file()).await.unwrap();
     let shared = as_maker.share("/offer", HOUR).await.unwrap();
     let id = shared.link.id.as_str();
     assert!(works(&cluster, &shared.secret).await);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{AccessMode, At, Attributes, Gfs, User, UserKind, Versioning};
-use gfs_gateway::bucket_configuration::{self, Configuration};
+use gfs_gateway::bucket_configuration::{self, Configuration, Principals};
 use gfs_gateway::keys::{self, FullKey};
 use gfs_gateway::{is_bucket_name, root_key};
 
@@ -54,6 +54,8 @@ pub(super) struct PresentBucket {
     pub(super) entry: BucketEntry,
     /// Its whole policy, if a `chmod` has hidden the bucket from the public.
     pub(super) hidden_policy: Option<String>,
+    /// Whether its stored policy has an `Allow`, even one that is off, and that `entry` therefore lacks.
+    pub(super) has_stored_allow: bool,
     /// The uids that the users in its policy and in its lifecycle had when these were stored.
     pub(super) policy_users: BTreeMap<String, u32>,
     pub(super) lifecycle_uid: Option<u32>,
@@ -126,15 +128,23 @@ impl Cluster {
             Some(wanted) => wanted.buckets.keys().cloned().collect(),
             None => fs.list(&self.root).stream().map_ok(|entry| entry.name).try_collect().await?,
         };
+        let users = self.users.values().filter(|user| user.kind == UserKind::User);
+        let keys = self.keys.iter().filter(|(_, key)| self.is_usable(key));
+        let present = &Principals {
+            users: users.map(|user| (user.name.clone(), user.uid)).collect(),
+            keys: keys.map(|(id, _)| id.clone()).collect(),
+        };
         let root = &self.root;
         let read = |name: String| async move {
             let path = join_path(root, &name);
             let bucket = match fs.attributes(At::from(&path).itself()).await.if_found()? {
                 None => return Ok(None),
                 Some(found) if !found.is_directory() => None,
-                Some(found) => {
-                    Some(read_bucket(fs, &name, &found).await.with_context(|| format!("can't read {path}"))?)
-                }
+                Some(found) => Some(
+                    read_bucket(fs, &name, &found, present)
+                        .await
+                        .with_context(|| format!("can't read {path}"))?,
+                ),
             };
             anyhow::Ok(Some((name, bucket)))
         };
@@ -228,10 +238,16 @@ fn present_key(full: FullKey) -> (String, PresentKey) {
     (full.key.id, PresentKey { entry, uid: full.key.user.map(|user| user.uid) })
 }
 
-async fn read_bucket(fs: &Gfs, name: &str, directory: &Attributes) -> Result<PresentBucket> {
+async fn read_bucket(
+    fs: &Gfs,
+    name: &str,
+    directory: &Attributes,
+    present: &Principals,
+) -> Result<PresentBucket> {
     let usage = fs.own_usage(directory).await?;
     let Configuration {
         policy,
+        has_stored_allow,
         hidden_policy,
         policy_users,
         block,
@@ -241,11 +257,12 @@ async fn read_bucket(fs: &Gfs, name: &str, directory: &Attributes) -> Result<Pre
         tags,
         is_encrypted,
         ..
-    } = bucket_configuration::read(fs, name, directory).await?;
+    } = bucket_configuration::read(fs, name, directory, present).await?;
     let entry = BucketEntry {
         owner: Some(Owner::Uid(directory.owner.unwrap_or(0))),
         group: Some(directory.group.unwrap_or(0)),
         mode: Some(directory.mode),
+        is_private: unless_default(fs.is_private(directory).await?),
         policy: unless_default(tidy_policy(&policy)),
         block: unless_default(block),
         cors: unless_default(cors),
@@ -267,6 +284,7 @@ async fn read_bucket(fs: &Gfs, name: &str, directory: &Attributes) -> Result<Pre
     Ok(PresentBucket {
         entry,
         hidden_policy: hidden_policy.as_deref().map(tidy_policy),
+        has_stored_allow,
         policy_users,
         lifecycle_uid: lifecycle_user.map(|user| user.uid),
         is_empty: first.is_none() && usage.versions == 0,

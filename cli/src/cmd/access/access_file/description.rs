@@ -94,6 +94,7 @@ pub(crate) struct BucketEntry {
     pub(crate) owner: Option<Owner>,
     pub(crate) group: Option<u32>,
     pub(crate) mode: Option<u32>,
+    pub(crate) is_private: Option<bool>,
     pub(crate) policy: Option<String>,
     pub(crate) block: Option<Block>,
     pub(crate) cors: Option<Vec<CorsRule>>,

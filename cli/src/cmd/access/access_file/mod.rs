@@ -1,7 +1,7 @@
 //! `gfs access export` and `gfs access apply` (decision 0112). `cluster` reads a cluster into a description, `plan` compares
 //! a description with a cluster, and `steps` carries the plan out. None of them knows the file or the command line.
 //!
-//! May use: `policy_file`.
+//! May use: `policy_file`, `readable`.
 
 pub(crate) mod cluster;
 pub(crate) mod description;
@@ -14,24 +14,34 @@ mod steps;
 mod tests;
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use gfs_client::fs::Gfs;
+use gfs_client::fs::{ErrorKind, Gfs, Lock};
 use gfs_proto::path::FilePath;
 use gfs_proto::text::{count_of, escape_controls};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
 use self::cluster::Cluster;
+use self::description::Description;
 use self::format::{AccessFile, FILE_BYTES_MAX, Secrets, render};
 use self::plan::{Change, LeftOut, Plan};
 use crate::args::{AccessApply, AccessExport, TopSettings};
+use crate::cmd::access::readable::describe_readable;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{print_to_stderr, usage_error};
 use crate::files::local_temp_file::TemporaryFile;
 use crate::files::remote_path::normalize_path;
 use crate::output::print_line;
 use crate::values::local_path;
+
+/// Keeps two runs apart.
+const LOCK_FILE: &str = "/.gfs/access.lock";
+/// Longer than the lock of a killed run lasts.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
+/// For so many new users the report says what they can read. Each takes a call for each bucket.
+const DESCRIBED_USERS_MAX: usize = 10;
 
 fn parse_root(typed: &str) -> Result<String> {
     let root = normalize_path(typed);
@@ -84,19 +94,49 @@ pub(crate) async fn apply(top: &TopSettings, args: &AccessApply) -> Result<()> {
     let path = if args.file == Path::new("-") { args.file.clone() } else { local_path::resolve(&args.file)? };
     // Before the connection, so that a mistake shows even without a cluster.
     let file = AccessFile::read(&path, &root)?;
+    if args.prune && file.description == Description::default() {
+        return Err(usage_error(
+            "the file is empty, so --prune would remove all users and keys: check the command that has written it",
+        ));
+    }
     let connected =
         async |session: &Session, args: &AccessApply| apply_connected(session, args, &file, &root).await;
     Box::pin(run_connected(top, &args.settings, connected, args)).await
 }
 
+/// `None` if the cluster can't make the lock's file: it must be possible to take rights away when its disks are full.
+async fn wait_for_other_runs(fs: &Gfs) -> Result<Option<Lock>> {
+    match fs.lock(LOCK_FILE).parents().wait(LOCK_TIMEOUT).await {
+        Err(error) if error.kind() == ErrorKind::Locked => {
+            Err(error).context("another `gfs access apply` is running: try again when it has ended")
+        }
+        taken => Ok(taken.ok()),
+    }
+}
+
 async fn apply_connected(session: &Session, args: &AccessApply, file: &AccessFile, root: &str) -> Result<()> {
     let left_out = if args.prune { LeftOut::Remove } else { LeftOut::Keep };
-    let plan = plan_for(&session.fs, file, root, left_out).await?;
+    let mut plan = plan_for(&session.fs, file, root, left_out).await?;
+    let mut lock = None;
+    if !args.dry_run && !plan.changes.is_empty() {
+        lock = Box::pin(wait_for_other_runs(&session.fs)).await?;
+        plan = plan_for(&session.fs, file, root, left_out).await?;
+    }
     if !session.json {
         plan.changes.iter().try_for_each(|change| print_line(&describe_change(change)))?;
     }
     if !args.dry_run {
-        plan.carry_out(&session.fs).await?;
+        let done = plan.carry_out(&session.fs).await;
+        if let Some(lock) = lock {
+            // It also ends with the session.
+            lock.release().await.ok();
+        }
+        done?;
+        let mut readable = Vec::new();
+        for user in plan.new_users().take(DESCRIBED_USERS_MAX) {
+            readable.extend(Box::pin(describe_readable(&session.fs, user)).await.ok().flatten());
+        }
+        plan.notes.append(&mut readable);
     }
     let changes: Vec<Value> = plan.changes.iter().map(change_as_json).collect();
     session.print(&json!({"dry_run": args.dry_run, "changes": changes, "notes": plan.notes}), || {

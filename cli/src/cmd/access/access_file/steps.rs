@@ -44,6 +44,7 @@ pub(super) struct BucketAccess {
 pub(super) struct Storage {
     pub(super) versioning: Option<Versioning>,
     pub(super) lock: Option<ObjectLock>,
+    pub(super) is_private: Option<bool>,
     pub(super) changes: Changes,
 }
 
@@ -160,6 +161,9 @@ async fn set_storage(fs: &Gfs, path: &str, storage: &Storage) -> Result<()> {
         fs.set_object_lock(path, lock).await?;
     } else if let Some(versioning) = storage.versioning {
         fs.set_versioning(path, versioning).await?;
+    }
+    if let Some(is_private) = storage.is_private {
+        fs.set_private(path, is_private).await?;
     }
     if !storage.changes.is_empty() {
         fs.change(path, storage.changes.clone()).await?;

@@ -131,7 +131,7 @@ fn parse_user_name(text: &str) -> Result<Option<String>, String> {
 
 impl Places<'_> {
     fn cluster_path(self, text: &str) -> Result<String, String> {
-        if text.is_empty() {
+        if text.is_empty() || text.contains("://") || text.starts_with("arn:") {
             return Err("write a bucket, such as \"photos\", or a path".to_owned());
         }
         let path =
@@ -274,6 +274,7 @@ fn parse_bucket(name: &str, table: &mut Table<'_>, places: Places<'_>) -> Bucket
         owner: table.one("owner", owner),
         group: table.one("group", parse_number),
         mode: table.one("mode", mode),
+        is_private: table.one("private-entries", parse_switch),
         policy: take_policy(table, ["policy", "policy-file"], places, check_policy),
         block: take_block(table),
         cors: take_rules(table, "cors", parse_cors_rule, Setting::Cors),

@@ -185,6 +185,7 @@ impl Writer<'_> {
         self.set("owner", bucket.owner.as_ref().map(owner));
         self.set("group", bucket.group);
         self.set("mode", bucket.mode.map(|mode| quote(format!("{mode:03o}"))));
+        self.set("private-entries", bucket.is_private);
         self.set("policy", bucket.policy.as_deref().map(block_of_text));
         self.set("public-access-block", bucket.block.map(switches_of));
         self.set("tags", bucket.tags.as_ref().map(table_of_tags));

@@ -6,7 +6,7 @@ use gfs_client::fs::{ObjectLock, RetentionMode, UserKind, Versioning};
 use gfs_gateway::bucket_configuration::{self, Setting};
 use gfs_gateway::keys::KeyUser;
 
-use super::{Action, Planner, differing};
+use super::{Action, LeftOut, Planner, differing};
 use crate::cmd::access::access_file::cluster::PresentBucket;
 use crate::cmd::access::access_file::description::{BucketEntry, Owner, Subject};
 use crate::cmd::access::access_file::steps::{BucketAccess, Ownership, Step, Storage};
@@ -147,8 +147,19 @@ impl Planner<'_> {
                 pair.name
             ));
         }
+        // Guard dormant_allow: an `Allow` that is off is missing from `present`, but another owner or mode can turn it on.
+        let is_stated = wanted.policy.is_some() || left_out == LeftOut::Remove;
+        let could_change = pair.present.has_stored_allow && has_new_ownership;
+        let must_go = pair.present.has_stored_allow && wanted.policy.as_deref() == Some("");
+        if could_change && !is_stated {
+            self.found.notes.push(format!(
+                "the new owner or mode of {} may turn its policy off or on: add the policy to the file",
+                pair.name
+            ));
+        }
+        let differs = policy != present.policy.clone().unwrap_or_default();
         let is_policy_new =
-            !stays_hidden && (is_outdated || policy != present.policy.clone().unwrap_or_default());
+            !stays_hidden && (is_outdated || differs || must_go || (could_change && is_stated));
         if is_policy_new && !policy.is_empty() {
             self.check_policy(pair, &policy, ownership);
         }
@@ -181,14 +192,27 @@ impl Planner<'_> {
             Err(text) => return self.refuse(&pair.subject, "policy", text),
         };
         let users = || self.found.users.values().filter(|user| user.kind == UserKind::User);
-        let mut wrong = Vec::new();
-        for name in &needs.principals {
-            if !self.found.keys.contains(name) && !users().any(|user| user.name == *name) {
+        let (mut wrong, mut notes, bucket) = (Vec::new(), Vec::new(), pair.name);
+        let is_key = |name: &String| self.found.keys.contains(name);
+        let is_user =
+            |name: &String| users().any(|user| user.name == *name) && !needs.allowed_keys.contains(name);
+        for name in &needs.allowed {
+            if !is_key(name) && !is_user(name) {
                 wrong.push(format!(
                     "the principal {name:?} will be neither an ordinary user nor a key: add it to the file"
                 ));
+            } else if is_key(name) && is_user(name) {
+                notes.push(format!(
+                    "the policy of {bucket} allows the user {name}: for the key, write arn:aws:iam::key:user/{name}"
+                ));
             }
         }
+        for name in needs.denied.iter().filter(|name| !is_key(name) && !is_user(name)) {
+            notes.push(format!(
+                "the policy of {bucket} denies {name:?}, who is neither a user nor a key: check the name"
+            ));
+        }
+        notes.extend(needs.is_public.then(|| format!("the policy of {bucket} lets in the public")));
         let Ownership { owner, mode, .. } = ownership;
         if needs.has_allow
             && owner != 0
@@ -210,6 +234,7 @@ impl Planner<'_> {
                     .to_owned(),
             );
         }
+        self.found.notes.append(&mut notes);
         for text in wrong {
             self.refuse(&pair.subject, "policy", text);
         }
@@ -253,7 +278,12 @@ impl Planner<'_> {
         if storage.versioning.is_some() || storage.lock.is_some() {
             self.check_versions(pair, &storage);
         }
+        storage.is_private = wanted.is_private.filter(|it| *it != present.is_private.unwrap_or_default());
+        if storage.is_private.is_some() {
+            self.require_team_version(&pair.subject, "private-entries");
+        }
         names.extend(differing([
+            ("private-entries", storage.is_private.is_some()),
             ("versions", storage.versioning.is_some()),
             ("lock", storage.lock.is_some()),
         ]));

@@ -99,6 +99,10 @@ impl Plan {
         Ok(Self { changes: found.changes, notes: found.notes, steps, root: cluster.root.clone() })
     }
 
+    pub(crate) fn new_users(&self) -> impl Iterator<Item = &User> {
+        self.steps.iter().filter_map(|step| if let Step::AddUser(user) = step { Some(user) } else { None })
+    }
+
     pub(crate) async fn carry_out(&self, fs: &Gfs) -> Result<()> {
         for step in &self.steps {
             let done = Box::pin(step.carry_out(fs, &self.root)).await;

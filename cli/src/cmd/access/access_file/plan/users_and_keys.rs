@@ -1,5 +1,6 @@
 //! The part of a plan that is about users and keys.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use gfs_client::fs::{User, UserKind};
@@ -30,9 +31,24 @@ impl Planner<'_> {
         for (name, entry) in &wanted.users {
             self.plan_user(name, entry);
         }
+        self.note_shared_uids();
         if self.found.principals.iter().any(|step| matches!(step, Step::AddUser(_))) {
             let note = "a new user has no token yet: `gfs user add NAME --replace` prints one";
             self.found.notes.push(note.to_owned());
+        }
+    }
+
+    fn note_shared_uids(&mut self) {
+        let mut names: BTreeMap<u32, Vec<&str>> = BTreeMap::new();
+        for user in self.found.users.values().filter(|user| user.kind == UserKind::User) {
+            names.entry(user.uid).or_default().push(&user.name);
+        }
+        for (uid, names) in names.iter().filter(|(_, names)| names.len() > 1) {
+            if names.iter().any(|name| self.found.touched_users.contains(*name)) {
+                self.found
+                    .notes
+                    .push(format!("{} share the uid {uid}, and so their files", names.join(" and ")));
+            }
         }
     }
 
@@ -46,9 +62,10 @@ impl Planner<'_> {
         let left_out = self.left_out;
         user.groups = left_out.choose(&entry.groups, &present.groups).into_iter().collect();
         user.root = left_out.choose(&entry.root, &present.root);
-        user.directory = left_out.choose(&entry.directory, &present.directory);
-        user.expires = left_out.choose(&entry.expires, &present.expires);
-        user.is_disabled = left_out.choose(&entry.disabled, &present.disabled);
+        // To remove these would give the user more.
+        user.directory = LeftOut::Keep.choose(&entry.directory, &present.directory);
+        user.expires = LeftOut::Keep.choose(&entry.expires, &present.expires);
+        user.is_disabled = LeftOut::Keep.choose(&entry.disabled, &present.disabled);
         self.found.users.insert(name.to_owned(), user.clone());
         if kind == UserKind::User && uid.is_none() {
             self.refuse(&subject, "", "a new user needs a uid, such as uid = 1001");
@@ -63,7 +80,7 @@ impl Planner<'_> {
             ("root", new.root != present.root),
             ("directory", new.directory != present.directory),
             ("expires", new.expires != present.expires),
-            ("disabled", new.disabled != present.disabled),
+            (if user.is_disabled { "disabled" } else { "enabled" }, new.disabled != present.disabled),
         ]);
         let Some(first) = settings.first() else { return };
         self.found.touched_users.insert(name.to_owned());
@@ -163,8 +180,9 @@ impl Planner<'_> {
             );
         }
         let present = old.cloned().unwrap_or_default();
-        let user = self.left_out.choose(&entry.user, &present.entry.user);
-        let end = self.left_out.choose(&entry.expires, &present.entry.expires);
+        // To remove these would give the key more.
+        let user = LeftOut::Keep.choose(&entry.user, &present.entry.user);
+        let end = LeftOut::Keep.choose(&entry.expires, &present.entry.expires);
         let new = KeyEntry { user: Some(user.clone()), expires: Some(end), ..entry.clone() }.to_new_key();
         let uid = match user.as_ref().map(|name| self.key_user(name).map(|user| user.uid)).transpose() {
             Ok(uid) => uid,
@@ -177,7 +195,7 @@ impl Planner<'_> {
             return self.refuse(&subject, "", message_of(&error.into()));
         }
         let is_usable = self.cluster.is_usable(&present);
-        if !is_usable && entry.user.is_none() && self.left_out == LeftOut::Keep {
+        if !is_usable && entry.user.is_none() {
             return self.refuse(
                 &subject,
                 "",
@@ -203,6 +221,11 @@ impl Planner<'_> {
             self.report(Action::Change, &subject, settings);
             self.found.changes_for_gateways = true;
             self.suspend_if_user_changes(id, present, is_usable);
+        }
+        if let Some(grant) = new.grants.iter().find(|grant| grant.path.contains('*')) {
+            let note =
+                format!("the path {} of the key {id} is no pattern: a path covers all below it", grant.path);
+            self.found.notes.push(note);
         }
         self.found.principals.push(Step::StoreKey { id: id.to_owned(), secret: entry.secret.clone(), new });
     }
