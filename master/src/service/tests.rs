@@ -323,7 +323,7 @@ async fn deleted_files_can_be_restored_or_removed_for_good() {
     stage.end().await;
 }
 
-/// Starts a fake chunkserver and registers it. It reports that it has no replicas.
+/// Starts a fake chunkserver without replicas, and waits until the master answers it as the leader.
 async fn chunkserver(stage: &Stage, number: u8, yes: Yes) -> u64 {
     let listener: Box<dyn Listener> = TcpNet.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address().unwrap().to_string();
@@ -337,7 +337,24 @@ async fn chunkserver(stage: &Stage, number: u8, yes: Yes) -> u64 {
         super::Overflow::never(),
     );
     tokio::spawn(serving.serve_with_incoming_shutdown(connections, stage.stop.clone().cancelled_owned()));
-    let mut registry = RegistryClient::new(stage.channel());
+    let mut server = register(stage, number, &address).await;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    loop {
+        let reply = heartbeat(stage, server, 1).await;
+        if reply.leader {
+            return server;
+        }
+        assert!(tokio::time::Instant::now() < deadline, "{reply:?}");
+        // A new cluster wants that if its version has risen since the registration.
+        if reply.register_wanted {
+            server = register(stage, number, &address).await;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn register(stage: &Stage, number: u8, address: &str) -> u64 {
+    let (mut registry, address) = (RegistryClient::new(stage.channel()), address.to_owned());
     let register =
         pb::RegisterRequest { uuid: vec![number; 16].into(), address, epoch: 1, ..Default::default() };
     let server = registry.register(register).await.unwrap().into_inner().server;
@@ -361,16 +378,6 @@ async fn heartbeat(stage: &Stage, server: u64, reported: u64) -> pb::HeartbeatRe
     registry.heartbeat(request).await.unwrap().into_inner()
 }
 
-/// Sends heartbeats until the master answers as the leader.
-async fn wait_until_validated(stage: &Stage, server: u64) {
-    let validated = async {
-        while !heartbeat(stage, server, 1).await.leader {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, validated).await.unwrap();
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn only_members_of_a_new_chunk_are_validated() {
     let stage = Stage::new().await;
@@ -378,9 +385,7 @@ async fn only_members_of_a_new_chunk_are_validated() {
     let yes = Yes::default();
     let mut servers = Vec::new();
     for number in 1..=4 {
-        let server = chunkserver(&stage, number, yes.clone()).await;
-        wait_until_validated(&stage, server).await;
-        servers.push(server);
+        servers.push(chunkserver(&stage, number, yes.clone()).await);
     }
     assert_eq!(servers, [1, 2, 3, 4]);
     let stranger = heartbeat(&stage, 9, 0).await;
@@ -487,7 +492,6 @@ async fn only_lookups_of_old_state_work_without_a_quorum() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let server = chunkserver(&stage, 1, Yes::default()).await;
-    wait_until_validated(&stage, server).await;
     let look = async |max_staleness_ms, min_rev| {
         let freshness = Some(pb::Freshness { max_staleness_ms, min_rev });
         let request = pb::StatRequest { path: "/".into(), freshness, ..Default::default() };
