@@ -52,7 +52,8 @@ async fn disabling_sharing_and_private_wait_for_version_22() {
             [&["user", "disable", "ann"][..], &["set", "/", "private=on"], &["access", "share-links", "off"]]
         {
             let refused = cluster.run_gfs(command).unwrap();
-            assert!(!refused.status.success() && complaint(&refused).contains("upgrade"), "{refused:?}");
+            let advice = if is_upgraded { "--hold-version false" } else { "upgrade" };
+            assert!(!refused.status.success() && complaint(&refused).contains(advice), "{refused:?}");
         }
         assert_eq!(json_of(&cluster, &["cluster", "status"])["version"], 21);
         assert_eq!(ann.read_to_string("/file").await.unwrap(), "content");

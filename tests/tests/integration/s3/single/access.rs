@@ -39,7 +39,7 @@ async fn access_is_set_up_before_the_first_request() {
     assert!(!exported.contains("users.single") && !exported.contains(ROOT.id), "{exported}");
 
     let empty = single.beside("empty.toml");
-    std::fs::write(&empty, "").unwrap();
+    std::fs::write(&empty, "share-links = true").unwrap();
     let pruned = printed(&single.run(&["access", "apply", "--prune", "--dry-run", empty.to_str().unwrap()]));
     assert!(pruned.starts_with("remove user ann\nremove key app\n2 changes"), "{pruned}");
     single.stop().await;
