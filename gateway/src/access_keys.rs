@@ -44,7 +44,8 @@ const RECORD: &str = "trusted.gfs.key";
 /// Used instead of [`RECORD`] for a key that belongs to a user, so that older gateways don't find the key. They
 /// would ignore its user, and serve its requests with the gateway's own rights.
 const USER_RECORD: &str = "trusted.gfs.key.user";
-/// Used for a key that expires with its user. Older gateways would let it outlast the user.
+/// The attribute of a key that expires with its user. Older gateways don't read it, so they refuse the key instead of
+/// accepting it for too long.
 const WITH_USER_RECORD: &str = "trusted.gfs.key.with-user";
 /// A key is in one of these attributes. The others are missing or empty.
 const RECORDS: [&str; 4] = [WITH_USER_RECORD, EXPIRING_KEY_RECORD, USER_RECORD, RECORD];

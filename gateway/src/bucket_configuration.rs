@@ -18,6 +18,7 @@ use crate::policy::condition::ConditionKey;
 use crate::policy::document::{self, KEY_PRINCIPAL_PREFIX, RESOURCE_PREFIX, Subject};
 use crate::policy::statement::Statement;
 use crate::policy::stored::{BucketPolicy, PolicyRecord, PublicAccessBlock};
+use crate::policy::written::{document_of, is_deny, statements_of};
 use crate::public_access::{self, PolicyError, Target};
 use crate::settings::cors_rules::CorsRules;
 use crate::settings::encryption::DefaultEncryption;
@@ -227,31 +228,6 @@ pub fn in_usual_form(mut rule: Rule) -> Rule {
     rule
 }
 
-fn field<'a>(object: &'a Value, wanted: &str) -> Option<&'a Value> {
-    object.as_object()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
-}
-
-/// A single value counts as a list of one.
-fn items(value: Option<&Value>) -> &[Value] {
-    value.map_or(&[], |value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice))
-}
-
-/// The statements of a valid policy, as they were written.
-fn statements_of(text: &str) -> Vec<Value> {
-    items(field(&serde_json::from_str(text).unwrap_or_default(), "Statement")).to_vec()
-}
-
-fn is_deny(statement: &Value) -> bool {
-    items(field(statement, "Effect")).iter().any(|effect| effect == "Deny")
-}
-
-fn document_of(statements: &[Value]) -> String {
-    if statements.is_empty() {
-        return String::new();
-    }
-    json!({"Version": "2012-10-17", "Statement": statements}).to_string()
-}
-
 fn is_hidden(directory: &Attributes, policy: &BucketPolicy) -> bool {
     policy.rules.statements.iter().any(Statement::is_allow_for_everybody)
         && !Audience::everybody(Some(&policy.record)).passes_bucket(directory, Right::Search)
@@ -308,7 +284,13 @@ fn policy_in_force(
     };
     let all = statements_of(&text);
     let kept: Vec<Value> = all.iter().zip(&policy.rules.statements).filter_map(in_force).collect();
-    if kept == all { text } else { document_of(&kept) }
+    if kept == all {
+        text
+    } else if kept.is_empty() {
+        String::new()
+    } else {
+        document_of(&kept)
+    }
 }
 
 /// Whether a policy can publish a bucket with this mode: its group, or the others, must be able to enter it.
@@ -426,7 +408,7 @@ fn stricter_policy(
     if let Some(policy) = with(&statements).ok().filter(fits) {
         return Ok(Some(policy));
     }
-    // Two policies together may exceed the limits of one.
+    // The statements of both policies may be too large for one. Then deny everything until the new policy is stored.
     let all = [format!("{RESOURCE_PREFIX}{name}"), format!("{RESOURCE_PREFIX}{name}/*")];
     Ok(Some(with(&[json!({"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": all})])?))
 }

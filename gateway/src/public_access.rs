@@ -13,6 +13,7 @@ use crate::error::failed_with;
 use crate::policy::document::{self, RESOURCE_PREFIX, Refusal, Subject};
 use crate::policy::statement::{Policy, Statement};
 use crate::policy::stored::{BucketPolicy, PolicyRecord};
+use crate::policy::written::{document_of, statements_of};
 use crate::settings::{self, Settings, SettingsError};
 use crate::storage::confinement::Audience;
 use crate::storage::file_permissions::{Right, others_may};
@@ -205,10 +206,6 @@ fn read_statement(bucket: &str) -> Value {
     })
 }
 
-fn document_of(statements: &[Value]) -> String {
-    json!({"Version": "2012-10-17", "Statement": statements}).to_string()
-}
-
 /// What the settings of the bucket with this directory allow to everybody.
 pub fn of_settings(directory: &Attributes, settings: &Settings) -> PublicAccess {
     let is_on = |policy: &&BucketPolicy| {
@@ -275,10 +272,7 @@ pub async fn set(fs: &Gfs, bucket_path: &str, is_readable: bool) -> Result<(), P
 
 /// The statements of a policy as they were written, without each `Allow` for `*`.
 fn private_statements(policy: &BucketPolicy) -> Vec<Value> {
-    let document: BTreeMap<String, Value> = serde_json::from_str(&policy.record.text).unwrap_or_default();
-    let listed = document.iter().find(|(name, _)| name.eq_ignore_ascii_case("Statement"));
-    let listed = listed.map_or(&Value::Null, |(_, listed)| listed);
-    let written = listed.as_array().map_or(std::slice::from_ref(listed), Vec::as_slice);
+    let written = statements_of(&policy.record.text);
     let kept =
         written.iter().zip(&policy.rules.statements).filter(|(_, parsed)| !parsed.is_allow_for_everybody());
     kept.map(|(written, _)| written.clone()).collect()

@@ -240,7 +240,7 @@ async fn find_ordinary_user(fs: &Gfs, name: &str) -> Result<KeyUser> {
     Ok(KeyUser { name: user.name, uid: user.uid })
 }
 
-/// An earlier key may have had this id. Its links are only paused while no key has it.
+/// First revokes the share links of any earlier key with this id: they would work again as soon as the id exists.
 async fn create_in_place_of_former(fs: &Gfs, id: &str, record: KeyRecord) -> Result<FullKey> {
     revoke_links_of(fs, id).await?;
     create_file(fs, id, record).await

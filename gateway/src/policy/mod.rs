@@ -12,3 +12,4 @@ pub(crate) mod statement;
 pub(crate) mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod written;

@@ -24,7 +24,7 @@ pub(crate) struct PolicyRecord {
     /// The name of that owner; `None` if an `Allow` lends the gateway's own rights.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lender: Option<String>,
-    /// The uids of the principals that are users, and perhaps [`CLOSED_BUCKET`].
+    /// The uids of the principals that are users. The entry [`CLOSED_BUCKET`] is a flag, not a user.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) users: BTreeMap<String, u32>,
 }

@@ -10,7 +10,7 @@ use gfs_proto::path::Name;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_rough_duration};
 use maud::{Markup, html};
 
-use super::new_entries::{is_bucket_path, make_in, make_parents, new_file};
+use super::new_entries::{command_for_directory, commands_for_parents, is_bucket_path, new_file};
 use super::plan::{Plan, input};
 use super::share_links::ending_links;
 use crate::address::{Fields, directory_of, join_path, last_name};
@@ -71,8 +71,12 @@ pub(super) async fn make_directory(context: &Context<'_>, fields: &Fields) -> Re
     let body = input("Name", "name", typed, &format!("In {}", escape_controls(above)));
     let effect = is_bucket_path(context, &path)
         .then(|| html! { p.muted { "S3 sees it as a bucket. " (PRIVATE_BUCKET) } });
-    let plan =
-        Plan::new("New directory", "Create", make_in(context, above, &path).await?, format!("Made {path}."));
+    let plan = Plan::new(
+        "New directory",
+        "Create",
+        command_for_directory(context, above, &path).await?,
+        format!("Made {path}."),
+    );
     Ok(Plan { body, lack, effect, ..plan }.keeping(fields, &["in"]))
 }
 
@@ -104,7 +108,7 @@ pub(super) async fn upload(context: &Context<'_>, fields: &Fields) -> Result<Pla
         }
     }
     if fields.has("parents") {
-        plan.commands.splice(..0, make_parents(context, path).await?);
+        plan.commands.splice(..0, commands_for_parents(context, path).await?);
     }
     Ok(Plan { title: "Upload", verb: "Upload", needs_no_question: true, ..plan })
 }
@@ -289,6 +293,6 @@ pub(super) async fn create_bucket(context: &Context<'_>, fields: &Fields) -> Res
     let typed = fields.text("name").trim();
     let lack = (!context.shell.is_bucket_name(typed)).then(|| "Type a name that S3 allows.".to_owned());
     let body = html! { (input("Name", "name", typed, "3 to 63 small letters, digits, dots and dashes.")) p.muted { (PRIVATE_BUCKET) } };
-    let command = make_in(context, context.buckets, &join_path(context.buckets, typed)).await?;
+    let command = command_for_directory(context, context.buckets, &join_path(context.buckets, typed)).await?;
     Ok(Plan { body, lack, ..Plan::new("New bucket", "Create", command, format!("Made the bucket {typed}.")) })
 }

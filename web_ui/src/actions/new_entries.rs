@@ -71,7 +71,11 @@ fn mkdir(context: &Context<'_>, path: &str, new: NewEntry) -> CommandLine {
 }
 
 /// The command that makes a directory or bucket in `above`.
-pub(super) async fn make_in(context: &Context<'_>, above: &str, path: &str) -> Result<CommandLine, Failure> {
+pub(super) async fn command_for_directory(
+    context: &Context<'_>,
+    above: &str,
+    path: &str,
+) -> Result<CommandLine, Failure> {
     let new = match is_bucket_path(context, path) {
         true => BUCKET,
         false => inherited_by_viewer(context, Parent::at(context, above).await?),
@@ -80,7 +84,10 @@ pub(super) async fn make_in(context: &Context<'_>, above: &str, path: &str) -> R
 }
 
 /// The commands that make the missing directories above a file, from the top.
-pub(super) async fn make_parents(context: &Context<'_>, file: &str) -> Result<Vec<CommandLine>, Failure> {
+pub(super) async fn commands_for_parents(
+    context: &Context<'_>,
+    file: &str,
+) -> Result<Vec<CommandLine>, Failure> {
     let (mut missing, mut above) = (Vec::new(), directory_of(file));
     while above != "/" && context.find(above).await?.is_none() {
         missing.push(above);

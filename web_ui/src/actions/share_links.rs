@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use gfs_client::fs::EntryId;
+use gfs_proto::access::LINK_LIFETIME_MAX;
 use gfs_proto::overview::Color;
 use gfs_proto::text::count_of;
 use maud::{Markup, html};
@@ -16,8 +17,6 @@ use crate::look::values::{moment, ms_of, name};
 use crate::shell::{CommandLine, Failure, Outcome};
 use crate::viewer::Viewer;
 
-/// A week, as for the presigned URLs of S3.
-const SECONDS_MAX: u64 = 7 * 86_400;
 const LIFETIMES: [(&str, &str); 3] = [("3600", "1 hour"), ("86400", "1 day"), ("604800", "7 days")];
 const NEEDS_LOGIN: &str = "Share links need a fixed address: run `gfs ui --login`.";
 
@@ -42,7 +41,7 @@ impl WantedLink {
 pub(super) async fn share(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     context.sharing.ok_or_else(|| Failure::new(NEEDS_LOGIN))?;
     let (path, entry) = shown_entry(context, fields).await?;
-    let seconds = fields.parsed::<u64>("seconds").unwrap_or(86_400).min(SECONDS_MAX);
+    let seconds = fields.parsed::<u64>("seconds").unwrap_or(86_400).min(LINK_LIFETIME_MAX.as_secs());
     let lifetime = Duration::from_secs(seconds);
     let own_date = context.viewer.user().and_then(|user| user.expires);
     let plan = Plan {

@@ -23,7 +23,7 @@ const COOKIE: &str = "gfs-page";
 const COOKIE_SECONDS: u64 = 365 * 86_400;
 /// Forms that may be open at a time. The oldest one expires.
 const FORM_KEYS_MAX: usize = 1024;
-/// The screens that are needed most when no leader can confirm a login.
+/// The screens about the cluster's health. They stay available while there is no leader to check a login.
 pub(super) const CLUSTER_SCREENS: [&str; 3] = ["", "servers", "disks"];
 
 pub(super) struct Guard {

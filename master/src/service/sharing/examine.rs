@@ -31,7 +31,7 @@ impl Service {
         volume.map(|row| self.channel_to(row)).transpose()
     }
 
-    /// In the root group: one answer for each link, or the failure of its volume.
+    /// Runs in the root group. Returns the state of each link, or an error if the volume with its file doesn't answer.
     pub(super) async fn examine(
         &self,
         links: &[ShareLink],

@@ -1,4 +1,5 @@
-//! What gets a name in a private directory loses the rights of others (docs/use/permissions.md).
+//! Clears the mode bits for others of each entry that is made in, or moved into, a private directory
+//! (docs/use/permissions.md).
 
 use gfs_proto::access::{PRIVATE_ATTRIBUTE, PRIVATE_ON};
 

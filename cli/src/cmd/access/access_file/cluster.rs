@@ -44,7 +44,7 @@ pub(crate) async fn has_team_version(fs: &Gfs) -> Result<bool> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct PresentKey {
     pub(super) entry: KeyEntry,
-    /// The uid that its user had when the key was stored.
+    /// The uid that the key's user had when the key was stored. The key stops working if that uid changes.
     pub(super) uid: Option<u32>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct PresentBucket {
     pub(super) lifecycle_uid: Option<u32>,
     pub(super) is_empty: bool,
     pub(super) has_old_versions: bool,
-    /// Whether a directory above or below it keeps versions, so that the bucket itself can't.
+    /// Whether a directory above or below it has versioning. Versioned directories can't be nested, so the bucket can't get it.
     pub(super) has_foreign_versions: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Private directories close what gets a name in them.
+//! New entries in a private directory lose their mode bits for others.
 
 use crate::schema::command::{LEVEL, SHARING_LEVEL};
 use crate::tests::World;

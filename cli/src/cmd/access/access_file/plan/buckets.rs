@@ -76,8 +76,8 @@ impl Planner<'_> {
             ("mode", new.mode != old.mode),
         ]);
         let ownership = Some(new).filter(|_| if is_new { pair.wanted.mode.is_some() } else { new != old });
-        let settings = self.settings(pair, new, ownership.is_some(), &mut names);
-        let storage = self.storage(pair, &mut names);
+        let settings = self.changed_settings(pair, new, ownership.is_some(), &mut names);
+        let storage = self.changed_storage(pair, &mut names);
         let limits_rights = settings.iter().any(|it| matches!(it, Setting::Policy(_) | Setting::Block(_)));
         let access = BucketAccess { ownership, settings };
         if is_new {
@@ -125,7 +125,7 @@ impl Planner<'_> {
     }
 
     /// The settings of S3 that change. Adds their names to `names`.
-    fn settings(
+    fn changed_settings(
         &mut self,
         pair: &Pair<'_>,
         ownership: Ownership,
@@ -174,7 +174,7 @@ impl Planner<'_> {
                 (block != present.block.unwrap_or_default()).then_some(Setting::Block(block)),
             ),
             ("cors", (cors != present.cors.clone().unwrap_or_default()).then_some(Setting::Cors(cors))),
-            ("lifecycle", self.lifecycle(pair)),
+            ("lifecycle", self.changed_lifecycle(pair)),
             ("tags", (tags != present.tags.clone().unwrap_or_default()).then_some(Setting::Tags(tags))),
             (
                 "encryption",
@@ -247,7 +247,7 @@ impl Planner<'_> {
         }
     }
 
-    fn lifecycle(&mut self, pair: &Pair<'_>) -> Option<Setting> {
+    fn changed_lifecycle(&mut self, pair: &Pair<'_>) -> Option<Setting> {
         let (wanted, present) = (pair.wanted, &pair.present.entry);
         let rules = self.left_out.choose(&wanted.lifecycle, &present.lifecycle);
         let name = self
@@ -270,10 +270,10 @@ impl Planner<'_> {
     }
 
     /// Versions and locks protect data, so they stay even if other settings that are left out are removed.
-    fn storage(&mut self, pair: &Pair<'_>, names: &mut Vec<&'static str>) -> Option<Storage> {
+    fn changed_storage(&mut self, pair: &Pair<'_>, names: &mut Vec<&'static str>) -> Option<Storage> {
         let (wanted, present, left_out, before) =
             (pair.wanted, &pair.present.entry, self.left_out, names.len());
-        let mut storage = Storage { lock: self.lock(pair), ..Storage::default() };
+        let mut storage = Storage { lock: self.changed_lock(pair), ..Storage::default() };
         storage.versioning = wanted.versioning.filter(|it| *it != present.versioning.unwrap_or_default());
         if storage.versioning.is_some() || storage.lock.is_some() {
             self.check_versions(pair, &storage);
@@ -307,7 +307,7 @@ impl Planner<'_> {
     }
 
     /// The lock, if it is new or changes.
-    fn lock(&mut self, pair: &Pair<'_>) -> Option<ObjectLock> {
+    fn changed_lock(&mut self, pair: &Pair<'_>) -> Option<ObjectLock> {
         let (wanted, present) = (pair.wanted, &pair.present.entry);
         let is_locked = present.lock == Some(true);
         if !wanted.lock? {
