@@ -5,6 +5,7 @@ mod args;
 mod cmd;
 mod config;
 mod connection;
+mod copy;
 mod exit;
 mod files;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The commands, in a folder for each topic. A new command gets its flags in `args/`, a file here, and a line in
 //! [`run`].
 //!
-//! May use: `args`, `config`, `connection`, `exit`, `files`, `listeners`, `output`, `process`, `values`.
+//! May use: `args`, `config`, `connection`, `copy`, `exit`, `files`, `listeners`, `output`, `process`, `values`.
 
 pub(crate) mod access;
 mod attributes;

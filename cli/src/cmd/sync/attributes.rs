@@ -10,9 +10,9 @@ use gfs_gateway::settings;
 use rustix::process::{getegid, geteuid, getgroups};
 
 use super::Run;
-use super::tree::Entry;
-use crate::cmd::transfer::preserve::SET_ID;
-use crate::cmd::transfer::xattrs::ExtendedAttributes;
+use crate::copy::preserve::SET_ID;
+use crate::copy::tree::Entry;
+use crate::copy::xattrs::ExtendedAttributes;
 use crate::exit::print_to_stderr;
 
 /// Prefix of the extended attributes with the ETag, headers and tags of an S3 object.

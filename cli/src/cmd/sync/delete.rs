@@ -9,8 +9,8 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::report::Action;
-use super::tree::{Directory, Entry, Listing};
 use super::{Pair, Run};
+use crate::copy::tree::{Directory, Entry, Listing};
 use crate::exit::{self, error_with_advice, print_to_stderr};
 use crate::files::umask::OWNER_BITS;
 

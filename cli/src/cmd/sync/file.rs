@@ -7,12 +7,12 @@ use anyhow::{Result, ensure};
 use gfs_client::fs::Attributes;
 
 use super::attributes::{first_difference, is_refusal};
-use super::hard_links::FirstCopy;
 use super::report::Action;
-use super::tree::{Entry, Inode};
 use super::{Pair, Run};
-use crate::cmd::transfer::content::{IfTaken, PIECE_BYTES};
-use crate::cmd::transfer::xattrs::ExtendedAttributes;
+use crate::copy::content::{IfTaken, PIECE_BYTES};
+use crate::copy::hard_links::FirstCopy;
+use crate::copy::tree::{Entry, Inode};
+use crate::copy::xattrs::ExtendedAttributes;
 use crate::exit;
 
 /// How often a file is tried while other programs replace or truncate it.

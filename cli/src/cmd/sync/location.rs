@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use gfs_client::fs::{Durability, Gfs};
 
-use super::tree::Directory;
 use crate::args::{ClientSettings, TopSettings};
 use crate::config::CommandSettings;
 use crate::connection::session::Session;
+use crate::copy::tree::Directory;
 use crate::exit::{self, error_with_advice, usage_error};
 use crate::files::remote_path::{normalize_path, utf8_remote_path};
 use crate::values::address::parse_list;

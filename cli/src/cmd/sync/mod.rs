@@ -6,14 +6,11 @@
 
 mod attributes;
 mod delete;
-mod exclude;
 mod file;
-mod hard_links;
 mod location;
 mod report;
 #[cfg(test)]
 mod tests;
-mod tree;
 mod walk;
 
 use std::collections::BTreeSet;
@@ -29,16 +26,16 @@ use tokio_util::sync::CancellationToken;
 
 use self::attributes::{PlainUser, find_buckets_with_settings};
 use self::delete::{Census, Deletions};
-use self::exclude::Exclusion;
-use self::hard_links::HardLinks;
 use self::location::Location;
 use self::report::Report;
-use self::tree::{Directory, Entry};
 use crate::args::{SyncTrees, TopSettings};
 use crate::cmd::transfer::jobs_and_progress::stop_on_signal;
-use crate::cmd::transfer::meter::Meter;
 use crate::config::CommandSettings;
 use crate::connection::command_trace;
+use crate::copy::filter::Exclusion;
+use crate::copy::hard_links::HardLinks;
+use crate::copy::meter::Meter;
+use crate::copy::tree::{Directory, Entry};
 use crate::exit::{self, print_to_stderr, usage_error};
 use crate::files::umask::mode_until_preserved;
 use crate::process::open_file_limit::raise_open_file_limit;

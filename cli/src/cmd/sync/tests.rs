@@ -98,7 +98,7 @@ async fn overlapping_or_missing_trees_change_nothing() {
 async fn files_may_change_or_vanish_after_the_listing() {
     let trees = Trees::with_files("s/changed s/gone s/link");
     let run = trees.prepare("s t").await.unwrap();
-    let mut listing = tree::Listing::of(&run.source.parent);
+    let mut listing = crate::copy::tree::Listing::of(&run.source.parent);
     while let Some(source) = listing.next().await.unwrap() {
         let path = trees.path("s").join(&source.name);
         fs::remove_file(&path).unwrap();

@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use super::attributes::{first_difference, is_refusal};
 use super::delete::{Count, Deletions};
 use super::report::Action;
-use super::tree::{Directory, Entry, Listing};
 use super::{Pair, Run, overlap_error};
+use crate::copy::tree::{Directory, Entry, Listing};
 use crate::exit::{self, error_with_advice};
 use crate::files::umask::{OWNER_BITS, mode_until_preserved, mode_within_source};
 

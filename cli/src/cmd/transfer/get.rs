@@ -26,11 +26,11 @@ use crate::cmd::transfer::jobs_and_progress::{
     FileSearch, Progress, SearchResult, SearchSender, TransferReport, print_report, stop_on_signal,
     transfer_all,
 };
-use crate::cmd::transfer::preserve::{apply_attributes, change_time};
 use crate::cmd::transfer::resume::{marker_name, means_directory_content};
-use crate::cmd::transfer::xattrs;
 use crate::connection::reachability::{are_servers_reachable, servers_probe};
 use crate::connection::session::Session;
+use crate::copy::preserve::{apply_attributes, change_time};
+use crate::copy::xattrs;
 use crate::exit::{self, IfFound, print_to_stderr, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};

@@ -17,8 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::args::Transfer;
 use crate::cmd::transfer::get::salvage::MissingRange;
-use crate::cmd::transfer::meter::Meter;
 use crate::connection::session::Session;
+use crate::copy::meter::Meter;
 use crate::exit::{self, Interrupted, PartialFailure};
 use crate::output::print_json;
 use crate::process::stop_signal::StopSignal;

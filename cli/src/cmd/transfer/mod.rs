@@ -4,12 +4,7 @@
 
 pub(crate) mod append;
 pub(crate) mod cat;
-pub(crate) mod content;
 pub(crate) mod get;
-pub(crate) mod holes;
 pub(crate) mod jobs_and_progress;
-pub(crate) mod meter;
-pub(crate) mod preserve;
 pub(crate) mod put;
 pub(crate) mod resume;
-pub(crate) mod xattrs;

@@ -27,11 +27,11 @@ use crate::cmd::transfer::jobs_and_progress::{
     FileSearch, Progress, SearchResult, SearchSender, TransferReport, print_report, stop_on_signal,
     transfer_all, transfer_one,
 };
-use crate::cmd::transfer::preserve::change_like_local;
 use crate::cmd::transfer::resume::{marker_name, means_directory_content};
-use crate::cmd::transfer::xattrs::{self, EntryOrigin};
 use crate::connection::reachability::are_servers_reachable;
 use crate::connection::session::Session;
+use crate::copy::preserve::change_like_local;
+use crate::copy::xattrs::{self, EntryOrigin};
 use crate::exit::{self, IfFound, failed_with, print_to_stderr, usage_error};
 use crate::files::remote_path::{join_path, normalize_path, not_a_directory_error, utf8_remote_path};
 use crate::files::umask::{FILE_MODE, NewModes};

@@ -8,13 +8,13 @@ use std::time::SystemTime;
 
 use super::salvage::{Salvaged, Sink};
 use super::{FetchContext, FetchJob};
-use crate::cmd::transfer::content::MeasuredFile;
-use crate::cmd::transfer::holes::Zeros;
 use crate::cmd::transfer::jobs_and_progress::FileOutcome;
-use crate::cmd::transfer::preserve::{
+use crate::copy::content::MeasuredFile;
+use crate::copy::holes::Zeros;
+use crate::copy::preserve::{
     apply_attributes, change_time, is_same_special, make_special, modification_time,
 };
-use crate::cmd::transfer::xattrs;
+use crate::copy::xattrs;
 use crate::exit::{self, Interrupted, usage_error};
 use crate::files::entry_json::fill_in_length;
 use crate::files::local_temp_file::{

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 
-use crate::cmd::transfer::holes::write_with_holes;
+use crate::copy::holes::write_with_holes;
 use crate::exit::{self, error_with_advice};
 
 /// Maximum number of ranges that are listed. Further ones are only counted.

@@ -5,7 +5,7 @@ use gfs_client::fs::{Attributes, Changes};
 
 use super::StoreContext;
 use crate::cmd::transfer::jobs_and_progress::TransferReport;
-use crate::cmd::transfer::xattrs::EntryOrigin;
+use crate::copy::xattrs::EntryOrigin;
 use crate::exit::{self, IfFound, failed_with};
 use crate::files::umask::{OWNER_BITS, mode_until_preserved, mode_within_source};
 

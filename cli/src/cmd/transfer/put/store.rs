@@ -14,15 +14,15 @@ use tokio::io::AsyncRead;
 use tokio_util::sync::CancellationToken;
 
 use super::{RemoteEntry, StoreContext, StoreJob, read_metadata};
-use crate::cmd::transfer::content::upload_local;
-use crate::cmd::transfer::holes::find_holes;
 use crate::cmd::transfer::jobs_and_progress::FileOutcome;
-use crate::cmd::transfer::meter::MeteredReader;
-use crate::cmd::transfer::preserve::{
+use crate::copy::content::upload_local;
+use crate::copy::holes::find_holes;
+use crate::copy::meter::MeteredReader;
+use crate::copy::preserve::{
     change_like_local, change_time, has_owner_and_mode, is_same_special, modification_time,
     owner_mode_and_times, special_entry_for,
 };
-use crate::cmd::transfer::xattrs::{self, EntryOrigin};
+use crate::copy::xattrs::{self, EntryOrigin};
 use crate::exit::{self, IfFound, Interrupted, failed_with};
 use crate::files::entry_json::fill_in_length;
 use crate::files::remote_temp_entry::{remote_temporary_path_beside, rename_over_or_discard};

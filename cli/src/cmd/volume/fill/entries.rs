@@ -11,8 +11,8 @@ use tokio::sync::OnceCell;
 use super::Named;
 use super::attributes::{Adjustment, can_be_adjusted, changes_for_copy};
 use super::round::Round;
-use crate::cmd::transfer::content::{IfTaken, MeasuredFile};
-use crate::cmd::transfer::preserve::new_special_like;
+use crate::copy::content::{IfTaken, MeasuredFile};
+use crate::copy::preserve::new_special_like;
 
 /// Maximum number of entries that are remembered as equal, in about 600 MB. Each round compares the others again.
 const EQUAL_MAX: usize = 12_000_000;

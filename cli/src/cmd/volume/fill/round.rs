@@ -15,7 +15,7 @@ use super::attributes::{Quota, can_be_adjusted, changes_for_copy};
 use super::entries::{EqualEntries, HardLinks};
 use super::top::ClosedTop;
 use super::{Named, holds_volume_error};
-use crate::cmd::transfer::meter::Meter;
+use crate::copy::meter::Meter;
 use crate::exit::{IfFound, failed_with};
 use crate::files::remote_path::join_path;
 

@@ -43,7 +43,7 @@ impl MeasuredFile {
         Self::from_cluster(fs.file_by_id(entry.id), entry).await
     }
 
-    pub(super) async fn from_cluster(file: File, entry: &Attributes) -> Result<Self> {
+    pub(crate) async fn from_cluster(file: File, entry: &Attributes) -> Result<Self> {
         let length = match entry.length.filter(|_| entry.settled) {
             Some(length) => length,
             None => file.len().await?,
@@ -186,7 +186,7 @@ impl MeasuredFile {
 }
 
 /// Prepares the upload of a local file whose position is 0. It ends with the file, or at `length_max`.
-pub(super) fn upload_local(
+pub(crate) fn upload_local(
     fs: &Gfs,
     at: At,
     file: std::fs::File,

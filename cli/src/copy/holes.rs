@@ -50,7 +50,7 @@ pub(crate) fn find_holes(file: &File) -> io::Result<Vec<Range<u64>>> {
     Ok(holes)
 }
 
-pub(super) struct HoleSkippingReader {
+pub(crate) struct HoleSkippingReader {
     file: tokio::fs::File,
     holes: Peekable<IntoIter<Range<u64>>>,
     position: u64,
@@ -59,7 +59,7 @@ pub(super) struct HoleSkippingReader {
 
 impl HoleSkippingReader {
     /// Reads a file whose position is 0.
-    pub(super) fn new(file: tokio::fs::File, holes: Vec<Range<u64>>) -> Self {
+    pub(crate) fn new(file: tokio::fs::File, holes: Vec<Range<u64>>) -> Self {
         Self { file, holes: holes.into_iter().peekable(), position: 0, is_seeking: false }
     }
 }

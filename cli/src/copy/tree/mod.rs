@@ -16,32 +16,32 @@ use anyhow::{Context, Result};
 use gfs_client::fs::{At, Attributes, EntryId, Gfs};
 use gfs_proto::path::PATH_DEPTH_MAX;
 
-pub(super) use self::listing::Listing;
+pub(crate) use self::listing::Listing;
 use self::local::Handle;
-use crate::cmd::transfer::content::MeasuredFile;
-use crate::cmd::transfer::xattrs::ExtendedAttributes;
+use crate::copy::content::MeasuredFile;
+use crate::copy::xattrs::ExtendedAttributes;
 use crate::exit::IfFound;
 
 /// Identifies a file within a cluster, or within this machine.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Inode {
+pub(crate) struct Inode {
     device: u64,
-    pub(super) number: u64,
+    pub(crate) number: u64,
 }
 
 #[derive(Clone)]
-pub(super) enum Directory {
+pub(crate) enum Directory {
     Local(Handle),
     Cluster(Gfs, EntryId),
 }
 
 #[derive(Clone)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// The top of a tree is `.` in itself.
-    pub(super) parent: Directory,
-    pub(super) name: OsString,
-    pub(super) inode: Inode,
-    pub(super) attributes: Box<Attributes>,
+    pub(crate) parent: Directory,
+    pub(crate) name: OsString,
+    pub(crate) inode: Inode,
+    pub(crate) attributes: Box<Attributes>,
     /// False if the entry is known to have no extended attributes.
     may_have_xattrs: bool,
 }
@@ -52,23 +52,23 @@ fn address(directory: EntryId, name: &OsStr) -> Result<At> {
 
 impl Directory {
     /// Follows symbolic links: the user has named this path.
-    pub(super) fn open_local(path: &Path) -> Result<Self> {
+    pub(crate) fn open_local(path: &Path) -> Result<Self> {
         Ok(Self::Local(Handle::open_top(path)?))
     }
 
-    pub(super) fn cluster(&self) -> Option<&Gfs> {
+    pub(crate) fn cluster(&self) -> Option<&Gfs> {
         match self {
             Self::Local(_) => None,
             Self::Cluster(fs, _) => Some(fs),
         }
     }
 
-    pub(super) fn is_cluster_root(&self) -> bool {
+    pub(crate) fn is_cluster_root(&self) -> bool {
         matches!(self, Self::Cluster(_, id) if *id == EntryId::ROOT)
     }
 
     /// Whether the inodes below both directories can be compared.
-    pub(super) fn shares_inodes_with(&self, other: &Self) -> bool {
+    pub(crate) fn shares_inodes_with(&self, other: &Self) -> bool {
         self.cluster().map(Gfs::cluster_id) == other.cluster().map(Gfs::cluster_id)
     }
 
@@ -82,7 +82,7 @@ impl Directory {
         }
     }
 
-    pub(super) async fn own_entry(&self) -> Result<Entry> {
+    pub(crate) async fn own_entry(&self) -> Result<Entry> {
         let name = OsStr::new(".");
         match self {
             Self::Local(handle) => handle.run(name, Handle::read_entry).await,
@@ -90,7 +90,7 @@ impl Directory {
         }
     }
 
-    pub(super) async fn look_up(&self, name: &OsStr) -> Result<Option<Entry>> {
+    pub(crate) async fn look_up(&self, name: &OsStr) -> Result<Option<Entry>> {
         match self {
             Self::Local(handle) => handle.run(name, Handle::look_up).await,
             Self::Cluster(fs, id) => {
@@ -101,7 +101,7 @@ impl Directory {
     }
 
     /// Finds a file below this directory again. A cluster needs no path for that.
-    pub(super) async fn find_again(&self, path: &Path, inode: Inode) -> Result<Option<Entry>> {
+    pub(crate) async fn find_again(&self, path: &Path, inode: Inode) -> Result<Option<Entry>> {
         if let Self::Cluster(fs, _) = self {
             let found = fs.attributes(EntryId::from_raw(inode.number)).await.if_found()?;
             return Ok(found.map(|found| self.cluster_entry(OsStr::new(""), found)));
@@ -116,7 +116,7 @@ impl Directory {
     }
 
     /// Whether this directory is `top` or lies below it, as far as the user may see the directories above.
-    pub(super) async fn is_within(&self, top: &Entry) -> bool {
+    pub(crate) async fn is_within(&self, top: &Entry) -> bool {
         let mut next = self.shares_inodes_with(&top.parent).then(|| self.clone());
         let mut last = None;
         for _ in 0..PATH_DEPTH_MAX {
@@ -142,18 +142,18 @@ impl Directory {
 }
 
 impl Entry {
-    pub(super) fn is_directory(&self) -> bool {
+    pub(crate) fn is_directory(&self) -> bool {
         self.attributes.is_directory()
     }
 
     /// Whether this is the temporary file of a transfer that is running, or was killed.
-    pub(super) fn is_unfinished(&self) -> bool {
+    pub(crate) fn is_unfinished(&self) -> bool {
         let name = self.name.to_str().unwrap_or_default();
         !self.is_directory()
             && (gfs_client::is_unfinished(name) || crate::files::local_temp_file::is_temporary_name(name))
     }
 
-    pub(super) async fn open_directory(&self) -> Result<Directory> {
+    pub(crate) async fn open_directory(&self) -> Result<Directory> {
         Ok(match &self.parent {
             Directory::Local(handle) => {
                 Directory::Local(handle.run(&self.name, Handle::open_directory).await?)
@@ -163,7 +163,7 @@ impl Entry {
     }
 
     /// Also returns the attributes that belong to the content: a local file may have been replaced since it was listed.
-    pub(super) async fn open_file(&self) -> Result<(MeasuredFile, Box<Attributes>)> {
+    pub(crate) async fn open_file(&self) -> Result<(MeasuredFile, Box<Attributes>)> {
         match &self.parent {
             Directory::Local(handle) => handle.run(&self.name, Handle::open_file).await,
             Directory::Cluster(fs, _) => {
@@ -173,7 +173,7 @@ impl Entry {
     }
 
     /// All extended attributes. Of a local entry, only those named `user.*` have their values.
-    pub(super) async fn read_xattrs(&self) -> Result<ExtendedAttributes> {
+    pub(crate) async fn read_xattrs(&self) -> Result<ExtendedAttributes> {
         match &self.parent {
             _ if !self.may_have_xattrs => Ok(ExtendedAttributes::new()),
             Directory::Local(handle) => handle.run(&self.name, Handle::read_xattrs).await,

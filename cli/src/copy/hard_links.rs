@@ -18,11 +18,11 @@ const LOCKS: u64 = 1021;
 
 /// The copy of the first name of a file.
 #[derive(Clone)]
-pub(super) struct FirstCopy {
+pub(crate) struct FirstCopy {
     /// `None` in a dry run, if the file would be copied.
-    pub(super) inode: Option<Inode>,
-    pub(super) path: Box<Path>,
-    pub(super) source_modified: SystemTime,
+    pub(crate) inode: Option<Inode>,
+    pub(crate) path: Box<Path>,
+    pub(crate) source_modified: SystemTime,
 }
 
 #[derive(Default)]
@@ -32,26 +32,26 @@ struct Tables {
     claimed: BTreeSet<Inode>,
 }
 
-pub(super) struct HardLinks {
+pub(crate) struct HardLinks {
     tables: Mutex<Tables>,
     turns: Vec<tokio::sync::Mutex<()>>,
 }
 
 impl HardLinks {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { tables: Mutex::default(), turns: (0..LOCKS).map(|_| tokio::sync::Mutex::new(())).collect() }
     }
 
     /// The names of one file are handled one after the other.
-    pub(super) async fn wait_for_turn(&self, source: Inode) -> tokio::sync::MutexGuard<'_, ()> {
+    pub(crate) async fn wait_for_turn(&self, source: Inode) -> tokio::sync::MutexGuard<'_, ()> {
         self.turns[usize::try_from(source.number % LOCKS).unwrap_or(0)].lock().await
     }
 
-    pub(super) fn copy_of(&self, source: Inode) -> Option<FirstCopy> {
+    pub(crate) fn copy_of(&self, source: Inode) -> Option<FirstCopy> {
         self.tables.lock().copies.get(&source).cloned()
     }
 
-    pub(super) fn try_remember(&self, source: Inode, copy: FirstCopy) -> bool {
+    pub(crate) fn try_remember(&self, source: Inode, copy: FirstCopy) -> bool {
         let mut tables = self.tables.lock();
         tables.copies_bytes += COPY_BYTES + copy.path.as_os_str().len();
         let has_room = tables.copies_bytes <= COPIES_BYTES_MAX;
@@ -62,7 +62,7 @@ impl HardLinks {
     }
 
     /// Returns false if this file of the target may stand for another file of the source already.
-    pub(super) fn try_claim(&self, copy: Inode) -> bool {
+    pub(crate) fn try_claim(&self, copy: Inode) -> bool {
         let claimed = &mut self.tables.lock().claimed;
         claimed.len() < CLAIMS_MAX && claimed.insert(copy)
     }

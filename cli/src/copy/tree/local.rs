@@ -16,17 +16,15 @@ use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, llistxattr, major, minor,
 use rustix::io::Errno;
 
 use super::{Directory, Entry, Inode};
-use crate::cmd::transfer::content::MeasuredFile;
-use crate::cmd::transfer::preserve::{MODE_BITS, SET_ID, change_time, modification_time, timestamps_of};
-use crate::cmd::transfer::xattrs::{
-    ExtendedAttributes, list_local_xattrs, read_local_xattrs, replace_local_xattrs,
-};
+use crate::copy::content::MeasuredFile;
+use crate::copy::preserve::{MODE_BITS, SET_ID, change_time, modification_time, timestamps_of};
+use crate::copy::xattrs::{ExtendedAttributes, list_local_xattrs, read_local_xattrs, replace_local_xattrs};
 
 const REPLACED: &str = "another program has just replaced it: run the command again";
 
 /// A descriptor that only identifies a directory or a file.
 #[derive(Clone)]
-pub(in crate::cmd::sync) struct Handle(Arc<File>);
+pub(crate) struct Handle(Arc<File>);
 
 fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     Ok(rustix::fs::open(path, flags | OFlags::CLOEXEC, Mode::empty())?.into())

@@ -38,17 +38,17 @@ impl Meter {
         Self { bytes_per_second, ..Self::unlimited(Arc::new(move |bytes| bar.inc(bytes)), stop) }
     }
 
-    pub(super) fn unlimited(counter: Arc<dyn Fn(u64) + Send + Sync>, stop: CancellationToken) -> Self {
+    pub(crate) fn unlimited(counter: Arc<dyn Fn(u64) + Send + Sync>, stop: CancellationToken) -> Self {
         Self { counter, bytes_per_second: None, due: Arc::new(Mutex::new(Instant::now())), stop }
     }
 
     /// Shows progress without using bandwidth.
-    pub(super) fn count(&self, bytes: u64) {
+    pub(crate) fn count(&self, bytes: u64) {
         (self.counter)(bytes);
     }
 
     /// Waits until the limit allows these bytes. Fails after a stop signal.
-    pub(super) async fn admit(&self, bytes: usize) -> Result<(), Interrupted> {
+    pub(crate) async fn admit(&self, bytes: usize) -> Result<(), Interrupted> {
         if let Some(due) = self.reserve(bytes) {
             tokio::time::timeout_at(due, self.stop.cancelled()).await.ok();
         }
@@ -68,7 +68,7 @@ impl Meter {
 
 /// A source that pauses after each read as the limit demands. Its reads fail after a stop signal, so that an upload
 /// removes its incomplete file.
-pub(super) struct MeteredReader {
+pub(crate) struct MeteredReader {
     source: Pin<Box<dyn AsyncRead + Send>>,
     meter: Meter,
     pause: Option<Pin<Box<Sleep>>>,
@@ -76,7 +76,7 @@ pub(super) struct MeteredReader {
 }
 
 impl MeteredReader {
-    pub(super) fn new(source: impl AsyncRead + Send + 'static, meter: &Meter) -> Self {
+    pub(crate) fn new(source: impl AsyncRead + Send + 'static, meter: &Meter) -> Self {
         Self {
             source: Box::pin(source),
             meter: meter.clone(),

@@ -22,17 +22,17 @@ const NAME_OVERHEAD_BYTES: usize = size_of::<Range<usize>>();
 /// Number of local entries whose attributes are read at a time.
 const PAGE_ENTRIES: usize = 256;
 
-pub(in crate::cmd::sync) struct Listing {
+pub(crate) struct Listing {
     entries: BoxStream<'static, Result<Entry>>,
     head: Option<Entry>,
 }
 
 impl Listing {
-    pub(in crate::cmd::sync) fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         Self { entries: stream::empty().boxed(), head: None }
     }
 
-    pub(in crate::cmd::sync) fn of(directory: &Directory) -> Self {
+    pub(crate) fn of(directory: &Directory) -> Self {
         let entries = match directory {
             Directory::Local(handle) => list_local(handle.clone(), NAMES_BYTES_MAX),
             Directory::Cluster(fs, id) => {
@@ -46,7 +46,7 @@ impl Listing {
         Self { entries, head: None }
     }
 
-    pub(in crate::cmd::sync) async fn next(&mut self) -> Result<Option<Entry>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Entry>> {
         match self.head.take() {
             None => self.entries.try_next().await,
             head => Ok(head),
@@ -54,7 +54,7 @@ impl Listing {
     }
 
     /// The entries with the next name, in this listing and in the other. Both are `None` at the end.
-    pub(in crate::cmd::sync) async fn next_with(&mut self, other: &mut Self) -> Result<[Option<Entry>; 2]> {
+    pub(crate) async fn next_with(&mut self, other: &mut Self) -> Result<[Option<Entry>; 2]> {
         let (mut ours, mut theirs) = (self.next().await?, other.next().await?);
         self.head = ours.take_if(|ours| theirs.as_ref().is_some_and(|theirs| theirs.name < ours.name));
         other.head = theirs.take_if(|theirs| ours.as_ref().is_some_and(|ours| ours.name < theirs.name));

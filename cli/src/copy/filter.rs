@@ -7,7 +7,7 @@ use gfs_proto::pattern::Pattern;
 
 use crate::exit::usage_error;
 
-pub(super) struct Exclusion {
+pub(crate) struct Exclusion {
     /// `None` is `**`: one or more names.
     names: Vec<Option<Pattern>>,
     is_anchored: bool,
@@ -15,7 +15,7 @@ pub(super) struct Exclusion {
 }
 
 impl Exclusion {
-    pub(super) fn parse(text: &str) -> Result<Self> {
+    pub(crate) fn parse(text: &str) -> Result<Self> {
         let refuse = |why: &str| usage_error(format!("--exclude {text:?}: {why}"));
         if text.starts_with("+ ") || text.starts_with("- ") || text.contains("[:") {
             return Err(refuse("filter rules and named classes are not supported: use *, ? and [a-z]"));
@@ -35,7 +35,7 @@ impl Exclusion {
     }
 
     /// `path` starts at the top of the tree.
-    pub(super) fn matches(&self, path: &Path, is_directory: bool) -> bool {
+    pub(crate) fn matches(&self, path: &Path, is_directory: bool) -> bool {
         // For each count: whether so many names of the pattern match the path up to here.
         let mut matched = vec![false; self.names.len() + 1];
         matched[0] = true;

@@ -8,11 +8,11 @@ use anyhow::Result;
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs};
 
 use super::{Directory, Entry, address};
-use crate::cmd::transfer::content::{IfTaken, MeasuredFile, PIECE_BYTES};
-use crate::cmd::transfer::holes::Zeros;
-use crate::cmd::transfer::meter::Meter;
-use crate::cmd::transfer::preserve::{make_special, new_special_like};
-use crate::cmd::transfer::xattrs::ExtendedAttributes;
+use crate::copy::content::{IfTaken, MeasuredFile, PIECE_BYTES};
+use crate::copy::holes::Zeros;
+use crate::copy::meter::Meter;
+use crate::copy::preserve::{make_special, new_special_like};
+use crate::copy::xattrs::ExtendedAttributes;
 use crate::exit::{self, IfFound};
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile, temporary_path_beside};
 use crate::files::remote_temp_entry::{remote_temporary_name, rename_over_or_discard};
@@ -48,7 +48,7 @@ impl NewName {
 }
 
 impl Directory {
-    pub(in crate::cmd::sync) async fn make_directory(&self, name: &OsStr, mode: u32) -> Result<Entry> {
+    pub(crate) async fn make_directory(&self, name: &OsStr, mode: u32) -> Result<Entry> {
         match self {
             Self::Local(handle) => {
                 let made = handle.run(name, move |handle, name| {
@@ -64,7 +64,7 @@ impl Directory {
     }
 
     /// Replaces an entry with this name, even if the name `seems_free`.
-    pub(in crate::cmd::sync) async fn write_file(
+    pub(crate) async fn write_file(
         &self,
         name: &OsStr,
         content: &MeasuredFile,
@@ -101,7 +101,7 @@ impl Directory {
     }
 
     /// Makes a symbolic link, FIFO, socket or device.
-    pub(in crate::cmd::sync) async fn make_special(
+    pub(crate) async fn make_special(
         &self,
         name: &OsStr,
         wanted: &Attributes,
@@ -129,12 +129,7 @@ impl Directory {
         }
     }
 
-    pub(in crate::cmd::sync) async fn make_hard_link(
-        &self,
-        name: &OsStr,
-        file: &Entry,
-        if_taken: IfTaken,
-    ) -> Result<()> {
+    pub(crate) async fn make_hard_link(&self, name: &OsStr, file: &Entry, if_taken: IfTaken) -> Result<()> {
         match (self, &file.parent) {
             (Self::Cluster(fs, id), _) => {
                 let at = NewName::choose(*id, name, if_taken)?;
@@ -160,7 +155,7 @@ impl Directory {
 
 impl Entry {
     /// Extended attributes in `present` that are not wanted are removed.
-    pub(in crate::cmd::sync) async fn set_attributes(
+    pub(crate) async fn set_attributes(
         &self,
         wanted: &Attributes,
         present: &ExtendedAttributes,
@@ -182,7 +177,7 @@ impl Entry {
         }
     }
 
-    pub(in crate::cmd::sync) async fn set_mode_of_directory(&self, mode: u32) -> Result<()> {
+    pub(crate) async fn set_mode_of_directory(&self, mode: u32) -> Result<()> {
         match &self.parent {
             Directory::Local(handle) => {
                 handle.run(&self.name, move |handle, name| handle.set_mode_of_directory(name, mode)).await
@@ -194,7 +189,7 @@ impl Entry {
     }
 
     /// A directory must be empty. In a cluster the entry goes to the trash, or becomes an old version.
-    pub(in crate::cmd::sync) async fn remove(&self) -> Result<()> {
+    pub(crate) async fn remove(&self) -> Result<()> {
         match &self.parent {
             Directory::Local(handle) if self.is_directory() => {
                 handle
@@ -216,7 +211,7 @@ impl Entry {
     }
 
     /// Moves a whole directory to the trash. Returns false if it is local, or if only its owner may do that.
-    pub(in crate::cmd::sync) async fn try_remove_tree(&self) -> Result<bool> {
+    pub(crate) async fn try_remove_tree(&self) -> Result<bool> {
         let Directory::Cluster(fs, id) = &self.parent else { return Ok(false) };
         match fs.remove(address(*id, &self.name)?).recursive().if_id(self.attributes.id).await {
             Ok(()) => Ok(true),

@@ -14,7 +14,7 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{XattrFlags, getxattr, listxattr, removexattr, setxattr};
 use rustix::io::Errno;
 
-use crate::cmd::transfer::preserve::change_time;
+use crate::copy::preserve::change_time;
 use crate::exit::{failed_with, print_to_stderr};
 
 const PREFIX: &str = "user.";
