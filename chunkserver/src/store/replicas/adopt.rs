@@ -103,7 +103,10 @@ pub(crate) fn begin_adoption(
         return Err(Error::AlreadyAdopted { handle, version });
     }
     let present = prefetched.as_ref().map_or(state.length(), Prefetched::length);
-    disk.check_space(u64::from(content.length.saturating_sub(present)))?;
+    // A replica that doesn't grow adopts also on an overfull disk: deleting its file may need this grant.
+    if content.length > present {
+        disk.check_space(u64::from(content.length - present))?;
+    }
     disk.await_log_and_write_overlays(chunk, &mut state)?;
     state.adoption += 1;
     let own = &state.meta;

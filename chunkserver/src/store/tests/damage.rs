@@ -346,6 +346,24 @@ fn adoption_that_fails_to_create_a_file_can_be_repeated() {
 }
 
 #[test]
+fn a_replica_adopts_its_own_content_on_an_overfull_disk() {
+    for length in [0, 1000, 200_000] {
+        let (memory, files) = memory();
+        let options = Options { headroom_bytes: 300_000, ..options() };
+        let store = Store::open(&[directory()], options, files, &SeededRandom::new(1)).unwrap();
+        store.create(handle(1), version(1)).unwrap();
+        if length > 0 {
+            store.apply(handle(1), &append(1, pattern(length, 1))).unwrap().wait().unwrap();
+        }
+        memory.resize(used(&memory) + 200_000);
+        store.store_version(handle(1), version(2), Membership::Base).unwrap();
+        let content = store.content(handle(1)).unwrap();
+        store.begin_adoption(handle(1), version(2), content, Origin::Own).unwrap().commit().unwrap();
+        assert!(store.delete(handle(1), version(2)).unwrap());
+    }
+}
+
+#[test]
 fn parallel_adoptions_do_not_use_the_headroom() {
     let (memory, files) = memory();
     let headroom_bytes = 300_000;
