@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::fs::Timespec;
 use time::{Date, Month, Time, UtcDateTime};
 
-use crate::values::units::{is_digits, parse_unambiguous_duration};
+use crate::values::units::{is_digits, parse_duration, parse_unambiguous_duration};
 
 /// Masters can store dates up to this many seconds before or after 1970: from 1678 to 2262.
 const SECONDS_MAX: i64 = i64::MAX / 1_000_000_000;
@@ -42,8 +42,8 @@ pub(crate) fn parse_date(text: &str) -> Result<TimeArgument, String> {
     if text == "now" {
         return Ok(TimeArgument::Ago(Duration::ZERO));
     }
-    if let Ok(ago) = parse_unambiguous_duration(text) {
-        return Ok(TimeArgument::Ago(ago));
+    if parse_duration(text).is_ok() {
+        return parse_unambiguous_duration(text).map(TimeArgument::Ago);
     }
     let date = match text.strip_prefix('@') {
         Some(seconds) => parse_seconds(seconds),

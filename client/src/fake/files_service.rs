@@ -314,6 +314,10 @@ impl Files for FakeMaster {
         .await
     }
 
+    async fn copy_file(&self, _: Request<pb::CopyFileRequest>) -> Result<Response<pb::FileReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn append_across(
         &self,
         _: Request<pb::AppendAcrossRequest>,

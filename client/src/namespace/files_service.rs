@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::stream::BoxStream;
 use gfs_transport::leader::{Files, Master};
+use gfs_types::id::EntryId;
 use gfs_types::versions::VersionId;
 use gfs_types::{Error, Result, pb};
 
@@ -24,6 +25,7 @@ pub struct Names {
     prefix: String,
     page_size: u32,
     extended: Vec<String>,
+    pub(crate) with_details: bool,
 }
 
 impl Names {
@@ -194,6 +196,7 @@ impl Core {
             freshness: Some(freshness),
             prefix: names.prefix.clone(),
             extended: names.extended.clone(),
+            with_details: names.with_details,
         };
         let ask = |mut files: Files| {
             let request = request.clone();
@@ -247,6 +250,19 @@ impl Core {
             async move { files.link(request).await }
         };
         self.attributes_from_reply(self.change_via_files_service(self.timeout(), call).await?)
+    }
+
+    /// Makes a snapshot of a file or an old version. The new name must be free.
+    #[gfs_transport::boxed]
+    pub(crate) async fn copy_file(&self, file: EntryId, name: At) -> Result<Attributes> {
+        let target = Some(name.to_request_address(false)?);
+        let call = |mut files: Files, request| {
+            let request = pb::CopyFileRequest { request, file: file.raw(), target: target.clone() };
+            async move { files.copy_file(request).await }.map(unimplemented_to_not_upgraded)
+        };
+        // Masters that lack only this call still have the service, so this doesn't use `change_via_files_service`.
+        let change = |master: Master, id| call(master.files(), Some(id));
+        self.attributes_from_reply(self.sessions.change_once(self.timeout(), change).await?)
     }
 
     /// Deletes a name. When the last name of a file is deleted, the file goes to the trash.

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use futures::FutureExt;
 use gfs_transport::leader::{Master, Versions};
+use gfs_types::id::EntryId;
 use gfs_types::versions::VersionId;
 use gfs_types::{Error, Result, pb};
 
@@ -29,6 +30,17 @@ pub struct FileVersion {
     pub old_since: Option<SystemTime>,
     /// Higher for the newer versions of a path. The current file has the largest number.
     pub order: u64,
+    /// Of an old version: the directories that were between the one with versions and the file. Older masters don't tell them.
+    pub(crate) directories: Vec<DirectoryRights>,
+}
+
+/// The rights that a directory has now, or had when it was removed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct DirectoryRights {
+    pub(crate) id: EntryId,
+    pub(crate) owner: u32,
+    pub(crate) group: u32,
+    pub(crate) mode: u32,
 }
 
 impl FileVersion {
@@ -49,6 +61,16 @@ impl FileVersion {
             modified: from_ns(version.modified_ns),
             old_since: version.old_since_ns.map(from_ns),
             order: version.order,
+            directories: version
+                .directories
+                .into_iter()
+                .map(|pb::FormerDirectory { id, owner, group, mode }| DirectoryRights {
+                    id: EntryId::from_raw(id),
+                    owner,
+                    group,
+                    mode,
+                })
+                .collect(),
         })
     }
 }

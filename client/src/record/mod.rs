@@ -99,6 +99,11 @@ struct RecordHead {
     payload_crc: u32,
 }
 
+/// Whether these bytes begin with the head of a record, as the file of a log does.
+pub fn begins_with_record(bytes: &[u8]) -> bool {
+    parse_head(bytes).is_some()
+}
+
 /// The id in the head of a record at the start of these bytes.
 pub(crate) fn parse_record_id(bytes: &[u8]) -> Option<RecordId> {
     parse_head(bytes).map(|head| head.id)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use gfs_types::id::EntryId;
+use gfs_types::id::{ChunkHandle, EntryId};
 use gfs_types::versions::{VersionId, Versioning};
 use gfs_types::volume::Group;
 use gfs_types::{Error, Result, pb};
@@ -123,6 +123,12 @@ pub struct Attributes {
     pub device: Option<(u32, u32)>,
     /// The requested extended attributes, without those that the entry does not have.
     pub extended: BTreeMap<String, Bytes>,
+    /// Whether `extended` has all extended attributes: the entry has none, or a listing has asked for
+    /// [details](crate::fs::List::with_details).
+    pub has_all_extended: bool,
+    /// The handle of a file's first chunk, in a listing with [details](crate::fs::List::with_details). A snapshot has the same
+    /// handle as its original, until one of them is written there.
+    pub first_chunk: Option<ChunkHandle>,
     /// Whether a listing shows the top directory of a [volume](crate::fs::Volume) that did not answer. Only the id, the
     /// kind, the name and the parent are certain then.
     pub is_stub: bool,
@@ -145,6 +151,8 @@ pub struct Attributes {
     pub current_since: SystemTime,
     /// For the owner of a file with versions: the last few paths at which it was current before, each with its date.
     pub(crate) earlier_paths: Vec<(String, SystemTime)>,
+    /// Of a file: when its content last changed, whatever a program has set as `modified`. Older masters don't tell it.
+    pub(crate) written: Option<SystemTime>,
 }
 
 impl Attributes {
@@ -217,6 +225,9 @@ impl Attributes {
             target: file.target,
             device: is_device.then(|| split_device(file.device)),
             extended: file.extended.into_iter().map(|one| (one.name, one.value)).collect(),
+            has_all_extended: file.has_all_extended,
+            first_chunk: (file.first_chunk != 0).then(|| ChunkHandle::from_raw(file.first_chunk)),
+            written: file.written_ns.map(from_ns),
             is_stub: file.is_stub,
         })
     }
@@ -278,6 +289,9 @@ impl From<Entry> for Attributes {
             target: String::new(),
             device: None,
             extended: BTreeMap::new(),
+            has_all_extended: false,
+            first_chunk: None,
+            written: None,
             is_stub: false,
             versioning: Versioning::Off,
             object_lock: None,

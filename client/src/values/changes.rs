@@ -248,6 +248,17 @@ impl New {
         Self { device: device_number(major, minor), ..Self::of_kind(Kind::BlockDevice) }
     }
 
+    /// A link, pipe, socket or device like this one, without its attributes. `None` for a file or a directory.
+    pub fn special_like(other: &Attributes) -> Option<Self> {
+        let (major, minor) = other.device.unwrap_or_default();
+        let new = Self {
+            target: other.target.clone(),
+            device: device_number(major, minor),
+            ..Self::of_kind(other.kind)
+        };
+        (!other.is_file() && !other.is_directory()).then_some(new)
+    }
+
     /// Also makes the missing directories of the path. Directories that exist already are no error.
     pub fn parents(mut self) -> Self {
         self.parents = true;

@@ -319,7 +319,7 @@ async fn step(
             else {
                 return;
             };
-            if let Ok(_hold) = parts.snapshots.revoke_and_block_leases_below(reign, &source).await {
+            if let Ok(_hold) = parts.snapshots.revoke_and_block_leases_below(reign, stage.file).await {
                 drop(stage.propose(Command::Snapshot { source, target }));
             }
         }

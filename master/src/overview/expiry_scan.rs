@@ -75,7 +75,7 @@ fn list_keys(view: &dyn View, after: &str) -> Result<Vec<Listed>, Rejected> {
     Ok(keys)
 }
 
-fn find_id(view: &dyn View, path: &str) -> Result<Option<EntryId>, Rejected> {
+pub(super) fn find_id(view: &dyn View, path: &str) -> Result<Option<EntryId>, Rejected> {
     let mut id = EntryId::ROOT;
     for name in path.split('/').skip(1) {
         let Some(child) = read::child_id(view, id, name)? else { return Ok(None) };

@@ -19,8 +19,11 @@ use gfs_plan::health_checks::{ExpiryFacts, HeardVolume, WebhookFacts};
 use gfs_proto::monitor::TrafficCounters;
 use gfs_proto::overview::ClusterOverview;
 use gfs_proto::pb::{CheckStatus, ClusterDetailsReply};
+use gfs_proto::standby;
 use gfs_proto::time::Moment;
 use gfs_proto::volume::Group;
+use gfs_state::metadata::extended_attributes;
+use gfs_state::{Rejected, View};
 use parking_lot::Mutex;
 
 /// An overview, and the details from which the leader has made it.
@@ -35,6 +38,15 @@ pub(crate) struct Measured {
     /// The size of all events of this group.
     pub(crate) event_bytes: u64,
     pub(crate) expiry: ExpiryFacts,
+    /// `None` unless the cluster is a standby.
+    pub(crate) standby: Option<standby::Freshness>,
+}
+
+/// What the last `gfs standby run` has recorded.
+pub(crate) fn standby_freshness(view: &dyn View) -> Result<Option<standby::Freshness>, Rejected> {
+    let Some(directory) = expiry_scan::find_id(view, standby::DIRECTORY)? else { return Ok(None) };
+    let stored = extended_attributes::find(view, directory, standby::FRESHNESS_ATTRIBUTE)?;
+    Ok(stored.as_deref().and_then(standby::Freshness::parse))
 }
 
 #[derive(Default)]

@@ -53,6 +53,7 @@ fn named_entries(command: &Command) -> NamedEntries {
         Command::Change { at, .. } | Command::SetExtended { at, .. } | Command::SetVersions { at, .. } => {
             one(at.clone())
         }
+        Command::CopyFile { file, target } => two(Address::of_id(*file), address_of_name(target)),
         Command::Link { at, target } => two(at.clone(), address_of_name(target)),
         Command::Move { source, target, .. } | Command::MoveIf { source, target, .. } => {
             two(address_of_name(source), address_of_name(target))

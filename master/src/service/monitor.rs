@@ -146,6 +146,10 @@ fn update_cluster_metrics(measured: &Measured) {
         gauge!("gfs_credentials_expiring", "kind" => kind).set(gauge_value(counts.expiring));
         gauge!("gfs_credentials_expired", "kind" => kind).set(gauge_value(counts.expired));
     }
+    if let Some(standby) = measured.standby {
+        gauge!("gfs_standby_timestamp_seconds").set(gauge_value(standby.taken.raw() / 1000));
+        gauge!("gfs_standby_max_age_seconds").set(gauge_value(standby.age_max_ms / 1000));
+    }
     gauge!("gfs_lock_holders").set(overview.lock_holders);
     gauge!("gfs_lock_waits").set(overview.lock_waits);
     gauge!("gfs_files").set(gauge_value(overview.files));

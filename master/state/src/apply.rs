@@ -244,6 +244,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         Command::Snapshot { source, target } => {
             snapshot::make_snapshot(change, source, target, proposal.request)
         }
+        Command::CopyFile { file, target } => snapshot::copy_file(change, *file, target),
         Command::BeginSnapshot { source, target, request } => {
             large_snapshot::begin_snapshot(change, source, target, *request)
         }

@@ -10,6 +10,7 @@ pub mod locks;
 pub mod overview;
 pub mod path;
 pub mod pattern;
+pub mod standby;
 mod units;
 pub mod versions;
 pub mod volume;

@@ -56,12 +56,18 @@ pub(crate) async fn run(session: &Session, args: &Undelete) -> Result<()> {
     drop(progress);
     if undone.is_err() && report.restored > 0 && !args.dry_run {
         print_to_stderr(&format!(
-            "gfs: {} restored before the failure: repeat the command with --since to get the rest",
-            report.restored
+            "gfs: {} restored before the failure: repeat the command{} to get the rest",
+            report.restored,
+            if args.as_of.is_some() { "" } else { " with --since" }
         ));
     }
     match undone {
         Ok(undone) => finish_report(report, args, (path, target), &undone),
+        Err(error) if is_not_in_trash(&error) && args.since.is_some() && fs.exists(path).await? => {
+            let what = format!("nothing below {path} was deleted since that time");
+            let step = "give an earlier time; `gfs trash list` shows what can be restored";
+            Err(error_with_advice(exit::NOT_FOUND, what, step))
+        }
         Err(error) if is_not_in_trash(&error) => Err(nothing_found(session, path, args.id).await?),
         Err(error) => {
             let has_versions =
@@ -172,8 +178,15 @@ fn finish_report(
 }
 
 fn report_path(report: &mut Report, one: &UndeletedPath) -> Result<()> {
-    let UndeletedPath { path, target, id, outcome, .. } = one;
+    let UndeletedPath { path, target, id, outcome, earlier_file, .. } = one;
     let shown = escape_controls(path);
+    if let Some(earlier) = earlier_file {
+        print_to_stderr(&format!(
+            "gfs: {shown} was replaced after that time, and this is its last content: `gfs undelete {} --id {earlier} --to PATH` \
+             restores the file of that time",
+            escape_controls(&shell_quote(path))
+        ));
+    }
     match outcome {
         UndeleteOutcome::Restored => {}
         UndeleteOutcome::WrittenSince => print_to_stderr(&format!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
 use gfs_types::Error as Cause;
-use gfs_types::id::EntryId;
+use gfs_types::id::{ClusterId, EntryId};
 use gfs_types::limits::COMMIT_WAIT;
 use gfs_types::time::Moment;
 
@@ -93,7 +93,7 @@ impl Records {
     ///
     /// # Errors
     /// [`Changed`](ErrorKind::Changed) if the log was replaced by an older copy, and the bookmark can't tell which of its
-    /// records are new; [`InvalidInput`](ErrorKind::InvalidInput) if the bookmark is of another cluster;
+    /// records are new; [`InvalidInput`](ErrorKind::InvalidInput) if the bookmark is of another cluster, and the log is no copy of the one there;
     /// [`Unavailable`](ErrorKind::Unavailable), [`Damaged`](ErrorKind::Damaged). After an error, the next call continues
     /// at the same record.
     pub async fn next(&mut self) -> Result<Option<Record>> {
@@ -285,11 +285,10 @@ impl Records {
     /// Lists the files of the log: the current one, which has the log's name, and the rotated ones.
     async fn refresh_files(&mut self) -> Result<()> {
         let cluster = self.fs.core().cluster;
-        if let Some(theirs) = self.bookmark.cluster.filter(|theirs| *theirs != cluster) {
-            let wrong = Cause::wrong_cluster(cluster, &theirs.to_string());
-            return Err(Error::from(wrong).with_path(&self.path));
-        }
         let found = list_files(&self.fs, &self.path).await?;
+        if let Some(theirs) = self.bookmark.cluster.filter(|theirs| *theirs != cluster) {
+            Box::pin(self.adopt_bookmark_of(theirs, &found)).await?;
+        }
         if let Some(position) = self.bookmark.position {
             self.start_at_position(position, &found).await?;
         }
@@ -299,6 +298,30 @@ impl Records {
         self.growing = growing;
         self.listed = Some(self.fs.core().now());
         self.forget_old_files();
+        Ok(())
+    }
+
+    /// Continues in a copy of the log that the bookmark's cluster has, such as that of a standby. The ids of files mean nothing
+    /// here, so files are recognised by their first records.
+    async fn adopt_bookmark_of(&mut self, theirs: ClusterId, found: &[LogFile]) -> Result<()> {
+        let (cluster, known) = (self.fs.core().cluster, &self.bookmark.files);
+        let done = CreationOrder { id: EntryId::from_raw(u64::MAX), ..self.bookmark.done };
+        let (mut files, mut is_copy) = (Vec::new(), known.iter().all(|part| part.first.is_none()));
+        for LogFile { age, .. } in found.iter().filter(|file| file.is_current || file.age > done) {
+            let file = OpenFile::by_id(&self.fs.core_of_id(age.id), age.id);
+            let head = run_read(&self.path, record_id_at(&file, 0)).await?;
+            is_copy |= head.is_some_and(|head| {
+                self.bookmark.seen.contains(head) || known.iter().any(|part| part.first == Some(head))
+            });
+            files.push(self.progress_for_unknown_file(*age).await?);
+        }
+        if !is_copy {
+            return Err(Error::from(Cause::wrong_cluster(cluster, &theirs.to_string())).with_path(&self.path));
+        }
+        if self.bookmark.done != CreationOrder::default() {
+            self.bookmark.done = done;
+        }
+        (self.bookmark.cluster, self.bookmark.files) = (Some(cluster), files);
         Ok(())
     }
 

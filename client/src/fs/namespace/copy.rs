@@ -10,6 +10,7 @@ use crate::fs::{Cause, ErrorKind, Gfs, Result, impl_into_future, run_change};
 use crate::state::core::Core;
 use crate::tree::two_addresses::Ends;
 use crate::values::address::At;
+use crate::values::attributes::Attributes;
 use crate::values::changes::{MoveOptions, RemoveOptions};
 use crate::values::unfinished_names::expiring_name;
 
@@ -119,5 +120,17 @@ impl Gfs {
             replaces: false,
             progress: Arc::new(|_| {}),
         }
+    }
+
+    /// Like [`Gfs::copy`], for the file with this id, which may be an old version. The new name must be free.
+    ///
+    /// # Errors
+    /// As [`Gfs::copy`]; [`InvalidInput`](ErrorKind::InvalidInput) for a file of more than about 500 chunks;
+    /// [`Unsupported`](ErrorKind::Unsupported) below cluster version 23.
+    pub async fn copy_file(&self, file: EntryId, to: impl Into<At>) -> Result<Attributes> {
+        let (from, to) = (At::from(file), to.into());
+        let ends = Ends { source: &from, target: &to, replaces: false };
+        let copy = self.core().route_both(ends, |core, _, to| async move { core.copy_file(file, to).await });
+        run_change(&to.to_string(), copy).await
     }
 }

@@ -54,6 +54,12 @@ impl List {
         self.names = self.names.extended(name);
         self
     }
+    /// Also fetches all extended attributes, and the [first chunk](Attributes::first_chunk) of each file. Masters before 0.17.0
+    /// send neither: see [`Attributes::has_all_extended`].
+    pub fn with_details(mut self) -> Self {
+        self.names.with_details = true;
+        self
+    }
     /// How many entries [`List::stream`] fetches at a time, for callers that don't need all. By default the master chooses.
     pub fn page_size(mut self, entries: u32) -> Self {
         self.names = self.names.page_size(entries);

@@ -1,10 +1,10 @@
 //! Renames entries.
 
-use crate::fs::{ErrorKind, Gfs, Result, Version, impl_into_future, run_change};
+use crate::fs::{EntryId, ErrorKind, Gfs, Result, Version, impl_into_future, run_change};
 use crate::tree::two_addresses::Ends;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
-use crate::values::changes::{Changes, MoveOptions};
+use crate::values::changes::{Changes, Condition, MoveOptions};
 
 /// [`Gfs::rename`] with its options.
 #[derive(Clone, Debug)]
@@ -35,6 +35,11 @@ impl Rename {
     /// more.
     pub fn replace_if_unchanged(mut self, seen: impl Into<Version>) -> Self {
         self.replaced = Some(seen.into());
+        self
+    }
+    /// Like [`Rename::replace_if_unchanged`], but replaces the entry with this id even if it has changed.
+    pub fn replace_if_id(mut self, id: EntryId) -> Self {
+        self.options = self.options.replace_only(Condition::is(id));
         self
     }
     /// Also makes the missing directories of the new path.

@@ -8,12 +8,12 @@ use futures::future::BoxFuture;
 use gfs_transport::outcome::Watch;
 use tokio::io::AsyncRead;
 
-use crate::fs::{Content, Error, Gfs, Result, Version, impl_into_future};
+use crate::fs::{Content, EntryId, Error, Gfs, Result, Version, impl_into_future};
 use crate::transfer::replace_plan::UploadOptions;
 use crate::transfer::whole_files::TransferError;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
-use crate::values::changes::Changes;
+use crate::values::changes::{Changes, Condition};
 
 /// How to treat an existing file at the target. By default it is replaced, and the new file inherits its attributes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -28,6 +28,7 @@ pub(in crate::fs) enum ReplacePolicy {
     Always,
     Never,
     IfUnchanged(Version),
+    IfId(EntryId),
 }
 
 impl OverwriteOptions {
@@ -37,6 +38,7 @@ impl OverwriteOptions {
             ReplacePolicy::Always => options.replace(true),
             ReplacePolicy::Never => options,
             ReplacePolicy::IfUnchanged(seen) => options.replace_only(seen.condition()?),
+            ReplacePolicy::IfId(id) => options.replace_only(Condition::is(id)),
         };
         let keeps_attributes = self.replacing != ReplacePolicy::Never && !self.drops_attributes;
         Ok(UploadOptions { keeps_attributes, parents, ..options })
@@ -61,6 +63,11 @@ macro_rules! store_options {
         /// [`Changed`](crate::fs::ErrorKind::Changed), or with [`NotFound`](crate::fs::ErrorKind::NotFound).
         pub fn if_unchanged(mut self, seen: impl Into<$crate::fs::Version>) -> Self {
             self.existing.replacing = $crate::fs::transfer::upload::ReplacePolicy::IfUnchanged(seen.into());
+            self
+        }
+        /// Like `if_unchanged`, but replaces the entry with this id even if it has changed.
+        pub fn if_id(mut self, id: $crate::fs::EntryId) -> Self {
+            self.existing.replacing = $crate::fs::transfer::upload::ReplacePolicy::IfId(id);
             self
         }
         /// Replaces the entry without inheriting its mode, owner and other attributes. If the entry is a symbolic link,

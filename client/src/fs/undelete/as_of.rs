@@ -1,72 +1,39 @@
 //! Copies a directory with versions as it was at a given time.
+//!
+//! The copy is private, and has a mark, until it is complete. A second run with the same arguments continues it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
+use gfs_types::id::EntryId;
 use gfs_types::versions::is_hidden_name;
 
 use super::deletions::{Deletion, Remains, to_ms};
 use super::one_path::if_present;
+use super::past::{DirectoryCopy, PRIVATE, Past, PastFile, SEARCH_FOR_ALL, Stray};
 use super::tree::Sources;
-use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, UndeletedPath, join, key_below};
-use crate::fs::{Attributes, Cause, Changes, Error, ErrorKind, New, Result, run_read};
-use crate::tree::trash::TrashPaths;
+use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, UndeletedPath, join};
+use crate::fs::{At, Attributes, Cause, Changes, Error, ErrorKind, FileVersion, New, Result, run_read};
 
-/// The mode of a directory while it is filled, and for good if its original is gone.
-const PRIVATE: u32 = 0o700;
-const SEARCH_FOR_ALL: u32 = 0o111;
+/// The extended attribute of an unfinished copy: the time in milliseconds, and the path of the source.
+const MARK: &str = "user.gfs.as-of";
+/// By how much the caller's idea of the present may be ahead of this machine's clock.
+const CLOCKS_DIFFER: Duration = Duration::from_secs(300);
 
-/// What was at a path since some time; no entry for a delete marker.
-struct Occupant {
-    since: SystemTime,
-    entry: Option<Attributes>,
-    /// Where the file is, if it is a current one.
-    present_key: Option<String>,
+/// The directories of the copy by their keys. Empty in a dry run.
+type Made<'a> = BTreeMap<&'a str, EntryId>;
+
+fn address_in(made: &Made<'_>, key: &str) -> Result<At> {
+    let (directory, name) = key.rsplit_once('/').unwrap_or(("", key));
+    let id = made.get(directory).ok_or_else(|| Cause::internal("a directory of the copy was not made"))?;
+    Ok((*id, name).into())
 }
 
-/// The tree at one time.
-struct Past {
-    time: SystemTime,
-    occupants: BTreeMap<String, Occupant>,
-    /// The directories that exist now.
-    directories: BTreeMap<String, Attributes>,
-}
-
-impl Past {
-    /// A restored file overlaps the versions that were current meanwhile, so the latest arrival counts.
-    fn offer(&mut self, key: &str, until: Option<SystemTime>, new: impl FnOnce() -> Occupant) {
-        if until.is_none_or(|until| self.time < until) && !key.split('/').any(is_hidden_name) {
-            let new = new();
-            if new.since <= self.time && self.occupants.get(key).is_none_or(|other| other.since < new.since) {
-                self.occupants.insert(key.to_owned(), new);
-            }
-        }
-    }
-
-    fn offer_entry(
-        &mut self,
-        (directory, paths): (&str, &TrashPaths),
-        key: &str,
-        entry: &Attributes,
-        until: Option<SystemTime>,
-    ) {
-        let occupant = |since| Occupant {
-            since,
-            entry: Some(entry.clone()),
-            present_key: until.is_none().then(|| key.to_owned()),
-        };
-        self.offer(key, until, || occupant(entry.current_since));
-        let mut until = entry.current_since;
-        for (path, since) in entry.earlier_paths.iter().rev() {
-            if let Some(path) = paths.as_asked(path)
-                && let Some(key) = key_below(directory, &path)
-            {
-                self.offer(key, Some(until), || occupant(*since));
-            }
-            until = *since;
-        }
-    }
+/// Whether a second run may succeed where this one has failed.
+fn may_succeed_later(outcome: &UndeleteOutcome) -> bool {
+    use ErrorKind::{Full, TooFewServers, Unavailable};
+    matches!(outcome, UndeleteOutcome::Failed(error) if matches!(error.kind(), Full | TooFewServers | Unavailable))
 }
 
 impl Undelete {
@@ -78,181 +45,315 @@ impl Undelete {
                 "an earlier state is copied to a new path, which must be given, and takes neither an id nor a start",
             );
         }
-        if fs.directory_with_versions(path).await?.is_none() {
-            return refuse("it keeps no versions, so its earlier states are unknown");
+        if to_ms(time) > fs.core().environment.clock.wall().plus(CLOCKS_DIFFER).raw() {
+            return refuse("that time is in the future: a date without an offset is in UTC");
         }
-        self.check_target_is_free().await?;
+        let Some(top) = fs.directory_with_versions(path).await? else {
+            return refuse("it keeps no versions, so its earlier states are unknown");
+        };
+        let mark = format!("{} {path}", to_ms(time));
+        let begun = self.find_unfinished_copy(&mark).await?;
         let source = if_present(fs.attributes(path).await)?;
         if source.as_ref().is_some_and(|source| !source.is_directory()) {
             return Err(Cause::NotADirectory { path: path.clone() }.into());
         }
-        let past = self.read_past(time, source.is_some()).await?;
-        let entries: Vec<_> = past
-            .occupants
-            .iter()
-            .filter_map(|(key, it)| Some((key.as_str(), it.entry.as_ref()?, it.present_key.as_deref())))
-            .collect();
-        if entries.is_empty() {
-            return refuse("no file with a version was below it at that time");
+        let past = Box::pin(self.read_past(time, source, top.id)).await?;
+        let mut missing = Box::pin(self.find_in_trash_at(&past)).await?;
+        missing.extend(Box::pin(self.find_unplaced(&past)).await?);
+        if past.files().next().is_none() {
+            return match missing.is_empty() {
+                true => refuse("no file with a version was below it at that time"),
+                false => Ok(Undeleted { below: missing, ..Undeleted::default() }),
+            };
         }
-        let directories = self.make_directories(&past, &entries).await?;
-        let mut undone = Undeleted::default();
-        let without_versions = self.find_without_versions(&past).await?;
-        let copies = stream::iter(0..entries.len()).map(|at| self.copy_entry(entries[at], time));
-        let mut copies = copies.buffered(AT_A_TIME).enumerate();
-        while let Some((at, outcome)) = copies.next().await {
-            let outcome = outcome.unwrap_or_else(UndeleteOutcome::Failed);
-            let is_given_up = self.is_cluster_gone(&outcome).await;
-            undone.below.push(self.outcome_below(entries[at].0, entries[at].1.id, outcome));
-            self.progress.report(&undone);
-            if is_given_up {
-                undone.untried = (entries.len() - undone.below.len()) as u64;
-                return Ok(undone);
-            }
+        let directories = past.directories_of_copy();
+        let made = self.make_directories(&directories, begun, mark).await?;
+        let mut undone = Box::pin(self.copy_files(&past, &made)).await;
+        if !self.is_dry_run && !undone.below.iter().any(|one| may_succeed_later(&one.outcome)) {
+            Box::pin(self.open_directories(&directories, &made)).await?;
         }
-        for (key, rights) in directories.into_iter().rev() {
-            self.give_rights(&join(&self.target, key), rights).await?;
-        }
-        if let Some(source) = source.filter(|_| !self.is_dry_run) {
-            let mode =
-                if self.is_reached_by_all(&source).await { source.mode } else { source.mode & PRIVATE };
-            self.give_rights(&self.target, Changes::like(&source).mode(mode)).await?;
-        }
-        undone.below.extend(without_versions);
+        undone.below.extend(missing);
         Ok(undone)
     }
 
-    /// What was there at that time, but has gone to the trash: links, and files that were replaced while versions were suspended.
-    async fn find_without_versions(&self, past: &Past) -> Result<Vec<UndeletedPath>> {
-        let paths = run_read(&self.path, self.fs.core().trash_paths(&self.path, Duration::ZERO)).await?;
-        let sources = Sources { paths, has_trash: true, has_versions: false };
-        let all = self.read_deletions(&sources, String::new(), &mut |_: &Deletion| true).await?.deletions;
-        let time_ms = to_ms(past.time);
-        let was_there = |it: &&Deletion| {
-            matches!(it.remains, Remains::File | Remains::HardLink)
-                && (it.created_ms..it.deleted_ms).contains(&time_ms)
+    /// Returns the target if an earlier run with this mark has left it unfinished. Refuses any other entry there.
+    async fn find_unfinished_copy(&self, mark: &str) -> Result<Option<EntryId>> {
+        let at = At::from(&self.target).itself();
+        let Some(found) = if_present(self.fs.attributes_with_extended(at, &[MARK]).await)? else {
+            return Ok(None);
         };
-        let is_missing = |key: &String| {
-            !key.split('/').any(is_hidden_name) && past.occupants.get(key).is_none_or(|it| it.entry.is_none())
-        };
-        let report = |(key, deletions): (&String, &Vec<Deletion>)| {
-            let id = deletions.iter().find(was_there)?.id;
-            let what = format!(
-                "it has left no version, and is in the trash: `gfs undelete` with --id {id} and --to restores it"
-            );
-            Some(self.outcome_below(key, id, UndeleteOutcome::Failed(Cause::bad_argument(what).into())))
-        };
-        Ok(all.iter().filter(|(key, _)| is_missing(key)).filter_map(report).collect())
+        let found_mark = found.extended.get(MARK).map(|it| String::from_utf8_lossy(it)).unwrap_or_default();
+        // Another user could prepare a directory with the mark, to receive private files.
+        let uid = self.fs.identity().await?.user.map_or(0, |user| user.uid);
+        let is_ours = found.is_directory() && found.mode & 0o077 == 0 && found.owner.unwrap_or(0) == uid;
+        match found_mark.split_once(' ').filter(|(_, path)| is_ours && *path == self.path) {
+            Some(_) if found_mark == mark => Ok(Some(found.id)),
+            Some((ms, _)) => {
+                let ms: u64 = ms.parse().unwrap_or(0);
+                let (target, seconds, rest) = (&self.target, ms / 1000, ms % 1000);
+                let what = format!(
+                    "{target} is an unfinished copy of another time: continue it with the time @{seconds}.{rest:03}, or remove it"
+                );
+                Err(Cause::bad_argument(what).into())
+            }
+            None => self.check_target_is_free().await.map(|()| None),
+        }
     }
 
-    async fn read_past(&self, time: SystemTime, exists: bool) -> Result<Past> {
+    async fn read_past(&self, time: SystemTime, source: Option<Attributes>, top: EntryId) -> Result<Past> {
         let paths = run_read(&self.path, self.fs.core().trash_paths(&self.path, Duration::ZERO)).await?;
-        let mut past = Past { time, occupants: BTreeMap::new(), directories: BTreeMap::new() };
+        let mut past = Past::new(time, &self.path, paths);
         // Current files first: one that is replaced meanwhile is then among the old versions.
-        let mut current = self.fs.find(&self.path).stream();
-        while exists && let Some(found) = current.try_next().await? {
-            let key = found.path.trim_start_matches('/');
-            if !found.attributes.is_directory() {
-                past.offer_entry((&self.path, &paths), key, &found.attributes, None);
-            } else if !key.is_empty() && !key.split('/').any(is_hidden_name) {
-                past.directories.insert(key.to_owned(), found.attributes);
+        if let Some(source) = &source {
+            let mut current = self.fs.find(source).stream();
+            while let Some(found) = current.try_next().await? {
+                past.add_current(found.path.trim_start_matches('/'), found.attributes);
+                self.check_count(past.count())?;
             }
-            self.check_count(past.occupants.len() + past.directories.len())?;
+            past.add_current("", source.clone());
         }
         let mut old = self.fs.old_versions(&self.path).stream();
         while let Some(version) = old.try_next().await? {
-            match &version.file {
-                Some(file) => past.offer_entry((&self.path, &paths), &version.key, file, version.old_since),
-                None => past.offer(&version.key, version.old_since, || Occupant {
-                    since: version.modified,
-                    entry: None,
-                    present_key: None,
-                }),
+            past.add_old_version(version);
+            self.check_count(past.count())?;
+        }
+        if let Some(source) = source.filter(|source| source.id != top) {
+            match self.add_versions_of_former_paths(&mut past, source.id, top).await {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
+                added => added?,
             }
-            self.check_count(past.occupants.len())?;
         }
         Ok(past)
     }
 
-    /// Makes the target and the directories in it, all private. Returns the rights that they get in the end.
-    async fn make_directories<'a>(
+    /// Old versions stay at their paths if a directory below the one with versions is renamed.
+    async fn add_versions_of_former_paths(
         &self,
-        past: &'a Past,
-        entries: &[Source<'a>],
-    ) -> Result<BTreeMap<&'a str, Changes>> {
-        let mut wanted = BTreeMap::new();
-        if self.is_dry_run {
-            return Ok(wanted);
-        }
-        let old_enough = past.directories.iter().filter(|(_, directory)| directory.created <= past.time);
-        let paths = entries
-            .iter()
-            .map(|(key, entry, _)| (*key, *entry))
-            .chain(old_enough.map(|(key, it)| (key.as_str(), it)));
-        for (key, entry) in paths {
-            let ends =
-                key.match_indices('/').map(|(end, _)| end).chain(entry.is_directory().then_some(key.len()));
-            for directory in ends.map(|end| &key[..end]) {
-                let of_owner = || entry.owner.into_iter().fold(Changes::new().mode(PRIVATE), Changes::owner);
-                let original =
-                    past.directories.get(directory).filter(|original| original.created <= past.time);
-                wanted.entry(directory).or_insert_with(|| original.map_or_else(of_owner, Changes::like));
+        past: &mut Past,
+        source: EntryId,
+        top: EntryId,
+    ) -> Result<()> {
+        let mut all = self.fs.old_versions(top).stream();
+        while let Some(version) = all.try_next().await? {
+            let depth = version.directories.iter().position(|directory| directory.id == source);
+            if let Some(key) = depth.and_then(|depth| version.key.splitn(depth + 2, '/').nth(depth + 1)) {
+                past.add_old_version(FileVersion { key: key.to_owned(), ..version.clone() });
+                self.check_count(past.count())?;
             }
         }
-        let private = || New::directory().changes(Changes::new().mode(PRIVATE));
-        self.fs.make(&self.target, private()).await?;
-        for key in wanted.keys() {
-            self.fs.make(join(&self.target, key), private()).await?;
-        }
-        Ok(wanted)
+        Ok(())
     }
 
-    async fn copy_entry(
+    fn failure_below(&self, key: &str, id: EntryId, what: String) -> UndeletedPath {
+        self.outcome_below(key, id, UndeleteOutcome::Failed(Cause::bad_argument(what).into()))
+    }
+
+    /// What was there at that time, but is in the trash now: links, removed versions, and what was removed or replaced while
+    /// versions were not on.
+    async fn find_in_trash_at(&self, past: &Past) -> Result<Vec<UndeletedPath>> {
+        let sources = Sources { paths: past.paths.clone(), has_trash: true, has_versions: false };
+        let time_ms = to_ms(past.time);
+        let mut was_there = |it: &Deletion| (it.created_ms..it.deleted_ms).contains(&time_ms);
+        let all = self.read_deletions(&sources, String::new(), &mut was_there).await?.deletions;
+        let mut missing = Vec::new();
+        for (key, deletions) in all.iter().filter(|(key, _)| !key.split('/').any(is_hidden_name)) {
+            let mut newest_first = deletions.clone();
+            newest_first.sort_by_key(|it| std::cmp::Reverse(it.created_ms));
+            for Deletion { remains, id, .. } in newest_first {
+                let why = match remains {
+                    Remains::File | Remains::HardLink if !past.has_file(key) => {
+                        "it has left no version, and is"
+                    }
+                    Remains::Version { .. } if !past.has_file_or_marker(key) => {
+                        "its version was removed, and is"
+                    }
+                    Remains::Directory if !self.was_emptied(id).await? => {
+                        "this directory is, with its files,"
+                    }
+                    Remains::File
+                    | Remains::HardLink
+                    | Remains::Version { .. }
+                    | Remains::Directory
+                    | Remains::Marker => continue,
+                };
+                let what = format!("{why} in the trash: `gfs undelete` with --id {id} and --to restores it");
+                missing.push(self.failure_below(key, id, what));
+                break;
+            }
+        }
+        Ok(missing)
+    }
+
+    /// The files that may have been below the directory at that time, at a path that is unknown.
+    async fn find_unplaced(&self, past: &Past) -> Result<Vec<UndeletedPath>> {
+        let (mut is_another_directory, mut unplaced) = (BTreeMap::new(), Vec::new());
+        let mut reported = BTreeSet::new();
+        for Stray { id, last_key, path } in past.strays.iter().filter(|stray| reported.insert(stray.id)) {
+            let step = format!("`gfs cat` with --id {id} reads it");
+            let Some((path, (directory, _))) =
+                path.as_ref().and_then(|path| Some((path, path.rsplit_once('/')?)))
+            else {
+                let what = format!("it was renamed too often to tell its path at that time: {step}");
+                unplaced.push(self.failure_below(last_key, *id, what));
+                continue;
+            };
+            if !is_another_directory.contains_key(directory) {
+                let found = self.fs.attributes(directory).await;
+                is_another_directory.insert(directory, found.is_ok_and(|it| it.created <= past.time));
+            }
+            if is_another_directory.get(directory) == Some(&false) {
+                let what = format!(
+                    "at that time it was {path}, whose directory has been renamed or removed: {step}"
+                );
+                unplaced.push(self.failure_below(last_key, *id, what));
+            }
+        }
+        Ok(unplaced)
+    }
+
+    /// Makes the target and the directories in it, all private.
+    async fn make_directories<'a>(
         &self,
-        (key, entry, present_key): Source<'_>,
-        time: SystemTime,
-    ) -> Result<UndeleteOutcome> {
-        let (fs, target) = (&self.fs, &join(&self.target, key));
-        // A program can set the modification time back, but not the time of change. A move or a replacement renews that one too.
-        let is_in_place = present_key.is_some() && entry.current_since <= time;
-        let outcome = if entry.changed > time && (is_in_place || entry.modified > time) {
-            UndeleteOutcome::WrittenSince
-        } else {
-            UndeleteOutcome::Restored
+        directories: &BTreeMap<&'a str, DirectoryCopy>,
+        begun: Option<EntryId>,
+        mark: String,
+    ) -> Result<Made<'a>> {
+        if self.is_dry_run {
+            return Ok(Made::new());
+        }
+        let private = Changes::new().mode(PRIVATE);
+        let top = match begun {
+            Some(top) => top,
+            None => self.fs.create_dir(&self.target).changes(private.clone().extended(MARK, mark)).await?.id,
         };
+        let mut made = Made::from([("", top)]);
+        for key in directories.keys().filter(|key| !key.is_empty()) {
+            let at = address_in(&made, key)?;
+            let directory = match self.fs.create_dir(&at).changes(private.clone()).await {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => self.fs.attributes(at).await,
+                made => made,
+            };
+            made.insert(key, directory.map_err(|error| error.named(&join(&self.target, key)))?.id);
+        }
+        Ok(made)
+    }
+
+    async fn copy_files(&self, past: &Past, made: &Made<'_>) -> Undeleted {
+        let mut first_keys = BTreeMap::new();
+        let mut files: Vec<_> = past
+            .files()
+            .map(|(key, file)| {
+                let first =
+                    if file.entry.links > 1 { *first_keys.entry(file.entry.id).or_insert(key) } else { key };
+                (key, file, Some(first).filter(|first| *first != key))
+            })
+            .collect();
+        // The further names of a file need its copy.
+        files.sort_by_key(|(.., first)| first.is_some());
+        let mut undone = Undeleted::default();
+        let turns: Vec<_> = files.chunk_by(|one, other| one.2.is_some() == other.2.is_some()).collect();
+        for turn in turns {
+            let copy = |at: usize| self.restore_file(past, made, turn[at].0, turn[at].1, turn[at].2);
+            let mut copies = stream::iter(0..turn.len()).map(copy).buffered(AT_A_TIME).enumerate();
+            while let Some((at, outcome)) = copies.next().await {
+                let (key, file, _) = turn[at];
+                let outcome = outcome
+                    .unwrap_or_else(|error| UndeleteOutcome::Failed(error.named(&join(&self.target, key))));
+                let is_given_up = self.is_cluster_gone(&outcome).await;
+                undone.below.push(self.outcome_below(key, file.entry.id, outcome));
+                self.progress.report(&undone);
+                if is_given_up {
+                    undone.untried = (files.len() - undone.below.len()) as u64;
+                    return undone;
+                }
+            }
+        }
+        undone
+    }
+
+    /// `first_key` is another name of the file, whose copy exists.
+    async fn restore_file(
+        &self,
+        past: &Past,
+        made: &Made<'_>,
+        key: &str,
+        file: &PastFile,
+        first_key: Option<&str>,
+    ) -> Result<UndeleteOutcome> {
+        let (entry, time) = (&file.entry, past.time);
+        // A program can set the modification time back, but not the time of change. A move renews that one too.
+        let is_in_place = !entry.is_old_version && entry.current_since <= time;
+        let is_changed = entry.changed > time && (is_in_place || entry.modified > time);
+        let is_written = is_changed || entry.written.is_some_and(|written| written > time);
+        let outcome = if is_written { UndeleteOutcome::WrittenSince } else { UndeleteOutcome::Restored };
         if self.is_dry_run {
             return Ok(outcome);
         }
-        if entry.is_symlink() {
-            return fs.symlink(&entry.target, target).await.map(|_| outcome);
+        let at = address_in(made, key)?;
+        let is_linked = match first_key {
+            Some(first) => self.fs.hard_link(address_in(made, first)?, &at).await.is_ok(),
+            None => false,
+        };
+        match if is_linked { Ok(()) } else { Box::pin(self.copy_entry(key, file, &at)).await } {
+            // An earlier run has made it, in one step.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            copied => copied?,
         }
-        if !entry.is_file() {
-            return Err(Cause::bad_argument(format!("{key} is a special file, which is not copied")).into());
+        if entry.is_file() && past.has_moved_to_private(key, file) {
+            self.fs.change(at, Changes::new().mode(entry.mode & PRIVATE)).await?;
         }
-        // A snapshot takes no space, but finds its file only by a path.
-        if let Some(present) = present_key.map(|key| join(&self.path, key))
-            && fs.copy(&present, target).await.is_ok()
-        {
-            if if_present(fs.attributes(&present).await)?.is_some_and(|still| still.id == entry.id) {
-                return Ok(outcome);
-            }
-            fs.remove(target).await?;
-        }
-        let extended = fs.extended(entry.id).await?;
-        let changes = extended
-            .into_iter()
-            .fold(Changes::like(entry), |changes, (name, value)| changes.extended(name, value));
-        let content = fs.open(entry.id).await?.reader(..);
-        fs.upload(target, content).changes(changes).only_new().await?;
         Ok(outcome)
     }
 
-    /// A user can't give a directory away. It then stays private.
-    async fn give_rights(&self, directory: &str, rights: Changes) -> Result<()> {
-        let given = self.fs.change(directory, rights).await.map(drop);
-        given.or_else(
-            |error: Error| if error.kind() == ErrorKind::PermissionDenied { Ok(()) } else { Err(error) },
-        )
+    async fn copy_entry(&self, key: &str, file: &PastFile, at: &At) -> Result<()> {
+        use ErrorKind::{CrossesVolumes, InvalidInput, Protected, Unsupported};
+        let (fs, entry) = (&self.fs, &file.entry);
+        if let Some(new) = New::special_like(entry) {
+            return fs.make(at, new.changes(Changes::like(entry))).await.map(drop);
+        }
+        match fs.copy_file(entry.id, at).await {
+            Err(error) if matches!(error.kind(), CrossesVolumes | InvalidInput | Protected | Unsupported) => {
+            }
+            copied => return copied.map(drop),
+        }
+        // The other kind of snapshot has no limit of size, but finds its file only by a path.
+        let present = join(&self.path, &file.last_key);
+        if !entry.is_old_version && fs.copy(&present, join(&self.target, key)).await.is_ok() {
+            if if_present(fs.attributes(&present).await)?.is_some_and(|still| still.id == entry.id) {
+                return Ok(());
+            }
+            fs.remove(at).await?;
+        }
+        let extended = fs.extended(entry.id).await?.into_iter();
+        let changes =
+            extended.fold(Changes::like(entry), |changes, (name, value)| changes.extended(name, value));
+        let content = fs.open(entry.id).await?.reader(..);
+        fs.upload(at, content).changes(changes).only_new().await.map(drop)
+    }
+
+    /// Gives the directories their rights. The target comes last, and loses its mark in the same step.
+    async fn open_directories(
+        &self,
+        directories: &BTreeMap<&str, DirectoryCopy>,
+        made: &Made<'_>,
+    ) -> Result<()> {
+        for ((key, directory), id) in directories.iter().rev().zip(made.values().rev()) {
+            let mut rights = directory.rights();
+            if key.is_empty() {
+                if let Some(source) = &directory.original
+                    && !self.is_reached_by_all(source).await
+                {
+                    rights = rights.mode(source.mode & PRIVATE);
+                }
+                rights = rights.extended(MARK, "");
+            }
+            // A user can't give a directory away. It then stays private.
+            unless_denied(self.fs.change(*id, rights).await)?;
+            if key.is_empty() {
+                unless_denied(self.fs.remove_extended(*id, MARK).await)?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether no directory above this one keeps anybody out.
@@ -270,5 +371,8 @@ impl Undelete {
     }
 }
 
-/// The key that an entry had, the entry, and its key now if it is a current file.
-type Source<'a> = (&'a str, &'a Attributes, Option<&'a str>);
+fn unless_denied(changed: Result<Attributes>) -> Result<()> {
+    changed
+        .map(drop)
+        .or_else(|error: Error| if error.kind() == ErrorKind::PermissionDenied { Ok(()) } else { Err(error) })
+}

@@ -6,6 +6,7 @@ mod as_of;
 mod deletions;
 mod one_path;
 mod page;
+mod past;
 mod removal;
 mod transient;
 mod tree;
@@ -53,6 +54,8 @@ pub struct UndeletedPath {
     pub id: Option<EntryId>,
     /// What has become of it.
     pub outcome: UndeleteOutcome,
+    /// With [`Undelete::since`]: the file that had the path at that time, if a later one has come back instead. It stays in the trash.
+    pub earlier_file: Option<EntryId>,
 }
 
 /// The result of [`Gfs::undelete`].
@@ -148,7 +151,8 @@ impl Undelete {
         self
     }
 
-    /// Copies a directory with versions as it was at this time. Needs [`Undelete::to`] with a path that does not exist.
+    /// Copies a directory with versions as it was at this time. Needs [`Undelete::to`] with a path that does not exist,
+    /// or that an interrupted call with the same arguments has left.
     pub fn as_of(mut self, time: SystemTime) -> Self {
         self.as_of = Some(time);
         self
@@ -190,7 +194,13 @@ impl Undelete {
     }
 
     fn outcome_below(&self, key: &str, id: EntryId, outcome: UndeleteOutcome) -> UndeletedPath {
-        UndeletedPath { path: join(&self.path, key), target: join(&self.target, key), id: Some(id), outcome }
+        UndeletedPath {
+            path: join(&self.path, key),
+            target: join(&self.target, key),
+            id: Some(id),
+            outcome,
+            earlier_file: None,
+        }
     }
 }
 impl_into_future!(Undelete -> Undeleted);

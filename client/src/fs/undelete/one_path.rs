@@ -78,7 +78,13 @@ impl Undelete {
     fn only(&self, id: Option<EntryId>) -> Undeleted {
         let (path, target) = (self.path.clone(), self.target.clone());
         Undeleted {
-            named: Some(UndeletedPath { path, target, id, outcome: UndeleteOutcome::Restored }),
+            named: Some(UndeletedPath {
+                path,
+                target,
+                id,
+                outcome: UndeleteOutcome::Restored,
+                earlier_file: None,
+            }),
             ..Undeleted::default()
         }
     }
@@ -182,7 +188,7 @@ impl Undelete {
     }
 
     /// Whether a deleted directory has neither names nor old versions.
-    async fn was_emptied(&self, directory: EntryId) -> Result<bool> {
+    pub(super) async fn was_emptied(&self, directory: EntryId) -> Result<bool> {
         let emptied = async {
             let keeps_versions = self.fs.attributes(directory).await?.versioning != Versioning::Off;
             let has_names = self.fs.list(directory).page_size(1).stream().try_next().await?.is_some();

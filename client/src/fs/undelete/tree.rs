@@ -1,5 +1,7 @@
 //! Restores the entries that were deleted one by one below a directory.
 
+use std::collections::BTreeMap;
+
 use futures::stream::{self, StreamExt};
 use gfs_types::id::EntryId;
 use gfs_types::versions::VersionRule;
@@ -8,7 +10,7 @@ use super::deletions::{Deletion, Remains, to_ms};
 use super::one_path::if_present;
 use super::removal::{self, Choice, Choices, End, Span, Survey};
 use super::transient::{WRITE_AHEAD_LOG, database_of, is_lock_file};
-use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, join};
+use super::{AT_A_TIME, Undelete, UndeleteOutcome, Undeleted, UndeletedPath, join};
 use crate::fs::{At, Cause, ErrorKind, Result, run_change};
 use crate::namespace::trash::PutBack;
 use crate::tree::trash::TrashPaths;
@@ -27,6 +29,8 @@ struct Plan<'a> {
     carried: Choices,
     /// Whether exactly these entries were there before the removal, so that a journal among them is a live one.
     is_exact: bool,
+    /// The files in the trash that had their paths at the start of the period.
+    files_at_start: BTreeMap<String, EntryId>,
 }
 
 impl Plan<'_> {
@@ -69,9 +73,21 @@ impl Undelete {
         let mut page = self.read_deletions(sources, String::new(), &mut note).await?;
         let survey = page.next.is_some().then_some(&survey);
         let is_exact = end.is_some_and(|end| end.began > 0);
-        let mut plan = Plan { sources, choices: Choices::new(), carried: Choices::new(), is_exact };
+        let mut plan = Plan {
+            sources,
+            choices: Choices::new(),
+            carried: Choices::new(),
+            is_exact,
+            files_at_start: BTreeMap::new(),
+        };
         loop {
             let paths = page.deletions.len();
+            let was_there = |it: &&Deletion| it.remains == Remains::File && it.created_ms <= since_ms;
+            let at_start = |(key, all): (&String, &Vec<Deletion>)| {
+                Some((key.clone(), all.iter().filter(was_there).min_by_key(|it| it.deleted_ms)?.id))
+            };
+            plan.files_at_start =
+                page.deletions.iter().filter(|(_, all)| all.len() > 1).filter_map(at_start).collect();
             plan.choices = if is_last_removal {
                 removal::choose_last_removal(page.deletions, end, survey)
             } else {
@@ -113,7 +129,9 @@ impl Undelete {
             while let Some((at, outcome)) = restores.next().await {
                 let outcome = outcome.unwrap_or_else(UndeleteOutcome::Failed);
                 let is_given_up = self.is_cluster_gone(&outcome).await;
-                undone.below.push(self.outcome_below(turn[at].0, turn[at].1.newest.id, outcome));
+                let (key, id) = (turn[at].0, turn[at].1.newest.id);
+                let earlier_file = plan.files_at_start.get(key).copied().filter(|earlier| *earlier != id);
+                undone.below.push(UndeletedPath { earlier_file, ..self.outcome_below(key, id, outcome) });
                 self.progress.report(undone);
                 if is_given_up {
                     return false;

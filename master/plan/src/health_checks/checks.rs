@@ -1,7 +1,8 @@
-//! Health checks about the masters' self-checks, and about backups.
+//! Health checks about the masters' self-checks, about backups, and about the copies of a standby.
 
 use gfs_proto::id::MasterId;
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
+use gfs_proto::standby::Freshness;
 
 use super::{Facts, Found, list_names, show_millis};
 
@@ -52,4 +53,22 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
         let advice = "Make one, and see why the regular ones fail; `gfs cluster set --backup-every` says how often one is due:";
         found.add(Finding::new(Light::OldBackup, Color::Yellow, text).advise(advice, "gfs backup FILE"));
     }
+    if let Some(finding) =
+        facts.standby.and_then(|standby| old_standby_copy(standby, overview.measured_at_ms))
+    {
+        found.add(finding);
+    }
+}
+
+fn old_standby_copy(standby: Freshness, now_ms: u64) -> Option<Finding> {
+    let age_ms = now_ms.saturating_sub(standby.taken.raw());
+    let text = match standby.taken.raw() {
+        0 => "This standby has no complete copy of a directory yet.".to_owned(),
+        _ if age_ms > standby.age_max_ms => {
+            format!("The last complete copy on this standby is {} old.", show_millis(age_ms))
+        }
+        _ => return None,
+    };
+    let advice = "See in the log of `gfs standby run` why it fails, or start it. This shows each directory:";
+    Some(Finding::new(Light::StandbyBehind, Color::Yellow, text).advise(advice, "gfs standby status"))
 }

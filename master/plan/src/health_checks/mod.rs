@@ -25,6 +25,7 @@ use std::time::Duration;
 use gfs_proto::id::ServerId;
 use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color, Finding, Light};
 use gfs_proto::pb::{CheckStatus, ClusterDetailsReply, DoorReport, ServerDetails};
+use gfs_proto::standby::Freshness;
 use gfs_proto::text::{escape_controls, shell_quote, show_rough_duration};
 use gfs_proto::volume::Volume;
 
@@ -65,6 +66,8 @@ pub struct Facts {
     pub full_quotas: u64,
     /// Counted only in the root group.
     pub expiry: ExpiryFacts,
+    /// `None` unless the cluster is a standby.
+    pub standby: Option<Freshness>,
     /// By the webhook's name.
     pub webhooks: BTreeMap<String, WebhookFacts>,
     pub checks: CheckStatus,

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, EntryId};
-use gfs_proto::path::FilePath;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use gfs_state::chunks::copy_on_write::is_read_only;
@@ -60,17 +59,17 @@ impl Snapshots {
         *self.stuck.lock() = None;
     }
 
-    /// Revokes every lease on the files that a snapshot of this path covers, and finishes their pending
+    /// Revokes every lease on the files that a snapshot of this entry covers, and finishes their pending
     /// grants. The files get no new leases until the returned `LeaseBlock` is dropped.
     /// After [`Error::GrantPending`], the grants continue in the background, so a later attempt succeeds.
     pub(crate) async fn revoke_and_block_leases_below(
         &self,
         reign: &Reign,
-        source: &FilePath,
+        source: EntryId,
     ) -> Result<LeaseBlock> {
         let (files, chunks) = {
             let view = self.context.log.view();
-            let covered = list_snapshot_content(&*view, read::stat(&*view, source)?)?;
+            let covered = list_snapshot_content(&*view, read::entry(&*view, source)?)?;
             let mut writable = BTreeSet::new();
             for (_, chunk) in &covered.chunks {
                 if !is_read_only(&*view, chunk)? {

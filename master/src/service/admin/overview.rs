@@ -100,7 +100,7 @@ impl Service {
                 }
                 answer => answer?,
             };
-            let (details, checks, volumes, webhooks, event_bytes, expiry) = Default::default();
+            let (details, checks, volumes, webhooks, event_bytes, expiry, standby) = Default::default();
             Ok(Measured {
                 at: self.moment(),
                 overview,
@@ -110,6 +110,7 @@ impl Service {
                 webhooks,
                 event_bytes,
                 expiry,
+                standby,
             })
         };
         let measured = match self.leader.require_leadership() {
@@ -183,6 +184,7 @@ impl Service {
         self.add_facts_of_volumes(&mut facts, now)?;
         if facts.served_volume.is_none() {
             facts.expiry = self.overview.expiry.lock().advance(&self.node.view(), date)?;
+            facts.standby = crate::overview::standby_freshness(&self.node.view())?;
         }
         health_checks::judge(&mut overview, &facts);
         let changes = self.overview.history.lock().update(&mut overview.findings, date);
@@ -196,6 +198,7 @@ impl Service {
             webhooks: facts.webhooks,
             event_bytes: stored.watched_bytes + stored.webhook_bytes,
             expiry: facts.expiry,
+            standby: facts.standby,
         })
     }
 

@@ -156,7 +156,8 @@ impl Service {
                 // Some files of the source may still be written. Revoke their leases, and grant none until
                 // this call ends.
                 (Err(Error::GrantPending { .. }), _) => {
-                    block = match self.parts.snapshots.revoke_and_block_leases_below(&reign, &source).await {
+                    let top = read::stat(&self.node.view(), &source).map_err(Error::from)?.id;
+                    block = match self.parts.snapshots.revoke_and_block_leases_below(&reign, top).await {
                         Ok(block) => Some(block),
                         Err(Error::TooLarge { .. }) => None,
                         Err(error) => return Err(error.into()),
@@ -172,6 +173,26 @@ impl Service {
                 }
                 (_, _) => return Ok(convert::entry_reply(made?)?),
             }
+        }
+        drop(block);
+        Err(Error::Busy { what: "the source of the snapshot".into() }.into())
+    }
+
+    /// Like [`Self::make_snapshot`], for one file that is given by its id.
+    pub(crate) async fn make_snapshot_of_file(
+        &self,
+        request: Option<pb::RequestId>,
+        file: EntryId,
+        target: Address,
+    ) -> Result<CommittedCommand, Refusal> {
+        let reign = self.leader.require_leadership()?;
+        let (command, mut block) = (Command::CopyFile { file, target }, None);
+        for _ in 0..TURNS_MAX {
+            let made = self.propose_mutation(request, command.clone()).await;
+            if !matches!(made.as_ref().map_err(Refusal::error), Err(Error::GrantPending { .. })) {
+                return made;
+            }
+            block = Some(self.parts.snapshots.revoke_and_block_leases_below(&reign, file).await?);
         }
         drop(block);
         Err(Error::Busy { what: "the source of the snapshot".into() }.into())

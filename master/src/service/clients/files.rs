@@ -59,7 +59,12 @@ impl pb::files_server::Files for Service {
             for (entry, file) in page.items.iter().zip(&mut files) {
                 attributes::add_extended(view, entry, extended, attributes::PAGED_VALUE_BYTES_MAX, file)?;
             }
-            Ok((files, page.more))
+            if request.with_details {
+                let fitting = attributes::add_details(view, &page.items, &mut files)?;
+                files.truncate(fitting);
+            }
+            let more = page.more || files.len() < page.items.len();
+            Ok((files, more))
         };
         let ((files, more), rev) = self.read_state(request.freshness, page).await?;
         Ok(Response::new(pb::BrowseReply { files, more, rev }))
@@ -118,6 +123,12 @@ impl pb::files_server::Files for Service {
         let at = attributes::parse_address(request.at.as_ref())?;
         let target = attributes::parse_address(request.target.as_ref())?;
         self.file_reply(self.propose_file_change(request.request, Command::Link { at, target }).await?)
+    }
+
+    async fn copy_file(&self, request: Request<pb::CopyFileRequest>) -> Answer<pb::FileReply> {
+        let pb::CopyFileRequest { request, file, target } = request.into_inner();
+        let target = attributes::parse_address(target.as_ref())?;
+        self.file_reply(self.make_snapshot_of_file(request, EntryId::from_raw(file), target).await?)
     }
 
     async fn remove(&self, request: Request<pb::RemoveRequest>) -> Answer<pb::RemoveReply> {

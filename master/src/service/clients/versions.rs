@@ -243,5 +243,16 @@ fn describe_file_version(
         file,
         old_since_ns: file_versions::old_since(view, place, file_version)?.map(to_nanoseconds),
         order: place.order,
+        directories: file_versions::former_directories(view, file_version)?
+            .into_iter()
+            // A confined user learns nothing about the directories above its own.
+            .filter(|_| gfs_state::View::actor(view).is_none_or(|actor| actor.confinement.is_none()))
+            .map(|it| pb::FormerDirectory {
+                id: it.id.raw(),
+                owner: it.owner,
+                group: it.group,
+                mode: it.mode,
+            })
+            .collect(),
     })
 }

@@ -1,13 +1,13 @@
 //! Converts between the messages of the service `Files` and our own types.
 
 use gfs_proto::coding::Code;
-use gfs_proto::id::EntryId;
+use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::RetentionMode;
 use gfs_proto::{Error, Result, pb};
 use gfs_raft::ReadView;
 use gfs_state::chunks::write_tracking;
-use gfs_state::lookup::{permissions, read};
+use gfs_state::lookup::{file_versions, permissions, read};
 use gfs_state::metadata::extended_attributes;
 use gfs_state::schema::address::Address;
 use gfs_state::schema::attributes::{Changes, Condition, to_nanoseconds};
@@ -23,6 +23,8 @@ const EXTENDED_NAMES_MAX: usize = 4;
 /// Longest extended attribute that a directory listing returns. It is short, because one message holds
 /// thousands of entries.
 pub(crate) const PAGED_VALUE_BYTES_MAX: usize = 1024;
+/// A page of a listing with details ends when its extended attributes exceed this size.
+const PAGED_DETAILS_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn parse_address(at: Option<&pb::Address>) -> Result<Address> {
     let at = at.ok_or_else(|| Error::bad_argument("the request lacks the address of an entry"))?;
@@ -175,7 +177,7 @@ fn describe_for_actor(view: &ReadView, entry: &Entry, settled: bool) -> pb::Attr
     // The paths may be private.
     if view.actor().is_none_or(|actor| actor.owns(entry) && actor.confinement.is_none()) {
         let describe = |(path, since): &(String, UnixMs)| pb::EarlierPath {
-            path: path.clone(),
+            path: file_versions::resolve_earlier_path(view, path).unwrap_or_default(),
             since_ns: to_nanoseconds(*since),
         };
         file.earlier_paths = entry.more.earlier_paths.iter().map(describe).collect();
@@ -247,6 +249,9 @@ fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
         legal_hold: more.legal_hold,
         current_since_ns: more.current_since.map(to_nanoseconds),
         earlier_paths: Vec::new(),
+        has_all_extended: more.extended == 0,
+        written_ns: entry.is_file().then(|| to_nanoseconds(entry.modified_at)),
+        first_chunk: 0,
     }
 }
 
@@ -291,6 +296,31 @@ pub(crate) fn add_extended(
         file.extended.extend(value.map(|value| pb::Extended { name: name.clone(), value: value.into() }));
     }
     Ok(())
+}
+
+/// Adds the details to the descriptions in a page of a listing. Returns how many entries fit into the page.
+pub(crate) fn add_details(
+    view: &ReadView,
+    entries: &[Entry],
+    files: &mut [pb::Attributes],
+) -> Result<usize, Rejected> {
+    let mut bytes = 0;
+    for (count, (entry, file)) in entries.iter().zip(files).enumerate() {
+        if bytes > PAGED_DETAILS_BYTES_MAX {
+            return Ok(count);
+        }
+        if entry.chunk_count > 0 {
+            file.first_chunk = read::file_chunk(view, entry.id, ChunkIndex::default())?.raw();
+        }
+        if entry.more.extended > 0 && permissions::check_read_extended(view, entry, "").is_ok() {
+            let all = extended_attributes::list(view, entry.id)?.into_iter();
+            let visible = all.filter(|(name, _)| permissions::is_attribute_visible(view, name));
+            file.extended = visible.map(|(name, value)| pb::Extended { name, value: value.into() }).collect();
+            file.has_all_extended = true;
+            bytes += file.extended.iter().map(|one| one.name.len() + one.value.len()).sum::<usize>();
+        }
+    }
+    Ok(entries.len())
 }
 
 /// Whether an entry meets the conditions of a search, apart from those on its name.

@@ -13,6 +13,7 @@ use crate::chunks::copy_on_write;
 use crate::chunks::write_tracking;
 use crate::id_skip;
 use crate::lookup::{file_versions, read};
+use crate::schema::command::FILE_COPIES_LEVEL;
 use crate::schema::command::PRECONDITIONS_LEVEL;
 use crate::schema::command::VERSIONS_LEVEL;
 use crate::schema::command::WriteReport;
@@ -80,7 +81,11 @@ pub(super) fn begin_grant(
     check_members(change.view(), grant.members, has_it)?;
     let base = check_and_return_base(&chunk, grant)?;
     // A chunk that belongs to several files is copied before it is written (GFS §3.4).
-    if grant.writer && chunk.references > 1 {
+    if grant.writer
+        && (chunk.references > 1
+            || (change.level() >= FILE_COPIES_LEVEL
+                && copy_on_write::is_shared(change.view(), &chunk, chunk.file)?))
+    {
         return Err(Rejected::Shared { handle: grant.handle });
     }
     // Guard leased_after_lock: the leader may have begun this grant before the file became immutable.

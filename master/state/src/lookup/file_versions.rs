@@ -194,6 +194,24 @@ pub fn old_since(
     Ok(current.is_file().then_some(current.created_at.max(file_version.made_at)))
 }
 
+/// The present spelling of one of a file's earlier paths; `None` if its directory with versions is deleted.
+pub fn resolve_earlier_path(view: &dyn View, stored: &str) -> Option<String> {
+    let (top, key) = stored.split_once('/')?;
+    if top.is_empty() {
+        return Some(stored.to_owned());
+    }
+    let top =
+        Some(EntryId::from_raw(top.parse().ok()?)).filter(|top| read::has_path(view, *top) == Ok(true))?;
+    let directories = path_walk::directories_down_to(view, top).ok()?;
+    let names = directories.iter().skip(1).map(Entry::name).chain([key]);
+    Some(names.flat_map(|name| ["/", name]).collect())
+}
+
+/// The directories between the top and an old version, with the rights that they have now, or had last.
+pub fn former_directories(view: &dyn View, file_version: &Edition) -> Result<Vec<FormerDirectory>, Rejected> {
+    file_version.directories.iter().map(|former| present_or_former(view, former)).collect()
+}
+
 /// `None` before cluster version 16.
 pub(crate) fn origins_start(view: &dyn View) -> Result<Option<OriginsStart>, Rejected> {
     read::row(view, Table::System, &system::ORIGINS_START)

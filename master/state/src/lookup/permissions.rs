@@ -51,6 +51,7 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::Expedite { .. }
                 | Command::AddChunk { .. }
                 | Command::Snapshot { .. }
+                | Command::CopyFile { .. }
                 | Command::BeginSnapshot { .. }
                 | Command::BuildSnapshot { .. }
                 | Command::Make { .. }

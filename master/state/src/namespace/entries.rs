@@ -528,12 +528,7 @@ pub(crate) fn move_entry(
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
     change.raise_epoch_if_directory(&entry);
-    versions::note_new_path(
-        change,
-        &mut entry,
-        from.versioned().map(|_| from.path()),
-        to.versioned().is_some(),
-    );
+    versions::note_new_path(change, &mut entry, from.to_earlier_path(change), to.versioned().is_some());
     versions::note_arrival(change, (&to.ancestors, &to.name), &mut entry, arrival)?;
     if from.parent != to.parent {
         close_if_private(change, to.directory()?, &mut entry)?;

@@ -12,7 +12,7 @@ use crate::chunks::write_tracking;
 use crate::events::note;
 use crate::lookup::frozen;
 use crate::lookup::permissions;
-use crate::lookup::{read, volumes};
+use crate::lookup::{path_permissions, read, volumes};
 use crate::metadata::directory_sums;
 use crate::metadata::extended_attributes;
 use crate::metadata::private_directories::close_if_private;
@@ -93,6 +93,29 @@ pub(crate) fn make_snapshot(
         return Err(Rejected::IntoItself { source: source.clone(), target: target.clone() });
     }
     permissions::check_copy(change.view(), &root, source)?;
+    copy_into(change, root, &slot, target)
+}
+
+/// Copies the file with this id. Unlike a path, the id also leads to an old version.
+pub(crate) fn copy_file(change: &mut Change<'_>, id: EntryId, target: &Address) -> Result<Applied, Rejected> {
+    let file = path_permissions::entry_by_id(change.view(), id)?;
+    if !file.is_file() {
+        return Err(Rejected::NotAFile { entry: id });
+    }
+    if matches!(file.place, Place::Trash { .. }) {
+        return Err(Rejected::NoSuchEntry { entry: id });
+    }
+    permissions::check_copy(change.view(), &file, id)?;
+    let slot = NameSlot::find_free(change, target)?;
+    copy_into(change, file, &slot, &target.path)
+}
+
+fn copy_into(
+    change: &mut Change<'_>,
+    root: Entry,
+    slot: &NameSlot,
+    target: &FilePath,
+) -> Result<Applied, Rejected> {
     permissions::check_add(change.view(), slot.directory()?, target)?;
     frozen::check_not_frozen(change.view(), slot.parent)?;
     delegated_directories::check_not_delegated(change, slot.parent)?;

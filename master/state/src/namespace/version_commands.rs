@@ -233,7 +233,7 @@ pub(crate) fn restore_version(
     };
     let file = versions::take_file_version(change, name.down_to_top, &place, &file_version)?;
     let mut file = file.ok_or_else(|| refusal(VersionRule::IsMarker, at))?;
-    versions::note_new_path(change, &mut file, Some(path.slot()?.path()), true);
+    versions::note_new_path(change, &mut file, path.slot()?.to_earlier_path(change), true);
     permissions::check_data(change.view(), &file, DataUse::Read)?;
     versions::outdate_marker(change, &name)?;
     if let Some(current) = path.entry.clone().filter(|entry| !entry.is_directory())

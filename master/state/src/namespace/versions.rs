@@ -13,7 +13,7 @@ use crate::namespace::entries::{NameSlot, RemoveOptions};
 use crate::namespace::trash;
 use crate::schema::address::Address;
 use crate::schema::attributes::{FormerDirectory, Sums};
-use crate::schema::command::UNDO_LEVEL;
+use crate::schema::command::{FILE_COPIES_LEVEL, UNDO_LEVEL};
 use crate::schema::file_versions::{
     Edition, EditionKey, FormerVersion, VersionLimit, end_of_key, key_prefix, limit_key, marker_key,
     null_key, order_of_file, order_of_marker, refusal,
@@ -39,6 +39,13 @@ pub(crate) enum Arrival {
 impl NameSlot {
     pub(crate) fn versioned(&self) -> Option<VersionedName<'_>> {
         VersionedName::of(&self.ancestors, &self.name)
+    }
+
+    /// This name as a file stores it among its earlier paths; `None` if it has no versions.
+    pub(crate) fn to_earlier_path(&self, change: &Change<'_>) -> Option<String> {
+        let name = self.versioned()?;
+        let is_relative = change.level() >= FILE_COPIES_LEVEL;
+        Some(if is_relative { format!("{}/{}", name.top.id.raw(), name.key) } else { self.path() })
     }
 }
 

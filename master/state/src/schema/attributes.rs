@@ -94,6 +94,7 @@ sparse! {
         /// Of a file with versions: when it got its path. `None` if it was made there.
         37 current_since: Option<UnixMs>,
         /// Of a file with versions: the last few paths at which it was current before, each with its date. The oldest first.
+        /// From cluster version 23 on, a path begins with the id of the directory that has the versions, as in `17/a/b`.
         38 earlier_paths: Vec<(String, UnixMs)>,
         /// Whether a deleted file has expired, but is kept because it is open. Stored from cluster version 19 on.
         39 is_overdue: bool,

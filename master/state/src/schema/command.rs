@@ -758,5 +758,10 @@ commands! {
         137 EndShareLink since 22, Keeps {
             secret: Fingerprint,
         }
+        /// Makes a snapshot of one file, which may be an old version.
+        138 CopyFile since 23, Grows {
+            file: EntryId,
+            target: Address,
+        }
     }
 }

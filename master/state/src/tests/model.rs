@@ -211,6 +211,7 @@ impl Model {
             | Command::OpenUserSession { .. }
             | Command::Make { .. }
             | Command::Link { .. }
+            | Command::CopyFile { .. }
             | Command::Remove { .. }
             | Command::Move { .. }
             | Command::MoveIf { .. }

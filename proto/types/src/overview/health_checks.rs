@@ -79,6 +79,8 @@ lights! {
     TaskFailing = "task_failing",
     /// The last backup is too old.
     OldBackup = "old_backup",
+    /// The cluster is a standby, and its last complete copy is too old.
+    StandbyBehind = "standby_behind",
     /// A chunkserver does not renew its certificate.
     Certificate = "certificate",
     /// A token or an S3 key expires soon, or has just expired.

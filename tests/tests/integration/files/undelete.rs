@@ -23,7 +23,7 @@ async fn names(fs: &Gfs, directory: &str) -> Vec<String> {
 }
 
 /// A time between the change before and the change after, by the masters' milliseconds too.
-async fn moment() -> SystemTime {
+pub(crate) async fn moment() -> SystemTime {
     tokio::time::sleep(Duration::from_millis(20)).await;
     let now = SystemTime::now();
     tokio::time::sleep(Duration::from_millis(20)).await;
@@ -326,4 +326,117 @@ async fn pages_keep_links_and_journals_with_their_files() {
         assert_eq!(names(&fs, top).await, files);
     }
     assert_eq!(fs.attributes("/plain/z").await.unwrap().links, 2);
+}
+
+/// Runs `gfs undelete DIRECTORY --as-of` to `/restored`, which it removes first.
+async fn restore_as_of(cluster: &Cluster, directory: &str, time: SystemTime) -> std::process::Output {
+    cluster.connect().await.unwrap().remove("/restored").recursive().await.ok();
+    let time = format!("@{:.3}", time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs_f64());
+    cluster.run_gfs(&["undelete", directory, "--as-of", &time, "--to", "/restored"]).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn earlier_state_follows_directories_that_were_moved_aside() {
+    let (cluster, fs) = start(Shape::default()).await;
+    for name in ["replaced", "renamed", "linked"] {
+        fs.write(format!("/versions/docs/{name}"), vec![1; 2_500_000]).parents().await.unwrap();
+    }
+    fs.hard_link("/versions/docs/linked", "/versions/docs/twin").await.unwrap();
+    let time = moment().await;
+    fs.write("/versions/docs/replaced", "junk").await.unwrap();
+    fs.rename("/versions/docs/renamed", "/versions/docs/renamed.locked").await.unwrap();
+    fs.write("/versions/docs/renamed.locked", "junk").await.unwrap();
+    fs.rename("/versions", "/damaged").await.unwrap();
+
+    let chunks = async || cluster.status().await.unwrap().chunks;
+    let before = chunks().await;
+    printed(&restore_as_of(&cluster, "/damaged", time).await);
+    for name in ["replaced", "renamed", "linked"] {
+        assert_eq!(fs.read(format!("/restored/docs/{name}")).await.unwrap().len(), 2_500_000, "{name}");
+    }
+    assert_eq!(fs.attributes("/restored/docs/twin").await.unwrap().links, 2);
+    assert!(chunks().await <= before);
+
+    fs.rename("/damaged/docs", "/damaged/old").await.unwrap();
+    let partial = restore_as_of(&cluster, "/damaged/old", time).await;
+    assert!(
+        !partial.status.success() && complaint(&partial).contains("it was /damaged/docs/renamed"),
+        "{partial:?}"
+    );
+    assert_eq!(names(&fs, "/restored").await, ["linked", "replaced", "twin"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn earlier_state_reports_each_file_that_it_lacks() {
+    let (cluster, fs) = start(Shape::default()).await;
+    let old = || Changes::new().modified(SystemTime::UNIX_EPOCH);
+    fs.write("/plain/folder/file", "good").parents().await.unwrap();
+    fs.write("/plain/scrambled", "good").changes(old()).await.unwrap();
+    let pruned = fs.write("/plain/pruned", "good").await.unwrap();
+    let time = moment().await;
+    fs.remove("/plain/folder").recursive().await.unwrap();
+    fs.set_versioning("/plain", Versioning::On).await.unwrap();
+    let file = fs.open("/plain/scrambled").await.unwrap();
+    file.write_at(0, "junk").await.unwrap();
+    file.flush().await.unwrap();
+    fs.change("/plain/scrambled", old()).await.unwrap();
+    fs.rename("/plain/scrambled", "/plain/scrambled.locked").await.unwrap();
+    fs.write("/plain/pruned", "new").await.unwrap();
+    fs.remove_version("/plain/pruned", pruned.version_id).await.unwrap();
+
+    let output = restore_as_of(&cluster, "/plain", time).await;
+    for part in [
+        "/plain/scrambled was changed in place",
+        "its version was removed",
+        "this directory is, with its files",
+    ] {
+        assert!(!output.status.success() && complaint(&output).contains(part), "{part}: {output:?}");
+    }
+    let future = restore_as_of(&cluster, "/plain", time + Duration::from_secs(3600)).await;
+    assert!(complaint(&future).contains("in the future"), "{future:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn earlier_state_takes_no_rights_from_a_later_directory() {
+    let (cluster, fs) = start(closed()).await;
+    let bob = Person::with_token(&cluster, "bob", &["--uid", "1002"]);
+    for (directory, mode) in
+        [("remade", 0o700), ("taken", 0o700), ("open", 0o755), ("safe", 0o700), ("public", 0o755)]
+    {
+        fs.create_dir(format!("/versions/{directory}")).mode(mode).await.unwrap();
+        fs.write(format!("/versions/{directory}/{directory}"), "text").await.unwrap();
+    }
+    fs.write("/versions/public/moved", "text").await.unwrap();
+    let time = moment().await;
+    for directory in ["/versions/remade", "/versions/taken"] {
+        fs.remove(directory).recursive().await.unwrap();
+    }
+    fs.create_dir("/versions/remade").await.unwrap();
+    fs.rename("/versions/open", "/versions/taken").await.unwrap();
+    fs.rename("/versions/public/moved", "/versions/safe/moved").await.unwrap();
+    for (directory, private) in [
+        ("", "remade/remade"),
+        ("", "taken/taken"),
+        ("", "public/moved"),
+        ("/remade", "remade"),
+        ("/taken", "taken"),
+    ] {
+        printed(&restore_as_of(&cluster, &format!("/versions{directory}"), time).await);
+        assert_eq!(
+            bob.run(&["cat", &format!("/restored/{private}")]).status.code(),
+            Some(7),
+            "{directory} {private}"
+        );
+        assert!(!directory.is_empty() || bob.run(&["cat", "/restored/public/public"]).status.success());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_since_a_time_names_the_file_of_that_time() {
+    let (_cluster, fs) = start(Shape::default()).await;
+    let good = fs.write("/plain/report", "good").await.unwrap();
+    let time = moment().await;
+    fs.write("/plain/report", "junk").await.unwrap();
+    fs.remove("/plain/report").await.unwrap();
+    assert_eq!(fs.undelete("/plain").since(time).await.unwrap().below[0].earlier_file, Some(good.id));
 }

@@ -132,7 +132,7 @@ async fn large_snapshot_without_room_revokes_no_lease() {
 async fn copy_on_write_does_not_wait_for_the_end_of_a_snapshot() {
     let stage = Stage::new(4);
     let handle = stage.leased_chunk().await;
-    let hold = stage.parts.snapshots.revoke_and_block_leases_below(&stage.reign, &path("/f")).await.unwrap();
+    let hold = stage.parts.snapshots.revoke_and_block_leases_below(&stage.reign, stage.file).await.unwrap();
     stage.propose(Command::Snapshot { source: path("/f"), target: path("/old") }).unwrap();
     drop(hold);
     stage.servers.trace();

@@ -19,7 +19,7 @@ const FIRST: ChunkIndex = ChunkIndex::from_raw(0);
 async fn shared(stage: &Stage) -> ChunkHandle {
     let handle = stage.leased_chunk().await;
     assert_eq!(snapshot(stage, "/s"), Err(Rejected::StillWritable { handle }));
-    let hold = stage.parts.snapshots.revoke_and_block_leases_below(&stage.reign, &path("/f")).await.unwrap();
+    let hold = stage.parts.snapshots.revoke_and_block_leases_below(&stage.reign, stage.file).await.unwrap();
     snapshot(stage, "/s").unwrap();
     drop(hold);
     handle
@@ -31,7 +31,7 @@ async fn leases_are_revoked_before_a_snapshot() {
     let stage = Stage::new(4);
     let handle = stage.leased_chunk().await;
     assert_eq!(snapshot(&stage, "/s"), Err(Rejected::StillWritable { handle }));
-    let hold = stage.parts.snapshots.revoke_and_block_leases_below(&stage.reign, &path("/f")).await.unwrap();
+    let hold = stage.parts.snapshots.revoke_and_block_leases_below(&stage.reign, stage.file).await.unwrap();
     check(
         &stage,
         &expect![[r#"

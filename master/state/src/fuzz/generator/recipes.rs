@@ -99,6 +99,7 @@ const OTHERS: &[Recipe] = &[
         parents: pick.coin(),
         changes: pick.changes(),
     }),
+    (3, |pick| Command::CopyFile { file: pick.file(), target: pick.target_address() }),
     (7, |pick| Command::Link { at: pick.existing_address(), target: pick.target_address() }),
     (5, |pick| Command::Remove {
         at: pick.existing_address(),

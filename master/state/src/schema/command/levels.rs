@@ -32,7 +32,12 @@
 /// - 21: tags 133 to 135. Final reports, replication changes, grants, snapshots and `ReplaceLost` check more
 /// - 22: tags 136 and 137, and the changes of access from tag 15 on. Commands end share links, and close what enters a
 ///   private directory. `Hold` refuses an unfinished snapshot
-pub const LEVEL: u32 = 22;
+/// - 23: tag 138. The earlier paths of a file begin at its directory with versions. No writer gets a chunk that a
+///   running snapshot needs
+pub const LEVEL: u32 = 23;
+
+/// From this cluster version on, a file or an old version can be copied by its id.
+pub const FILE_COPIES_LEVEL: u32 = 23;
 
 /// From this cluster version on, there are share links, private directories and disabled users.
 pub const SHARING_LEVEL: u32 = 22;

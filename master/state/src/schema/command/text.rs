@@ -99,6 +99,7 @@ impl fmt::Display for Command {
                 write!(f, "register {} {address}", if *shadow { "shadow" } else { "master" })
             }
             Self::Snapshot { source, target } => write!(f, "snapshot {source} {target}"),
+            Self::CopyFile { file, target } => write!(f, "copy {file} to {target}"),
             Self::ReserveChunk {} => f.write_str("reserve a handle"),
             Self::SkipIds {} => f.write_str("skip ids"),
             Self::ReleaseSkipped {} => f.write_str("release skipped handles"),

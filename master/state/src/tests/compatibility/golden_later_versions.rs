@@ -161,6 +161,7 @@ fn locks() -> Vec<Command> {
     .chain(crate::tests::chunks::forms::golden_commands())
     .chain(with_preconditions())
     .chain(crate::tests::share_links::golden_commands())
+    .chain([Command::CopyFile { file: FILE, target: at("/a/n") }])
     .collect()
 }
 fn with_preconditions() -> [Command; 3] {
@@ -392,6 +393,7 @@ fn newer_commands_keep_their_golden_bytes() {
         AppendAcross         018704ac02010101010102010101
         AddShareLink         0188070707070707070707070707070707070707070707070707070707070707070703616e6e016b04062f612f622f660301020301a08d06ac02
         EndShareLink         01890707070707070707070707070707070707070707070707070707070707070707
+        CopyFile             018a0400042f612f6e01
     "#]]
     .assert_eq(&encoded);
 }

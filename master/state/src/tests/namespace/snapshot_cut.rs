@@ -118,6 +118,20 @@ fn cut_waits_for_leases_in_the_source_and_then_its_chunks_count_as_shared() {
 }
 
 #[test]
+fn no_writer_gets_a_chunk_that_the_cut_needs() {
+    for (level, is_refused) in [(22, false), (23, true)] {
+        let mut world = world();
+        world.run_lines(&format!("level {level}; create /a/f; create /x"));
+        let [inside, outside] = ["/a/f", "/x"].map(|at| add_leased_chunk(&mut world, at).unwrap());
+        [&inside, &outside].into_iter().for_each(|handle| revoke(&mut world, handle));
+        let step = begin(&mut world);
+        world.run_lines(&format!("{step}; grant {outside} v2 1,2 1,2 1"));
+        let result = world.line(&format!("grant {inside} v2 1,2 1,2 1"));
+        assert_eq!(result.starts_with("rejected"), is_refused, "version {level}: {result}");
+    }
+}
+
+#[test]
 fn reads_for_a_copied_file_are_few_at_any_depth() {
     const FILES: usize = 100;
     let (mut world, deep) = (world(), format!("/a{}", "/d".repeat(20)));

@@ -69,6 +69,7 @@ classes! {
     FilesFind                  FileUsers    AsLookup Messages Own        Proceeds Listing WithId;
     FilesMake                  FileUsers    Always   Messages Own        Proceeds Request WithId;
     FilesLink                  FileUsers    Always   Messages Own        Proceeds Request WithId;
+    FilesCopyFile              FileUsers    Always   Messages Own        Proceeds Request WithId;
     FilesRemove                FileUsers    Always   Messages Own        Proceeds Request WithId;
     FilesMove                  FileUsers    Always   Messages Own        Proceeds Request WithId;
     FilesMoveIf                FileUsers    Always   Messages Own        Proceeds Request WithId;

@@ -153,6 +153,7 @@ async fn ask_by_id(it: &mut Caller, file: u64) {
         MasterLocate LocateRequest { file: file, count: 1 }
         FilesTruncate TruncateRequest { request: it.next(), file: file }
         FilesAppendAcross AppendAcrossRequest { request: it.next(), file: file }
+        FilesCopyFile CopyFileRequest { request: it.next(), file: file, target: at("/k/own/f") }
         FilesSettle SettleRequest { request: it.next(), file: file }
         FilesHold HoldRequest { request: it.next(), file: file }
         DiagnosisExplain ExplainRequest { file: file }
