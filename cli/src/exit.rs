@@ -23,6 +23,9 @@ pub(crate) const CORRUPTION: u8 = 6;
 /// No valid token, its user may not do this, or an object lock forbids it.
 pub(crate) const DENIED: u8 = 7;
 
+/// `gfs sync --strict`: entries changed or vanished during the run. `rsync` has the same code.
+pub(crate) const SOURCE_CHANGED: u8 = 24;
+
 /// Another client has the lock. `gfs lock` passes on the code of its command, so this one is far from the usual ones.
 pub(crate) const LOCKED: u8 = 75;
 pub(crate) const LOCK_LOST: u8 = 76;

@@ -28,3 +28,6 @@ pub use lifecycle::start_and_stop::{Mount, MountError};
 pub use memory_limit::MEMORY_BYTES_MIN;
 pub use options::MountOptions;
 pub use statistics::{MountStatistics, RequestStatistics, SlowRequest};
+
+/// The extended attribute in which a mount tells which entry a path leads to: the id of the cluster, a space, and the id of the entry.
+pub const IDENTITY_ATTRIBUTE: &str = "system.gfs.id";

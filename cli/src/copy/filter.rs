@@ -1,41 +1,89 @@
-//! The patterns of `--exclude`. Each means the same as for `rsync`, or is refused.
+//! The patterns of `--exclude` and `--include`. Each means the same as for `rsync`, or is refused.
 
 use std::path::Path;
 
-use anyhow::Result;
 use gfs_proto::pattern::Pattern;
 
-use crate::exit::usage_error;
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Effect {
+    Include,
+    Exclude,
+}
 
-pub(crate) struct Exclusion {
+/// The first rule that matches a path decides.
+#[derive(Default)]
+pub(crate) struct Filter(Vec<Rule>);
+
+struct Rule {
+    effect: Effect,
     /// `None` is `**`: one or more names.
     names: Vec<Option<Pattern>>,
     is_anchored: bool,
     only_directories: bool,
 }
 
-impl Exclusion {
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        let refuse = |why: &str| usage_error(format!("--exclude {text:?}: {why}"));
-        if text.starts_with("+ ") || text.starts_with("- ") || text.contains("[:") {
-            return Err(refuse("filter rules and named classes are not supported: use *, ? and [a-z]"));
+impl Filter {
+    /// The error says what to write instead.
+    pub(crate) fn add(&mut self, effect: Effect, text: &str) -> Result<(), String> {
+        // This is the directory and all below it.
+        if let Some(directory) = text.strip_suffix("/***") {
+            self.0.extend([
+                Rule::parse(effect, &format!("{directory}/"))?,
+                Rule::parse(effect, &format!("{directory}/**"))?,
+            ]);
+        } else {
+            self.0.push(Rule::parse(effect, text)?);
         }
-        let parse_name = |name: &str| match name {
-            "**" => Ok(None),
-            "" | "." | ".." => Err(refuse("write a name, or /PATH for a path from the top of the source")),
-            _ if name.contains("**") => Err(refuse("** must stand alone between slashes, as in logs/**/old")),
-            _ => Pattern::parse(name).map(Some).map_err(usage_error),
-        };
-        let names = text.strip_prefix("**/").unwrap_or(text).trim_matches('/').split('/');
-        Ok(Self {
-            names: names.map(parse_name).collect::<Result<_>>()?,
-            is_anchored: text.starts_with('/'),
-            only_directories: text.ends_with('/'),
-        })
+        Ok(())
+    }
+
+    /// Adds a pattern from each line, except for empty lines and comments. A line may begin with `+ ` or `- `.
+    pub(crate) fn add_list(&mut self, list: &str) -> Result<(), String> {
+        for (number, line) in (1..).zip(list.replace("\r\n", "\n").split(['\n', '\r'])) {
+            let added = match (line.strip_prefix("+ "), line.strip_prefix("- ")) {
+                _ if line.trim().is_empty() || line.starts_with(['#', ';']) => Ok(()),
+                (Some(pattern), _) => self.add(Effect::Include, pattern),
+                (None, pattern) => self.add(Effect::Exclude, pattern.unwrap_or(line)),
+            };
+            added.map_err(|why| format!("line {number}, {line:?}: {why}"))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// `path` starts at the top of the tree.
-    pub(crate) fn matches(&self, path: &Path, is_directory: bool) -> bool {
+    pub(super) fn excludes(&self, path: &Path, is_directory: bool) -> bool {
+        self.0
+            .iter()
+            .find(|rule| rule.matches(path, is_directory))
+            .is_some_and(|rule| rule.effect == Effect::Exclude)
+    }
+}
+
+impl Rule {
+    fn parse(effect: Effect, text: &str) -> Result<Self, String> {
+        if text.starts_with("+ ") || text.starts_with("- ") || text == "!" || text.contains("[:") {
+            return Err("filter rules and named classes are not supported: use *, ? and [a-z]".to_owned());
+        }
+        // A backslash escapes only in a pattern that has wildcards.
+        let backslash = if text.contains(['*', '?', '[']) { "\\" } else { "\\\\" };
+        let parse_name = |name: &str| match name {
+            "**" => Ok(None),
+            "" | "." | ".." => Err("write a name, or /PATH for a path from the top of the source".to_owned()),
+            _ if name.contains("**") => {
+                Err("** must stand alone between slashes, as in logs/**/old".to_owned())
+            }
+            _ => Pattern::parse(&name.replace('\\', backslash)).map(Some).map_err(|error| error.to_string()),
+        };
+        let names = text.strip_prefix("**/").unwrap_or(text).trim_matches('/').split('/');
+        let names = names.map(parse_name).collect::<Result<_, _>>()?;
+        Ok(Self { effect, names, is_anchored: text.starts_with('/'), only_directories: text.ends_with('/') })
+    }
+
+    fn matches(&self, path: &Path, is_directory: bool) -> bool {
         // For each count: whether so many names of the pattern match the path up to here.
         let mut matched = vec![false; self.names.len() + 1];
         matched[0] = true;
@@ -56,6 +104,10 @@ impl Exclusion {
 mod tests {
     use super::*;
 
+    fn excludes(filter: &Filter, path: &str) -> bool {
+        filter.excludes(Path::new(path), path.ends_with('/'))
+    }
+
     #[test]
     fn patterns_match_as_for_rsync_or_are_refused() {
         for (pattern, matching, other) in [
@@ -66,14 +118,28 @@ mod tests {
             ("a/*/b", "a/x/b", "a/x/y/b"),
             ("a/**/b", "a/x/y/b", "a/b"),
             ("a/**", "a/x", "a/"),
+            ("a/***", "a/", "a"),
             ("**/a", "a", "ba"),
+            (r"CORP\ann", r"CORP\ann", "CORPann"),
+            (r"a\*", "a*", "ab"),
         ] {
-            let matches =
-                |path: &str| Exclusion::parse(pattern).unwrap().matches(Path::new(path), path.ends_with('/'));
-            assert!(matches(matching) && !matches(other), "{pattern}");
+            let mut filter = Filter::default();
+            filter.add(Effect::Exclude, pattern).unwrap();
+            assert!(excludes(&filter, matching) && !excludes(&filter, other), "{pattern}");
         }
-        for pattern in ["", "/", "./a", "**a", "aa**a", "**/***", "+ a", "[[:digit:]]"] {
-            assert!(Exclusion::parse(pattern).is_err(), "{pattern}");
+        for pattern in ["", "/", "./a", "**a", "aa**a", "***", "+ a", "!", "[[:digit:]]"] {
+            assert!(Filter::default().add(Effect::Exclude, pattern).is_err(), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn first_line_of_a_list_that_matches_decides() {
+        for end in ["\n", "\r\n", "\r"] {
+            let mut filter = Filter::default();
+            filter.add_list(&["# a", "", "+ keep.tmp", "; b", "*.tmp", "- uploads/", ""].join(end)).unwrap();
+            let paths = ["# a", "keep.tmp", "x.tmp", "uploads/", "uploads"];
+            assert_eq!(paths.map(|path| excludes(&filter, path)), [false, false, true, true, false]);
+            assert!(filter.add_list(&["a", "./b"].join(end)).unwrap_err().starts_with("line 2"));
         }
     }
 }

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use gfs_client::Error;
 use gfs_proto::random::{Random, SystemRandom};
+use parking_lot::Mutex;
+use rustix::fs::{CWD, FlockOperation, Mode, OFlags, RenameFlags, flock, renameat_with};
 
 const TEMPORARY_PREFIX: &str = ".gfs-get-";
 pub(crate) const PRIVATE_MODE: u32 = 0o600;
@@ -35,6 +37,8 @@ impl TemporaryFile {
         let path = temporary_path_beside(local);
         // No `await` between the creation of the file and of `Self`: a cancelled call would leave the file behind.
         let sink = std::fs::File::options().write(true).create_new(true).mode(mode).open(&path)?;
+        // This tells other runs that the file is not abandoned. Where there are no locks, they remove nothing.
+        flock(&sink, FlockOperation::NonBlockingLockExclusive).ok();
         Ok((Self(path), tokio::fs::File::from_std(sink)))
     }
 
@@ -47,21 +51,45 @@ impl TemporaryFile {
         force: bool,
     ) -> Result<()> {
         sink.sync_data().await?;
-        self.rename_into_place(local, force).await
+        self.rename_into_place(local, force)
     }
 
-    pub(crate) async fn rename_into_place(&self, local: &Path, force: bool) -> Result<()> {
+    /// Blocks. Only `force` replaces an existing file.
+    pub(crate) fn rename_into_place(&self, local: &Path, force: bool) -> Result<()> {
+        /// Two names that the file system takes for the same must not both be found free.
+        static CHECK_AND_RENAME: Mutex<()> = Mutex::new(());
         if force {
-            return Ok(tokio::fs::rename(&self.0, local).await?);
+            return Ok(std::fs::rename(&self.0, local)?);
         }
-        match tokio::fs::hard_link(&self.0, local).await {
+        // Not every file system has this kind of rename, or hard links.
+        let renamed =
+            renameat_with(CWD, &self.0, CWD, local, RenameFlags::NOREPLACE).map_err(io::Error::from);
+        match renamed.or_else(|_| std::fs::hard_link(&self.0, local)) {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(already_exists_error(local)),
-            // The filesystem may have no hard links: check for an existing file, then rename.
-            Err(_) if tokio::fs::try_exists(local).await? => Err(already_exists_error(local)),
-            Err(_) => Ok(tokio::fs::rename(&self.0, local).await?),
+            Err(_) => {
+                let _turn = CHECK_AND_RENAME.lock();
+                if local.symlink_metadata().is_ok() {
+                    Err(already_exists_error(local))
+                } else {
+                    Ok(std::fs::rename(&self.0, local)?)
+                }
+            }
         }
     }
+}
+
+/// Removes a temporary file whose writer has ended. Returns whether it did.
+pub(crate) fn remove_if_abandoned(path: &Path) -> bool {
+    let is_temporary = path.file_name().and_then(|name| name.to_str()).is_some_and(is_temporary_name);
+    // The writer of an empty file may be just about to lock it.
+    let has_content =
+        is_temporary && path.symlink_metadata().is_ok_and(|found| found.is_file() && found.len() > 0);
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = has_content.then(|| rustix::fs::open(path, flags, Mode::empty()).ok()).flatten();
+    file.is_some_and(|file| {
+        flock(&file, FlockOperation::NonBlockingLockShared).is_ok() && std::fs::remove_file(path).is_ok()
+    })
 }
 
 impl Drop for TemporaryFile {
@@ -94,6 +122,16 @@ mod tests {
         assert_eq!(std::fs::read(&local).unwrap(), b"fetched");
         drop((first, second));
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[tokio::test]
+    async fn only_a_file_without_a_writer_is_abandoned() {
+        let dir = tempfile::tempdir().unwrap();
+        let (temporary, sink) = TemporaryFile::create(&dir.path().join("out"), PRIVATE_MODE).unwrap();
+        std::fs::write(&temporary.0, "begun").unwrap();
+        assert!(!remove_if_abandoned(&temporary.0));
+        drop(sink);
+        assert!(remove_if_abandoned(&temporary.0) && !temporary.0.exists());
     }
 
     #[tokio::test]

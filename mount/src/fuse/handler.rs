@@ -670,6 +670,15 @@ impl Filesystem for FuseHandler {
             let json = |tree: &Arc<Tree>| serde_json::to_vec(&MountStatistics::of(tree.door())).ok();
             return reply_xattr(reply, self.tree.get().and_then(json).ok_or(Errno::EAGAIN), room);
         }
+        if name == crate::IDENTITY_ATTRIBUTE {
+            let identity =
+                |tree: &Arc<Tree>| format!("{} {}", tree.fs.cluster_id(), tree.view.entry_id(ino).raw());
+            return reply_xattr(
+                reply,
+                self.tree.get().map(identity).map(String::into_bytes).ok_or(Errno::EAGAIN),
+                room,
+            );
+        }
         let caller = Caller(request.pid());
         let name = name.to_owned();
         self.answer("getxattr", caller, move |tree| async move {

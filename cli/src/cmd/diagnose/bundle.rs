@@ -52,7 +52,7 @@ pub(crate) async fn run(top: &TopSettings, args: &Bundle) -> Result<()> {
     let is_json = settings.json;
     let Attendance { answered, silent, failure } =
         write_bundle(settings, &mut BufWriter::new(file.into_std().await)).await?;
-    temporary.rename_into_place(&path, args.force).await.with_context(cannot_write)?;
+    temporary.rename_into_place(&path, args.force).with_context(cannot_write)?;
     let json =
         json!({"file": path.display().to_string(), "servers": answered, "silent": silent, "error": failure});
     print_value(is_json, &json, || {

@@ -93,7 +93,7 @@ async fn open_directory(fs: Option<&Gfs>, path: &Path) -> Result<Directory> {
         return if path.is_dir() { Directory::open_local(path) } else { Err(not_a_directory()) };
     };
     let found = fs.attributes(&text).await?;
-    if found.is_directory() { Ok(Directory::Cluster(fs.clone(), found.id)) } else { Err(not_a_directory()) }
+    if found.is_directory() { Ok(Directory::in_cluster(fs, found.id)) } else { Err(not_a_directory()) }
 }
 
 #[cfg(test)]

@@ -1,58 +1,31 @@
 //! `gfs sync`: makes a directory like another one, each on this machine or in a cluster (decision 0088).
 //!
-//! A run compares both trees, and keeps no record of its progress. So the next run continues one that was killed.
-//!
 //! May use: `transfer`.
 
-mod attributes;
-mod delete;
-mod file;
+mod filter_flags;
 mod location;
-mod report;
+pub(super) mod mirror;
+pub(super) mod report;
 #[cfg(test)]
 mod tests;
-mod walk;
 
-use std::collections::BTreeSet;
-use std::num::NonZeroU64;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use gfs_client::fs::{EntryId, Gfs};
-use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use gfs_client::fs::Gfs;
 use tokio_util::sync::CancellationToken;
 
-use self::attributes::{PlainUser, find_buckets_with_settings};
-use self::delete::{Census, Deletions};
 use self::location::Location;
-use self::report::Report;
+use self::mirror::{Mirror, Variant};
+use self::report::{Output, Report};
 use crate::args::{SyncTrees, TopSettings};
-use crate::cmd::transfer::jobs_and_progress::stop_on_signal;
+use crate::cmd::transfer::progress::stop_on_signal;
 use crate::config::CommandSettings;
 use crate::connection::command_trace;
-use crate::copy::filter::Exclusion;
-use crate::copy::hard_links::HardLinks;
-use crate::copy::meter::Meter;
-use crate::copy::tree::{Directory, Entry};
-use crate::exit::{self, print_to_stderr, usage_error};
-use crate::files::umask::mode_until_preserved;
-use crate::process::open_file_limit::raise_open_file_limit;
-
-/// Number of directories that are walked beside the first. Each keeps a part of its listings in memory.
-const DIRECTORIES_AT_A_TIME: usize = 12;
-
-/// An entry of the source, and its place in the target.
-struct Pair {
-    /// From the top of the trees.
-    path: PathBuf,
-    source: Entry,
-    /// The entry with the same name in the target.
-    present: Option<Entry>,
-    /// The directory that gets the copy; `None` in a dry run.
-    writable: Option<Directory>,
-}
+use crate::copy::policy::{Deletion, Pair, Settings};
+use crate::copy::{Run, overlap_error};
+use crate::exit::{self, print_to_stderr};
 
 /// `None` stands for this machine.
 #[derive(Default)]
@@ -61,26 +34,9 @@ struct Clusters {
     target: Option<Gfs>,
 }
 
-/// State shared by all tasks of one `gfs sync`.
-struct Run {
-    args: SyncTrees,
-    exclusions: Vec<Exclusion>,
-    source: Entry,
-    /// `None` if a dry run has not made it.
-    target: Option<Entry>,
-    is_target_new: bool,
-    is_to_cluster: bool,
-    is_between_clusters: bool,
-    plain_user: Option<PlainUser>,
-    buckets_with_settings: BTreeSet<EntryId>,
-    links: HardLinks,
-    census: Mutex<Census>,
-    files: Arc<Semaphore>,
-    directories: Arc<Semaphore>,
-    pieces: Semaphore,
-    meter: Meter,
-    report: Report,
-}
+struct PlainSync;
+
+impl Variant for PlainSync {}
 
 pub(crate) async fn run(top: &TopSettings, args: SyncTrees) -> Result<()> {
     let mut clusters = Clusters::default();
@@ -102,89 +58,60 @@ async fn connect_and_sync(top: &TopSettings, args: SyncTrees, clusters: &mut Clu
     if clusters.source.is_none() && clusters.target.is_none() && !args.quiet {
         print_to_stderr("gfs: both directories are local; a path in the cluster is written gfs:///PATH");
     }
-    // Each level of each walked directory is open.
-    raise_open_file_limit();
-    let run = Box::pin(Run::prepare(args, clusters, is_json, stop_on_signal()?)).await?;
-    let outcome = run.delete(run.copy_tree().await).await;
-    run.report.print_summary().and(outcome)
+    let (run, mirror) = Box::pin(prepare(&args, clusters, is_json, stop_on_signal()?)).await?;
+    let report = &mirror.report;
+    let outcome = report.outcome_after(run.carry_out().await);
+    report.print_summary().and(outcome)?;
+    if args.strict { report.check_no_concurrent_change() } else { Ok(()) }
 }
 
-fn overlap_error() -> anyhow::Error {
-    usage_error(
-        "the source and the target overlap: choose two directories of which neither is inside the other",
-    )
-}
-
-impl Run {
-    /// Opens both trees, and makes the top of the target if it is missing.
-    async fn prepare(
-        args: SyncTrees,
-        clusters: &Clusters,
-        is_json: bool,
-        stop: CancellationToken,
-    ) -> Result<Arc<Self>> {
-        let exclusions = args.exclude.iter().map(|text| Exclusion::parse(text)).collect::<Result<_>>()?;
-        let source = Location::parse(&args.source)?.open(clusters.source.as_ref()).await.context("source")?;
-        let source = source.own_entry().await.context("source")?;
-        let (location, fs) = (Location::parse(&args.target)?, clusters.target.as_ref());
-        let (nearest, missing) = match location.open(fs).await {
-            Err(error) if exit::code_of(&error) == exit::NOT_FOUND => {
-                let (parent, name) = location.open_parent(fs).await.context("target")?;
-                (parent, Some(name))
-            }
-            opened => (opened.context("target")?, None),
-        };
-        let existing = nearest.own_entry().await.context("target")?;
-        if nearest.is_within(&source).await || (missing.is_none() && source.parent.is_within(&existing).await)
-        {
-            return Err(overlap_error());
+/// Opens both trees, and changes nothing.
+async fn prepare(
+    args: &SyncTrees,
+    clusters: &Clusters,
+    is_json: bool,
+    stop: CancellationToken,
+) -> Result<(Arc<Run>, Arc<Mirror>)> {
+    let filter = filter_flags::read(&args.filters)?;
+    let source = Location::parse(&args.source)?.open(clusters.source.as_ref()).await.context("source")?;
+    let (location, fs) = (Location::parse(&args.target)?, clusters.target.as_ref());
+    let (nearest, top) = match location.open(fs).await {
+        Err(error) if exit::code_of(&error) == exit::NOT_FOUND => {
+            let (parent, name) = location.open_parent(fs).await.context("target")?;
+            (parent.clone(), Pair::top(0, source.own_entry().await.context("source")?, parent, name, None))
         }
-        let target = match missing {
-            None => Some(existing),
-            Some(_) if args.dry_run => None,
-            Some(name) => {
-                let made = nearest.make_directory(name, mode_until_preserved(source.attributes.mode)).await;
-                Some(made.context("can't make the target")?.open_directory().await?.own_entry().await?)
-            }
-        };
-        let plain_user = PlainUser::of_target(fs).await?;
-        let buckets_with_settings = find_buckets_with_settings(clusters.source.as_ref()).await;
-        let report = Report::new(&args, is_json, stop.clone());
-        Ok(Arc::new(Self {
-            exclusions,
-            source,
-            target,
-            is_target_new: missing.is_some(),
-            is_to_cluster: fs.is_some(),
-            is_between_clusters: fs.is_some() && clusters.source.is_some(),
-            plain_user,
-            buckets_with_settings,
-            links: HardLinks::new(),
-            census: Mutex::default(),
-            files: Arc::new(Semaphore::new(args.jobs.into())),
-            directories: Arc::new(Semaphore::new(DIRECTORIES_AT_A_TIME)),
-            pieces: Semaphore::new(file::PIECES_MAX),
-            meter: Meter::new(&report.bar, args.bwlimit.and_then(NonZeroU64::new), stop),
-            report,
-            args,
-        }))
+        opened => {
+            let target = opened.context("target")?;
+            (target.clone(), Pair::of_directories(&source, &target).await?)
+        }
+    };
+    let is_source_within = match &top.present {
+        Some(target) => source.is_within(target).await,
+        None => false,
+    };
+    if is_source_within || nearest.is_within(&top.source).await {
+        return Err(overlap_error());
     }
-
-    async fn copy_tree(self: &Arc<Self>) -> Deletions {
-        let top = Pair {
-            path: PathBuf::new(),
-            source: self.source.clone(),
-            present: self.target.clone(),
-            writable: None,
-        };
-        walk::sync_directory(self.clone(), top).await
-    }
-
-    fn deletes(&self) -> bool {
-        self.args.delete || self.args.delete_most
-    }
-
-    fn is_excluded(&self, path: &Path, entry: &Entry) -> bool {
-        self.exclusions.iter().any(|exclusion| exclusion.matches(path, entry.is_directory()))
-    }
+    let output = Output {
+        is_json,
+        is_quiet: args.quiet,
+        lists_changes: args.verbose || args.dry_run,
+        is_dry_run: args.dry_run,
+        ..Output::default()
+    };
+    let mut mirror =
+        Mirror::new(&top, Box::new(PlainSync), Report::new(output, stop.clone()), args.bwlimit).await?;
+    (mirror.compares_content, mirror.changes_root) = (args.checksum, args.change_root);
+    mirror.time_window = Duration::from_secs(args.modify_window.into());
+    let deletes = args.delete || args.delete_most || args.delete_before;
+    let settings = Settings {
+        is_dry_run: args.dry_run,
+        filter,
+        stays_on_file_system: args.one_file_system,
+        deletion: deletes
+            .then_some(Deletion { comes_first: args.delete_before, allows_most: args.delete_most }),
+        ..mirror.settings(args.jobs)
+    };
+    let mirror = Arc::new(mirror);
+    Ok((Run::new(mirror.clone(), settings, vec![top], &stop), mirror))
 }

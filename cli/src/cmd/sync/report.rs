@@ -11,35 +11,36 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
-use crate::args::SyncTrees;
-use crate::cmd::transfer::jobs_and_progress::progress_bar;
-use crate::exit::{self, Interrupted, PartialFailure, print_to_stderr};
+use crate::cmd::transfer::progress::progress_bar;
+use crate::copy::policy::Action;
+use crate::exit::{self, Interrupted, PartialFailure, error_with_advice, print_to_stderr};
 use crate::output::print_value;
 
 /// After so many timeouts without a copy between them, the run ends: each further file would wait as long.
 const TIMEOUTS_MAX: u32 = 16;
 
-#[derive(Clone, Copy)]
-pub(super) enum Action {
-    Copy { bytes: u64 },
-    MakeDirectory,
-    Link,
-    Update,
-    Delete { entries: u64 },
-    Keep,
+/// What is printed.
+#[derive(Clone, Default)]
+pub(crate) struct Output {
+    pub(crate) is_json: bool,
+    pub(crate) is_quiet: bool,
+    pub(crate) lists_changes: bool,
+    pub(crate) is_dry_run: bool,
+    /// Stands for the top in messages. Without it, paths are relative.
+    pub(crate) top: Option<String>,
 }
 
 #[derive(Serialize)]
-struct Loss {
-    count: u64,
-    example: String,
+pub(crate) struct Loss {
+    pub(crate) count: u64,
+    pub(crate) example: String,
 }
 
 /// The result, as printed by --json.
 #[derive(Serialize, Default)]
-struct Totals {
-    files: u64,
-    bytes: u64,
+pub(crate) struct Totals {
+    pub(crate) files: u64,
+    pub(crate) bytes: u64,
     directories: u64,
     linked: u64,
     updated: u64,
@@ -47,7 +48,7 @@ struct Totals {
     unchanged: u64,
     changed_meanwhile: u64,
     failed: u64,
-    not_preserved: BTreeMap<&'static str, Loss>,
+    pub(crate) not_preserved: BTreeMap<&'static str, Loss>,
     dry_run: bool,
     seconds: f64,
     #[serde(skip)]
@@ -68,46 +69,43 @@ impl Totals {
     }
 }
 
-pub(super) struct Report {
-    pub(super) bar: ProgressBar,
+pub(crate) struct Report {
+    pub(crate) bar: ProgressBar,
     totals: Mutex<Totals>,
-    stop: CancellationToken,
+    pub(crate) stop: CancellationToken,
     started: Instant,
-    is_json: bool,
-    is_quiet: bool,
-    lists_changes: bool,
-}
-
-fn show_path(path: &Path) -> String {
-    if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
+    output: Output,
 }
 
 impl Report {
-    pub(super) fn new(args: &SyncTrees, is_json: bool, stop: CancellationToken) -> Self {
+    pub(crate) fn new(output: Output, stop: CancellationToken) -> Self {
         let bar = progress_bar(
-            args.quiet || is_json,
+            output.is_quiet || output.is_json,
             None,
             "{elapsed}  {bytes}  {binary_bytes_per_sec}  {wide_msg}",
         );
         if !bar.is_hidden() {
             bar.enable_steady_tick(Duration::from_millis(200));
         }
-        Self {
-            bar,
-            totals: Mutex::new(Totals { dry_run: args.dry_run, ..Totals::default() }),
-            stop,
-            started: Instant::now(),
-            is_json,
-            is_quiet: args.quiet,
-            lists_changes: args.verbose || args.dry_run,
+        let totals = Mutex::new(Totals { dry_run: output.is_dry_run, ..Totals::default() });
+        Self { bar, totals, stop, started: Instant::now(), output }
+    }
+
+    fn show_path(&self, path: &Path) -> String {
+        match (&self.output.top, path.as_os_str().is_empty()) {
+            (Some(top), true) => top.clone(),
+            (Some(top), false) => Path::new(top).join(path).display().to_string(),
+            (None, true) => ".".to_owned(),
+            (None, false) => path.display().to_string(),
         }
     }
 
-    pub(super) fn record(&self, action: Action, path: &Path) {
-        let Some(verb) = self.count(action).filter(|_| self.lists_changes) else { return };
-        let path = show_path(path);
+    pub(crate) fn record(&self, action: Action, path: &Path) {
+        let Some(verb) = self.count(action).filter(|_| self.output.lists_changes) else { return };
+        let path = self.show_path(path);
         let line = serde_json::json!({ "action": verb, "path": path });
-        let print = || print_value(self.is_json, &line, || format!("{verb:6} {}", escape_controls(&path)));
+        let print =
+            || print_value(self.output.is_json, &line, || format!("{verb:6} {}", escape_controls(&path)));
         if self.bar.suspend(print).is_err() {
             self.stop.cancel();
         }
@@ -124,9 +122,9 @@ impl Report {
             }
             Action::MakeDirectory => (&mut totals.directories, 1, Some("mkdir")),
             Action::Link => (&mut totals.linked, 1, Some("link")),
-            Action::Update => (&mut totals.updated, 1, Some("update")),
+            Action::Update | Action::UpdateDirectory => (&mut totals.updated, 1, Some("update")),
             Action::Delete { entries } => (&mut totals.deleted, entries, (entries > 0).then_some("delete")),
-            Action::Keep => (&mut totals.unchanged, 1, None),
+            Action::Keep | Action::KeepDirectory => (&mut totals.unchanged, 1, None),
         };
         *counter += count;
         if !self.bar.is_hidden() {
@@ -136,25 +134,22 @@ impl Report {
     }
 
     /// `what` is a key of the JSON, and is listed in the manual.
-    pub(super) fn record_loss(&self, what: &'static str, path: &Path) {
+    pub(crate) fn record_loss(&self, what: &'static str, path: &Path) {
         let mut totals = self.totals.lock();
         totals
             .not_preserved
             .entry(what)
-            .or_insert_with(|| Loss { count: 0, example: show_path(path) })
+            .or_insert_with(|| Loss { count: 0, example: self.show_path(path) })
             .count += 1;
     }
 
-    pub(super) fn record_concurrent_change(&self, path: &Path) {
+    pub(crate) fn record_concurrent_change(&self, path: &Path) {
         self.totals.lock().changed_meanwhile += 1;
         self.warn(path, "was changed or removed during the run: the next run catches up");
     }
 
-    pub(super) fn record_failure(&self, path: &Path, error: &anyhow::Error) {
+    pub(crate) fn record_failure(&self, path: &Path, error: &anyhow::Error) {
         let code = exit::code_of(error);
-        if code == exit::INTERRUPTED {
-            return;
-        }
         self.warn(path, &exit::message_of(error));
         let mut totals = self.totals.lock();
         totals.failed += 1;
@@ -167,18 +162,45 @@ impl Report {
     }
 
     fn warn(&self, path: &Path, text: &str) {
-        self.bar.suspend(|| print_to_stderr(&format!("gfs: {}: {text}", escape_controls(&show_path(path)))));
+        self.bar
+            .suspend(|| print_to_stderr(&format!("gfs: {}: {text}", escape_controls(&self.show_path(path)))));
     }
 
-    pub(super) fn check_not_stopped(&self) -> Result<()> {
-        if self.stop.is_cancelled() { Err(Interrupted.into()) } else { Ok(()) }
+    pub(crate) fn note(&self, text: &str) {
+        if !self.output.is_quiet {
+            self.bar.suspend(|| print_to_stderr(&format!("gfs: {text}")));
+        }
     }
 
-    pub(super) fn check_no_failure(&self) -> Result<()> {
+    pub(crate) fn check_no_concurrent_change(&self) -> Result<()> {
+        match self.totals.lock().changed_meanwhile {
+            0 => Ok(()),
+            count => {
+                let what = format!(
+                    "the copy may be incomplete: {count} of its entries changed or vanished during the run"
+                );
+                Err(error_with_advice(
+                    exit::SOURCE_CHANGED,
+                    what,
+                    "run the command again, or copy a `gfs snapshot`",
+                ))
+            }
+        }
+    }
+
+    /// Ends the progress bar.
+    pub(crate) fn take_totals(&self) -> Totals {
+        self.bar.finish_and_clear();
+        std::mem::take(&mut *self.totals.lock())
+    }
+
+    /// The outcome of the command, given that of the engine. A refusal says more than the failures of entries.
+    pub(crate) fn outcome_after(&self, run: Result<()>) -> Result<()> {
+        run?;
         let totals = self.totals.lock();
         let Totals { failed, has_given_up: given_up, .. } = *totals;
-        if !given_up {
-            self.check_not_stopped()?;
+        if self.stop.is_cancelled() && !given_up {
+            return Err(Interrupted.into());
         }
         let all = failed
             + totals.files
@@ -190,7 +212,7 @@ impl Report {
         totals.first_code.map_or(Ok(()), |code| Err(PartialFailure { failed, all, given_up, code }.into()))
     }
 
-    pub(super) fn print_summary(&self) -> Result<()> {
+    pub(crate) fn print_summary(&self) -> Result<()> {
         self.bar.finish_and_clear();
         let mut totals = self.totals.lock();
         totals.seconds = self.started.elapsed().as_secs_f64();
@@ -202,7 +224,7 @@ impl Report {
                 escape_controls(example)
             ));
         }
-        print_value(self.is_json, &*totals, || match (self.is_quiet, totals.dry_run) {
+        print_value(self.output.is_json, &*totals, || match (self.output.is_quiet, totals.dry_run) {
             (true, _) => String::new(),
             (false, true) => format!("dry run: {}", totals.describe()),
             (false, false) => format!("{} in {:.1} s", totals.describe(), totals.seconds),

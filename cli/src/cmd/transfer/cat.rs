@@ -5,9 +5,9 @@ use std::io::{Read, Write};
 use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use gfs_client::Server;
 use gfs_client::fs::{Admin, Cause, File, Gfs, VersionId, VersionRule};
 use gfs_client::record::Record;
-use gfs_client::{Chunk, Server};
 use gfs_proto::time::UnixMs;
 use serde_json::{Value, json};
 
@@ -15,6 +15,7 @@ use crate::args::Cat;
 use crate::cmd::namespace::trash;
 use crate::connection::reachability::servers_probe;
 use crate::connection::session::Session;
+use crate::copy::padding::ChunkEnds;
 use crate::exit::print_to_stderr;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns, literal_paths};
@@ -22,9 +23,6 @@ use crate::output::print_json;
 
 /// Bytes to read from a replica at a time.
 const PIECE_BYTES: u32 = 1 << 20;
-
-/// How many times the replicas of a chunk are looked up, in case they have moved.
-const LOOKUPS: usize = 4;
 
 pub(crate) async fn run(session: &Session, args: &Cat) -> Result<()> {
     let fs = &session.fs;
@@ -67,51 +65,22 @@ async fn print_without_padding(admin: &Admin, file: &File, length: Option<u64>) 
     };
     let mut reader = file.reader_within(0..length);
     let last = length.saturating_sub(1) / chunk_bytes;
-    // The chunk being read, and where its content ends, if that is known.
-    let mut known = None;
-    let mut chunks = Vec::new();
+    let mut ends = ChunkEnds::new(admin.clone(), file);
     loop {
         // A piece never spans two chunks.
         let start = reader.position();
         let Some(piece) = reader.next().await? else { break };
-        let (index, within) = (start / chunk_bytes, start % chunk_bytes);
         let mut length = piece.len();
         // Padding reads as zeros, so ask where the chunk's content ends only if this piece ends with a zero.
-        if index < last && piece.last() == Some(&0) {
-            let end = match known {
-                Some((chunk, end)) if chunk == index => end,
-                _ => chunk_content_length(admin, file, &mut chunks, index).await?,
-            };
-            known = Some((index, end));
-            length = length.min(usize::try_from(end.saturating_sub(within)).unwrap_or(length));
+        if start / chunk_bytes < last && piece.last() == Some(&0) {
+            let end = ends.around(start).await?;
+            if end.is_padded {
+                length = length.min(usize::try_from(end.offset.saturating_sub(start)).unwrap_or(length));
+            }
         }
         std::io::stdout().lock().write_all(&piece[..length])?;
     }
     Ok(std::io::stdout().lock().flush()?)
-}
-
-/// The end of a chunk's content. A chunk that was sealed because a record didn't fit has unused space at its end.
-async fn chunk_content_length(
-    admin: &Admin,
-    file: &File,
-    chunks: &mut Vec<Chunk>,
-    index: u64,
-) -> Result<u64> {
-    let mut failed = None;
-    for _ in 0..LOOKUPS {
-        let known = usize::try_from(index).ok().and_then(|index| chunks.get(index));
-        for (chunk, server) in known.iter().flat_map(|chunk| chunk.replicas.iter().map(move |it| (chunk, it)))
-        {
-            match admin.read_replica(chunk, server, 0, 0).await {
-                Ok(reply) if reply.sealed => return Ok(reply.committed_length.into()),
-                Ok(_) => return Ok(file.chunk_bytes().raw().into()),
-                Err(error) => failed = Some(error),
-            }
-        }
-        *chunks = admin.chunks(file).await?;
-    }
-    let silent = || Cause::unavailable(format!("no replica of chunk {index} of {} answers", file.path()));
-    Err(failed.unwrap_or_else(|| silent().into()).into())
 }
 
 async fn print_from_one_server(admin: &Admin, file: &File, wanted: &str) -> Result<()> {

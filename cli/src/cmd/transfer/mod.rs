@@ -5,6 +5,6 @@
 pub(crate) mod append;
 pub(crate) mod cat;
 pub(crate) mod get;
-pub(crate) mod jobs_and_progress;
+pub(crate) mod progress;
 pub(crate) mod put;
 pub(crate) mod resume;

@@ -4,9 +4,11 @@ use std::ffi::{OsStr, OsString};
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use gfs_client::fs::Attributes;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::local::Handle;
@@ -22,9 +24,17 @@ const NAME_OVERHEAD_BYTES: usize = size_of::<Range<usize>>();
 /// Number of local entries whose attributes are read at a time.
 const PAGE_ENTRIES: usize = 256;
 
+type IsLeftOut = Arc<dyn Fn(&OsStr) -> bool + Send + Sync>;
+
+/// A name in a directory. Its attributes may be unreadable, such as those of a mount point whose program has died.
+pub(crate) struct Listed {
+    pub(crate) name: OsString,
+    pub(crate) entry: Result<Entry>,
+}
+
 pub(crate) struct Listing {
-    entries: BoxStream<'static, Result<Entry>>,
-    head: Option<Entry>,
+    entries: BoxStream<'static, Result<Listed>>,
+    head: Option<Listed>,
 }
 
 impl Listing {
@@ -33,29 +43,50 @@ impl Listing {
     }
 
     pub(crate) fn of(directory: &Directory) -> Self {
+        Self::without(directory, |_| false)
+    }
+
+    pub(crate) fn without(
+        directory: &Directory,
+        is_left_out: impl Fn(&OsStr) -> bool + Send + Sync + 'static,
+    ) -> Self {
         let entries = match directory {
-            Directory::Local(handle) => list_local(handle.clone(), NAMES_BYTES_MAX),
-            Directory::Cluster(fs, id) => {
+            Directory::Local(handle) => list_local(handle.clone(), NAMES_BYTES_MAX, Arc::new(is_left_out)),
+            Directory::Cluster(fs, address) => {
                 let directory = directory.clone();
-                let listed = fs.list(*id).stream().map_err(anyhow::Error::from);
-                listed
-                    .map_ok(move |found| directory.cluster_entry(&OsString::from(&found.name), found))
+                let to_listed = move |found: Attributes| {
+                    let name = OsString::from(&found.name);
+                    let listed = (!is_left_out(&name))
+                        .then(|| Listed { entry: Ok(directory.cluster_entry(&name, found)), name });
+                    std::future::ready(Ok(listed))
+                };
+                fs.list(address.of_itself())
+                    .with_details()
+                    .stream()
+                    .map_err(anyhow::Error::from)
+                    .try_filter_map(to_listed)
                     .boxed()
             }
         };
         Self { entries, head: None }
     }
 
-    pub(crate) async fn next(&mut self) -> Result<Option<Entry>> {
+    pub(crate) async fn next_listed(&mut self) -> Result<Option<Listed>> {
         match self.head.take() {
             None => self.entries.try_next().await,
             head => Ok(head),
         }
     }
 
+    /// Fails at an entry whose attributes can't be read.
+    pub(crate) async fn next(&mut self) -> Result<Option<Entry>> {
+        let listed = self.next_listed().await?;
+        listed.map(|Listed { name, entry }| entry.with_context(|| name.display().to_string())).transpose()
+    }
+
     /// The entries with the next name, in this listing and in the other. Both are `None` at the end.
-    pub(crate) async fn next_with(&mut self, other: &mut Self) -> Result<[Option<Entry>; 2]> {
-        let (mut ours, mut theirs) = (self.next().await?, other.next().await?);
+    pub(crate) async fn next_with(&mut self, other: &mut Self) -> Result<[Option<Listed>; 2]> {
+        let (mut ours, mut theirs) = (self.next_listed().await?, other.next_listed().await?);
         self.head = ours.take_if(|ours| theirs.as_ref().is_some_and(|theirs| theirs.name < ours.name));
         other.head = theirs.take_if(|theirs| ours.as_ref().is_some_and(|ours| ours.name < theirs.name));
         Ok([ours, theirs])
@@ -113,29 +144,42 @@ impl SortedNames {
         bytes.truncate(end);
     }
 
-    fn read_page(mut self, handle: &Handle, bytes_max: usize) -> Result<Option<(Vec<Result<Entry>>, Self)>> {
+    fn read_page(
+        mut self,
+        handle: &Handle,
+        bytes_max: usize,
+        is_left_out: &IsLeftOut,
+    ) -> Result<Option<(Vec<Listed>, Self)>> {
         if self.names.is_empty() {
             let Some(first) = self.rest.take() else { return Ok(None) };
             if self.large.is_none() && !first.is_empty() {
                 self.large = LARGE_LISTINGS.try_acquire().ok();
             }
             let factor = if self.large.is_some() { LARGE_FACTOR } else { 1 };
-            self.read(&handle.path(), &first, bytes_max * factor)?;
+            self.read(handle.path(), &first, bytes_max * factor)?;
         }
         let names = self.names.drain(self.names.len().saturating_sub(PAGE_ENTRIES)..).rev();
+        let names = names.map(|name| OsStr::from_bytes(&self.bytes[name])).filter(|name| !is_left_out(name));
         let page = names
-            .filter_map(|name| handle.look_up(OsStr::from_bytes(&self.bytes[name])).transpose())
+            .filter_map(|name| {
+                Some(Listed { entry: handle.look_up(name).transpose()?, name: name.to_owned() })
+            })
             .collect();
         Ok(Some((page, self)))
     }
 }
 
-fn list_local(handle: Handle, bytes_max: usize) -> BoxStream<'static, Result<Entry>> {
+fn list_local(
+    handle: Handle,
+    bytes_max: usize,
+    is_left_out: IsLeftOut,
+) -> BoxStream<'static, Result<Listed>> {
     let start = SortedNames { rest: Some(Vec::new()), ..SortedNames::default() };
     let pages = stream::try_unfold(start, move |names: SortedNames| {
-        handle.run(OsStr::new("."), move |handle, _| names.read_page(handle, bytes_max))
+        let is_left_out = is_left_out.clone();
+        handle.run(OsStr::new("."), move |handle, _| names.read_page(handle, bytes_max, &is_left_out))
     });
-    pages.map_ok(stream::iter).try_flatten().fuse().boxed()
+    pages.map_ok(|page| stream::iter(page).map(Ok)).try_flatten().fuse().boxed()
 }
 
 #[cfg(test)]
@@ -155,7 +199,7 @@ mod tests {
         part.read(dir.path(), &[], 1000).unwrap();
         assert!(part.bytes.len() <= 1000 && part.rest.is_some());
         for bytes_max in [1000, NAMES_BYTES_MAX] {
-            let listed = list_local(Handle::open_top(dir.path()).unwrap(), bytes_max);
+            let listed = list_local(Handle::open_top(dir.path()).unwrap(), bytes_max, Arc::new(|_| false));
             assert_eq!(listed.map_ok(|entry| entry.name).try_collect::<Vec<_>>().await.unwrap(), names);
         }
     }

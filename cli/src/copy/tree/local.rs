@@ -1,45 +1,77 @@
-//! The system calls for local directories. They reach an open directory through `/proc/self/fd`.
+//! Open directories of this machine. Calls name them through `/proc/self/fd`, so a rename above them changes nothing.
 
 use std::ffi::OsStr;
-use std::fs::{File, Metadata, Permissions};
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use anyhow::{Result, ensure};
-use gfs_client::EntryKind;
-use gfs_client::fs::{Attributes, EntryId, Kind};
-use gfs_proto::time::UnixMs;
-use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, llistxattr, major, minor, utimensat};
-use rustix::io::Errno;
+use gfs_client::fs::EntryId;
+use gfs_proto::id::ClusterId;
+use rustix::fs::{Mode, OFlags, getxattr};
 
-use super::{Directory, Entry, Inode};
-use crate::copy::content::MeasuredFile;
-use crate::copy::preserve::{MODE_BITS, SET_ID, change_time, modification_time, timestamps_of};
-use crate::copy::xattrs::{ExtendedAttributes, list_local_xattrs, read_local_xattrs, replace_local_xattrs};
+use super::errors::Replaced;
+use super::local_attributes::{attributes_of, set_attributes};
+use super::xattrs::{self, ExtendedAttributes};
+use super::{Directory, Entry, Identity, Inode, Spelling};
+use crate::copy::content::Content;
+use crate::copy::wanted::Wanted;
 
-const REPLACED: &str = "another program has just replaced it: run the command again";
+static HAS_PROC: LazyLock<bool> = LazyLock::new(|| Path::new("/proc/self/fd").is_dir());
 
 /// A descriptor that only identifies a directory or a file.
 #[derive(Clone)]
-pub(crate) struct Handle(Arc<File>);
+pub(crate) struct Handle(Arc<Opened>);
+
+struct Opened {
+    file: File,
+    /// Without `/proc`, as in some containers, this is the path by which the file was opened.
+    path: PathBuf,
+}
 
 fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     Ok(rustix::fs::open(path, flags | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
+fn flag_for_links(is_followed: bool) -> OFlags {
+    if is_followed { OFlags::empty() } else { OFlags::NOFOLLOW }
+}
+
+fn inode_of(metadata: &Metadata) -> Inode {
+    Inode { device: metadata.dev(), number: metadata.ino() }
+}
+
+/// The number of a removed inode goes to the next new one.
+fn is_examined(metadata: &Metadata, entry: &Entry) -> bool {
+    let found = attributes_of(metadata);
+    (inode_of(metadata), found.created, found.kind)
+        == (entry.inode, entry.attributes.created, entry.attributes.kind)
+}
+
+fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::NotFound) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 impl Handle {
+    fn open(path: PathBuf, flags: OFlags) -> Result<Self> {
+        let file = open(&path, flags | OFlags::PATH)?;
+        let path = if *HAS_PROC { format!("/proc/self/fd/{}", file.as_raw_fd()).into() } else { path };
+        Ok(Self(Arc::new(Opened { file, path })))
+    }
+
     pub(super) fn open_top(path: &Path) -> Result<Self> {
-        let top = Self(Arc::new(open(path, OFlags::PATH | OFlags::DIRECTORY)?));
-        ensure!(top.path().exists(), "/proc is missing: mount it");
-        Ok(top)
+        Self::open(path.to_owned(), OFlags::DIRECTORY)
     }
 
     /// Valid as long as this value exists.
-    pub(super) fn path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
+    pub(super) fn path(&self) -> &Path {
+        &self.0.path
     }
 
     /// Makes a call for a name in this directory, on a thread that may block.
@@ -53,118 +85,119 @@ impl Handle {
         Box::pin(async move { task.await? })
     }
 
-    fn open_entry(&self, name: &OsStr, flags: OFlags) -> Result<Self> {
-        Ok(Self(Arc::new(open(&self.path().join(name), flags | OFlags::PATH | OFlags::NOFOLLOW)?)))
-    }
-
     pub(super) fn open_directory(&self, name: &OsStr) -> Result<Self> {
-        self.open_entry(name, OFlags::DIRECTORY)
+        Self::open(self.path().join(name), OFlags::DIRECTORY | OFlags::NOFOLLOW)
     }
 
-    pub(super) fn open_file(&self, name: &OsStr) -> Result<(MeasuredFile, Box<Attributes>)> {
-        // A FIFO in the place of the file must not block the call.
-        let file = open(&self.path().join(name), OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK)?;
+    fn open_examined(&self, entry: &Entry) -> Result<Self> {
+        let opened = Self::open(self.path().join(&entry.name), flag_for_links(entry.is_followed))?;
+        ensure!(is_examined(&opened.0.file.metadata()?, entry), Replaced);
+        Ok(opened)
+    }
+
+    pub(super) fn open_examined_directory(&self, entry: &Entry) -> Result<(Directory, Identity)> {
+        // Only this flag starts an automount, which gives the name another inode.
+        let opened =
+            Self::open(self.path().join(&entry.name), OFlags::DIRECTORY | flag_for_links(entry.is_followed))?;
+        let metadata = opened.0.file.metadata()?;
+        let inode = inode_of(&metadata);
+        ensure!(is_examined(&metadata, entry) || !inode.is_on_device_of(entry.inode), Replaced);
+        let identity = opened.identity_in_cluster().unwrap_or(Identity::Local(inode));
+        Ok((Directory::Local(opened), identity))
+    }
+
+    /// `None` unless this is on a mount of a cluster.
+    fn identity_in_cluster(&self) -> Option<Identity> {
+        let mut value = [0; 64];
+        let length = getxattr(self.path(), gfs_mount::IDENTITY_ATTRIBUTE, &mut value[..]).ok()?;
+        let (cluster, id) = std::str::from_utf8(&value[..length]).ok()?.split_once(' ')?;
+        Some(Identity::Cluster(ClusterId::from_hex(cluster)?, EntryId::from_raw(id.parse().ok()?)))
+    }
+
+    pub(super) fn open_examined_file(&self, entry: &Entry, reads_to_end: bool) -> Result<Content> {
+        // A FIFO in the place of a file must not block the call.
+        let waiting = if entry.attributes.is_file() { OFlags::NONBLOCK } else { OFlags::empty() };
+        let file = open(
+            &self.path().join(&entry.name),
+            OFlags::RDONLY | flag_for_links(entry.is_followed) | waiting,
+        )?;
         let metadata = file.metadata()?;
-        ensure!(metadata.is_file(), REPLACED);
-        Ok((MeasuredFile::from_local(file, metadata.len())?, attributes_of(&metadata)))
+        let (now, before) = (attributes_of(&metadata), &entry.attributes);
+        let is_same = is_examined(&metadata, entry)
+            && (now.mode, now.owner, now.group) == (before.mode, before.owner, before.group);
+        ensure!(is_same || !before.is_file(), Replaced);
+        Content::from_local(file, &metadata, reads_to_end)
+    }
+
+    fn entry_of(&self, name: &OsStr, metadata: &Metadata, is_followed: bool) -> Result<Entry> {
+        let (path, mut attributes) = (self.path().join(name), attributes_of(metadata));
+        if metadata.is_symlink() {
+            attributes.target = path.read_link()?.into_os_string().into_string().unwrap_or_default();
+        }
+        attributes.has_all_extended = !xattrs::may_have_any(&path, is_followed);
+        let may_have_acl = !attributes.has_all_extended && !metadata.is_symlink();
+        Ok(Entry {
+            parent: Directory::Local(self.clone()),
+            name: name.to_owned(),
+            inode: inode_of(metadata),
+            attributes,
+            is_followed,
+            bits_limited_by_acl: if may_have_acl { xattrs::bits_limited_by_acl(&path) } else { 0 },
+        })
     }
 
     /// The target of a link is empty if it is not UTF-8.
     pub(super) fn read_entry(&self, name: &OsStr) -> Result<Entry> {
-        let path = self.path().join(name);
-        let metadata = path.symlink_metadata()?;
-        let mut attributes = attributes_of(&metadata);
-        if metadata.is_symlink() {
-            attributes.target = path.read_link()?.into_os_string().into_string().unwrap_or_default();
-        }
-        // Any name is too long for this.
-        let no_room: &mut [u8] = &mut [0];
-        Ok(Entry {
-            parent: Directory::Local(self.clone()),
-            name: name.to_owned(),
-            inode: Inode { device: metadata.dev(), number: metadata.ino() },
-            attributes,
-            may_have_xattrs: !matches!(llistxattr(&path, no_room), Ok(0) | Err(Errno::NOTSUP)),
-        })
+        self.entry_of(name, &self.path().join(name).symlink_metadata()?, false)
     }
 
     pub(super) fn look_up(&self, name: &OsStr) -> Result<Option<Entry>> {
-        match self.read_entry(name) {
-            Err(error) if error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::NotFound) => {
-                Ok(None)
+        if_found(self.read_entry(name))
+    }
+
+    pub(super) fn look_up_followed(&self, name: &OsStr) -> Result<Option<Entry>> {
+        if_found(
+            self.path()
+                .join(name)
+                .metadata()
+                .map_err(Into::into)
+                .and_then(|found| self.entry_of(name, &found, true)),
+        )
+    }
+
+    pub(super) fn spelling_of(&self, name: &OsStr) -> Result<Spelling> {
+        let (folded, mut other) = (name.to_string_lossy().to_lowercase(), None);
+        for listed in self.path().read_dir()? {
+            let listed = listed?.file_name();
+            if listed == name {
+                return Ok(Spelling::Same);
+            } else if listed.to_string_lossy().to_lowercase() == folded {
+                other = Some(listed);
             }
-            read => read.map(Some),
         }
+        // A name that has just vanished is not listed either.
+        Ok(if self.look_up(name)?.is_some() { Spelling::Other(other) } else { Spelling::Same })
     }
 
-    pub(super) fn read_xattrs(&self, name: &OsStr) -> Result<ExtendedAttributes> {
-        let entry = self.open_entry(name, OFlags::empty())?;
-        let mut found = read_local_xattrs(&entry.path()).map_err(io::Error::from)?;
-        for name in list_local_xattrs(&entry.path())?.split(|byte| *byte == 0).filter(|name| !name.is_empty())
-        {
-            found.entry(std::str::from_utf8(name).unwrap_or("not UTF-8").to_owned()).or_default();
-        }
-        Ok(found)
-    }
-
-    pub(super) fn set_mode_of_directory(&self, name: &OsStr, mode: u32) -> Result<()> {
-        let directory = self.open_directory(name)?;
-        Ok(std::fs::set_permissions(directory.path(), Permissions::from_mode(mode))?)
+    pub(super) fn read_xattrs(&self, name: &OsStr, is_followed: bool) -> Result<ExtendedAttributes> {
+        let entry = Self::open(self.path().join(name), flag_for_links(is_followed))?;
+        Ok(xattrs::read_all(entry.path()).map_err(io::Error::from)?)
     }
 
     /// An owner or extended attributes that the file system does not take are no error. The result shows them.
-    pub(super) fn set_attributes(&self, name: &OsStr, wanted: &Attributes) -> Result<Entry> {
-        let entry = self.open_entry(name, OFlags::empty())?;
-        ensure!(kind_of(&entry.0.metadata()?) == wanted.kind, REPLACED);
-        let path = entry.path();
-        let extended = match replace_local_xattrs(&path, &wanted.extended) {
-            Ok(()) => wanted.extended.clone(),
-            Err(Errno::NOTSUP | Errno::NOSPC | Errno::TOOBIG | Errno::RANGE) => ExtendedAttributes::new(),
-            Err(error) => return Err(io::Error::from(error).into()),
+    pub(super) fn set_attributes(&self, entry: &Entry, wanted: &Wanted) -> Result<Entry> {
+        let opened = self.open_examined(entry)?;
+        // A link is changed through its name. That is safe, because the calls for it follow no link.
+        let path = if entry.attributes.is_symlink() {
+            self.path().join(&entry.name)
+        } else {
+            opened.path().to_owned()
         };
-        let is_owned = chown(&path, wanted.owner, wanted.group).is_ok();
-        if !wanted.is_symlink() {
-            let mode = if is_owned { wanted.mode } else { wanted.mode & !SET_ID };
-            std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
-        }
-        utimensat(CWD, &path, &timestamps_of(wanted), AtFlags::empty()).map_err(io::Error::from)?;
-        let mut changed = self.read_entry(name)?;
+        let extended = set_attributes(&path, &entry.attributes, wanted)?;
+        let mut changed = Entry { attributes: attributes_of(&opened.0.file.metadata()?), ..entry.clone() };
         changed.attributes.extended = extended;
         Ok(changed)
     }
-}
-
-fn kind_of(local: &Metadata) -> Kind {
-    match FileType::from_raw_mode(local.mode()) {
-        FileType::RegularFile | FileType::Unknown => Kind::File,
-        FileType::Directory => Kind::Directory,
-        FileType::Symlink => Kind::Symlink,
-        FileType::Fifo => Kind::Fifo,
-        FileType::Socket => Kind::Socket,
-        FileType::CharacterDevice => Kind::CharacterDevice,
-        FileType::BlockDevice => Kind::BlockDevice,
-    }
-}
-
-fn attributes_of(local: &Metadata) -> Box<Attributes> {
-    let mut entry = Attributes::from(gfs_client::Entry {
-        id: EntryId::ROOT,
-        kind: EntryKind::File,
-        name: String::new(),
-        created: UnixMs::from_raw(0),
-        modified: UnixMs::from_raw(0),
-        replication: 0,
-        chunk_count: 0,
-    });
-    entry.kind = kind_of(local);
-    (entry.length, entry.settled) = (Some(local.len()), true);
-    (entry.modified, entry.changed) = (modification_time(local), change_time(local));
-    (entry.mode, entry.owner, entry.group) = (local.mode() & MODE_BITS, Some(local.uid()), Some(local.gid()));
-    entry.links = u32::try_from(local.nlink()).unwrap_or(u32::MAX);
-    if matches!(entry.kind, Kind::CharacterDevice | Kind::BlockDevice) {
-        entry.device = Some((major(local.rdev()), minor(local.rdev())));
-    }
-    Box::new(entry)
 }
 
 #[cfg(test)]
@@ -181,7 +214,19 @@ mod tests {
         std::fs::rename(dir.path().join("a"), dir.path().join("moved")).unwrap();
         std::os::unix::fs::symlink("outside", dir.path().join("a")).unwrap();
         assert!(opened.look_up(OsStr::new("secret")).unwrap().is_none());
-        assert!(top.open_directory(name).is_err());
-        assert!(top.set_attributes(name, &listed.attributes).is_err());
+        assert!(top.open_examined_directory(&listed).is_err());
+        assert!(top.set_attributes(&listed, &Wanted::with_mode(0o700)).is_err());
+    }
+
+    #[test]
+    fn entry_that_replaces_a_listed_one_is_neither_read_nor_changed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (top, path) = (Handle::open_top(dir.path()).unwrap(), |name| dir.path().join(name));
+        std::fs::write(path("a"), "public").unwrap();
+        std::fs::write(path("b"), "secret").unwrap();
+        let listed = top.read_entry(OsStr::new("a")).unwrap();
+        std::fs::rename(path("b"), path("a")).unwrap();
+        assert!(top.open_examined_file(&listed, false).is_err());
+        assert!(top.set_attributes(&listed, &Wanted::with_mode(0o666)).is_err());
     }
 }

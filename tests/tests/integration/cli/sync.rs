@@ -1,4 +1,4 @@
-//! `gfs sync` beside `rsync`, with the other features, and in the manual's recipe.
+//! `gfs sync` beside `rsync`, and with the other features.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -9,9 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::LazyLock;
 
+use crate::monitoring::metrics::http_get;
 use anyhow::ensure;
+use gfs_client::fs::Changes;
 use gfs_tests::{
-    Cluster, Need, Prerequisite, Shape, TIMEOUT, eventually, gfs_binary, output_within, require, workspace,
+    Cluster, Mounted, Need, Prerequisite, Shape, TIMEOUT, eventually, gfs_binary, output_within, require,
     write_noise,
 };
 use rand::rngs::StdRng;
@@ -22,17 +24,21 @@ use serde_json::Value;
 
 use crate::{complaint, json_lines, printed};
 
-/// Runs a script in the directory of the cluster, until a command fails.
-fn shell(cluster: &Cluster, script: &str) -> Output {
+/// A script that runs in the directory of the cluster, until a command fails.
+pub(crate) fn script(cluster: &Cluster, script: &str) -> Command {
     let gfs = cluster.gfs(&[]).unwrap();
     let mut command = Command::new("bash");
     command.envs(gfs.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.env("PROGRAM", gfs_binary().unwrap()).current_dir(cluster.directory());
     command.arg("-ec").arg(format!("umask 022; gfs() {{ \"$PROGRAM\" \"$@\"; }}\n{script}"));
-    output_within(&mut command, TIMEOUT * 4).unwrap()
+    command
 }
 
-fn run(cluster: &Cluster, script: &str) -> String {
+pub(crate) fn shell(cluster: &Cluster, text: &str) -> Output {
+    output_within(&mut script(cluster, text), TIMEOUT * 4).unwrap()
+}
+
+pub(crate) fn run(cluster: &Cluster, script: &str) -> String {
     printed(&shell(cluster, script))
 }
 
@@ -247,41 +253,169 @@ async fn plain_user_deletes_nothing_after_a_failed_listing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn recipe_for_a_standby_cluster_works() {
-    let shape = |chunk_bytes| Shape { closed: true, chunk_bytes, ..Shape::default() };
-    let mut primary = Cluster::start(shape(1 << 20)).await.unwrap();
-    let standby = Cluster::start(shape(2 << 20)).await.unwrap();
-    let mut page = fs::read_to_string(workspace().join("docs/run/standby.md")).unwrap();
-    for (name, cluster) in [("primary", &primary), ("standby", &standby)] {
-        page = page.replace(&format!("{name}:7000"), &cluster.masters().join(","));
-        fs::copy(cluster.token_file().unwrap(), primary.directory().join(format!("{name}.token"))).unwrap();
-    }
-    let blocks: Vec<_> =
-        page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
-    let [copy, switch] = blocks[..] else { panic!("the recipe has other steps") };
-
-    run(&primary, "gfs mkdir /data; gfs touch /data/a /data/gone; echo one | gfs append --records /data/log");
-    let fs = primary.connect().await.unwrap();
-    run(&primary, "gfs set /data public=read; gfs set /data expire=30d");
-    let direct = shell(&primary, "gfs sync gfs:///data gfs:///copy");
-    for loss in ["not preserved: bucket policy", "not preserved: bucket settings"] {
-        assert!(direct.status.success() && complaint(&direct).contains(loss), "{direct:?}");
-    }
-    run(&primary, copy);
+async fn sync_between_clusters_keeps_logs_and_objects() {
+    let shape = |chunk_bytes| Shape { chunk_bytes, ..Shape::default() };
+    let (one, other) =
+        (Cluster::start(shape(1 << 20)).await.unwrap(), Cluster::start(shape(2 << 20)).await.unwrap());
+    run(&one, "gfs mkdir /data; gfs touch /data/a; echo one | gfs append --records /data/log");
+    run(&one, "gfs set /data public=read; gfs set /data expire=30d");
+    run(
+        &one,
+        "for line in 1 2 3 4 5 6 7 8 9 10 11 12; do yes $line | head -c 200000 | gfs append /data/text; done",
+    );
+    let fs = one.connect().await.unwrap();
     fs.set_extended("/data/a", "trusted.gfs.s3.tags", "{}").await.unwrap();
     fs.log("/data/events").await.unwrap().append("event").await.unwrap();
     let xattrs = [fs.extended("/data/a").await.unwrap(), fs.extended("/data/events").await.unwrap()];
-    run(&primary, "gfs rm /data/gone; echo two | gfs append --records /data/log");
-    run(&primary, copy);
-    // The disaster comes in the middle of the next copy.
-    run(&standby, "gfs touch /.standby/incoming/partial");
-    primary.kill_all().unwrap();
-    run(&primary, switch);
 
-    let records =
-        run(&standby, "echo three | gfs append --records /data/log >&2; gfs cat --records /data/log");
-    assert_eq!(records, "one\ntwo\nthree\n");
-    let fs = standby.connect().await.unwrap();
-    assert_eq!(fs.list("/data").await.unwrap().len(), 3);
+    assert_eq!(losses(&sync(&one, "gfs:///data gfs:///copy")), ["bucket_policy", "bucket_settings"]);
+    run(
+        &one,
+        "cmp <(gfs cat /data/text) <(gfs cat /copy/text); cmp <(gfs get /data/text -) <(gfs get /copy/text -)",
+    );
+    for target in [format!("gfs://{}/data", other.masters()[0]), "local".to_owned()] {
+        assert_eq!(
+            sync(&one, &format!("gfs:///copy {target}"))["not_preserved"]["padding"]["example"],
+            "text"
+        );
+    }
+    let records = run(&other, "echo two | gfs append --records /data/log >&2; gfs cat --records /data/log");
+    assert_eq!(records, "one\ntwo\n");
+    let fs = other.connect().await.unwrap();
     assert_eq!([fs.extended("/data/a").await.unwrap(), fs.extended("/data/events").await.unwrap()], xattrs);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flags_of_rsync_select_the_same_files() {
+    require!(Need::Program("rsync"));
+    let cluster = Cluster::start(Shape { chunkservers: 2, ..Shape::default() }).await.unwrap();
+    run(
+        &cluster,
+        r"mkdir -p s/d/e s/cache; touch s/{a.c,a.o,keep.o,'CORP\ann',CORPann} s/d/{b.c,b.o} s/d/e/c.c s/cache/x
+          printf '# comment\r\n\r\n+ keep.o\r\n*.o\r\ncache/\r\n' >list; (printf '\xef\xbb\xbf'; cat list) >bom
+          (printf '\xff\xfe'; iconv -t UTF-16LE list) >utf16; find s -exec touch -d @1000000000 {} +",
+    );
+    let local = |name: &str| cluster.directory().join(name);
+    for flags in [
+        "--exclude-from list",
+        "--exclude-from bom",
+        "--exclude-from utf16",
+        "--exclude keep.o --exclude-from - <list",
+        "--include '*/' --include '*.c' --exclude '*'",
+        "--include '/d/***' --exclude '*'",
+        r"--delete-before -x --exclude 'CORP\ann'",
+    ] {
+        // rsync knows neither mark.
+        let plain = flags.replace("bom", "list").replace("utf16", "list");
+        run(
+            &cluster,
+            &format!("rm -rf ours theirs; rsync -a {plain} s/ theirs; gfs sync -av {flags} s ours"),
+        );
+        assert_eq!(describe(&local("ours")), describe(&local("theirs")), "{flags}");
+    }
+    run(&cluster, "gfs sync s gfs:///t; touch -r s/a.c -d '+1 second' s/a.c");
+    assert_eq!(changes(&sync(&cluster, "--modify-window 1 s gfs:///t")), [0; 5]);
+    assert_eq!(sync(&cluster, "s gfs:///t")["files"], 1);
+    run(&cluster, "rm -r s/cache; gfs sync --delete --exclude $'cache/\\r' s gfs:///t; gfs stat /t/cache/x");
+    assert_fails(&cluster, "--exclude-from missing s ours", 3, "--exclude-from");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_target_can_never_hold_fails_no_run() {
+    let mut cluster = Cluster::start(Shape { chunkservers: 2, ..Shape::default() }).await.unwrap();
+    run(
+        &cluster,
+        "gfs mkdir /vault /small; gfs set /vault lock=on; mkdir s links; touch s/f links/f; ln -s f s/link; mkfifo s/pipe",
+    );
+    assert_eq!(losses(&sync(&cluster, "--delete s gfs:///vault")), ["link_or_special_file"]);
+    for number in 0..1004 {
+        fs::hard_link(
+            cluster.directory().join("links/f"),
+            cluster.directory().join(format!("links/{number}")),
+        )
+        .unwrap();
+    }
+    let totals = sync(&cluster, "--delete links gfs:///links");
+    assert_eq!((losses(&totals), changes(&totals)), (vec!["hard_link"], [2, 1, 1003, 0, 0]));
+
+    // The new name fits only after the old one is gone.
+    run(
+        &cluster,
+        "mkdir q; touch q/a q/b; gfs set /small max-entries=2; gfs sync q gfs:///small; mv q/b q/c",
+    );
+    assert_fails(&cluster, "--delete q gfs:///small", 1, "nothing is deleted");
+    assert_eq!(changes(&sync(&cluster, "--delete-before q gfs:///small"))[0], 1);
+    cluster.add_volume("/links/v", 1).await.unwrap();
+    run(&cluster, "gfs touch /links/v/f; gfs sync -x gfs:///links out; test -d out/v -a ! -e out/v/f");
+    run(&cluster, "gfs sync -x --delete-most q gfs:///links; gfs stat /links/v/f");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sync_gives_nobody_more_rights_than_the_source() {
+    let cluster = Cluster::start(Shape { closed: true, chunkservers: 2, ..Shape::default() }).await.unwrap();
+    run(
+        &cluster,
+        "gfs user add ann --uid 4321 >ann; gfs mkdir -p /s/d /home; gfs chown 4321:4321 /s/d /home; gfs sync gfs:///s gfs:///t
+         gfs rm -r /s/d; gfs mkdir /s/d; gfs chmod 700 /s/d; echo secret | gfs put - /s/d/f; gfs sync gfs:///s gfs:///t
+         mkdir -m 700 photos; echo secret >photos/p; gfs sync photos gfs:///; gfs --token-file ann ls /home",
+    );
+    for path in ["/t/d/f", "/p"] {
+        assert_eq!(
+            shell(&cluster, &format!("gfs --token-file ann cat {path}")).status.code(),
+            Some(7),
+            "{path}"
+        );
+    }
+    // Her copy gets her own group, which must not be able to read it.
+    run(&cluster, "mkdir team; echo secret >team/f; chmod 640 team/f");
+    run(&cluster, "export GFS_TOKEN_FILE=ann; gfs sync team gfs:///home/a; gfs put -a team /home/b");
+    let fs = cluster.connect().await.unwrap();
+    for path in ["/home/a/f", "/home/b/f"] {
+        assert_eq!(fs.attributes(path).await.unwrap().mode, 0o600, "{path}");
+    }
+    run(&cluster, "gfs sync --change-root photos gfs:///");
+    assert_eq!(fs.attributes("/").await.unwrap().mode, 0o700);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlap_through_a_mount_is_refused() {
+    require!(Need::Fuse);
+    let cluster = Cluster::start(Shape { chunkservers: 2, ..Shape::default() }).await.unwrap();
+    let mount = Mounted::new(&cluster, "m", &[]).unwrap();
+    let site = mount.point().join("site");
+    run(&cluster, "gfs mkdir -p /site/new; gfs touch /site/a /site/new/b");
+    for trees in
+        ["SITE/new gfs:///site", "gfs:///site SITE/new", "SITE gfs:///site", "SITE gfs:///site/new/more"]
+    {
+        assert_fails(
+            &cluster,
+            &format!("--delete-most {}", trees.replace("SITE", site.to_str().unwrap())),
+            2,
+            "overlap",
+        );
+    }
+    assert_eq!(run(&cluster, "gfs find /site"), "/site\n/site/a\n/site/new\n/site/new/b\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unchanged_tree_takes_calls_only_for_its_pages() {
+    const FILES: u64 = 300;
+    let cluster = Cluster::start(Shape { chunkservers: 2, ..Shape::default() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let object = || Changes::new().extended("trusted.gfs.s3", "{}").extended("user.large", vec![7; 8000]);
+    let writes = (0..FILES)
+        .map(|number| fs.write(format!("/s/{number}"), "x").changes(object()).parents().into_future());
+    futures::future::try_join_all(writes).await.unwrap();
+    assert_eq!(sync(&cluster, "gfs:///s gfs:///t")["files"], FILES);
+    let count_calls = async || {
+        let (_, metrics) = http_get(&cluster.masters()[0], "/metrics").await.unwrap();
+        let counts = metrics
+            .lines()
+            .filter(|line| line.starts_with("gfs_request_seconds_count{") && line.contains("Files"));
+        counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum::<u64>()
+    };
+    let before = count_calls().await;
+    assert_eq!(sync(&cluster, "--delete gfs:///s gfs:///t")["unchanged"], FILES + 1);
+    let calls = count_calls().await - before;
+    assert!((6..30).contains(&calls), "{calls} calls");
 }

@@ -23,7 +23,7 @@ const NO_KEY: &str = "<Code>InvalidAccessKeyId</Code>";
 const BEHIND_LINK: &str = "<Code>KeyIsBehindLink</Code>";
 
 pub(crate) struct Key {
-    id: String,
+    pub(crate) id: String,
     secret: String,
 }
 

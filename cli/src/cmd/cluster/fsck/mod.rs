@@ -28,7 +28,7 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use crate::args::Fsck;
-use crate::cmd::transfer::jobs_and_progress::progress_bar;
+use crate::cmd::transfer::progress::progress_bar;
 use crate::connection::session::Session;
 use crate::exit::{self, IfFound, error_with_advice, failed_with};
 use crate::files::patterns::{PathUse, expand_patterns};

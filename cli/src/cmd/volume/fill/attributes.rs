@@ -1,11 +1,9 @@
 //! The attributes and settings that a copy shares with its original.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use gfs_client::fs::{Attributes, Changes, EntryId, Gfs, Result};
 
-pub(super) type Extended = BTreeMap<String, Bytes>;
+use crate::copy::tree::Entry;
+use crate::copy::wanted::Wanted;
 
 /// The limits of a directory. They are set last, because an original may exceed them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -26,15 +24,17 @@ impl Quota {
     }
 }
 
-pub(super) fn with_extended(changes: Changes, extended: &Extended) -> Changes {
-    extended.iter().fold(changes, |changes, (name, value)| changes.extended(name, value.clone()))
+/// The settings that an entry has of its own. Where it has none, a copy keeps the one that it inherits.
+pub(super) fn settings_of(original: &Attributes) -> Changes {
+    let changes = original.replication.into_iter().fold(Changes::new(), Changes::replication);
+    let changes = original.coding.into_iter().fold(changes, Changes::coding);
+    original.trash.into_iter().fold(changes, Changes::trash)
 }
 
 /// The attributes of a new copy.
-pub(super) fn changes_for_copy(original: &Attributes, extended: &Extended) -> Changes {
-    let changes = original.replication.into_iter().fold(Changes::like(original), Changes::replication);
-    let changes = original.coding.into_iter().fold(changes, Changes::coding);
-    with_extended(original.trash.into_iter().fold(changes, Changes::trash), extended)
+pub(super) async fn wanted_for_copy(original: &Entry) -> anyhow::Result<Wanted> {
+    let (extended, settings) = (original.read_xattrs().await?, settings_of(&original.attributes));
+    Ok(Wanted { extended, settings, ..Wanted::like(&original.attributes) })
 }
 
 /// Whether changes of attributes can make an entry like the original. None takes an owner or an access time away.
@@ -46,36 +46,17 @@ pub(super) fn can_be_adjusted(copy: &Attributes, original: &Attributes) -> bool 
 }
 
 /// What makes a copy like its original.
-pub(super) struct Adjustment {
-    changes: Changes,
-    removed_names: Vec<String>,
-}
-
-impl Adjustment {
-    /// `None` if they are alike.
-    pub(super) async fn find(fs: &Gfs, copy: &Attributes, original: &Attributes) -> Result<Option<Self>> {
-        let (present, wanted) = tokio::try_join!(fs.extended(copy.id), fs.extended(original.id))?;
-        let mut changes = changes_for_copy(original, &wanted);
-        if changes == changes_for_copy(copy, &present) {
-            return Ok(None);
-        }
-        if copy.replication != original.replication {
-            changes = changes.replication(original.replication);
-        }
-        if copy.coding != original.coding {
-            changes = changes.coding(original.coding);
-        }
-        if copy.trash != original.trash {
-            changes = changes.trash(original.trash);
-        }
-        let removed_names = present.into_keys().filter(|name| !wanted.contains_key(name)).collect();
-        Ok(Some(Self { changes, removed_names }))
+pub(super) async fn changes_for_existing(original: &Entry, copy: &Entry) -> anyhow::Result<Wanted> {
+    let (wanted, present) = tokio::try_join!(wanted_for_copy(original), copy.read_xattrs())?;
+    let (original, copy, mut settings) = (&original.attributes, &copy.attributes, Changes::new());
+    if copy.replication != original.replication {
+        settings = settings.replication(original.replication);
     }
-
-    pub(super) async fn apply(self, fs: &Gfs, copy: EntryId) -> Result<()> {
-        for name in &self.removed_names {
-            fs.remove_extended(copy, name).await?;
-        }
-        fs.change(copy, self.changes).await.map(drop)
+    if copy.coding != original.coding {
+        settings = settings.coding(original.coding);
     }
+    if copy.trash != original.trash {
+        settings = settings.trash(original.trash);
+    }
+    Ok(Wanted { settings, ..wanted }.replacing_extended(&present))
 }

@@ -6,10 +6,10 @@
 //! May use: nothing beside it.
 
 mod attributes;
-mod entries;
 mod round;
 mod top;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -17,12 +17,12 @@ use gfs_client::fs::{Attributes, Cause, Gfs, Versioning};
 use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
 use gfs_proto::volume::Group;
 use serde::Serialize;
+use tokio_util::sync::CancellationToken;
 
-use self::entries::EqualEntries;
-use self::round::Round;
+use self::round::{EqualEntries, Round};
 use self::top::{ClosedTop, Closing};
 use crate::args::VolumeFill;
-use crate::cmd::transfer::jobs_and_progress::{progress_bar, stop_on_signal};
+use crate::cmd::transfer::progress::{progress_bar, stop_on_signal};
 use crate::connection::session::Session;
 use crate::exit::{self, Interrupted, error_with_advice, usage_error};
 use crate::files::remote_path::normalize_path;
@@ -66,7 +66,7 @@ pub(super) async fn run(session: &Session, args: &VolumeFill) -> Result<()> {
     let Closing::Closed(top) = ClosedTop::close(fs, &volume, &source).await? else {
         return session.print(&FillTotals::default(), || format!("{to} was filled from {from} already"));
     };
-    let filled = stop.run_until_cancelled(Box::pin(fill(session, args, &top, &source))).await;
+    let filled = stop.run_until_cancelled(Box::pin(fill(session, args, &Arc::new(top), &source))).await;
     let totals = FillTotals { seconds: started.elapsed().as_secs_f64(), ..filled.ok_or(Interrupted)?? };
     session.print(&totals, || {
         format!(
@@ -128,15 +128,28 @@ fn holds_volume_error(volume: &str) -> anyhow::Error {
     usage_error(format!("the source contains the volume {volume}, and volumes can't contain volumes"))
 }
 
-async fn fill(session: &Session, args: &VolumeFill, top: &ClosedTop, source: &Named) -> Result<FillTotals> {
-    let equal = EqualEntries::default();
+async fn fill(
+    session: &Session,
+    args: &VolumeFill,
+    top: &Arc<ClosedTop>,
+    source: &Named,
+) -> Result<FillTotals> {
+    let equal = Arc::new(EqualEntries::default());
     let (mut totals, mut last_change) = (FillTotals::default(), String::new());
     let mut has_waited = false;
     for number in 1..=ROUNDS_MAX {
         let template = "round {prefix}: {bytes} read  {binary_bytes_per_sec}  {wide_msg}";
         let bar = progress_bar(args.quiet || session.json, None, template).with_prefix(number.to_string());
-        let round = Round::new(&session.fs, top, &equal, args.jobs, bar.clone());
-        let found = round.run(source).await;
+        let round = Round {
+            fs: session.fs.clone(),
+            source: source.clone(),
+            top: top.clone(),
+            equal: equal.clone(),
+            bar: bar.clone(),
+            stop: CancellationToken::new(),
+            found: Default::default(),
+        };
+        let found = round.run(args.jobs).await;
         bar.finish_and_clear();
         let found = found?;
         totals = FillTotals {

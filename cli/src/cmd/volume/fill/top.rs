@@ -6,7 +6,8 @@ use gfs_client::fs::{Attributes, Changes, EntryId, Gfs};
 use gfs_proto::random::{Random, SystemRandom};
 
 use super::Named;
-use super::attributes::{Quota, with_extended};
+use super::attributes::{Quota, settings_of};
+use crate::copy::wanted::Wanted;
 use crate::exit::{self, IfFound, error_with_advice};
 
 /// The extended attribute with the mark: `SOURCE_ID RUN`. Only administrators can set it.
@@ -57,7 +58,7 @@ impl ClosedTop {
             changes = changes.owner(0);
         }
         // The files that are copied must inherit the same settings as their originals.
-        fs.change(id, changes.and(own_settings(&source.entry))).if_unchanged(&top).await?;
+        fs.change(id, changes.and(settings_of(&source.entry))).if_unchanged(&top).await?;
         Ok(Closing::Closed(Self { fs: fs.clone(), id, path: path.clone(), mark }))
     }
 
@@ -76,12 +77,13 @@ impl ClosedTop {
     pub(super) async fn open(&self, source: &Named) -> Result<()> {
         let fs = &self.fs;
         let entry = fs.attributes(source.entry.id).await?;
-        let mut changes = with_extended(Changes::like(&entry), &fs.extended(entry.id).await?);
+        let mut changes =
+            Wanted { extended: fs.extended(entry.id).await?, ..Wanted::like(&entry) }.to_changes();
         if let Some(quota) = Quota::of(fs, entry.id).await? {
             changes = changes.and(quota.to_changes());
         }
         // Guard opened_and_marked: after a kill between two steps, the next run would remove what users have added.
-        let changes = changes.and(own_settings(&entry)).extended(MARK, format!("{} {DONE}", entry.id.raw()));
+        let changes = changes.and(settings_of(&entry)).extended(MARK, format!("{} {DONE}", entry.id.raw()));
         fs.change(self.id, changes).if_unchanged(&self.check_still_ours().await?).await?;
         fs.remove_extended(self.id, MARK).await.if_found()?;
         Ok(())
@@ -90,11 +92,4 @@ impl ClosedTop {
 
 fn is_closed(top: &Attributes) -> bool {
     top.mode == CLOSED_MODE && top.owner.unwrap_or(0) == 0
-}
-
-/// Where the source has no setting of its own, the volume keeps the one that it has inherited.
-fn own_settings(source: &Attributes) -> Changes {
-    let changes = source.replication.into_iter().fold(Changes::new(), Changes::replication);
-    let changes = source.coding.into_iter().fold(changes, Changes::coding);
-    source.trash.into_iter().fold(changes, Changes::trash)
 }
