@@ -79,6 +79,11 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "requests fail at the S3 gateway {{ $labels.instance }}"}
+      - alert: GfsStandbyBehind
+        expr: max(gfs_finding{light="standby_behind"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "the last complete copy on the standby is too old: run gfs standby status"}
       - alert: GfsStatesDiffer
         expr: max(gfs_finding{light="states_differ"}) == 3
         labels: {severity: critical}
@@ -97,7 +102,7 @@ groups:
       - alert: GfsFinding
         # Every health check that has no alert of its own, also those of later releases. An upgrade may take days.
         expr: >-
-          max by (light) (gfs_finding{light!~"no_leader|volume_silent|master_behind|master_full|chunkserver_silent|chunkserver_slow|disk_failed|chunks_lost|chunks_undecided|chunks_unreadable|chunks_below_goal|chunks_misplaced|gateway_errors|older_release"}) > 0
+          max by (light) (gfs_finding{light!~"no_leader|volume_silent|master_behind|master_full|chunkserver_silent|chunkserver_slow|disk_failed|chunks_lost|chunks_undecided|chunks_unreadable|chunks_below_goal|chunks_misplaced|gateway_errors|standby_behind|older_release"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "the health check {{ $labels.light }} fails: run gfs cluster status"}

@@ -224,3 +224,13 @@ tests:
       - expr: count by (instance) (ALERTS{instance=~"c:1|e:1"})
         eval_time: 3h
         exp_samples: [{labels: '{instance="e:1"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'gfs_finding{light="standby_behind",instance="a:1"}', values: '0x5 2x20'}
+    alert_rule_test:
+      - alertname: GfsStandbyBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "the last complete copy on the standby is too old: run gfs standby status"}
+      - {alertname: GfsFinding, eval_time: 25m, exp_alerts: []}

@@ -22,6 +22,7 @@ mod manual_tables;
 mod namespace;
 mod serve;
 mod share_links;
+mod standby;
 mod sync;
 mod traces;
 mod transfer;
@@ -71,7 +72,8 @@ pub(crate) use serve::mount::Mount;
 pub(crate) use serve::single::{Health, Single};
 pub(crate) use serve::web_ui::WebUi;
 pub(crate) use share_links::{Share, ShareList, ShareRevoke};
-pub(crate) use sync::SyncTrees;
+pub(crate) use standby::{Standby, StandbyPromote, StandbyRun, StandbyStatus};
+pub(crate) use sync::{FilterFlag, FilterFlags, SyncTrees};
 pub(crate) use traces::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
@@ -118,9 +120,10 @@ Exit codes:
   5  unavailable: no leader, no live replica, too few chunkservers, or the time limit passed
   6  corruption: no replica matches its checksum; fsck: also a chunk that is lost or needs a decision
   7  not allowed: no valid token, its user may not do this, or an object lock forbids it
+  24  sync --strict: entries changed or vanished during the run
   75  lock: another client has the lock
   76  lock: the lock was lost while the command ran
-  130  put, get, sync or backup was interrupted: incomplete files were removed
+  130  put, get, sync, standby or backup was interrupted: incomplete files were removed
 
 Environment:
   GFS_MASTERS     addresses of masters, for every command that talks to a cluster
@@ -272,6 +275,9 @@ pub(crate) enum Command {
     /// Show the state of the cluster
     #[command(subcommand)]
     Cluster(Cluster),
+    /// Keep copies of directories in a second cluster, and switch to them after a disaster
+    #[command(subcommand, after_help = standby::STANDBY_HELP)]
+    Standby(Standby),
     /// List, fill, attach and remove metadata volumes: directories with masters of their own
     #[command(subcommand, after_help = volume::VOLUME_HELP)]
     Volume(Volume),

@@ -15,6 +15,7 @@ mod listing;
 mod locks;
 mod namespace;
 pub(crate) mod serve;
+mod standby;
 mod sync;
 mod traces;
 mod transfer;
@@ -115,6 +116,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Scrub(args) => run_connected(&top, &args.settings, disks::scrub::run, &args).await,
         Command::OkToStop(args) => run_connected(&top, &args.settings, chunkservers::ok_to_stop, &args).await,
         Command::Cluster(command) => Box::pin(run_cluster_command(&top, command)).await,
+        Command::Standby(args) => Box::pin(standby::run(&top, args)).await,
         Command::Volume(args) => volume::run(&top, args).await,
         Command::Top(args) => watch::top::run(&top, &args).await,
         Command::Notify(args) => watch::notify::run(&top, &args).await,

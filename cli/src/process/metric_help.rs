@@ -101,6 +101,8 @@ const GAUGES: &[(&str, &str)] = &[
     ("gfs_old_version_bytes", "Size of the old file versions."),
     ("gfs_old_versions", "Old file versions and delete markers."),
     ("gfs_replicas_counted", "1 once the leader has counted the replicas."),
+    ("gfs_standby_max_age_seconds", "How old the last complete copy on this standby may become."),
+    ("gfs_standby_timestamp_seconds", "The moment that the last complete copy on this standby shows."),
     ("gfs_state_faults", "Faults that the masters have found in their state."),
     ("gfs_states_equal_timestamp_seconds", "When all masters last compared equal."),
     ("gfs_states_round_timestamp_seconds", "When the masters last finished comparing all rows."),

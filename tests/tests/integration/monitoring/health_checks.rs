@@ -236,3 +236,17 @@ async fn old_backup_is_found() {
     operate(&cluster, "cluster set --backup-every 1h");
     see_green(&cluster).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_copy_on_a_standby_is_found() {
+    let primary = Cluster::start(unsecured(Shape { chunkservers: 1, ..Shape::default() })).await.unwrap();
+    let cluster = Cluster::start(unsecured(Shape::default())).await.unwrap();
+    operate(&primary, "mkdir /data");
+    let (from, to) = (primary.masters().join(","), cluster.masters().join(","));
+    let copy =
+        |age| operate(&cluster, &format!("standby run --once --from {from} --to {to} --max-age {age} /data"));
+    copy("1s");
+    see(&cluster, "standby_behind", &["GfsStandbyBehind"]).await;
+    copy("1h");
+    see_green(&cluster).await;
+}

@@ -27,6 +27,7 @@ use self::cluster::Cluster;
 use self::description::Description;
 use self::format::{AccessFile, FILE_BYTES_MAX, Secrets, render};
 use self::plan::{Change, LeftOut, Plan};
+pub(crate) use self::steps::GATEWAYS_FORGET_AFTER;
 use crate::args::{AccessApply, AccessExport, TopSettings};
 use crate::cmd::access::readable::describe_readable;
 use crate::connection::session::{Session, run_connected};

@@ -13,7 +13,7 @@ use crate::exit::IfFound;
 use crate::files::remote_path::join_path;
 
 /// A little longer than gateways remember keys, users and the settings of buckets.
-const GATEWAYS_FORGET_AFTER: Duration = Duration::from_millis(5500);
+pub(crate) const GATEWAYS_FORGET_AFTER: Duration = Duration::from_millis(5500);
 /// A new bucket gets its `Deny` under a name with this prefix, which S3 does not serve.
 const UNFINISHED_PREFIX: &str = ".unfinished-bucket.";
 const CLOSED_MODE: u32 = 0o700;

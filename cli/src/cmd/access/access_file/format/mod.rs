@@ -20,7 +20,7 @@ use crate::config::toml_file::decode_utf8_or_utf16;
 use crate::exit::usage_error;
 
 /// Room for tens of thousands of users, keys and buckets. The whole file is kept in memory.
-pub(super) const FILE_BYTES_MAX: usize = 16 << 20;
+pub(crate) const FILE_BYTES_MAX: usize = 16 << 20;
 /// An error lists no more mistakes, so that a wrong file does not fill the terminal.
 const MISTAKES_MAX: usize = 50;
 
@@ -62,7 +62,7 @@ impl AccessFile {
     }
 
     /// `beside` is the directory of the files that the text names. Without it, no file or variable is read.
-    pub(super) fn parse(name: String, bytes: &[u8], root: &str, beside: Option<&Path>) -> Result<Self> {
+    pub(crate) fn parse(name: String, bytes: &[u8], root: &str, beside: Option<&Path>) -> Result<Self> {
         let text = decode_utf8_or_utf16(bytes).map_err(|what| usage_error(format!("{name}: {what}")))?;
         match parse::parse(&text.replace("\r\n", "\n"), root, beside) {
             Ok(parsed) => Ok(Self { description: parsed.description, name, lines: parsed.lines }),

@@ -148,7 +148,7 @@ impl Planner<'_> {
             ));
         }
         // Guard dormant_allow: an `Allow` that is off is missing from `present`, but another owner or mode can turn it on.
-        let is_stated = wanted.policy.is_some() || left_out == LeftOut::Remove;
+        let is_stated = wanted.policy.is_some() || left_out != LeftOut::Keep;
         let could_change = pair.present.has_stored_allow && has_new_ownership;
         let must_go = pair.present.has_stored_allow && wanted.policy.as_deref() == Some("");
         if could_change && !is_stated {

@@ -22,6 +22,8 @@ use super::steps::Step;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LeftOut {
     Keep,
+    /// Settings are turned off, but users and keys stay.
+    TurnOff,
     Remove,
 }
 

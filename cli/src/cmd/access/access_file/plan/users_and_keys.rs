@@ -21,7 +21,7 @@ impl Planner<'_> {
         for user in cluster.users.values().filter(|user| !wanted.users.contains_key(&user.name)) {
             let is_needed = is_internal(&user.name, user.directory.as_deref())
                 || cluster.caller.as_ref() == Some(&user.name);
-            if is_needed || self.left_out == LeftOut::Keep {
+            if is_needed || self.left_out != LeftOut::Remove {
                 self.found.users.insert(user.name.clone(), user.clone());
             } else {
                 self.report(Action::Remove, &Subject::User(user.name.clone()), Vec::new());
