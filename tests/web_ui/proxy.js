@@ -9,7 +9,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const { Cluster } = require("./cluster");
 const { Person } = require("./person");
 
-const MANUAL = fs.readFileSync(`${__dirname}/../../docs/run/web-ui-login.md`, "utf8");
+const MANUAL = fs.readFileSync(`${__dirname}/../../docs/run/web-ui.md`, "utf8");
 const KEY = { id: "minio-admin", secret: "p@ss word+1" };
 const START_ATTEMPTS = 600;
 const LONG_NAME = "Отчёт о продажах за первый квартал";

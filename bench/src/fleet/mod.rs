@@ -1,4 +1,4 @@
-//! `gfs-bench fleet`: real masters with many chunkservers, which this process emulates (docs/run/sizing.md).
+//! `gfs-bench fleet`: real masters with many chunkservers, which this process emulates (docs/develop/large-clusters.md).
 //!
 //! May use: `machine`, `timing`.
 #![expect(clippy::cast_precision_loss, reason = "counts become rates")]

@@ -1,5 +1,5 @@
 //! What a client has observed of the chunkservers: the usual latency, and which servers were slow. Also keeps the
-//! budget for hedged reads (docs/run/tail-latency.md).
+//! budget for hedged reads (docs/run/slow-requests.md).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! Three machines with two disks each: the steps of docs/run/small-clusters.md.
+//! Three machines with two disks each: the steps of docs/run/erasure-coding.md.
 
 use gfs_tests::{Cluster, Role, Shape};
 

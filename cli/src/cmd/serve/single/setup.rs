@@ -60,7 +60,7 @@ impl Setup<'_> {
     /// How the log names a missing leader.
     fn awaited_leader(&self) -> &'static str {
         match self.drives.are_several() {
-            true => "a leading master; if most drives with a master are lost, see docs/run/several-drives.md",
+            true => "a leading master; if most drives with a master are lost, see docs/run/single.md",
             false => "a leading master",
         }
     }

@@ -1,4 +1,4 @@
-//! `gfs single` on several drives: the steps of docs/run/several-drives.md.
+//! `gfs single` on several drives: the steps of docs/run/single.md.
 
 use std::path::PathBuf;
 
