@@ -12,13 +12,26 @@ PREFIX ?= /usr/local
 # .ci/setup installs some programs there.
 export PATH := $(PATH):$(abspath $(TARGET))/tools/bin
 
-.PHONY: help setup setup-tests build build-kube python demo install optimised package check-package check-install docs
+.PHONY: help help-all setup setup-tests build build-kube python demo install optimised package check-package check-install docs
 .PHONY: test test-all test-secured test-in-volume test-random test-releases test-s3-clients test-s3-ceph test-ui releases record-logs
 .PHONY: verify audit fix release-check kubernetes posix jepsen jepsen-volumes acceptance disk-errors faults bugs mutants bench bench-long
 .PHONY: hadoop test-hadoop bench-hadoop bench-page bench-render
 .PHONY: across-features erasure-coding model fuzz fuzz-corpus sim sim-faults doors page proof
 
 define HELP
+  make demo             a cluster stores and returns a real tree of files, and loses two servers meanwhile
+  make build            the program, target/release/gfs
+  make install          the program, its man pages and completions, to PREFIX (/usr/local)
+  make test             the quick tests; ONLY="WORD.." builds and runs just the Rust tests with these names
+  make test-all         also the slow tests
+  make verify           formatting, style, lints, licences and documentation; changes nothing
+  make fix              formats, and applies what the lints can correct
+  make docs             the manual as a searchable site, in target/site
+
+make help-all also lists the packages, the long checks and the benchmarks.
+endef
+
+define HELP_ALL
 Build and try
   make demo             a cluster stores and returns a real tree of files, and loses two servers meanwhile
   make build            the program, target/release/gfs
@@ -74,6 +87,9 @@ endef
 
 help:
 	@:$(info $(HELP))
+
+help-all:
+	@:$(info $(HELP_ALL))
 
 # Other names of targets.
 doors: test-s3-clients
