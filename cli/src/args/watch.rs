@@ -70,7 +70,7 @@ pub(crate) struct Notify {
     /// repeated
     #[arg(long, value_name = "KIND[:SUBJECT]", value_parser = Mute::parse)]
     pub(crate) mute: Vec<Mute>,
-    /// Also report the present state at the start and then this often, as a sign of life
+    /// Also report the present state at the start and then this often, to show that the notifier is running
     #[arg(long, value_name = "TIME", value_parser = parse_heartbeat)]
     pub(crate) heartbeat: Option<Duration>,
     /// Send one report of the present state, and end
@@ -82,7 +82,7 @@ pub(crate) struct Notify {
 
 fn parse_heartbeat(text: &str) -> Result<Duration, String> {
     match parse_duration(text)? {
-        Duration::ZERO => Err("signs of life need a pause between them: write a time such as 1d".to_owned()),
+        Duration::ZERO => Err("the interval must be greater than 0: write a time such as 1d".to_owned()),
         period => Ok(period),
     }
 }

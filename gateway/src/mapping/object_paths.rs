@@ -41,7 +41,7 @@ pub(crate) fn check_prefix_of_rule(prefix: &str) -> S3Result<()> {
         ));
     }
     if prefix.contains('*') {
-        return Err(s3_error!(NotImplemented, "the prefix of a rule has no wildcards: leave out the *"));
+        return Err(s3_error!(NotImplemented, "a rule's prefix must not contain wildcards: leave out the *"));
     }
     Ok(())
 }
