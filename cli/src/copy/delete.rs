@@ -11,9 +11,9 @@ use super::Run;
 use super::directory::set_unless_refused;
 use super::policy::{Action, Pair, Place, Tops};
 use super::survey::{Count, Deletions, Planned, Removable, Survey};
+use super::tree::wanted::Wanted;
 use super::tree::{Directory, Entry, Listing, is_unfinished_name};
 use super::walk::open_within;
-use super::wanted::Wanted;
 use crate::exit::print_to_stderr;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

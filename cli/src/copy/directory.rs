@@ -9,9 +9,9 @@ use gfs_client::fs::{Attributes, Cause};
 use super::Run;
 use super::entry::ATTEMPTS_MAX;
 use super::policy::{Action, DirectoryPlan, Overwriting, Pair, Place};
+use super::tree::wanted::{Wanted, mode_for_other_group};
 use super::tree::{Directory, Entry, is_name_taken, is_refusal};
 use super::walk::open_within;
-use super::wanted::{Wanted, mode_for_other_group};
 use crate::files::umask::{OWNER_BITS, mode_within_source};
 
 /// The bits that let the group and the others reach what is in a directory.

@@ -10,10 +10,10 @@ use super::Run;
 use super::content::{Content, PIECE_BYTES};
 use super::hard_links::FirstCopy;
 use super::policy::{Action, Overwriting, Pair, Verdict};
+use super::tree::wanted::Wanted;
 use super::tree::{
     Directory, Entry, IfTaken, Inode, Spelling, has_too_many_links, is_full, is_name_taken, is_refusal,
 };
-use super::wanted::Wanted;
 use crate::exit;
 
 /// How often an entry is tried while other programs replace or truncate it, or take its name in the target.

@@ -3,7 +3,7 @@
 //!
 //! 1. A refused run changes nothing: `survey` decides about the deletions before the first change.
 //! 2. It acts on the entry that it has examined: `tree` addresses entries by open directories, and checks their identity.
-//! 3. A copy that preserves rights is at no moment more accessible than its source: see `directory` and `wanted`.
+//! 3. A copy that preserves rights is at no moment more accessible than its source: see `directory` and `tree::wanted`.
 //! 4. One bad entry or a full target stops nothing else, and the next run recovers: a run keeps no record of its progress.
 //! 5. An incomplete result is never reported as complete: each entry ends in one call that tells the policy what became of it.
 //!
@@ -22,7 +22,6 @@ pub(crate) mod policy;
 mod survey;
 pub(crate) mod tree;
 mod walk;
-pub(crate) mod wanted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -38,8 +37,8 @@ use self::directory::OpenDirectory;
 use self::hard_links::HardLinks;
 use self::policy::{Pair, Place, Policy, Settings};
 use self::survey::Survey;
+use self::tree::wanted::Wanted;
 pub(crate) use self::walk::overlap_error;
-use self::wanted::Wanted;
 use crate::exit::{self, Interrupted};
 use crate::process::open_file_limit::raise_open_file_limit;
 

@@ -11,8 +11,8 @@ use async_trait::async_trait;
 use super::Run;
 use super::filter::Filter;
 use super::meter::Meter;
+use super::tree::wanted::Wanted;
 use super::tree::{Directory, Entry, Identity};
-use super::wanted::Wanted;
 use crate::files::umask::mode_until_preserved;
 
 /// The choices that are the same for all entries.

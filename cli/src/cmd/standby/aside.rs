@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::copy::content::Content;
 use crate::copy::meter::Meter;
+use crate::copy::tree::wanted::Wanted;
 use crate::copy::tree::{Directory, IfTaken};
-use crate::copy::wanted::Wanted;
 use crate::exit::IfFound;
 use crate::files::for_each_path::REQUESTS_AT_A_TIME;
 use crate::values::date::to_unix_ms;

@@ -16,8 +16,8 @@ use super::report::Report;
 use crate::copy::Run;
 use crate::copy::meter::Meter;
 use crate::copy::policy::{Action, DirectoryPlan, Overwriting, Pair, Place, Policy, Settings, Verdict};
+use crate::copy::tree::wanted::{TargetUser, Wanted, are_within};
 use crate::copy::tree::{Directory, Entry, ExtendedAttributes};
-use crate::copy::wanted::{TargetUser, Wanted, are_within};
 use crate::exit::print_to_stderr;
 
 /// Prefix of the extended attributes with the ETag, headers and tags of an S3 object.

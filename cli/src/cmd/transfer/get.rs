@@ -23,7 +23,7 @@ use crate::connection::session::Session;
 use crate::copy::Run;
 use crate::copy::policy::{Overwriting, Pair, Settings};
 use crate::copy::tree::Directory;
-use crate::copy::wanted::TargetUser;
+use crate::copy::tree::wanted::TargetUser;
 use crate::exit::{print_to_stderr, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};

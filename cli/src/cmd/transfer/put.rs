@@ -25,7 +25,7 @@ use crate::connection::session::Session;
 use crate::copy::Run;
 use crate::copy::policy::{Overwriting, Pair, Settings};
 use crate::copy::tree::Directory;
-use crate::copy::wanted::TargetUser;
+use crate::copy::tree::wanted::TargetUser;
 use crate::exit::{IfFound, print_to_stderr, usage_error};
 use crate::files::remote_path::{join_path, normalize_path, not_a_directory_error, utf8_remote_path};
 use crate::files::umask::NewModes;

@@ -10,11 +10,11 @@ use gfs_client::fs::{self, At, Attributes, Changes, EntryId, ErrorKind, Gfs, New
 use super::errors::Replaced;
 use super::local::Handle;
 use super::local_attributes::make_special;
+use super::wanted::{SET_ID, Wanted, mode_for_other_group};
 use super::{Address, Directory, Entry, Fingerprint};
 use crate::copy::content::{Content, Replacing};
 use crate::copy::holes::Zeros;
 use crate::copy::meter::Meter;
-use crate::copy::wanted::{SET_ID, Wanted, mode_for_other_group};
 use crate::exit::{IfFound, failed_with};
 use crate::files::local_temp_file::{
     PRIVATE_MODE, TemporaryFile, is_temporary_name, remove_if_abandoned, temporary_path_beside,

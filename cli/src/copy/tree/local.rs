@@ -15,10 +15,10 @@ use rustix::fs::{Mode, OFlags, getxattr};
 
 use super::errors::Replaced;
 use super::local_attributes::{attributes_of, set_attributes};
+use super::wanted::Wanted;
 use super::xattrs::{self, ExtendedAttributes};
 use super::{Directory, Entry, Identity, Inode, Spelling};
 use crate::copy::content::Content;
-use crate::copy::wanted::Wanted;
 
 static HAS_PROC: LazyLock<bool> = LazyLock::new(|| Path::new("/proc/self/fd").is_dir());
 

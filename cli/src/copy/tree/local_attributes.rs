@@ -15,8 +15,8 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
+use super::wanted::{SET_ID, Wanted, mode_for_other_group};
 use super::xattrs::{self, ExtendedAttributes};
-use crate::copy::wanted::{SET_ID, Wanted, mode_for_other_group};
 use crate::exit::usage_error;
 use crate::files::umask::mode_within_source;
 use crate::values::date::to_timespec;

@@ -3,13 +3,14 @@
 //! An entry is a name in an open directory, not a path. So no call follows a symbolic link unless it is asked to, not even one that has
 //! just replaced a directory.
 //!
-//! May use: `content`, `holes`, `meter`, `wanted`.
+//! May use: `content`, `holes`, `meter`.
 
 mod change;
 mod errors;
 mod listing;
 mod local;
 pub(crate) mod local_attributes;
+pub(crate) mod wanted;
 mod xattrs;
 
 use std::ffi::{OsStr, OsString};

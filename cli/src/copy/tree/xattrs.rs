@@ -8,7 +8,7 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{XattrFlags, getxattr, listxattr, llistxattr, removexattr, setxattr};
 use rustix::io::Errno;
 
-use crate::copy::wanted::Wanted;
+use super::wanted::Wanted;
 
 pub(super) const USER_PREFIX: &str = "user.";
 const ACL: &str = "system.posix_acl_access";

@@ -19,7 +19,7 @@ use crate::copy::Run;
 use crate::copy::meter::Meter;
 use crate::copy::policy::{Action, DirectoryPlan, Pair, Place, Policy, Verdict};
 use crate::copy::tree::Entry;
-use crate::copy::wanted::{TargetUser, Wanted};
+use crate::copy::tree::wanted::{TargetUser, Wanted};
 use crate::exit::{self, failed_with};
 use crate::files::entry_json::fill_in_length;
 use crate::files::umask::{FILE_MODE, NewModes, OWNER_BITS, mode_until_preserved};

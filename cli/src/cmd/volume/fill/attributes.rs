@@ -3,7 +3,7 @@
 use gfs_client::fs::{Attributes, Changes, EntryId, Gfs, Result};
 
 use crate::copy::tree::Entry;
-use crate::copy::wanted::Wanted;
+use crate::copy::tree::wanted::Wanted;
 
 /// The limits of a directory. They are set last, because an original may exceed them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -20,8 +20,8 @@ use crate::copy::meter::Meter;
 use crate::copy::policy::{
     Action, Deletion, DirectoryPlan, Overwriting, Pair, Place, Policy, Settings, Verdict,
 };
+use crate::copy::tree::wanted::Wanted;
 use crate::copy::tree::{Directory, Entry};
-use crate::copy::wanted::Wanted;
 use crate::exit::{self, IfFound, PartialFailure, failed_with, print_to_stderr};
 
 /// Maximum number of directories that wait for their quota.

@@ -7,7 +7,7 @@ use gfs_proto::random::{Random, SystemRandom};
 
 use super::Named;
 use super::attributes::{Quota, settings_of};
-use crate::copy::wanted::Wanted;
+use crate::copy::tree::wanted::Wanted;
 use crate::exit::{self, IfFound, error_with_advice};
 
 /// The extended attribute with the mark: `SOURCE_ID RUN`. Only administrators can set it.

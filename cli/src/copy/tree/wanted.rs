@@ -6,7 +6,7 @@ use anyhow::Result;
 use gfs_client::fs::{Attributes, Changes, Gfs, UserKind};
 use rustix::process::{getegid, geteuid, getgroups};
 
-use super::tree::{Entry, ExtendedAttributes};
+use super::{Entry, ExtendedAttributes};
 
 /// Bits that let a program run with the rights of its owner or group.
 pub(crate) const SET_ID: u32 = 0o6000;
