@@ -58,6 +58,10 @@ impl Variant for Sending {
     fn takes_care_of(&self, place: &Place, loss: &str) -> bool {
         CARRIED.contains(&loss) || (self.is_bucket && place.is_top() && CARRIED_FOR_BUCKETS.contains(&loss))
     }
+
+    fn announces_rights_of_top(&self) -> bool {
+        false
+    }
 }
 
 /// How a complete copy is compared with the standby's own directory.
@@ -79,5 +83,9 @@ impl Variant for Placing {
 
     fn takes_care_of(&self, _: &Place, loss: &str) -> bool {
         CARRIED.contains(&loss) || CARRIED_FOR_BUCKETS.contains(&loss)
+    }
+
+    fn announces_rights_of_top(&self) -> bool {
+        false
     }
 }

@@ -46,6 +46,11 @@ pub(crate) trait Variant: Send + Sync {
     fn takes_care_of(&self, _place: &Place, _loss: &str) -> bool {
         false
     }
+
+    /// Whether the user is told when the owner or mode of the target directory changes.
+    fn announces_rights_of_top(&self) -> bool {
+        true
+    }
 }
 
 pub(crate) struct Mirror {
@@ -225,11 +230,9 @@ impl Mirror {
             }
             return false;
         }
-        if !differing.is_empty() {
-            let (old, (owner, group)) = (
-                &present.attributes,
-                (present.attributes.owner.unwrap_or(0), present.attributes.group.unwrap_or(0)),
-            );
+        if !differing.is_empty() && self.variant.announces_rights_of_top() {
+            let old = &present.attributes;
+            let (owner, group) = (old.owner.unwrap_or(0), old.group.unwrap_or(0));
             let new = format!(
                 "{}:{} {:o}",
                 last.owner.unwrap_or(owner),
