@@ -69,7 +69,7 @@ impl Aside<'_> {
         };
         let found = self.fs.find(path).kind(Kind::File).stream().map_err(anyhow::Error::from);
         found
-            .map_ok(|found| keep(found))
+            .map_ok(keep)
             .try_buffer_unordered(REQUESTS_AT_A_TIME)
             .try_fold(0, async |sum, count: u64| Ok(sum + count))
             .await

@@ -123,7 +123,7 @@ pub(super) async fn record((standby, incoming): (&Gfs, &str), (primary, locked):
         }
         Ok(())
     };
-    for_each_file((standby, incoming), (primary, locked), |pair| note(pair)).await
+    for_each_file((standby, incoming), (primary, locked), note).await
 }
 
 /// Gives each file of a locked directory the protection that its copy has noted. A compliance retention that is longer stays.
@@ -144,7 +144,7 @@ pub(super) async fn apply(fs: &Gfs, copy: &str, locked: &str) -> Result<()> {
         }
         Ok(())
     };
-    for_each_file((fs, copy), (fs, locked), |pair| protect(pair)).await
+    for_each_file((fs, copy), (fs, locked), protect).await
 }
 
 #[cfg(test)]
