@@ -185,6 +185,16 @@ impl Copier<'_> {
                 "run `gfs standby promote` there again",
             ));
         }
+        // Guard exchanged_by_mistake: the standby's outdated users would replace those of the primary.
+        if primary.last_copy().await?.is_some_and(|CompleteCopy { manifest, .. }| {
+            manifest.generation >= of_primary.generation
+                && manifest.primary == self.standby.cluster_id().to_string()
+        }) {
+            return Err(refusal(
+                "the cluster of --from is the standby of the cluster of --to".to_owned(),
+                "exchange --from and --to, or first run `gfs standby promote` on the standby",
+            ));
+        }
         let last =
             standby.last_copy().await?.filter(|last| last.manifest.generation >= of_primary.generation);
         if let Some(last) =

@@ -291,6 +291,9 @@ async fn switching_back_keeps_aside_what_was_never_sent() {
     );
     let revoked = Key::new(&sites.primary.cluster, &["--read", "/"]);
     printed(&sites.run_with("/Home/data"));
+    sites.exchange();
+    assert_refused(&sites.try_step(Step::LastRun, ""), 2, "is the standby of");
+    sites.exchange();
     run(
         &sites.primary.cluster,
         "for name in changed new vault/locked; do echo unsent | gfs put -f - /Home/data/$name; done",
