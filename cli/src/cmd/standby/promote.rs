@@ -22,10 +22,11 @@ use crate::exit::{self, Interrupted, error_with_advice};
 use crate::values::date::{show_date_from_ms, to_unix_ms};
 
 /// What no copy has, by its name in the JSON.
-const NEVER_CARRIED: [(&str, &str); 6] = [
+const NEVER_CARRIED: [(&str, &str); 7] = [
     ("tokens", "tokens: a user who has none for this cluster gets one with `gfs user add NAME --replace`"),
     ("operators", "administrators, gateways and monitors, and the root key of `gfs single`"),
     ("history", "old versions, the trash, unfinished uploads, and the ages that lifecycles count"),
+    ("etags", "the ids of versions, and the ETags of files that were not stored through S3"),
     ("webhooks", "webhooks, the notifications of buckets, and the bookmarks of watchers"),
     ("share_links", "share links"),
     ("hard_links", "hard links: each name is a file of its own"),
