@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, value_parser};
+use clap::{ArgGroup, Args, Subcommand, value_parser};
 
 use super::ClientSettings;
 use super::sync::parse_bandwidth;
@@ -32,13 +32,13 @@ Examples:
   gfs standby run --from primary:7000 --to standby:7000 --buckets --once";
 
 #[derive(Args, Debug)]
-#[command(after_help = RUN_HELP)]
+#[command(after_help = RUN_HELP, group = ArgGroup::new("what").required(true).multiple(true))]
 pub(crate) struct StandbyRun {
     /// The directories to copy
-    #[arg(required_unless_present = "buckets", value_name = "DIR")]
+    #[arg(group = "what", value_name = "DIR")]
     pub(crate) directories: Vec<String>,
     /// Copy all buckets, also those that are made later
-    #[arg(long)]
+    #[arg(long, group = "what")]
     pub(crate) buckets: bool,
     /// The masters of the primary
     #[arg(long, required = true, value_name = "ADDR,..", value_delimiter = ',')]
