@@ -320,12 +320,10 @@ impl Policy for Fetch {
         // The engine knows a local directory only by its descriptor.
         let error = match exit::code_of(&error) {
             exit::EXISTS => already_exists_error(&local),
-            _ => exit::named(error, &self.remote_path(place)),
+            _ => exit::named(error, &self.remote_path(place)).context(local.display().to_string()),
         };
         // If only the replicas of one file are missing, the other files can still be fetched.
-        if self.progress.record_failure(error.context(local.display().to_string())).is_some()
-            && !are_servers_reachable(&self.fs).await
-        {
+        if self.progress.record_failure(error).is_some() && !are_servers_reachable(&self.fs).await {
             self.progress.give_up();
         }
     }
