@@ -20,7 +20,7 @@ const CHUNK_BYTES: u64 = 256 << 10;
 /// The file to which all writers append.
 const LOG: &str = "/log";
 /// The releases before the previous one that have a test of their own.
-const OLDER: [&str; 5] = ["8a99fd44", "eb4ebfc1", "5e3f40ee", "bc98d5d7", "5ff9131"];
+const OLDER: [&str; 6] = ["44cbca2d", "8a99fd44", "eb4ebfc1", "5e3f40ee", "bc98d5d7", "5ff9131"];
 /// Releases from this cluster version on are upgraded as secured clusters.
 const SECURED_FROM: u32 = 8;
 
@@ -269,28 +269,33 @@ async fn no_call_fails_from_the_previous_release_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_call_fails_on_the_way_from_8a99fd44_and_back() {
+async fn no_call_fails_on_the_way_from_44cbca2d_and_back() {
     upgrade_and_return_under_load(release_at(OLDER[0])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_call_fails_on_the_way_from_eb4ebfc1_and_back() {
+async fn no_call_fails_on_the_way_from_8a99fd44_and_back() {
     upgrade_and_return_under_load(release_at(OLDER[1])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_call_fails_on_the_way_from_5e3f40ee_and_back() {
+async fn no_call_fails_on_the_way_from_eb4ebfc1_and_back() {
     upgrade_and_return_under_load(release_at(OLDER[2])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_call_fails_on_the_way_from_bc98d5d7_and_back() {
+async fn no_call_fails_on_the_way_from_5e3f40ee_and_back() {
     upgrade_and_return_under_load(release_at(OLDER[3])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_call_fails_on_the_way_from_5ff9131_and_back() {
+async fn no_call_fails_on_the_way_from_bc98d5d7_and_back() {
     upgrade_and_return_under_load(release_at(OLDER[4])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_call_fails_on_the_way_from_5ff9131_and_back() {
+    upgrade_and_return_under_load(release_at(OLDER[5])).await;
 }
 
 #[test]
