@@ -184,7 +184,10 @@ impl Error {
         let present = &self.0.path;
         let is_telling = present.starts_with('/') && !present.rsplit('/').next().is_some_and(is_unfinished);
         if path.starts_with('/') && !is_telling {
-            self.0.path.clear();
+            let address = std::mem::take(&mut self.0.path);
+            if let (ErrorSource::Cluster(cause), Some(slash)) = (&mut self.0.cause, address.find('/')) {
+                replace_subject(cause, &address[slash..], path);
+            }
         }
         self.with_path(path)
     }
@@ -275,6 +278,20 @@ impl Error {
     pub(super) fn with_record_id(mut self, id: RecordId) -> Self {
         self.0.record = Some(id);
         self
+    }
+}
+
+/// For a call by a directory's id and a name: the masters report only the part below the id, which looks like a whole path.
+fn replace_subject(cause: &mut Cause, below_id: &str, path: &str) {
+    if let Cause::Denied { what: text }
+    | Cause::NotFound { what: text }
+    | Cause::AlreadyExists { path: text }
+    | Cause::NotADirectory { path: text }
+    | Cause::IsADirectory { path: text }
+    | Cause::NotEmpty { path: text } = cause
+        && text.strip_prefix(below_id).is_some_and(|rest| rest.is_empty() || rest.starts_with(": "))
+    {
+        text.replace_range(..below_id.len(), path);
     }
 }
 
@@ -569,6 +586,25 @@ mod tests {
             assert_eq!(refusal(other).with_path("/f").to_string(), format!("/f: permission denied: {other}"));
         }
         assert_eq!(refusal("f: no").with_path("/f").named("/g").path(), Some("/f"));
+    }
+
+    #[test]
+    fn errors_of_a_call_by_id_and_name_get_the_whole_path() {
+        let causes = |path: &str| {
+            [
+                Cause::Denied { what: format!("{path}: no") },
+                Cause::NotFound { what: path.to_owned() },
+                Cause::AlreadyExists { path: path.to_owned() },
+                Cause::NotADirectory { path: path.to_owned() },
+                Cause::IsADirectory { path: path.to_owned() },
+                Cause::NotEmpty { path: path.to_owned() },
+            ]
+        };
+        for (reported, expected) in [("/f", "/a/f"), ("/file", "/file")] {
+            for (cause, expected) in causes(reported).into_iter().zip(causes(expected)) {
+                assert_eq!(Error::from(cause).with_path("e12/f").named("/a/f").cause(), Some(&expected));
+            }
+        }
     }
 
     #[test]
