@@ -243,14 +243,32 @@ const WORK_INSIDE: &str = "name the entries in the directory instead, as in 'DIR
 const START_SERVERS: &str =
     "start the servers that hold the chunk, or mend their disks: `gfs fsck PATH` names them";
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "there is no advice for the other errors")]
-fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
-    let is_timeout = error.chain().any(|cause| cause.downcast_ref().is_some_and(fs::Error::is_timeout));
-    // Find the cluster's error in the chain of causes. After a timeout, that is the error of the last attempt.
-    let error = error.chain().find_map(|cause| {
+fn is_timeout(error: &anyhow::Error) -> bool {
+    error.chain().any(|cause| cause.downcast_ref().is_some_and(fs::Error::is_timeout))
+}
+
+/// The cluster's error in the chain of causes. After a timeout, that is the error of the last attempt.
+fn cluster_cause(error: &anyhow::Error) -> Option<&Error> {
+    error.chain().find_map(|cause| {
         let nested = cause.downcast_ref::<std::io::Error>().and_then(|io| io.get_ref());
         cause.downcast_ref::<Error>().or_else(|| nested?.downcast_ref::<Error>())
-    })?;
+    })
+}
+
+/// Whether the chunkservers have refused a write because they have no room.
+pub(crate) fn is_cluster_full(error: &anyhow::Error) -> bool {
+    !is_timeout(error) && matches!(cluster_cause(error), Some(Error::DiskFull { .. }))
+}
+
+/// Whether servers don't answer, so that further calls would fail too. A full cluster has the same exit code, but takes all changes
+/// that need no room.
+pub(crate) fn is_outage(error: &anyhow::Error) -> bool {
+    code_of(error) == UNAVAILABLE && !is_cluster_full(error)
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "there is no advice for the other errors")]
+fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
+    let (is_timeout, error) = (is_timeout(error), cluster_cause(error)?);
     Some(match error {
         Error::NotEnoughServers { .. } => MORE_SERVERS,
         Error::NoReplica { .. } | Error::TooFewShards { .. } => START_SERVERS,

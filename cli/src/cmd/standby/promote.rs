@@ -1,7 +1,7 @@
 //! `gfs standby promote`. It records its progress, so that a second run never undoes what applications have written since.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result};
 use gfs_client::fs::Gfs;
@@ -20,6 +20,10 @@ use crate::cmd::transfer::progress::stop_on_signal;
 use crate::connection::session::Session;
 use crate::exit::{self, Interrupted, error_with_advice};
 use crate::values::date::{show_date_from_ms, to_unix_ms};
+
+/// How long a full cluster gets to free the space of removed files, and how often it is tried meanwhile.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(60);
+const ROOM_PERIOD: Duration = Duration::from_secs(1);
 
 /// What no copy has, by its name in the JSON.
 const NEVER_CARRIED: [(&str, &str); 7] = [
@@ -157,7 +161,7 @@ async fn promote(session: &Session, args: &StandbyPromote, stop: &CancellationTo
         placement(directory).find_present().await?;
     }
     if promotion.begun_ms == 0 {
-        promotion.begun_ms = to_unix_ms(store.save_promotion(&promotion).await?.created);
+        promotion.begun_ms = begin(&store, &promotion).await?;
     }
     let steps = async {
         Box::pin(access.close(fs, &promotion.principals)).await?;
@@ -179,6 +183,31 @@ async fn promote(session: &Session, args: &StandbyPromote, stop: &CancellationTo
     };
     steps.await.context("the promotion is unfinished, and continues if you run the command again")?;
     Ok(Outcome { is_new: true, ..outcome })
+}
+
+/// Records the promotion, and returns the time of that. The incoming copies go first, because they may have filled the cluster.
+/// If it becomes a standby again, a snapshot of its own directories is the better start anyway.
+async fn begin(store: &Store<'_>, promotion: &Promotion) -> Result<u64> {
+    remove_for_good(store.0, &path_in_store("incoming")).await?;
+    let deadline = Instant::now() + ROOM_TIMEOUT;
+    loop {
+        match store.save_promotion(promotion).await {
+            Ok(saved) => return Ok(to_unix_ms(saved.created)),
+            Err(error) if !exit::is_cluster_full(&error) => return Err(error),
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(ROOM_PERIOD).await,
+            Err(_) => {
+                let step = format!(
+                    "add a chunkserver, or remove a copy that you don't need with `gfs rm -r {}`",
+                    path_in_store("copies/NAME")
+                );
+                return Err(error_with_advice(
+                    exit::UNAVAILABLE,
+                    "the cluster is full, so it was not promoted",
+                    step,
+                ));
+            }
+        }
+    }
 }
 
 /// Returns how many files it has kept aside.
@@ -204,8 +233,6 @@ async fn place(placement: &Placement<'_>, aside: &Aside<'_>, promotion: &mut Pro
 
 async fn finish(fs: &Gfs, promotion: &mut Promotion) -> Result<()> {
     let store = Store(fs);
-    // If this cluster becomes a standby again, a snapshot of its own directories is the better start.
-    remove_for_good(fs, &path_in_store("incoming")).await?;
     store.set_freshness(None).await?;
     promotion.finished_ms = Some(to_unix_ms(store.save_promotion(promotion).await?.created));
     store.save_promotion(promotion).await.map(drop)

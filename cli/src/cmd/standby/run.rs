@@ -255,10 +255,12 @@ impl Copier<'_> {
         let mut totals = RunTotals { directories: start.directories.len() as u64, ..RunTotals::default() };
         let copied = Box::pin(self.send_and_complete(standby, &start, &outgoing, &mut totals)).await;
         // Until they are removed, each write to the primary copies a chunk. The next run removes them in any case.
-        let is_primary_gone = totals.first_code == Some(exit::UNAVAILABLE)
-            || copied.as_ref().is_err_and(|it| exit::code_of(it) == exit::UNAVAILABLE);
-        let cleared = if is_primary_gone { Ok(()) } else { outgoing.clear(&start.directories).await };
-        copied.and(cleared)?;
+        let is_outage = copied.as_ref().is_err_and(exit::is_outage);
+        let cleared = if is_outage { Ok(()) } else { outgoing.clear(&start.directories).await };
+        copied?;
+        if totals.failed.is_empty() {
+            cleared?;
+        }
         totals.seconds = started.elapsed().as_secs_f64();
         print_value(self.is_json, &totals, || {
             match totals.copy.as_ref().filter(|_| !self.args.quiet && totals.failed.is_empty()) {

@@ -154,7 +154,7 @@ impl Report {
         let mut totals = self.totals.lock();
         totals.failed += 1;
         totals.first_code.get_or_insert(code);
-        totals.timeouts += u32::from(code == exit::UNAVAILABLE);
+        totals.timeouts += u32::from(exit::is_outage(error));
         if totals.timeouts >= TIMEOUTS_MAX {
             totals.has_given_up = true;
             self.stop.cancel();

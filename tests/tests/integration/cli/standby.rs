@@ -426,3 +426,31 @@ async fn only_complete_directories_get_a_new_copy() {
     assert_eq!(sites.step(Step::Promote)["kept_aside_files"], 2);
     assert_eq!(run(&standby.cluster, "gfs ls /two"), "a\nb\nc\nf\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_standby_gets_what_needs_no_room_and_can_be_promoted() {
+    require!(Need::Disks);
+    let small = Shape { closed: true, chunkservers: 1, disk_bytes: Some(2 << 30), ..Shape::default() };
+    let (primary, cluster) = tokio::join!(Site::start(1 << 20), Cluster::start(small));
+    let mut cluster = cluster.unwrap();
+    let space: Value = serde_json::from_str(run(&cluster, "gfs df --json").lines().next().unwrap()).unwrap();
+    let server = cluster.names(Role::Chunkserver).remove(0);
+    cluster.fill_disk(&server, space["reserved_bytes"].as_u64().unwrap() + (16 << 20)).unwrap();
+    let sites = Sites { primary, standby: Site { fs: cluster.connect().await.unwrap(), cluster } };
+    run(&sites.standby.cluster, "gfs set / replication=1");
+    run(&sites.primary.cluster, "gfs mkdir /data; echo first | gfs put - /data/a");
+    printed(&sites.run_with("/data"));
+
+    run(
+        &sites.primary.cluster,
+        "mkdir many; head -c 64M /dev/urandom | split -b 512K - many/; gfs put -r many /data/many; gfs ln -s ../a /data/many/zz-last",
+    );
+    let full = sites.run_with("/data -j 2");
+    assert_refused(&full, 5, "no space left");
+    assert!(!complaint(&full).contains("not tried"), "{full:?}");
+    assert_eq!(sites.standby.fs.find("/.gfs/standby/incoming").name("zz-last").await.unwrap().len(), 1);
+    assert!(sites.primary.fs.find("/.gfs/standby").name("many").await.unwrap().is_empty());
+
+    printed(&sites.try_step(Step::Promote, ""));
+    assert_eq!(run(&sites.standby.cluster, "gfs ls /data; gfs cat /data/a"), "a\nfirst\n");
+}

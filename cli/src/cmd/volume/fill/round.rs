@@ -265,7 +265,7 @@ impl Policy for Round {
             return self.note_change(place);
         }
         let (code, error) = (exit::code_of(&error), error.context(self.path_of(place)));
-        if code == exit::UNAVAILABLE {
+        if exit::is_outage(&error) {
             return drop(self.end_with(error));
         }
         self.bar.suspend(|| print_to_stderr(&format!("gfs: {}", exit::message_of(&error))));
