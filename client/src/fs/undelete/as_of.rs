@@ -167,7 +167,7 @@ impl Undelete {
                     Remains::Version { .. } if !past.has_file_or_marker(key) => {
                         "its version was removed, and is"
                     }
-                    Remains::Directory if !self.was_emptied(id).await? => {
+                    Remains::Directory if self.may_hold_files(id).await? => {
                         "this directory is, with its files,"
                     }
                     Remains::File
@@ -182,6 +182,22 @@ impl Undelete {
             }
         }
         Ok(missing)
+    }
+
+    /// False if a deleted directory has nothing but directories below it, and no old versions.
+    async fn may_hold_files(&self, directory: EntryId) -> Result<bool> {
+        let search = async {
+            let mut below = self.fs.find(directory).stream();
+            while let Some(found) = below.try_next().await? {
+                if !found.attributes.is_directory() {
+                    return Ok(true);
+                }
+            }
+            Ok(self.fs.own_usage(directory).await?.versions > 0)
+        };
+        search.await.or_else(
+            |error: Error| if error.kind() == ErrorKind::Unavailable { Err(error) } else { Ok(true) },
+        )
     }
 
     /// The files that may have been below the directory at that time, at a path that is unknown.

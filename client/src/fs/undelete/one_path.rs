@@ -188,7 +188,7 @@ impl Undelete {
     }
 
     /// Whether a deleted directory has neither names nor old versions.
-    pub(super) async fn was_emptied(&self, directory: EntryId) -> Result<bool> {
+    async fn was_emptied(&self, directory: EntryId) -> Result<bool> {
         let emptied = async {
             let keeps_versions = self.fs.attributes(directory).await?.versioning != Versioning::Off;
             let has_names = self.fs.list(directory).page_size(1).stream().try_next().await?.is_some();

@@ -397,6 +397,17 @@ async fn earlier_state_reports_each_file_that_it_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn earlier_state_is_complete_without_a_removed_tree_of_empty_directories() {
+    let (cluster, fs) = start(Shape::default()).await;
+    fs.write("/versions/file", "text").await.unwrap();
+    fs.create_dir("/versions/empty/below").parents().await.unwrap();
+    let time = moment().await;
+    fs.remove("/versions/empty").recursive().await.unwrap();
+    printed(&restore_as_of(&cluster, "/versions", time).await);
+    assert_eq!(fs.read_to_string("/restored/file").await.unwrap(), "text");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn earlier_state_takes_no_rights_from_a_later_directory() {
     let (cluster, fs) = start(closed()).await;
     let bob = Person::with_token(&cluster, "bob", &["--uid", "1002"]);
