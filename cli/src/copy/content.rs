@@ -26,7 +26,7 @@ pub(super) enum Replacing {
     Any,
 }
 
-/// Sets the options for `replacing` on a call that stores a file.
+/// Tells a write or an upload which existing file it may replace: none, only the one with a given id, or any.
 macro_rules! replacing {
     ($call:expr, $replacing:expr) => {
         match $replacing {

@@ -26,7 +26,7 @@ pub(super) enum Pass {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Selection {
     All,
-    /// They come before the copies in any case, because they may take the room of these.
+    /// The temporary files of killed runs. They are always deleted before copying, because they may take the space that it needs.
     UnfinishedFiles,
 }
 

@@ -116,8 +116,8 @@ impl Run {
         Ok(true)
     }
 
-    /// The rights of an existing directory until it is filled, if they differ from its present ones. Nobody has more than now and
-    /// than in the end, because it has old and new files meanwhile. Only its owner has all rights.
+    /// The rights that an existing directory needs while it is filled; `None` if it has them. It holds both old and new files
+    /// meanwhile, so other users get only what both its present and its final mode allow. A plain user keeps all rights as its owner.
     pub(super) fn interim_rights(&self, present: &Entry, last: &Wanted) -> Option<Wanted> {
         let mut interim = Wanted::default();
         let (mut mode, last_mode) = (present.attributes.mode, last.mode?);

@@ -12,7 +12,8 @@ use super::hard_links::FirstCopy;
 use super::policy::{Action, Overwriting, Pair, Verdict};
 use super::tree::wanted::Wanted;
 use super::tree::{
-    Directory, Entry, IfTaken, Inode, Spelling, has_too_many_links, is_full, is_name_taken, is_refusal,
+    Directory, Entry, IfTaken, Inode, Spelling, has_too_many_links, is_local_disk_full, is_name_taken,
+    is_refusal,
 };
 use crate::exit;
 
@@ -61,7 +62,9 @@ impl Run {
             source.attributes.is_file() || !self.settings.reads_to_end || !source.is_followed();
         let mut may_succeed = is_repeatable && has_changed(&pair.source, &source);
         pair.source = source;
-        if let Some(directory) = pair.directory.as_ref().filter(|_| is_full(error) && is_repeatable) {
+        if let Some(directory) =
+            pair.directory.as_ref().filter(|_| is_local_disk_full(error) && is_repeatable)
+        {
             may_succeed |= directory.remove_abandoned_files().await;
         } else if is_name_taken(error) || exit::code_of(error) == exit::NOT_FOUND {
             let before = pair.present.as_ref().map(Entry::fingerprint);

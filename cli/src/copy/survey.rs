@@ -290,21 +290,24 @@ impl Surveyor {
                     plan.add_below(done.unwrap_or_default());
                 }
                 Name::InSource { present: Some(obstacle), .. } if obstacle.is_directory() => {
-                    self.note(&place, self.plan(&place, &obstacle, plan, true).await);
+                    self.note(&place, self.plan_deletion(&place, &obstacle, plan, true).await);
                 }
                 Name::InSource { present: Some(present), .. } => {
                     self.census.lock().kept += Count::of(&present)
                 }
                 Name::InSource { present: None, .. } => {}
-                Name::OnlyInTarget(extra) => self.note(&place, self.plan(&place, &extra, plan, false).await),
+                Name::OnlyInTarget(extra) => {
+                    self.note(&place, self.plan_deletion(&place, &extra, plan, false).await)
+                }
                 Name::Unreadable(error) => self.note(&place, Err(error)),
             }
         }
         Ok(())
     }
 
-    /// An obstacle is a directory that has the name of a file. An empty one is simply replaced.
-    async fn plan(
+    /// Adds an entry of the target to the plan. `is_obstacle` says that it is a directory where the source has a file; if that
+    /// is empty, the walk replaces it, and it counts as kept.
+    async fn plan_deletion(
         &self,
         place: &Place,
         extra: &Entry,

@@ -106,7 +106,7 @@ impl<'a> Merge<'a> {
     }
 }
 
-/// Runs the work in a subdirectory beside that of its parent if there is a free turn. Otherwise waits for it, and returns its result.
+/// Runs the work on a subdirectory in the background if `turns` has a permit. Otherwise awaits the work, and returns its result.
 pub(super) async fn start_below<T: Send + 'static>(
     turns: &Arc<Semaphore>,
     running: &mut JoinSet<T>,

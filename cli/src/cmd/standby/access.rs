@@ -72,8 +72,8 @@ impl Access {
         }
     }
 
-    /// An export leaves out the settings that are off, and `apply` keeps some of those.
-    fn with_all_settings(&self) -> Description {
+    /// An export omits the settings that are off. They are spelled out here, because `apply` leaves some omitted ones as they are.
+    fn with_defaults_spelled_out(&self) -> Description {
         let mut all = self.description.clone();
         for user in all.users.values_mut() {
             user.disabled.get_or_insert_default();
@@ -91,7 +91,11 @@ impl Access {
     }
 
     /// Plans without the entries that the standby can't take, and says why it can't.
-    async fn plan(&self, standby: &Gfs, mut wanted: Description) -> Result<(Option<Plan>, Vec<String>)> {
+    async fn plan_without_conflicts(
+        &self,
+        standby: &Gfs,
+        mut wanted: Description,
+    ) -> Result<(Option<Plan>, Vec<String>)> {
         let (cluster, mut refused) =
             (Box::pin(Cluster::read(standby, &self.root, Some(&wanted))).await?, Vec::new());
         for _ in 0..PLANS_MAX {
@@ -114,12 +118,12 @@ impl Access {
 
     /// What a promotion could not apply now.
     pub(super) async fn find_obstacles(&self, standby: &Gfs) -> Result<Vec<String>> {
-        let mut wanted = self.with_all_settings();
+        let mut wanted = self.with_defaults_spelled_out();
         // The promotion sets these before it fills the directories.
         for bucket in wanted.buckets.values_mut() {
             (bucket.versioning, bucket.lock) = (None, None);
         }
-        Ok(self.plan(standby, wanted).await?.1)
+        Ok(self.plan_without_conflicts(standby, wanted).await?.1)
     }
 
     async fn remove_former_users(&self, standby: &Gfs, principals: &Principals) -> Result<()> {
@@ -137,9 +141,9 @@ impl Access {
     /// A confined user has to wait for its directory.
     pub(super) async fn apply_users(&self, standby: &Gfs, principals: &Principals) -> Result<()> {
         self.remove_former_users(standby, principals).await?;
-        let mut users = self.with_all_settings().users;
+        let mut users = self.with_defaults_spelled_out().users;
         users.retain(|_, user| user.directory == Some(None));
-        match self.plan(standby, Description { users, ..Description::default() }).await?.0 {
+        match self.plan_without_conflicts(standby, Description { users, ..Description::default() }).await?.0 {
             Some(plan) => plan.carry_out(standby).await,
             None => Ok(()),
         }
@@ -184,7 +188,7 @@ impl Access {
 
     /// Returns why some entries could not be applied.
     pub(super) async fn apply(&self, standby: &Gfs) -> Result<Vec<String>> {
-        let (plan, refused) = self.plan(standby, self.with_all_settings()).await?;
+        let (plan, refused) = self.plan_without_conflicts(standby, self.with_defaults_spelled_out()).await?;
         if let Some(plan) = plan {
             plan.carry_out(standby).await?;
         }

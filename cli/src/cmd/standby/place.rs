@@ -182,7 +182,8 @@ impl Placement<'_> {
         let (top, lock) = (&self.directory.path, ObjectLock::new().with_longest(ANY_RETENTION));
         let below = rest_below(path, top).unwrap_or_default();
         let mut set = self.fs.set_object_lock(self.make_closed_directories(top, below).await?.id, lock).await;
-        // The former primary had no lock here. What it never sent was kept aside.
+        // Only an empty directory can get an object lock. This one had none while this cluster was the primary, and can be removed:
+        // its files are in the copy, or were kept aside.
         if set.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotEmpty) {
             self.fs.remove(path).recursive().await?;
             set = self.fs.set_object_lock(self.make_closed_directories(top, below).await?.id, lock).await;

@@ -62,7 +62,7 @@ struct PromotedDirectory {
 
 pub(super) async fn run(session: &Session, args: &StandbyPromote) -> Result<()> {
     let (store, stop) = (Store(&session.fs), stop_on_signal()?);
-    store.directory().await?.ok_or_else(not_a_standby_error)?;
+    store.find_directory().await?.ok_or_else(not_a_standby_error)?;
     let lock = stop.run_until_cancelled(store.lock()).await.ok_or(Interrupted)??;
     let promoted = stop.run_until_cancelled(Box::pin(promote(session, args, &stop))).await;
     lock.release().await.ok();

@@ -138,7 +138,7 @@ impl Copier<'_> {
     async fn lock_and_copy(&self) -> Result<()> {
         let store = Store(self.standby);
         let locked = async {
-            if store.directory().await.context("the standby")?.is_none() {
+            if store.find_directory().await.context("the standby")?.is_none() {
                 self.examine().await?;
             }
             store.create().await?;
@@ -171,7 +171,7 @@ impl Copier<'_> {
         if self.primary.cluster_id() == self.standby.cluster_id() {
             return Err(usage_error("--from and --to lead to the same cluster").context(Refused));
         }
-        primary.directory().await.context("the primary")?;
+        primary.find_directory().await.context("the primary")?;
         let (of_primary, of_standby) =
             (primary.promotion().await?.unwrap_or_default(), standby.promotion().await?.unwrap_or_default());
         // Guard old_primary_returns: its service must not undo what was done since the promotion.
@@ -401,7 +401,8 @@ impl Copier<'_> {
         self.remove_what_is_outdated(standby, &start.directories).await
     }
 
-    /// Gives the incoming copies a name, in one step. Each `failed` directory comes from the last copy.
+    /// Makes a complete copy from snapshots of the incoming directories, and returns its name. It appears with one rename.
+    /// For each `failed` directory it has the state of the previous copy.
     async fn complete(
         &self,
         fs: &Gfs,

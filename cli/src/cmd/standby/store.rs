@@ -65,7 +65,7 @@ pub(super) struct Store<'a>(pub(super) &'a Gfs);
 
 impl Store<'_> {
     /// `None` if the cluster has never been a primary or a standby.
-    pub(super) async fn directory(&self) -> Result<Option<Attributes>> {
+    pub(super) async fn find_directory(&self) -> Result<Option<Attributes>> {
         match self.0.attributes_with_extended(DIRECTORY, &[FRESHNESS_ATTRIBUTE]).await.if_found() {
             Err(error) if failed_with!(error, Denied) => {
                 Err(with_advice(error, "`gfs standby` needs the token of an administrator"))
@@ -75,7 +75,7 @@ impl Store<'_> {
     }
 
     pub(super) async fn create(&self) -> Result<()> {
-        if self.directory().await?.is_none_or(|directory| directory.mode != CLOSED_MODE) {
+        if self.find_directory().await?.is_none_or(|directory| directory.mode != CLOSED_MODE) {
             self.0.create_dir(DIRECTORY).parents().await?;
             self.0.change(DIRECTORY, Changes::new().mode(CLOSED_MODE).trash(Duration::ZERO)).await?;
         }
@@ -133,7 +133,7 @@ impl Store<'_> {
 
     pub(super) async fn freshness(&self) -> Result<Option<Freshness>> {
         Ok(self
-            .directory()
+            .find_directory()
             .await?
             .and_then(|directory| Freshness::parse(directory.extended.get(FRESHNESS_ATTRIBUTE)?)))
     }

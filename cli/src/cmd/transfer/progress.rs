@@ -47,7 +47,7 @@ struct TransferTotals {
 struct State {
     totals: TransferTotals,
     first_error: Option<anyhow::Error>,
-    /// False if files have failed only because they exist already.
+    /// Whether a file has failed for another reason than that its target exists, so that a second run may transfer it.
     rerun_can_transfer_more: bool,
     last_progress: Instant,
     longest_stall: Duration,

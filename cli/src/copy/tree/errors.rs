@@ -27,7 +27,7 @@ pub(crate) fn is_refusal(error: &anyhow::Error) -> bool {
     ) || matches!(local_kind(error), Some(PermissionDenied | CrossesDevices | Unsupported))
 }
 
-/// For the error of a hard link.
+/// Whether making a hard link has failed because the file has as many names as it may have.
 pub(crate) fn has_too_many_links(error: &anyhow::Error) -> bool {
     matches!(cluster_error(error).and_then(fs::Error::cause), Some(Cause::TooLarge { .. }))
         || local_kind(error) == Some(io::ErrorKind::TooManyLinks)
@@ -41,6 +41,6 @@ pub(crate) fn is_name_taken(error: &anyhow::Error) -> bool {
 }
 
 /// Whether a local disk or quota is full.
-pub(crate) fn is_full(error: &anyhow::Error) -> bool {
+pub(crate) fn is_local_disk_full(error: &anyhow::Error) -> bool {
     matches!(local_kind(error), Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
 }

@@ -24,7 +24,7 @@ use gfs_proto::id::ClusterId;
 use gfs_proto::path::PATH_DEPTH_MAX;
 
 pub(crate) use self::change::{IfTaken, NewLocalFile};
-pub(super) use self::errors::{has_too_many_links, is_full, is_name_taken, is_refusal};
+pub(super) use self::errors::{has_too_many_links, is_local_disk_full, is_name_taken, is_refusal};
 pub(crate) use self::listing::{Listed, Listing};
 use self::local::Handle;
 pub(crate) use self::xattrs::ExtendedAttributes;
@@ -37,7 +37,7 @@ pub(super) const NOT_UTF8: &str = "the name is not UTF-8: rename it";
 /// Identifies a file within a cluster, or within this machine.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Inode {
-    /// In a cluster: the metadata volume.
+    /// The device number of a local file system, or the number of a cluster's metadata volume.
     device: u64,
     pub(super) number: u64,
 }
@@ -48,7 +48,8 @@ impl Inode {
     }
 }
 
-/// Tells an entry from a later one with its name. A local file system gives the number of a removed inode to the next file.
+/// Distinguishes an entry from a later one with the same name. For a local file it includes the creation time, because file
+/// systems reuse inode numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Fingerprint(u64);
 
