@@ -13,6 +13,8 @@ use crate::store::{self, Store};
 
 /// How often a disk's space is measured, its health is judged, and a round of its bad blocks is read again.
 const HEALTH_PERIOD: Duration = Duration::from_millis(500);
+/// How often the space of changed replicas is measured.
+const FOOTPRINT_PERIOD: Duration = Duration::from_millis(500);
 /// How long the scrubber waits after an error, and while its disk is stuck in a call.
 const SCRUB_PAUSE: Duration = Duration::from_secs(1);
 /// How often the space of deleted replicas in packs is freed, and a disk that is being emptied looks for replicas to move.
@@ -29,6 +31,7 @@ pub(crate) fn spawn_all(tasks: &mut JoinSet<()>, groups: &Arc<Groups>, stop: &Ca
         let disk = DiskTask { groups: groups.clone(), index, stop: stop.clone() };
         tasks.spawn(disk.clone().watch_health());
         tasks.spawn(disk.clone().scrub());
+        tasks.spawn(disk.clone().measure_footprints());
         tasks.spawn(disk.compact_and_drain());
     }
     tasks.spawn(balance_disks(groups.clone(), stop.clone()));
@@ -60,6 +63,12 @@ impl DiskTask {
         while sleep_unless_stopped(HEALTH_PERIOD, &self.stop).await {
             let now = self.groups.root.environment.clock.wall();
             self.run("checking bad blocks", move |store, index| store.look_after_disk(index, now)).await;
+        }
+    }
+
+    async fn measure_footprints(self) {
+        while sleep_unless_stopped(FOOTPRINT_PERIOD, &self.stop).await {
+            self.run("measuring replicas", |store, index| store.measure_footprints(index)).await;
         }
     }
 

@@ -43,6 +43,9 @@ pub fn main(commit: &str) -> ExitCode {
             | Command::Single(_)
             | Command::Page(args::WebUi { login: true, .. })
     );
+    if matches!(cli.command, Command::Chunkserver(_) | Command::Gateway(_) | Command::Single(_)) {
+        process::memory::restart_with_allocator_settings();
+    }
     let verbosity = if server { Verbosity::Server } else { Verbosity::Command };
     if cli.command.lacks_target() {
         let error = exit::usage_error("two paths are needed: the source and the target");
@@ -77,6 +80,9 @@ fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
     if !matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchLockedJob | Command::Dev(_)) {
         gfs_proto::task::start_common_beat();
         trail::watch_for_stalls(runtime.handle());
+    }
+    if verbosity == Verbosity::Server {
+        runtime.spawn(process::memory::release_unused_buffers());
     }
     let outcome = runtime.block_on(trail::scope(timing, cmd::run(cli)));
     // The threads end with the process. To join them would wait for a blocked read of the standard input, and to detach them

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use gfs_client::fs::{Cause, Connect, Gfs};
 use gfs_proto::path::FilePath;
+use gfs_proto::pb::DriveProblem;
+use tokio::sync::watch;
 
 use crate::policy::network::Network;
 use crate::transfer::memory_pool::{MEMORY_BYTES_MIN, WINDOW};
@@ -21,6 +23,18 @@ const EXPIRY_RATE: NonZeroU32 = NonZeroU32::new(100).unwrap();
 const _: () = assert!(
     TIMEOUT.as_secs() < CLIENT_TIMEOUT.as_secs() && CLIENT_TIMEOUT.as_secs() < LONG_TIMEOUT.as_secs()
 );
+
+/// The drives of `gfs single` that don't work, as they change.
+#[derive(Clone, Debug)]
+pub struct DriveProblems(pub watch::Receiver<Vec<DriveProblem>>);
+
+impl PartialEq for DriveProblems {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.same_channel(&other.0)
+    }
+}
+
+impl Eq for DriveProblems {}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
@@ -40,6 +54,8 @@ pub struct Config {
     /// Whether lifecycles go beyond that rate while they have a backlog.
     pub expiry_follows_backlog: bool,
     pub connections: usize,
+    /// The gateway tells them to the masters.
+    pub drive_problems: Option<DriveProblems>,
     /// Memory for the bodies of all requests, in bytes.
     pub memory: u64,
     /// With a certificate the gateway speaks HTTPS, else HTTP.
@@ -74,6 +90,7 @@ impl Config {
             disks_encrypted: false,
             proxies: Vec::new(),
             web_ui_urls: Vec::new(),
+            drive_problems: None,
         }
     }
 

@@ -47,11 +47,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use crate::access_keys as keys;
 pub use crate::auth::origin::client_address;
-pub use crate::config::{CertificateSource, Config, CorsDefault, TlsVersion};
+pub use crate::config::{CertificateSource, Config, CorsDefault, DriveProblems, TlsVersion};
 pub use crate::http::https::{tls_from_files, tls_from_source};
 pub use crate::mapping::object_paths::is_bucket_name;
 pub use crate::policy::network::Network;
 pub use crate::storage::private_buckets;
+pub use crate::transfer::memory_pool::MEMORY_BYTES_MIN;
 
 use crate::auth::access_check::{Authorizer, KeyCache, RequestCheck};
 use crate::auth::bucket_domains::BucketDomains;
@@ -132,6 +133,8 @@ pub async fn run(
     let _sending =
         AbortOnDropHandle::new(tokio::spawn(webhooks::duties::send_events(fs.clone(), metrics.clone())));
     let interface = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
+    let forward = |problems| AbortOnDropHandle::new(tokio::spawn(interface.clone().report_drives(problems)));
+    let _reporting = config.drive_problems.clone().map(|problems| forward(problems.0));
     let checks = HealthChecks::new(fs.clone());
     if let Some(listener) = health {
         let (shown, reader) = (metrics.clone(), fs.clone());

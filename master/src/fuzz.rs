@@ -122,6 +122,11 @@ fn random_replica(dice: &mut Dice<'_>) -> pb::ReplicaReport {
             unreadable: dice.number().to_le_bytes().to_vec().into(),
         }),
         hangs: dice.below(8) == 0,
+        footprint: dice.coin().then(|| pb::Footprint {
+            data_bytes: dice.small_number(),
+            shared_file: dice.below(3),
+            covered: dice.coin(),
+        }),
         leaving: dice.below(8) == 0,
     }
 }

@@ -150,7 +150,8 @@ async fn check_and_make_node_config(
     }
     let connections_max = connections_max();
     let release = config.release.clone();
-    let block_cache_bytes = startup::cache_size::cache_bytes();
+    // The cache grows only as needed. Thirty million files need 8 GiB; with a far smaller cache, lookups take 50 % longer.
+    let block_cache_bytes = gfs_proto::memory::part_of_limit(8, 4 << 20..=8 << 30);
     let defaults = NodeConfig::new(&config.data, address);
     let headroom_bytes = defaults.headroom_bytes.unwrap_or_default();
     let audit =

@@ -11,7 +11,8 @@
 pub use gfs_server_support::fuzz;
 pub use gfs_server_support::{batches, call_log, front_page, heartbeat_link, monitor, rotating_files};
 pub use gfs_transport::{
-    Environment, boxed, fault, files, link, net, outcome, page_cache, random, retry, task, trace, work,
+    Environment, boxed, fault, files, link, memory, net, outcome, page_cache, random, retry, task, trace,
+    work,
 };
 pub use gfs_types::locks::ranges as lock_ranges;
 pub use gfs_types::{

@@ -11,6 +11,8 @@ const SHOWN_TO_PROGRAMS: &[&str] = &[
     "CodingEstimate",
     "CodingOverview",
     "CodingWait",
+    "SpaceUsage",
+    "SpaceHolder",
     "Finding",
     "FindingChange",
     "MasterOverview",

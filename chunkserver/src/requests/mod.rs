@@ -11,6 +11,7 @@ pub(crate) mod draft;
 pub(crate) mod garbage;
 pub(crate) mod grant;
 pub(crate) mod grpc_service;
+mod outline;
 pub(crate) mod prefetch;
 pub(crate) mod read;
 pub(crate) mod reconcile;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::stream::{FuturesOrdered, StreamExt};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Uuid};
 use gfs_proto::link::{Peer, Range};
@@ -11,6 +12,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::RECONCILE_TIMEOUT;
 use gfs_proto::{Error, Result, pb};
 
+use super::outline::{Outline, Piece, outline};
 use crate::data::{ReadPlan, ReadRequest};
 use crate::state::chunk::State;
 use crate::state::server::Chunkserver;
@@ -26,6 +28,14 @@ const FETCHES: usize = 4;
 /// Blocks are dropped if no order or grant has come for them within this time.
 const UNUSED_MAX: Duration = Duration::from_secs(20);
 
+struct ObtainedPiece {
+    bytes: Bytes,
+    /// Whether the source ends before the piece does.
+    is_short: bool,
+    /// 0 if the source was not asked.
+    source_length: u32,
+}
+
 impl Chunkserver {
     pub(crate) fn offer_replica(&self, request: pb::OfferReplicaRequest) -> Result<pb::OfferReplicaReply> {
         self.check_order_and_note_term(request.head)?;
@@ -33,11 +43,16 @@ impl Chunkserver {
         let readers: Option<_> = request.reader_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
         *chunk.offered_to.lock() = readers.ok_or_else(|| Error::bad_argument("a uuid must have 16 bytes"))?;
         let offer = self.environment.random.bits64() | 1;
-        chunk.with_state_inline(|state| {
+        let length = chunk.with_state_inline(|state| {
             let replica = state.replica(chunk.handle)?;
             replica.begin_offer(offer, self.now());
-            Ok(pb::OfferReplicaReply { offer, length: replica.summary().end.length })
-        })
+            Ok::<_, Error>(replica.summary().end.length)
+        })?;
+        // Guard overwritten_after_prefetch: the offer has begun, so it notes each block that changes after it is read here.
+        let read =
+            || blocking(|| outline(&self.store, chunk.handle, whole_blocks(length), request.wants_hashes));
+        let outline = self.run_watching_for_disk_hang(chunk.handle, read).ok();
+        Ok(pb::OfferReplicaReply { offer, length, outline })
     }
 
     /// Returns whole blocks of an offered replica, committed or not. No reader gets them before a grant has them adopted.
@@ -59,9 +74,13 @@ impl Chunkserver {
         self.check_order_and_note_term(order.head.clone())?;
         let handle = super::grant::parse_chunk_handle(order.handle)?;
         let source = order.source.as_ref().ok_or_else(|| Error::bad_argument("the order names no source"))?;
-        let prefetched = blocking(|| self.store.resume_prefetch(handle, order.offer, order.length));
+        let outline = Outline::new(order.outline.clone(), whole_blocks(order.length));
+        let relatives: Vec<_> = order.relatives.iter().copied().map(ChunkHandle::from_raw).collect();
+        let prefetched =
+            blocking(|| self.store.resume_prefetch(handle, order.offer, outline.data_bytes(), &relatives));
         let mut prefetched = prefetched.map_err(|error| self.to_wire_error(&error))?;
-        let complete = self.fetch_for_a_while(handle, &source.into(), &order, &mut prefetched).await?;
+        let complete =
+            self.fetch_for_a_while(handle, &source.into(), &order, &outline, &mut prefetched).await?;
         let length = prefetched.length();
         blocking(|| self.store.keep_prefetched(prefetched, self.now()))
             .map_err(|error| self.to_wire_error(&error))?;
@@ -74,42 +93,64 @@ impl Chunkserver {
         handle: ChunkHandle,
         source: &Peer,
         order: &pb::PrefetchRequest,
+        outline: &Outline,
         prefetched: &mut Prefetched,
     ) -> Result<bool> {
         let last_start = self.now().plus(ORDER_TIME);
         let (mut next, mut start) = (prefetched.length(), self.now());
-        // The first piece tells the present length.
+        // The first piece that is fetched tells the present length.
         let mut end = whole_blocks(order.length).max(next.saturating_add(BLOCK_BYTES));
         let mut fetches = FuturesOrdered::new();
         loop {
             while fetches.len() < FETCHES && next < end && start.max(self.now()) < last_start {
-                let length = (end - next).min(PIECE_BYTES);
+                let wanted = next..end.min(next.saturating_add(PIECE_BYTES));
+                let piece = outline.next_piece(&self.store, &mut prefetched.relative, wanted);
+                let (length, delay) = match &piece {
+                    Piece::Known(bytes) => (u32::try_from(bytes.len()).unwrap_or(u32::MAX), Duration::ZERO),
+                    Piece::Unknown(length) => {
+                        let (throttle, rate) = (&self.shared.throttle, order.copy_bytes_per_second);
+                        (
+                            *length,
+                            throttle.reserve_slot_and_get_delay(*length, 0, rate, self.now()).min(DELAY_MAX),
+                        )
+                    }
+                };
                 let range = Range { handle, version: ChunkVersion::NONE, offset: next, length };
-                let (rate, now) = (order.copy_bytes_per_second, self.now());
-                let delay =
-                    self.shared.throttle.reserve_slot_and_get_delay(length, 0, rate, now).min(DELAY_MAX);
-                (next, start) = (next + length, now.plus(delay));
-                fetches.push_back(async move {
-                    tokio::time::sleep(delay).await;
-                    self.fetch_with_retries(source, &range).await.map(|reply| (length, reply))
-                });
+                (next, start) = (next + length, self.now().plus(delay));
+                fetches.push_back(self.obtain_piece(source, range, piece, delay));
             }
             let Some(fetched) = fetches.next().await else { return Ok(next >= end) };
-            let (asked, reply) = match fetched {
+            let ObtainedPiece { bytes, is_short, source_length } = match fetched {
                 // Keep the blocks so far, for the next order or the grant.
                 Err(_) if prefetched.length() > 0 => return Ok(false),
                 fetched => fetched?,
             };
-            metrics::counter!("gfs_repaired_bytes_total").increment(reply.bytes.len() as u64);
-            blocking(|| prefetched.append(&reply.bytes)).map_err(|error| self.to_wire_error(&error))?;
-            if reply.bytes.len() < asked as usize {
+            blocking(|| prefetched.append(&bytes)).map_err(|error| self.to_wire_error(&error))?;
+            if is_short {
                 return Ok(true);
             }
             // Chase a writer only while it is far ahead.
-            if reply.committed_length.saturating_sub(end) >= PIECE_BYTES {
-                end = whole_blocks(reply.committed_length);
+            if source_length.saturating_sub(end) >= PIECE_BYTES {
+                end = whole_blocks(source_length);
             }
         }
+    }
+
+    async fn obtain_piece(
+        &self,
+        source: &Peer,
+        range: Range,
+        piece: Piece,
+        delay: Duration,
+    ) -> Result<ObtainedPiece> {
+        if let Piece::Known(bytes) = piece {
+            return Ok(ObtainedPiece { bytes, is_short: false, source_length: 0 });
+        }
+        tokio::time::sleep(delay).await;
+        let reply = self.fetch_with_retries(source, &range).await?;
+        metrics::counter!("gfs_repaired_bytes_total").increment(reply.bytes.len() as u64);
+        let is_short = reply.bytes.len() < range.length as usize;
+        Ok(ObtainedPiece { bytes: reply.bytes, is_short, source_length: reply.committed_length })
     }
 
     /// May wait for a disk.

@@ -109,6 +109,7 @@ fn replica_report(handle: ChunkHandle, held: ReplicaSummary, condition: &Conditi
         bad_blocks: condition.bad.to_message(),
         hangs: condition.hangs,
         leaving: condition.is_leaving,
+        footprint: condition.footprint,
     }
 }
 
@@ -121,6 +122,7 @@ fn disk_report((disk, health): (DiskSpaceReport, Option<pb::DiskHealth>)) -> pb:
         reserved_bytes: disk.reserved_bytes,
         used_bytes: disk.total_bytes.saturating_sub(unused_bytes),
         chunks: disk.chunks,
+        coding_room_bytes: disk.coding_room_bytes,
         failure: disk.failure.unwrap_or_default(),
         health,
     }

@@ -50,6 +50,7 @@ pub use replicas::deletions::Deletions;
 pub(crate) use replicas::prefetch::Prefetched;
 pub(crate) use replicas::read::ReadFrom;
 pub use replicas::read::{FileRange, VerifiedRead};
+pub(crate) use replicas::replacement::is_zero;
 pub(crate) use replicas::stage::{PieceMeta, StagedPiece, SyncedPiece};
 pub use types::content::{
     Content, DiskSpaceReport, Durability, Membership, Mutation, REQUESTS_MAX, ReplicaState,
@@ -445,6 +446,10 @@ impl Store {
             self.inner.disks[from].chunks.read().handles_around(after).take(RELOCATE_TRIES).collect();
         for handle in next {
             *self.inner.relocated.lock() = handle;
+            // Moving one replica of a shared file frees nothing.
+            if self.inner.disks[from].footprint_of(handle).is_some_and(|it| it.shared_file != 0) {
+                continue;
+            }
             match self.copy_to_disk(handle, to) {
                 // The replica was removed meanwhile, or has a pending grant: try the next one.
                 Err(Error::NoSuchChunk { .. }) | Ok(None) => {}

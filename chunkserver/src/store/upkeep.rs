@@ -32,6 +32,7 @@ pub(crate) struct Condition {
     pub(crate) hangs: bool,
     /// Its disk is being emptied, and no other disk of this server can take it.
     pub(crate) is_leaving: bool,
+    pub(crate) footprint: Option<pb::Footprint>,
 }
 
 impl Disk {
@@ -40,6 +41,7 @@ impl Disk {
             bad: self.damaged.of(handle),
             hangs: self.is_hanging(),
             is_leaving: self.health.hands_over.load(Ordering::SeqCst),
+            footprint: self.footprint_of(handle),
         }
     }
 }
@@ -60,6 +62,7 @@ impl Store {
         let mut changed = Vec::new();
         for disk in &self.inner.disks {
             changed.extend(disk.damaged.take_changed());
+            changed.extend(disk.footprints.take_changed());
             if disk.health.has_changed_all.swap(false, Ordering::SeqCst) {
                 changed.extend(disk.pages(|handle, _| handle).flatten());
             }
@@ -87,6 +90,11 @@ impl Store {
             tracing::debug!(disk = %disk.name(), %error, "could not write the file `health`");
         }
         verify::recheck_damaged_replicas(disk)
+    }
+
+    /// Measures the space of a disk's replicas that have changed.
+    pub(crate) fn measure_footprints(&self, index: usize) -> Result<()> {
+        self.disk_with_time(index).map_or(Ok(()), |disk| disk.measure_footprints())
     }
 
     /// One step of a disk's scrubber. Returns the time from its start until the next one; `None` if the disk has other work.

@@ -18,10 +18,10 @@ fn block_of(byte: u8) -> Vec<u8> {
 async fn offer(cluster: &Cluster) -> pb::PrefetchRequest {
     let request =
         pb::OfferReplicaRequest { head: Cluster::head(1), handle: CHUNK.raw(), ..Default::default() };
-    let pb::OfferReplicaReply { offer, length } =
+    let pb::OfferReplicaReply { offer, length, outline } =
         cluster.control(1).await.offer_replica(request).await.unwrap().into_inner();
     let (head, source) = (Cluster::head(3), Some(cluster.peer(1).into()));
-    pb::PrefetchRequest { head, handle: CHUNK.raw(), source, offer, length, copy_bytes_per_second: 0 }
+    pb::PrefetchRequest { head, handle: CHUNK.raw(), source, offer, length, outline, ..Default::default() }
 }
 
 /// Servers 1 and 2 have two and a half blocks, and server 3 has prefetched the whole ones.

@@ -18,6 +18,9 @@ use crate::values::data_directories::Directories;
 use crate::values::local_path;
 use crate::values::units::{parse_bytes, parse_call_log_size, parse_scrub_period, parse_switch};
 
+/// The default buffer in a small container: a few writes at a time.
+const BUFFER_BYTES_MIN: u64 = 4 * PAYLOAD_BYTES_MAX as u64;
+
 pub(super) struct ChunkserverFile {
     data: Vec<PathBuf>,
     listen: Option<String>,
@@ -95,9 +98,10 @@ pub(crate) fn chunkserver_settings(
     config.call_log_bytes = flags.call_log.or(file.call_log).filter(|bytes| *bytes > 0);
     config.add_disks = flags.add_disks || file.add_disks;
     config.scrub_period = flags.scrub_period.or(file.scrub_period).unwrap_or(config.scrub_period);
-    if let Some(rack) = flags.rack.or(file.rack) {
+    if let Some(rack) = flags.rack.or(file.rack).or(flags.default_rack) {
         rack.trim().clone_into(&mut config.rack);
     }
+    config.buffer_bytes = (gfs_proto::memory::limit_bytes() / 4).clamp(BUFFER_BYTES_MIN, config.buffer_bytes);
     if let Some(bytes) = flags.buffer.or(file.buffer) {
         if bytes < PAYLOAD_BYTES_MAX.into() {
             return Err(usage_error(format!(

@@ -97,7 +97,9 @@ pub(crate) fn gateway_settings(
     config.cors = flags.cors.or(file.cors).unwrap_or(config.cors);
     config.disks_encrypted = flags.disks_encrypted || file.disks_encrypted;
     config.connections = flags.connections.or(file.connections).unwrap_or(config.connections);
-    config.memory = flags.memory.or(file.memory).unwrap_or(config.memory);
+    // The gateway of `gfs single` shares its container with the servers.
+    let default = (gfs_proto::memory::limit_bytes() / 8).clamp(gfs_gateway::MEMORY_BYTES_MIN, config.memory);
+    config.memory = flags.memory.or(file.memory).unwrap_or(default);
     config.abandoned = flags.abandoned.or(file.abandoned).unwrap_or(config.abandoned);
     config.expiry_follows_backlog = flags.expiry_rate.or(file.expiry_rate).is_none();
     config.expiry_rate = flags.expiry_rate.or(file.expiry_rate).unwrap_or(config.expiry_rate);

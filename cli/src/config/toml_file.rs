@@ -45,7 +45,10 @@ impl ProgramKind {
         let command = if self == Self::Commands { Some(&gfs) } else { gfs.find_subcommand(self.section()) };
         let flags =
             command.into_iter().flat_map(clap::Command::get_arguments).filter_map(clap::Arg::get_long);
-        flags.filter(|name| !["config", "help", "version"].contains(name)).map(str::to_owned).collect()
+        flags
+            .filter(|name| !["config", "help", "version", "default-rack"].contains(name))
+            .map(str::to_owned)
+            .collect()
     }
 }
 

@@ -5,6 +5,7 @@
 
 pub(crate) mod exit_with_parent;
 pub(crate) mod logging;
+pub(crate) mod memory;
 mod metric_help;
 pub(crate) mod open_file_limit;
 mod process_metrics;

@@ -3,13 +3,18 @@
 use std::collections::BTreeMap;
 
 use gfs_client::fs::{ClusterOverview, Code, Coding};
+use gfs_proto::coding::Spread;
 use gfs_proto::text::count_of;
 
 /// A sentence for each reason why chunks with this many replicas would not be coded.
 pub(crate) fn describe_misfits(coding: Coding, replication: u32, overview: &ClusterOverview) -> Vec<String> {
     let Some(code) = coding.code else { return Vec::new() };
     let mut racks: BTreeMap<&str, u32> = BTreeMap::new();
-    for server in overview.chunkservers.iter().filter(|server| server.alive && !server.draining) {
+    for server in overview
+        .chunkservers
+        .iter()
+        .filter(|server| server.alive && !server.draining && !server.takes_no_data)
+    {
         *racks.entry(&server.rack).or_default() += 1;
     }
     let racks: Vec<u32> = racks.into_values().collect();
@@ -18,7 +23,7 @@ pub(crate) fn describe_misfits(coding: Coding, replication: u32, overview: &Clus
     let mut notes = Vec::new();
     if replication > most {
         notes.push(format!(
-            "files with {replication} replicas are not coded, because {code} survives fewer lost servers: choose more \
+            "files with {replication} replicas are not coded, and lose the shards that they have, because {code} survives fewer lost servers: choose more \
              parity shards, or accept that with `gfs set -R DIRECTORY replication={most}`"
         ));
     } else if shards >= replication * u32::from(code.data()) {
@@ -33,7 +38,7 @@ pub(crate) fn describe_misfits(coding: Coding, replication: u32, overview: &Clus
     );
     if servers < shards {
         notes.push(format!(
-            "coding waits, because {code} needs {shards} chunkservers and the cluster has {servers}: add some, or choose a \
+            "coding waits, because {code} needs {shards} chunkservers and the cluster has {servers} in service: add some, or choose a \
              code with fewer shards"
         ));
     } else if survived < wanted {
@@ -48,18 +53,9 @@ pub(crate) fn describe_misfits(coding: Coding, replication: u32, overview: &Clus
 
 /// How many racks may be lost if the shards are spread evenly over racks with these numbers of servers.
 fn racks_survived(code: Code, servers: &[u32]) -> u32 {
-    let mut shards = vec![0_u32; servers.len()];
-    for _ in 0..code.shards() {
-        let open = (0..servers.len()).filter(|rack| shards[*rack] < servers[*rack]);
-        let Some(emptiest) = open.min_by_key(|rack| shards[*rack]) else { return 0 };
-        shards[emptiest] += 1;
-    }
-    shards.sort_unstable();
-    let (mut spare, mut survived) = (u32::from(code.parity()), 0);
-    while let Some(left) = shards.pop().and_then(|fullest| spare.checked_sub(fullest)) {
-        (spare, survived) = (left, survived + 1);
-    }
-    survived
+    Spread::capacity(servers.iter().map(|count| *count as usize).collect())
+        .best_for(code)
+        .survived_losses(code)
 }
 
 #[cfg(test)]

@@ -89,6 +89,8 @@ pub struct ClusterDetails {
     pub former_masters: Vec<MasterId>,
     /// The volumes, by number.
     pub volumes: Vec<VolumeDetails>,
+    /// Whether the leader would give each chunkserver new data. Empty if the leader is too old to say.
+    pub intakes: Vec<(ServerId, pb::server_details::Intake)>,
 }
 
 /// The state of one volume.
@@ -188,6 +190,8 @@ impl ClusterDetails {
         let drains =
             drains.map(|server| (ServerId::from_raw(server.id), Drain { chunks_left: server.chunks_left }));
         let drains = drains.collect();
+        let judged = reply.servers.iter().filter(|server| server.intake != 0);
+        let intakes = judged.map(|server| (ServerId::from_raw(server.id), server.intake())).collect();
         let maintained = reply.servers.iter().filter_map(|server| {
             Some((ServerId::from_raw(server.id), Duration::from_millis(server.maintenance_ms?)))
         });
@@ -248,6 +252,7 @@ impl ClusterDetails {
             old_version_bytes: reply.old_version_bytes,
             locked_directories: reply.locked_directories,
             date_ahead: Duration::from_millis(reply.date_ahead_ms),
+            intakes,
             chunks_without_place: reply.chunks_without_place,
             servers_full: reply.servers_full,
             waiting_drains,

@@ -75,4 +75,12 @@ impl Core {
             |master: Master| async move { master.insight().full_quotas(pb::FullQuotasRequest {}).await };
         Ok(self.ask_upgraded_leader(ask).await?.directories)
     }
+
+    #[gfs_transport::boxed]
+    pub(crate) async fn space_usage(&self) -> Result<pb::SpaceUsage> {
+        self.ask_upgraded_leader(
+            |master: Master| async move { master.insight().space(pb::SpaceRequest {}).await },
+        )
+        .await
+    }
 }

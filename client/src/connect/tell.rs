@@ -31,7 +31,9 @@ pub(crate) async fn keep_telling(core: Weak<Core>, notebook: Arc<SpanStore>) {
         sleep(PAUSE.saturating_sub(began.elapsed()).max(PAUSE / 10)).await;
         let Some(core) = core.upgrade() else { return };
         let door = core.door_report();
-        let is_troubled = door.as_ref().is_some_and(|door| door.recent_errors + door.lost_files > 0);
+        let is_troubled = door
+            .as_ref()
+            .is_some_and(|door| door.recent_errors + door.lost_files > 0 || !door.drives.is_empty());
         period = if core.tell(door).await && !is_troubled { IDLE_PERIOD } else { TROUBLED_PERIOD };
     }
 }
@@ -49,6 +51,7 @@ impl Core {
             errors: counts.totals.iter().map(|totals| totals.errors).sum(),
             recent_errors: counts.recent_errors,
             lost_files: counts.recently_lost_files,
+            session: self.sessions.current().unwrap_or_default().raw(),
             ..door
         })
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use gfs_transport::leader::Files;
 use gfs_types::id::EntryId;
-use gfs_types::{Error, Result, pb};
+use gfs_types::{Error, Result, Retry, pb};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -15,6 +15,8 @@ use crate::state::session::acquire_within;
 
 /// Maximum attempts to hold a file. An attempt is repeated if the client's session changed during it.
 const ATTEMPTS: u32 = 3;
+/// The pause before a failed release is repeated.
+const RELEASE_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Keeps a file at the masters until it is dropped, or until the client's session ends.
 #[derive(Debug)]
@@ -29,7 +31,9 @@ impl HoldGuard {
     pub(crate) async fn release(self: Arc<Self>) -> Result<()> {
         let Some(mut guard) = Arc::into_inner(self) else { return Ok(()) };
         match guard.core.take() {
-            Some(core) if core.holds.decrement(guard.id) => request_release(&core, guard.id).await,
+            Some(core) if core.holds.decrement(guard.id) => {
+                request_release(&core, guard.id).await.inspect_err(|_| release_in_background(&core, guard.id))
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -37,17 +41,31 @@ impl HoldGuard {
 
 impl Drop for HoldGuard {
     fn drop(&mut self) {
-        let id = self.id;
-        let Some(core) = self.core.take().filter(|core| core.holds.decrement(id)) else { return };
-        // Without a tokio runtime the program is ending. The masters release the file when the session expires.
-        if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn(async move {
-                if let Err(error) = request_release(&core, id).await {
-                    tracing::debug!(%id, %error, "can't release a file: it is kept until the session ends");
-                }
-            });
+        if let Some(core) = self.core.take().filter(|core| core.holds.decrement(self.id)) {
+            release_in_background(&core, self.id);
         }
     }
+}
+
+/// Repeats the release of a file for as long as the masters can't be reached. Otherwise a deleted file would keep its space until
+/// the session ends, which for a mount can be months.
+fn release_in_background(core: &Arc<Core>, id: EntryId) {
+    // Without a tokio runtime the program is ending. The masters release the file when the session expires.
+    let Ok(runtime) = Handle::try_current() else { return };
+    let (weak, mut core) = (Arc::downgrade(core), Some(core.clone()));
+    runtime.spawn(async move {
+        while let Some(present) = core.take() {
+            let Err(error) = request_release(&present, id).await else { return };
+            tracing::debug!(%id, %error, "can't release a file yet");
+            if error.retry() == Retry::Never && !matches!(error, Error::DeadlineExceeded { .. }) {
+                return;
+            }
+            // The repeats must not keep a client alive that the program has dropped.
+            drop(present);
+            tokio::time::sleep(RELEASE_PAUSE).await;
+            core = weak.upgrade();
+        }
+    });
 }
 
 impl OpenFile {

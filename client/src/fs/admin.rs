@@ -10,7 +10,7 @@ use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, MasterId, Se
 use gfs_types::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_types::pb::{
     CheckChunksReply, CheckStatus, CheckedChunk, ClusterStatusReply, Explanation, LeaderReply, MasterMember,
-    ProcessReport, ServerStatus, StateComparison, SurveyCursor, SurveyReply,
+    ProcessReport, ServerStatus, SpaceUsage, StateComparison, SurveyCursor, SurveyReply,
 };
 
 use super::{Code, CodingEstimate, File, Invitation, Result, Token, TraceId, Volume, run_change, run_read};
@@ -147,6 +147,8 @@ impl Admin {
         @root finding_changes(age: Duration) -> Vec<FindingChange>, fails "`Unsupported`.";
         /// The paths of the directories whose quotas have refused a change lately, and still would.
         full_quotas() -> Vec<String>, fails "`Unsupported`.";
+        /// What the space of the chunkservers is used for. A large cluster answers with its last count, and begins a new one.
+        space_usage() -> SpaceUsage, fails "`Unsupported`.";
         /// The spans of the slowest and the failed calls that ended within `age`, at most an hour. Monitors may call
         /// this, and the next one.
         slow_calls(age: Duration) -> TrailNotes, fails "`Unsupported`.";

@@ -72,6 +72,16 @@ impl Door {
         Timing::of_request(&self.0.core().notebook, request)
     }
 
+    /// Puts the drives of `gfs single` that don't work into the reports, until the sender is dropped.
+    pub async fn report_drives(self, mut problems: tokio::sync::watch::Receiver<Vec<pb::DriveProblem>>) {
+        problems.mark_changed();
+        while problems.changed().await.is_ok() {
+            let core = self.0.core();
+            core.door.lock().iter_mut().for_each(|report| report.drives.clone_from(&problems.borrow()));
+            core.notebook.announce_news();
+        }
+    }
+
     /// Counts a file whose writes were lost.
     pub fn count_lost_file(&self) {
         self.0.core().notebook.count_lost_file();

@@ -125,7 +125,7 @@ pub use gfs_types::overview::{
     MasterOverview, TrafficCurve, TrafficPoint,
 };
 pub use gfs_types::pb::{CheckStatus, ListedLock, LockList, StateComparison, VolumeOverview};
-pub use gfs_types::pb::{CodingEstimate, CodingOverview, CodingWait};
+pub use gfs_types::pb::{CodingEstimate, CodingOverview, CodingWait, SpaceHolder, SpaceUsage};
 pub use gfs_types::pb::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation, ProcessReport};
 pub use gfs_types::versions::{RetentionMode, VersionId, VersionRule, Versioning};
 pub use gfs_types::volume::VolumeState;

@@ -27,6 +27,8 @@ pub struct Trashed {
     pub deleted: UnixMs,
     /// Until when the entry can be restored.
     pub until: UnixMs,
+    /// The clients that have the file open. Its space is not freed until they close it.
+    pub holders: Vec<String>,
 }
 
 impl Trashed {
@@ -36,6 +38,7 @@ impl Trashed {
             path: trashed.path,
             deleted: UnixMs::from_raw(trashed.deleted_ms),
             until: UnixMs::from_raw(trashed.collect_ms),
+            holders: trashed.holders,
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gfs_client::fs::Gfs;
+use gfs_proto::pb::ClusterOverview;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::watch;
@@ -16,12 +17,17 @@ const KNOWN_FOR: Duration = Duration::from_millis(500);
 /// load balancer leaves out could not delete objects.
 const FULL_HEADER: &str = "x-gfs-full";
 
+/// Marks the answers while some objects can't be read, for the same reasons.
+const DEGRADED_HEADER: &str = "x-gfs-degraded";
+
 /// What works. Each value includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Health {
     GatewayRuns,
     LeaderAnswers,
     ChunkserverRuns,
+    /// No more chunkservers are gone than the objects survive.
+    ObjectsReadable,
 }
 
 impl Health {
@@ -30,7 +36,8 @@ impl Health {
         let asked = match request.uri().path().strip_prefix("/minio/health/")? {
             "live" => Self::GatewayRuns,
             "ready" => Self::LeaderAnswers,
-            "cluster" | "cluster/read" => Self::ChunkserverRuns,
+            "cluster" => Self::ChunkserverRuns,
+            "cluster/read" => Self::ObjectsReadable,
             _ => return None,
         };
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
@@ -62,6 +69,9 @@ impl HealthChecks {
             return;
         }
         let found = self.recent_measurement().wait_for(Option::is_some).await.ok().and_then(|found| *found);
+        if found.is_some_and(|found| found.health == Health::ChunkserverRuns) {
+            response.headers_mut().insert(DEGRADED_HEADER, HeaderValue::from_static("true"));
+        }
         match found.filter(|found| found.health >= asked) {
             None => *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE,
             Some(found) if found.is_full => {
@@ -81,7 +91,11 @@ impl HealthChecks {
         let (sender, receiver) = watch::channel(None);
         let fs = self.fs.clone();
         tokio::spawn(async move {
-            let (health, is_full) = tokio::join!(measure(&fs), is_full(&fs));
+            let (health, overview) = tokio::join!(measure(&fs), recent_overview(&fs));
+            let is_readable =
+                health == Health::ChunkserverRuns && !overview.as_ref().is_some_and(lacks_servers);
+            let health = if is_readable { Health::ObjectsReadable } else { health };
+            let is_full = overview.is_some_and(|overview| overview.is_full());
             sender.send_replace(Some(Measurement { health, is_full, at: Instant::now() }));
         });
         last.insert(receiver).clone()
@@ -96,9 +110,14 @@ async fn measure(fs: &Gfs) -> Health {
     }
 }
 
-async fn is_full(fs: &Gfs) -> bool {
-    let overview = tokio::time::timeout(TIMEOUT / 4, fs.admin().overview()).await;
-    matches!(overview, Ok(Ok(overview)) if overview.is_full())
+async fn recent_overview(fs: &Gfs) -> Option<ClusterOverview> {
+    tokio::time::timeout(TIMEOUT / 4, fs.admin().overview()).await.ok()?.ok()
+}
+
+/// Whether chunks can't be read because chunkservers are gone. One lost block is no reason to take a gateway out of service.
+fn lacks_servers(overview: &ClusterOverview) -> bool {
+    overview.chunks_unreadable.is_some_and(|chunks| chunks > 0)
+        && overview.chunkservers.iter().any(|server| !server.alive)
 }
 
 #[cfg(test)]
@@ -110,7 +129,7 @@ mod tests {
         let asked = |request: hyper::http::request::Builder| Health::asked_by(&request.body(()).unwrap());
         assert_eq!(asked(Request::get("/minio/health/live")), Some(Health::GatewayRuns));
         assert_eq!(asked(Request::head("/minio/health/ready?")), Some(Health::LeaderAnswers));
-        assert_eq!(asked(Request::get("/minio/health/cluster/read")), Some(Health::ChunkserverRuns));
+        assert_eq!(asked(Request::get("/minio/health/cluster/read")), Some(Health::ObjectsReadable));
         for other in [
             Request::put("/minio/health/live"),
             Request::get("/minio/health/lively"),

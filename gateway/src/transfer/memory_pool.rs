@@ -24,7 +24,7 @@ const _: () = assert!(UNIT as u64 * PERMIT_BYTES == UNIT_BYTES && PIECE_BYTES <=
 const WIDE: u32 = 10 * UNIT;
 const _: () = assert!(WIDE as usize == (WINDOW + 2) * UNIT as usize);
 /// The smallest pool: twice the memory of a stream with a full window.
-pub(crate) const MEMORY_BYTES_MIN: u64 = 2 * WIDE as u64 * PERMIT_BYTES;
+pub const MEMORY_BYTES_MIN: u64 = 2 * WIDE as u64 * PERMIT_BYTES;
 /// A client that needs longer than this for one unit is slow: its transfer gives up its window.
 pub(crate) const SLOW: Duration = Duration::from_millis(500);
 /// Permits of an upload with one unit in flight, and one that is being received.

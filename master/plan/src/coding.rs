@@ -8,7 +8,7 @@ use gfs_proto::fault;
 use gfs_proto::text::{count_of, show_rough_duration};
 
 /// A chunk below this part of the chunk size is not worth twice as many pieces at the masters.
-const SHORT_DIVISOR: u32 = 32;
+const SHORT_DIVISOR: u32 = 256;
 /// Writes change the modification time of their file within this time.
 const QUIET_MS: u64 = 2000;
 /// A chunk that a write has turned back rests this many times `after`, up to the next limit.
@@ -19,6 +19,8 @@ const REST_MAX: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplicatedChunk {
     pub length: u32,
+    /// `None` if the replicas take the space of their length.
+    pub space: Option<ReplicaSpace>,
     pub goal: u32,
     /// The chunk has not been written for this long.
     pub idle: Duration,
@@ -29,11 +31,22 @@ pub struct ReplicatedChunk {
     pub turned_back_ago: Option<Duration>,
 }
 
+/// The space of each replica of a chunk that has holes, or shares bytes with other chunks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReplicaSpace {
+    /// The bytes outside its holes.
+    pub data_bytes: u32,
+    /// The part of them that no other chunk needs.
+    pub own_bytes: u32,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Ends a lease that its writer no longer uses.
     Revoke,
     Code(Code),
+    /// Turns a chunk back, and gives it another code at once.
+    Recode(Code),
     TurnBack,
 }
 
@@ -41,6 +54,8 @@ pub enum Step {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Wait {
     TooShort,
+    Sparse,
+    SharesBytes,
     NoSaving { code: Code, goal: u32 },
     SaferAsReplicas { code: Code, goal: u32 },
     Recent { left: Duration },
@@ -65,7 +80,12 @@ pub fn are_replicas_safer(code: Code, goal: u32) -> bool {
 }
 
 /// Fails if a chunk stays replicated however cold it gets.
-pub fn check_worth_coding(layout: Layout, goal: u32, chunk_bytes: u32) -> Result<(), Wait> {
+pub fn check_worth_coding(
+    layout: Layout,
+    space: Option<ReplicaSpace>,
+    goal: u32,
+    chunk_bytes: u32,
+) -> Result<(), Wait> {
     let (code, length) = (layout.code(), layout.length());
     // Guard coded_less_safe: coding must not lower the number of servers that may fail.
     if are_replicas_safer(code, goal) {
@@ -77,8 +97,21 @@ pub fn check_worth_coding(layout: Layout, goal: u32, chunk_bytes: u32) -> Result
     if u32::from(code.shards()) >= goal * u32::from(code.data()) {
         return Err(Wait::NoSaving { code, goal });
     }
-    let saves_space = layout.stored_bytes() < u64::from(length) * u64::from(goal);
-    if saves_space && length >= chunk_bytes / SHORT_DIVISOR { Ok(()) } else { Err(Wait::TooShort) }
+    let is_worth = |data_bytes: u32, freed: u32| {
+        layout.stored_bytes_with_holes(data_bytes) < u64::from(freed) * u64::from(goal)
+            && data_bytes >= chunk_bytes / SHORT_DIVISOR
+    };
+    let ReplicaSpace { data_bytes, own_bytes } =
+        space.unwrap_or(ReplicaSpace { data_bytes: length, own_bytes: length });
+    if !is_worth(length, length) {
+        Err(Wait::TooShort)
+    } else if !is_worth(data_bytes, data_bytes) {
+        Err(Wait::Sparse)
+    } else if !is_worth(data_bytes, own_bytes) {
+        Err(Wait::SharesBytes)
+    } else {
+        Ok(())
+    }
 }
 
 impl ReplicatedChunk {
@@ -88,7 +121,7 @@ impl ReplicatedChunk {
         if self.lacks_replica {
             return Err(Wait::NeedsRepair);
         }
-        check_worth_coding(Layout::new(code, self.length), self.goal, chunk_bytes)?;
+        check_worth_coding(Layout::new(code, self.length), self.space, self.goal, chunk_bytes)?;
         let quiet = Duration::from_millis(fault::tunable_value("coding_quiet_ms", QUIET_MS));
         let cold_after = if self.is_leased { after.saturating_add(quiet) } else { after };
         if self.idle < cold_after {
@@ -109,6 +142,8 @@ impl Wait {
     pub fn name(&self) -> &'static str {
         match self {
             Self::TooShort => "too_short",
+            Self::Sparse => "sparse",
+            Self::SharesBytes => "shares_bytes",
             Self::NoSaving { .. } => "no_saving",
             Self::SaferAsReplicas { .. } => "safer_as_replicas",
             Self::Recent { .. } => "recent",
@@ -140,6 +175,10 @@ impl fmt::Display for Wait {
             |left: &Duration| show_rough_duration(left.saturating_add(Duration::from_millis(999)));
         match self {
             Self::TooShort => f.write_str("Too short to gain from coding."),
+            Self::Sparse => f.write_str("It consists mostly of holes, so shards would save no space."),
+            Self::SharesBytes => f.write_str(
+                "Its replicas share their bytes with a snapshot or a copy, so shards would save no space.",
+            ),
             Self::NoSaving { code, goal } => write!(f, "{code} takes no less space than replication={goal}."),
             Self::SaferAsReplicas { code, goal } => write!(
                 f,
@@ -167,7 +206,7 @@ impl fmt::Display for Wait {
             ),
             Self::OtherCode { has } => write!(
                 f,
-                "Coded as {has} already. To change that, set code=none until `gfs explain` shows replicas, and then the new code."
+                "It stays coded as {has}, because a snapshot or a copy in another directory asks for that."
             ),
             Self::Shared => f.write_str(
                 "Shared with a snapshot, a copy or an old version, so code=none leaves the shards.",
@@ -198,16 +237,24 @@ mod tests {
     fn cold() -> ReplicatedChunk {
         ReplicatedChunk { length: CHUNK, goal: 3, idle: HOUR, ..ReplicatedChunk::default() }
     }
+    fn with_space(data_bytes: u32, own_bytes: u32) -> ReplicatedChunk {
+        ReplicatedChunk { space: Some(ReplicaSpace { data_bytes, own_bytes }), ..cold() }
+    }
+
     fn step(chunk: ReplicatedChunk, code: &str, after: Duration) -> Result<Step, &'static str> {
         chunk.next_step(code.parse().unwrap(), after, CHUNK).map_err(|wait| wait.name())
     }
 
     #[test]
     fn only_cold_whole_and_long_chunks_are_coded() {
-        let shortest = ReplicatedChunk { length: CHUNK / 32, ..cold() };
+        let shortest = ReplicatedChunk { length: CHUNK / 256, ..cold() };
         assert_eq!(step(shortest, "4+2", HOUR), Ok(Step::Code("4+2".parse().unwrap())));
         for (chunk, reason) in [
-            (ReplicatedChunk { length: CHUNK / 32 - 1, ..cold() }, "too_short"),
+            (ReplicatedChunk { length: CHUNK / 256 - 1, ..cold() }, "too_short"),
+            (with_space(16 << 10, 16 << 10), "sparse"),
+            (with_space(CHUNK / 8, CHUNK / 8), "sparse"),
+            (with_space(CHUNK, 0), "shares_bytes"),
+            (with_space(CHUNK, CHUNK / 2), "shares_bytes"),
             (ReplicatedChunk { goal: 1, ..cold() }, "no_saving"),
             (ReplicatedChunk { idle: HOUR / 2, ..cold() }, "recent"),
             (ReplicatedChunk { is_changing: true, ..cold() }, "changing"),
@@ -226,8 +273,9 @@ mod tests {
 
     #[test]
     fn headers_count_against_the_saving() {
-        let check = |length| check_worth_coding(Layout::new("2+2".parse().unwrap(), length), 3, 1 << 20);
-        assert_eq!([check(256 << 10), check(512 << 10)], [Err(Wait::TooShort), Ok(())]);
+        let check =
+            |length| check_worth_coding(Layout::new("2+2".parse().unwrap(), length), None, 3, 1 << 20);
+        assert_eq!([check(64 << 10), check(128 << 10)], [Err(Wait::TooShort), Ok(())]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Limits how much each server copies: the bytes per second, and the number of copies at one time. Sending
-//! and receiving are counted separately, because networks carry both at once.
+//! The budget of each server for background work: the bytes per second, and how much may be under way at one time. Repair, drains,
+//! coding and rebalancing share it, in this order. Sending and receiving are counted separately, because networks carry both at
+//! once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,16 +10,18 @@ use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 
 /// Number of slots for copies in the whole cluster: at least this many, and `SLOTS_PER_SERVER` for each server.
-const SLOTS_MAX: usize = 256;
-const SLOTS_PER_SERVER: usize = 8;
+const SLOTS_MAX: usize = 1024;
+const SLOTS_PER_SERVER: usize = 32;
 /// Maximum number of copies in the whole cluster. Each needs a grant, and clients must get grants, too.
 const COPIES_MAX: usize = 3072;
 /// Number of slots for the copies that one server sends, and for those that it receives. There are many, because copies
 /// of small chunks mostly wait for syncs.
-const SLOTS_PER_SERVER_MAX: usize = 64;
-/// A copy of up to one block takes one slot: such replicas share their syncs. A larger one has a file of its own to
-/// sync, and takes this many.
-const LARGE_COPY_SLOTS: usize = 4;
+const SLOTS_PER_SERVER_MAX: usize = 256;
+/// A copy of up to one block takes one slot: such replicas share their syncs. A larger one has a file of its own to sync.
+const SMALL_COPY_SLOTS: usize = 2;
+const LARGE_COPY_SLOTS: usize = 16;
+/// The grants of replicas up to this size share their log entries.
+pub const SMALL_COPY_BYTES: u64 = 1 << 20;
 /// The window is the total size of the copies that one server may have under way; a single copy may be larger. It grows
 /// while copies end within `QUICK`, and halves after a slower one. So copies don't crowd each other and the clients out of a
 /// slow link or disk.
@@ -30,11 +33,30 @@ const QUICK: Duration = Duration::from_secs(5);
 /// otherwise the server would be idle until the next planning run.
 const AHEAD: Duration = Duration::from_millis(300);
 
+/// Less urgent work stays away from a server for this long after more urgent work, whose next copy may be about to begin.
+const RESERVED_FOR: Duration = Duration::from_millis(500);
+/// After coding or rebalancing was overdue, it rests this many times as long, up to the limit. That leaves a slow server to clients.
+const REST_FACTOR: u32 = 8;
+pub const REST_MAX: Duration = Duration::from_secs(20);
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Direction {
     Out,
     In,
 }
+
+/// What a copy is for, the most urgent first. A server begins no copy while it works on a more urgent one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Priority {
+    Repair,
+    /// Also other moves that make a chunk safer.
+    Drain,
+    Coding,
+    Rebalancing,
+}
+
+/// The bytes that one server sends or receives for a copy.
+pub type Transfer = (ServerId, Direction, u64);
 
 /// A planned copy: one server sends a replica to others.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -48,7 +70,13 @@ pub struct PlannedCopy {
 }
 
 pub fn slots_for(bytes: u64) -> usize {
-    if bytes <= BLOCK_BYTES.into() { 1 } else { LARGE_COPY_SLOTS }
+    if bytes <= BLOCK_BYTES.into() {
+        1
+    } else if bytes <= SMALL_COPY_BYTES {
+        SMALL_COPY_SLOTS
+    } else {
+        LARGE_COPY_SLOTS
+    }
 }
 
 impl PlannedCopy {
@@ -56,7 +84,7 @@ impl PlannedCopy {
         slots_for(self.bytes)
     }
 
-    fn bytes_by_server(&self) -> impl Iterator<Item = (ServerId, Direction, u64)> {
+    fn bytes_by_server(&self) -> impl Iterator<Item = Transfer> {
         let sent = self.bytes.saturating_mul(self.to.len() as u64);
         let received = self.bytes.saturating_mul(1 + self.also_from.len() as u64);
         let senders = (!self.to.is_empty()).then_some(&self.from).into_iter().chain(&self.also_from);
@@ -67,17 +95,18 @@ impl PlannedCopy {
 
 #[derive(Debug, Default)]
 pub struct CopyTraffic {
-    lanes: BTreeMap<(ServerId, Direction), ServerTraffic>,
-    /// They outlast the lanes, which end whenever their last copy does.
+    lanes: BTreeMap<(ServerId, Direction, Priority), Lane>,
     windows: BTreeMap<(ServerId, Direction), u64>,
     slots: usize,
     copies: usize,
     servers: usize,
 }
 
-/// The copies that one server sends, or those that it receives.
+/// The copies of one priority that a server sends, or those that it receives.
 #[derive(Debug, Default)]
-struct ServerTraffic {
+struct Lane {
+    /// Until when the last copy keeps less urgent ones away.
+    reserved_until: Moment,
     /// When the bytes of all copies begun so far will have been transferred, at the allowed rate.
     busy_until: Moment,
     slots: usize,
@@ -98,47 +127,107 @@ impl CopyTraffic {
     }
 
     /// Whether a server may begin another copy in this direction.
-    pub fn can_start_copy(&self, server: ServerId, direction: Direction, now: Moment) -> bool {
-        self.lanes.get(&(server, direction)).is_none_or(|lane| {
-            let window = self.windows.get(&(server, direction)).unwrap_or(&WINDOW_FIRST);
-            let is_full = lane.slots >= SLOTS_PER_SERVER_MAX || lane.bytes >= *window;
-            !is_full && lane.busy_until.since(now) < AHEAD
+    pub fn can_start_copy(
+        &self,
+        server: ServerId,
+        direction: Direction,
+        priority: Priority,
+        now: Moment,
+    ) -> bool {
+        let window = self.windows.get(&(server, direction)).unwrap_or(&WINDOW_FIRST);
+        let mut lanes =
+            self.lanes.range((server, direction, Priority::Repair)..=(server, direction, priority));
+        lanes.all(|((_, _, other), lane)| {
+            let has_room = match *other == priority {
+                true => lane.slots < SLOTS_PER_SERVER_MAX && lane.bytes < *window,
+                false => lane.slots == 0 && lane.reserved_until <= now,
+            };
+            has_room && lane.busy_until.since(now) < AHEAD
         })
     }
 
     /// Records the start of a copy: its servers count as busy for as long as its bytes take at `bytes_per_second`.
-    pub fn start_copy(&mut self, copy: &PlannedCopy, bytes_per_second: u64, now: Moment) {
+    pub fn start_copy(&mut self, copy: &PlannedCopy, priority: Priority, bytes_per_second: u64, now: Moment) {
         self.slots += copy.slots();
         self.copies += 1;
-        for (server, direction, bytes) in copy.bytes_by_server() {
-            let lane = self.lanes.entry((server, direction)).or_default();
-            lane.slots += copy.slots();
+        self.start(copy.bytes_by_server(), Share { priority, slots: copy.slots() }, bytes_per_second, now);
+    }
+
+    pub fn finish_copy(&mut self, copy: &PlannedCopy, priority: Priority, ended: Ended) {
+        self.slots = self.slots.saturating_sub(copy.slots());
+        self.copies = self.copies.saturating_sub(1);
+        self.finish(copy.bytes_by_server(), Share { priority, slots: copy.slots() }, ended);
+    }
+
+    pub(crate) fn start(
+        &mut self,
+        transfers: impl Iterator<Item = Transfer>,
+        Share { priority, slots }: Share,
+        bytes_per_second: u64,
+        now: Moment,
+    ) {
+        for (server, direction, bytes) in transfers {
+            let lane = self.lanes.entry((server, direction, priority)).or_default();
+            lane.slots += slots;
             lane.bytes = lane.bytes.saturating_add(bytes);
-            let micros = u128::from(bytes) * 1_000_000 / u128::from(bytes_per_second.max(1));
-            let takes = Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX));
-            lane.busy_until = lane.busy_until.max(now).plus(takes);
+            lane.busy_until = lane.busy_until.max(now).plus(time_for(bytes, bytes_per_second));
         }
     }
 
-    pub fn finish_copy(&mut self, copy: &PlannedCopy, began: Moment, now: Moment) {
-        self.slots = self.slots.saturating_sub(copy.slots());
-        self.copies = self.copies.saturating_sub(1);
-        for (server, direction, bytes) in copy.bytes_by_server() {
-            let Some(lane) = self.lanes.get_mut(&(server, direction)) else { continue };
+    pub(crate) fn finish(
+        &mut self,
+        transfers: impl Iterator<Item = Transfer>,
+        Share { priority, slots }: Share,
+        Ended { due, now, has_failed }: Ended,
+    ) {
+        for (server, direction, bytes) in transfers {
+            let Some(lane) = self.lanes.get_mut(&(server, direction, priority)) else { continue };
             let window = self.windows.entry((server, direction)).or_insert(WINDOW_FIRST);
-            if now.since(began) > QUICK {
+            if now > due {
                 *window = (*window / 2).max(WINDOW_MIN);
+                if priority >= Priority::Coding {
+                    let rest = now.since(due).saturating_mul(REST_FACTOR).min(REST_MAX);
+                    lane.busy_until = lane.busy_until.max(now.plus(rest));
+                }
             } else if lane.bytes >= *window {
                 // Only a full window shows that the server can take more.
                 *window = window.saturating_add(bytes).min(WINDOW_MAX);
             }
-            lane.slots = lane.slots.saturating_sub(copy.slots());
+            lane.slots = lane.slots.saturating_sub(slots);
             lane.bytes = lane.bytes.saturating_sub(bytes);
-            if lane.slots == 0 && lane.busy_until <= now {
-                self.lanes.remove(&(server, direction));
+            // Repairs that keep failing must not keep all other work away.
+            if !has_failed {
+                lane.reserved_until = now.plus(RESERVED_FOR);
             }
         }
     }
+}
+
+/// What a copy takes of each of its servers, beside bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Share {
+    pub(crate) priority: Priority,
+    pub(crate) slots: usize,
+}
+
+/// How a copy has ended.
+#[derive(Clone, Copy, Debug)]
+pub struct Ended {
+    /// When it should have ended at the latest.
+    pub due: Moment,
+    pub now: Moment,
+    pub has_failed: bool,
+}
+
+impl Ended {
+    pub fn of_copy(began: Moment, now: Moment, has_failed: bool) -> Self {
+        Self { due: began.plus(QUICK), now, has_failed }
+    }
+}
+
+pub(crate) fn time_for(bytes: u64, bytes_per_second: u64) -> Duration {
+    let micros = u128::from(bytes) * 1_000_000 / u128::from(bytes_per_second.max(1));
+    Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
@@ -167,15 +256,15 @@ mod tests {
         for step in 0..600 {
             let now = Moment::from_start(Duration::from_millis(100 * step));
             for (began, copy) in running.extract_if(.., |(began, _)| began.plus(takes) <= now) {
-                traffic.finish_copy(&copy, began, now);
+                traffic.finish_copy(&copy, Priority::Repair, Ended::of_copy(began, now, false));
             }
             // Each copy has another sender, so only the limits of the receiver matter.
             for from in 10.. {
-                if !traffic.can_start_copy(server(2), Direction::In, now) {
+                if !traffic.can_start_copy(server(2), Direction::In, Priority::Repair, now) {
                     break;
                 }
                 let next = copy(from, &[2], bytes);
-                traffic.start_copy(&next, rate, now);
+                traffic.start_copy(&next, Priority::Repair, rate, now);
                 sent += bytes;
                 running.push((now, next));
             }
@@ -200,7 +289,7 @@ mod tests {
         assert_eq!(copies(64 * MIB, 10), 6);
         assert_eq!(copies(1 << 30, 10), 6);
         assert_eq!(copies(MIB, 10), 8 + 5);
-        assert_eq!(copies(1, 10), 64 * 6);
+        assert_eq!(copies(1, 10), 256 * 6);
     }
 
     #[test]
@@ -213,19 +302,25 @@ mod tests {
     #[test]
     fn bytes_sent_count_once_per_receiver() {
         let (mut traffic, now) = (CopyTraffic::default(), Moment::default());
-        traffic.start_copy(&copy(1, &[2, 3], MIB), MIB, now);
+        traffic.start_copy(&copy(1, &[2, 3], MIB), Priority::Repair, MIB, now);
         let second = |seconds| Moment::from_start(Duration::from_secs(seconds));
         let free = |traffic: &CopyTraffic, direction| {
             [(1, Direction::Out), (2, Direction::In)]
-                .map(|(raw, own)| traffic.can_start_copy(server(raw), own, direction))
+                .map(|(raw, own)| traffic.can_start_copy(server(raw), own, Priority::Repair, direction))
         };
         assert_eq!(
             [free(&traffic, now), free(&traffic, second(1)), free(&traffic, second(2))],
             [[false, false], [false, true], [true, true]]
         );
-        assert!(traffic.can_start_copy(server(1), Direction::In, now), "server 1 may receive while it sends");
-        traffic.finish_copy(&copy(1, &[2, 3], MIB), now, second(2));
-        assert!(traffic.lanes.is_empty() && traffic.free_slots() == SLOTS_MAX);
+        assert!(
+            traffic.can_start_copy(server(1), Direction::In, Priority::Repair, now),
+            "server 1 may receive while it sends"
+        );
+        traffic.finish_copy(&copy(1, &[2, 3], MIB), Priority::Repair, Ended::of_copy(now, second(2), false));
+        assert!(
+            traffic.lanes.values().all(|lane| lane.slots == 0 && lane.bytes == 0)
+                && traffic.free_slots() == SLOTS_MAX
+        );
     }
 
     #[test]
@@ -238,8 +333,25 @@ mod tests {
     #[test]
     fn removing_a_replica_takes_up_no_bandwidth() {
         let mut traffic = CopyTraffic::default();
-        traffic.start_copy(&copy(1, &[], MIB), 1, Moment::default());
-        assert!(traffic.can_start_copy(server(1), Direction::Out, Moment::default()));
-        assert_eq!(traffic.free_slots(), SLOTS_MAX - LARGE_COPY_SLOTS);
+        traffic.start_copy(&copy(1, &[], MIB), Priority::Repair, 1, Moment::default());
+        assert!(traffic.can_start_copy(server(1), Direction::Out, Priority::Repair, Moment::default()));
+        assert_eq!(traffic.free_slots(), SLOTS_MAX - SMALL_COPY_SLOTS);
+    }
+
+    #[test]
+    fn only_more_urgent_work_keeps_a_copy_waiting() {
+        let all = [Priority::Repair, Priority::Drain, Priority::Coding, Priority::Rebalancing];
+        let (large, began) = (copy(1, &[2], 64 * MIB), Moment::default());
+        for (running, has_failed) in all.into_iter().flat_map(|running| [(running, false), (running, true)]) {
+            let mut traffic = CopyTraffic::default();
+            let open = |traffic: &CopyTraffic, now| {
+                all.map(|it| traffic.can_start_copy(server(2), Direction::In, it, now))
+            };
+            traffic.start_copy(&large, running, u64::MAX, began);
+            assert_eq!(open(&traffic, began), all.map(|it| it < running));
+            traffic.finish_copy(&large, running, Ended::of_copy(began, began, has_failed));
+            assert_eq!(open(&traffic, began), all.map(|it| it <= running || has_failed));
+            assert_eq!(open(&traffic, began.plus(RESERVED_FOR)), [true; 4]);
+        }
     }
 }

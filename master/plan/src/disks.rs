@@ -3,7 +3,7 @@
 use gfs_proto::pb::DiskReport;
 
 /// Whether a disk works and is not being emptied. Only such a disk can be full.
-pub(crate) fn is_in_service(disk: &DiskReport) -> bool {
+pub fn is_in_service(disk: &DiskReport) -> bool {
     disk.failure.is_empty() && disk.health.as_ref().is_none_or(|health| !health.failing && !health.draining)
 }
 

@@ -12,6 +12,7 @@ pub mod grant_members;
 pub mod health;
 pub mod health_checks;
 pub mod later_chunks;
+pub mod machines;
 pub mod margin;
 pub mod placement;
 pub mod rebalance;

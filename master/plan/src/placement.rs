@@ -16,6 +16,9 @@ const RECENT_WEIGHT: u64 = 8;
 /// Added to the average number of recently placed replicas, so that the first few replicas weigh little.
 const RECENT_FLOOR: u64 = 4;
 
+/// What a nearly full server keeps free beside a repaired replica. Its reports are a little old, and lengths are rounded.
+const SPARE_BYTES: u64 = 1 << 20;
+
 /// A live server that may take a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Candidate {
@@ -40,6 +43,11 @@ impl Candidate {
     pub fn required_free_bytes(chunk_bytes: u32) -> u64 {
         ROOM_CHUNKS * u64::from(chunk_bytes)
     }
+    /// The chunk size to ask for, if a server needs room only for one replica of this size that no client writes.
+    pub fn chunk_bytes_for(replica_bytes: u32) -> u32 {
+        u32::try_from((u64::from(replica_bytes) + SPARE_BYTES).div_ceil(ROOM_CHUNKS)).unwrap_or(u32::MAX)
+    }
+
     pub fn has_room(&self, chunk_bytes: u32) -> bool {
         self.free_bytes >= Self::required_free_bytes(chunk_bytes)
     }

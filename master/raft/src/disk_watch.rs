@@ -104,7 +104,9 @@ impl DiskWatch {
                 }
                 (true, true) | (false, false) => {}
             }
-            if tick % PROBE_TICKS == 0 && probe.current().is_none() {
+            // A lone master has nobody to hand over to, and its idle disk should be able to sleep.
+            let has_peers = || list_members(&self.members.metrics()).len() > 1;
+            if tick % PROBE_TICKS == 0 && probe.current().is_none() && has_peers() {
                 self.start_probe(&probe);
             }
         }

@@ -32,8 +32,7 @@ impl Server {
         if self.denied.len() <= self.kept || self.deletions_failing_since.is_some() {
             return 0;
         }
-        let garbage = self.denied.iter().take(GARBAGE_COUNTED_MAX);
-        garbage.filter_map(|handle| self.replicas.get(*handle)).map(|replica| u64::from(replica.length)).sum()
+        self.denied_bytes(GARBAGE_COUNTED_MAX)
     }
 
     /// Whether a server that takes no replicas now may soon do so, without the help of an operator.

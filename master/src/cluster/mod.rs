@@ -10,6 +10,7 @@ mod denied;
 mod drain;
 mod duplicate_servers;
 mod fence;
+mod footprints;
 mod freezing_servers;
 mod full_servers;
 mod handle_map;

@@ -10,6 +10,7 @@ use gfs_proto::time::Moment;
 use gfs_state::Chunk;
 
 use super::SILENCE;
+use super::footprints::Footprints;
 use super::handle_map::{Packable, PackedSet};
 use super::piece_map::PieceMap;
 use super::reachability::Reachability;
@@ -141,6 +142,8 @@ pub(crate) struct Report {
     pub(crate) replicas: Vec<(ChunkHandle, ReportedReplica)>,
     /// The bad blocks of the damaged replicas in `replicas`.
     pub(crate) bad_blocks: Vec<(ChunkHandle, BadBlocks)>,
+    /// The footprints of those `replicas` that have one.
+    pub(crate) footprints: BTreeMap<ChunkHandle, pb::Footprint>,
     /// Replicas that the server no longer has.
     pub(crate) removed: Vec<ChunkHandle>,
     /// Whether the server had no further changes when it made this batch in this epoch.
@@ -191,6 +194,7 @@ pub(crate) struct Server {
     /// The replicas and shards that the server holds, as far as this master knows. Here and in the following fields, a shard
     /// has the handle under which it is stored.
     pub(crate) replicas: PieceMap,
+    pub(crate) footprints: Footprints,
     replica_bytes: u64,
     /// The bad blocks of its damaged replicas.
     pub(super) bad_blocks: BTreeMap<ChunkHandle, BadBlocks>,
@@ -320,7 +324,7 @@ impl Server {
         self.reports.last_sequence
     }
 
-    /// Total bytes of the server's replicas and shards, as reported.
+    /// The space of the server's replicas and shards, as reported. Holes don't count, and shared bytes count once.
     pub(crate) fn replica_bytes(&self) -> u64 {
         self.replica_bytes
     }
@@ -333,14 +337,25 @@ impl Server {
         let (kind, number) = replica.split();
         let replica = ReportedReplica::join(kind, number);
         let before = self.replicas.insert(handle, replica);
-        let bytes_before = before.map_or(0, |before| before.length);
+        let bytes =
+            |replica: ReportedReplica| u64::from(self.footprints.stored_bytes(handle, replica.length));
         self.replica_bytes =
-            self.replica_bytes.saturating_add(replica.length.into()).saturating_sub(bytes_before.into());
+            self.replica_bytes.saturating_add(bytes(replica)).saturating_sub(before.map_or(0, bytes));
         before != Some(replica) || replica.damaged
     }
+    fn set_footprint(&mut self, handle: ChunkHandle, footprint: Option<pb::Footprint>) {
+        if footprint.is_some() || self.footprints.has(handle) {
+            self.replica_bytes = self.replica_bytes.saturating_sub(self.stored_bytes_of(handle).into());
+            self.footprints.set(handle, footprint);
+            self.replica_bytes = self.replica_bytes.saturating_add(self.stored_bytes_of(handle).into());
+        }
+    }
+
     pub(super) fn drop_replica(&mut self, handle: ChunkHandle) {
-        let before = self.replicas.remove(handle).map_or(0, |before| before.length);
+        let before =
+            self.replicas.remove(handle).map_or(0, |it| self.footprints.stored_bytes(handle, it.length));
         self.replica_bytes = self.replica_bytes.saturating_sub(before.into());
+        self.footprints.set(handle, None);
         self.forget_denial(handle);
         self.bad_blocks.remove(&handle);
     }
@@ -382,6 +397,7 @@ impl Server {
         }
         for (handle, replica) in &report.replicas {
             let is_news = self.record_replica(*handle, *replica);
+            self.set_footprint(*handle, report.footprints.get(handle).copied());
             if report.full.is_none() || (is_news && !self.is_unexamined) {
                 examine(*handle);
             }

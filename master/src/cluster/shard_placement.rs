@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use gfs_plan::coding_pace::RATE_DIVISOR;
+use gfs_plan::disks;
 use gfs_plan::placement::Candidate;
 use gfs_plan::shard_placement::{Unplaceable, best_spread, pick_for_shards};
-use gfs_proto::coding::Code;
+use gfs_proto::coding::{Code, Layout};
 use gfs_proto::id::ServerId;
+use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 use gfs_state::Chunk;
 
@@ -13,6 +16,9 @@ use super::{Cluster, NewReplicas};
 
 /// Neighbours for each shard, in one search after the other. A search is widened if its racks are too uneven.
 const NEIGHBOURS_PER_SHARD: [u32; 3] = [1, 4, 32];
+
+/// Space is short on a server if less than this part of it is free.
+const SHORT_SPACE_PARTS: u64 = 10;
 
 impl Cluster {
     pub(crate) fn set_knows_shards(&mut self, id: ServerId, knows_shards: bool) {
@@ -68,13 +74,41 @@ impl Cluster {
         is_busy: &dyn Fn(ServerId) -> bool,
         now: Moment,
     ) -> Result<Vec<ServerId>, Unplaceable> {
-        let mut candidates = self.shard_candidates(chunk, code, chunk_bytes, now);
-        candidates.iter_mut().for_each(|candidate| candidate.busy = is_busy(candidate.server));
         let used: BTreeSet<&str> = chunk.members.iter().map(|server| self.rack_of(*server)).collect();
         // Replicas that are in too few racks would be moved.
         let replica_racks = u32::try_from(used.len().max(self.racks)).unwrap_or(u32::MAX).min(chunk.goal);
         let wanted = replica_racks.saturating_sub(1).min(racks.unwrap_or(u32::MAX));
-        pick_for_shards(&candidates, code, &chunk.members, wanted, chunk.handle.raw())
+        let pick = |mut candidates: Vec<Candidate>| {
+            candidates.iter_mut().for_each(|candidate| candidate.busy = is_busy(candidate.server));
+            pick_for_shards(&candidates, code, &chunk.members, wanted, chunk.handle.raw())
+        };
+        match pick(self.shard_candidates(chunk, code, chunk_bytes, now)) {
+            // Servers that are too full for clients can still take a shard. Otherwise a full cluster would never be coded.
+            Err(Unplaceable::TooFewServers { .. } | Unplaceable::FewerRacks { .. }) => {
+                let needed =
+                    u64::from(Layout::new(code, self.chunk_length(chunk)).shard_bytes() + BLOCK_BYTES);
+                let mut candidates = self.shard_candidates(chunk, code, 0, now);
+                candidates.retain(|it| self.coding_room_of(it.server) >= needed);
+                pick(candidates)
+            }
+            picked => picked,
+        }
+    }
+
+    fn coding_room_of(&self, server: ServerId) -> u64 {
+        let Some(space) = self.servers.get(&server).map(|server| &server.space) else { return 0 };
+        let disks = space.disks.iter().filter(|disk| disks::is_in_service(disk));
+        disks.map(|disk| disk.coding_room_bytes).fold(space.free_bytes, u64::max)
+    }
+
+    /// How fast each server may write the shards of a chunk: at the whole repair rate if one of its servers is nearly full.
+    pub(crate) fn coding_rate(&self, chunk: &Chunk, repair_rate: u64, chunk_bytes: u32) -> u64 {
+        let mut spaces = chunk.members.iter().filter_map(|id| Some(&self.servers.get(id)?.space));
+        let is_short = spaces.any(|space| {
+            space.free_bytes
+                < (space.total_bytes / SHORT_SPACE_PARTS).max(2 * Candidate::required_free_bytes(chunk_bytes))
+        });
+        if is_short { repair_rate } else { repair_rate.div_ceil(RATE_DIVISOR) }
     }
 
     pub(crate) fn rack_of(&self, server: ServerId) -> &str {

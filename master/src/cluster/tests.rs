@@ -69,6 +69,7 @@ fn report(
         full: full.map(|(first, last)| ReportPart { first, last }),
         replicas: replicas.iter().map(|(raw, held)| (handle(*raw), *held)).collect(),
         bad_blocks: Vec::new(),
+        footprints: Default::default(),
         removed: removed.iter().copied().map(handle).collect(),
     }
 }

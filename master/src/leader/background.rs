@@ -35,6 +35,8 @@ use super::repair::repairer::Repairer;
 use super::repair::restored_replicas::start_grants_for_restored;
 use super::self_check::rounds::{Rounds, SELF_CHECK_PERIOD};
 use super::shared::interfaces::{Log, SoftState};
+use super::surveys::machines::MachineSurvey;
+use super::surveys::space::SpaceSurvey;
 use super::task_health::TaskHealth;
 use crate::cluster::lease_cursor::{LeaseCursor, LeaseKey};
 use crate::cluster::{DeletionBacklog, Reign};
@@ -73,6 +75,8 @@ const GOAL_ROUNDS_MAX: usize = 16;
 const LOST_PERIOD: Duration = Duration::from_secs(3);
 /// How often the leader measures the next batch of trash entries. The total tells operators the size of the trash.
 const TRASH_PERIOD: Duration = Duration::from_secs(1);
+/// How often the passes over all files and chunks take a step.
+const SURVEY_PERIOD: Duration = Duration::from_millis(50);
 /// How often expired trash and sessions are looked for, and how many one command removes.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 const EXPIRY_BATCH: u32 = 1000;
@@ -106,6 +110,8 @@ pub(crate) struct Duties {
     positions: Mutex<SearchPositions>,
     pub(super) compared: Mutex<ChunkHandle>,
     pub(super) trash: TrashSize,
+    pub(crate) space: SpaceSurvey,
+    pub(crate) machines: MachineSurvey,
     pub(crate) health: TaskHealth,
     pub(crate) rounds: Rounds,
 }
@@ -126,6 +132,7 @@ struct HeartbeatRequests {
 
 impl Duties {
     pub(super) fn new(parts: Arc<LeaderParts>) -> Arc<Self> {
+        let repairer = Repairer::new(parts.context.clone(), parts.grants.clone());
         Arc::new(Self {
             log: parts.context.log.clone(),
             soft: parts.context.soft.clone(),
@@ -133,8 +140,8 @@ impl Duties {
             health: TaskHealth::new(parts.context.clock.clone()),
             sweeper: Sweeper::new(parts.clone()),
             rounds: Rounds::new(parts.context.clock.clone()),
-            coder: Coder::new(parts.context.clone(), parts.grants.clone()),
-            repairer: Repairer::new(parts.context.clone(), parts.grants.clone()),
+            coder: Coder::new(repairer.clone()),
+            repairer,
             parts,
             abandoned: AbandonedFiles::default(),
             ended_holders: EndedHolders::default(),
@@ -143,12 +150,19 @@ impl Duties {
             positions: Mutex::default(),
             compared: Mutex::default(),
             trash: TrashSize::default(),
+            space: SpaceSurvey::default(),
+            machines: MachineSurvey::default(),
         })
     }
 
     /// Total length of the files in the trash; `None` until the leader has added them up.
     pub(crate) fn trash_bytes(&self) -> Option<u64> {
         self.trash.bytes()
+    }
+
+    /// Returns whether the pass needs more steps.
+    pub(crate) fn advance_space_survey(&self) -> Result<bool> {
+        self.space.advance(&self.parts.context)
     }
 
     /// How unevenly the chunkservers are filled; `None` if the difference is small.
@@ -209,6 +223,7 @@ impl Duties {
             ticking!("repair", REPAIR_PERIOD, duties.repairer.start_repairs_as_others_end(reign).await),
             ticking!("coding", CODING_PERIOD, duties.coder.search_and_start_conversions(reign).await),
             ticking!("sweep", SWEEP_PERIOD, duties.sweeper.sweep_garbage(node, reign).await),
+            duties.sweeper.sweep_on_request(node, reign),
             ticking!("self-check", SELF_CHECK_PERIOD, duties.rounds.compare_if_due(node, reign).await),
             ticking!("build", BUILD_PERIOD, parts.snapshots.continue_large_snapshot(reign).await),
             ticking!("expiry", EXPIRY_PERIOD, duties.expire_trash_sessions_and_plans().await),
@@ -221,6 +236,10 @@ impl Duties {
             ticking!("restore", FILES_PERIOD, finish_restore(&parts.context, reign).await),
             ticking!("former", FORMER_MASTERS_PERIOD, stop_former_masters(&parts.context, node).await),
             ticking!("trash", TRASH_PERIOD, duties.trash.add_up_next_page(&parts.context)),
+            ticking!("surveys", SURVEY_PERIOD, {
+                duties.advance_space_survey()?;
+                duties.machines.advance(&parts.context)
+            }),
             ticking!("files", FILES_PERIOD, duties.advance_file_updates().await),
             ticking!("drafts", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
             ticking!("abandoned", ABANDONED_PERIOD, duties.abandoned.remove_next(parts, reign).await),
@@ -243,6 +262,8 @@ impl Duties {
         self.health.begin_reign();
         self.parts.snapshots.begin_reign();
         self.trash.forget();
+        self.space.forget();
+        self.machines.forget();
         self.rounds.begin_reign();
         self.parts.lengths.begin_reign();
     }

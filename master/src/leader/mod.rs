@@ -15,6 +15,7 @@ mod parts;
 pub(crate) mod repair;
 pub(crate) mod self_check;
 pub(crate) mod shared;
+pub(crate) mod surveys;
 mod task_health;
 
 use std::sync::Arc;

@@ -35,6 +35,7 @@ fn purpose_of(task: &str) -> &'static str {
         "restore" => "completes the files after a restore",
         "former" => "stops the masters from before a restore",
         "trash" => "adds up the size of the trash",
+        "surveys" => "adds up the used space, and finds the machines that files depend on",
         "files" => "applies changes of replication",
         "drafts" => "gives up small files that were not finished",
         "abandoned" => "removes abandoned uploads",

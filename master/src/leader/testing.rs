@@ -218,6 +218,7 @@ impl Stage {
             full: Some(part),
             replicas: Vec::new(),
             bad_blocks: Vec::new(),
+            footprints: Default::default(),
             removed: Vec::new(),
         };
         self.soft.with(|cluster, view, now| assert!(cluster.add_report(server, &report, view, now)));
@@ -358,6 +359,7 @@ impl Stage {
             full: None,
             replicas,
             bad_blocks: Vec::new(),
+            footprints: Default::default(),
             removed,
         };
         let server = ServerId::from_raw(raw);

@@ -2,7 +2,6 @@
 //!
 //! May use: nothing beside it.
 
-pub(crate) mod cache_size;
 pub(crate) mod config;
 pub(crate) mod existing_cluster;
 pub(crate) mod scale;

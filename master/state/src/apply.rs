@@ -343,6 +343,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         Command::ConfirmRevocation { handle, version, sources, length } => {
             lease::confirm_revocation(change, *handle, *version, sources, *length)
         }
+        Command::GrantSteps { steps } => lease::take_steps(change, steps),
         Command::Hold { file, client } => held_files::hold_file(change, *file, *client),
         Command::Release { file, client } => held_files::release_file(change, *file, *client),
         Command::Fill { limit } => version_upgrade::add_old_entries_to_sums(change, *limit),

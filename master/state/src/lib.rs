@@ -38,7 +38,7 @@ pub use schema::address::Address;
 pub use schema::attributes::{Attributes, Changes, Condition, Sums};
 pub use schema::codec::{DecodeError, Framed};
 pub use schema::command::{
-    AttributeChange, Command, KindFilter, Proposal, SmallFile, TruncatedCopy, WriteReport,
+    AttributeChange, Command, GrantStep, KindFilter, Proposal, SmallFile, TruncatedCopy, WriteReport,
 };
 pub use schema::format::{
     AcceptedReplica, Chunk, CopyOrigin, Counters, DataDirectory, DraftRange, Entry, EntryKind, Lease, Master,

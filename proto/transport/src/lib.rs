@@ -15,7 +15,7 @@ pub mod trace;
 
 /// Functions that send a request have this attribute, and so have those that run a server, and services.
 pub use gfs_macros::boxed;
-pub use system::{files, page_cache, random, task, work};
+pub use system::{files, memory, page_cache, random, task, work};
 
 /// A process's access to the outside world. Tests and the simulation replace it.
 ///

@@ -5,6 +5,7 @@
 //! removes one of the two (see `directories/open.rs`).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use gfs_proto::blocks::BadBlocks;
@@ -15,6 +16,7 @@ use crate::store::Store;
 use crate::store::disk::chunk::{Chunk, State};
 use crate::store::disk::free_space::INODES_RESERVED;
 use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
+use crate::store::files::Open;
 use crate::store::formats::records::Meta;
 use crate::store::replicas::replacement::Replacement;
 use crate::store::replicas::{life_cycle, read};
@@ -23,6 +25,8 @@ use crate::store::types::error::{Error, Result};
 
 /// Bytes copied at a time.
 const PIECE_BYTES: u32 = 1 << 20;
+/// Maximum number of shared files that a disk remembers while it is emptied.
+const MOVING_FILES_MAX: usize = 100_000;
 /// Disks count as equally full if their free fractions differ by less than 1 / `EVEN_PARTS`.
 const EVEN_PARTS: u64 = 10;
 
@@ -80,8 +84,8 @@ pub(crate) fn copy_to_disk(
         state.meta.clone()
     };
     let length = meta.content.length;
-    store.raise_format_if_shard(to, chunk.handle)?;
-    let copy = Replacement::create(to, chunk.handle, length)?;
+    let (to, copy) = begin_copy(store, from, to, chunk.handle, &meta)?;
+    let to = &to;
     let piece_bytes = if bad.is_empty() { PIECE_BYTES } else { BLOCK_BYTES };
     let mut relocation = Relocation {
         from: from.clone(),
@@ -106,6 +110,35 @@ pub(crate) fn copy_to_disk(
     }
     relocation.copy.sync(to)?;
     Ok(Some(relocation))
+}
+
+/// Chooses the storage of a copy. The replicas of a shared file go to one disk, and share a file there, too.
+fn begin_copy(
+    store: &Store,
+    from: &Arc<Disk>,
+    to: &Arc<Disk>,
+    handle: ChunkHandle,
+    meta: &Meta,
+) -> Result<(Arc<Disk>, Replacement)> {
+    let length = meta.content.length;
+    let may_share = meta.packed.is_none() && from.shared_files.may_exist.load(Ordering::SeqCst);
+    let file = may_share.then(|| from.files.open(&from.path_of(handle, meta.generation), Open::Existing));
+    let names =
+        file.and_then(|file| file.and_then(|file| Ok((file.inode_number()?, file.link_count()?))).ok());
+    let mut relative = None;
+    if let Some((inode, links)) = names {
+        let mut moved = from.shared_files.moved.lock();
+        let earlier = moved.remove(&inode).filter(|(_, earlier)| !from.has_chunk(*earlier));
+        relative = earlier.map(|(_, earlier)| earlier);
+        if links > 1 && moved.len() < MOVING_FILES_MAX {
+            moved.insert(inode, earlier.unwrap_or_default().max((length, handle)));
+        }
+    }
+    if let Some((disk, _, file)) = store.share_file_of_relative(handle, relative.as_slice(), None)? {
+        return Ok((disk, Replacement::File(file)));
+    }
+    store.raise_format_if_shard(to, handle)?;
+    Ok((to.clone(), Replacement::create(to, handle, length)?))
 }
 
 fn read_unverified(disk: &Disk, chunk: &Chunk, offset: u32, length: u32) -> Result<Bytes> {

@@ -21,12 +21,12 @@ use crate::store::types::error::Result;
 
 /// The work of one step. Each chunk costs a block more than its bytes, for the seek.
 const STEP_COST: u64 = (PIECE_BLOCKS * BLOCK_BYTES) as u64;
-/// The lowest rates, in bytes per second. Small disks are verified far more often than the period demands.
+/// The lowest rates during a pass, in bytes per second.
 const IDLE_RATE: u64 = 4 << 20;
 const IN_USE_RATE: u64 = 1 << 20;
 /// A disk counts as in use for this long after a client's call.
 const IN_USE: Duration = Duration::from_secs(1);
-/// The pause between two passes, and the longest one between two steps.
+/// The longest pause between two steps.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How often the rest of a pass is measured again, because replicas come and go.
 const MEASURE_PERIOD: Duration = Duration::from_secs(60);
@@ -55,6 +55,9 @@ fn cost_of(bytes: u64, chunks: u64) -> u64 {
 /// Does one step. Returns the time from its start until the next one.
 pub(crate) fn step(disk: &Disk, now: UnixMs, period: Duration) -> Result<Duration> {
     measure_if_due(disk, now);
+    if is_resting(&disk.health.state.lock(), now, period) {
+        return Ok(PAUSE_MAX.min(period / 10));
+    }
     let mut report = ScrubReport::default();
     let has_ended = scrub(disk, STEP_COST, now, &mut report)?;
     if has_ended {
@@ -66,6 +69,14 @@ pub(crate) fn step(disk: &Disk, now: UnixMs, period: Duration) -> Result<Duratio
     }
     let micros = report.cost().saturating_mul(1_000_000) / rate(&state, now, period);
     Ok(Duration::from_micros(micros).min(PAUSE_MAX))
+}
+
+/// Whether the next pass can still wait. A small disk is read in a short time, and then left alone for most of the period.
+fn is_resting(HealthState { record, pass, .. }: &HealthState, now: UnixMs, period: Duration) -> bool {
+    let ScrubPosition { handle, offset, began_at, last_ended_at, is_requested, .. } = record.scrub;
+    let is_between_passes = last_ended_at.raw() > 0 && handle.raw() == 0 && offset == 0 && !is_requested;
+    let takes = Duration::from_secs(pass.cost_of_all / IDLE_RATE).max(period / 10);
+    is_between_passes && now.since(began_at).saturating_add(takes) < period / 5 * 4
 }
 
 /// In bytes of cost per second. A pass is to end after four fifths of the period, which leaves room for outages. If it
@@ -228,6 +239,17 @@ mod tests {
             let day = last_day(terabytes * 1_000_000_000_000, days_down);
             assert!((23..=28).contains(&day), "{terabytes} TB, {days_down} days down: day {day}");
         }
+    }
+
+    #[test]
+    fn a_small_disk_rests_for_most_of_the_period() {
+        let first_day = |gigabytes: u64| {
+            let (mut state, ended) = (HealthState::default(), UnixMs::from_raw(1));
+            (state.record.scrub.last_ended_at, state.record.scrub.began_at) = (ended, ended);
+            state.pass.cost_of_all = gigabytes << 30;
+            (0..30).find(|day| !is_resting(&state, ended.plus(DAY * *day), 30 * DAY))
+        };
+        assert_eq!([1, 4000, 20_000].map(first_day), [Some(21), Some(13), Some(0)]);
     }
 
     #[test]

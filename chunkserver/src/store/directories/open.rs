@@ -21,6 +21,7 @@ use crate::store::background::threads;
 use crate::store::disk::chunk::Chunk;
 use crate::store::disk::chunk_table::Slot;
 use crate::store::disk::damage::DamagedReplicas;
+use crate::store::disk::footprints::Footprints;
 use crate::store::disk::health::Health;
 use crate::store::disk::open_files::{OpenFileLimits, OpenFiles};
 use crate::store::disk::pack::{Occupant, Packs, Usage};
@@ -399,6 +400,7 @@ fn start_disk(
         damaged: DamagedReplicas::after_start(
             recovered.chunks.range(..).map(|(handle, slot)| slot.settled_state(handle)),
         ),
+        footprints: Footprints::default(),
         shared_files: SharedFiles::new(
             directory.identity.as_ref().is_some_and(|identity| identity.has_links),
         ),

@@ -49,7 +49,7 @@ pub(crate) struct Overlay {
 
 /// Blocks of a chunk's file that were lent: they are being sent without the chunk's lock, so their pages must
 /// not change. The receiver could not detect a mixture of old and new pages (docs/develop/decisions/0022).
-#[derive(Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) enum LentBlocks {
     /// No block was lent.
     #[default]
@@ -76,6 +76,8 @@ pub(crate) struct State {
     pub(crate) overlays: VecDeque<Overlay>,
     pub(crate) lent_blocks: LentBlocks,
     pub(crate) sharing: Sharing,
+    /// The replica has changed since its space was measured, and the disk knows that.
+    pub(crate) is_measure_due: bool,
     /// The log has mutations whose data is only in the file, which has not been synced since.
     pub(crate) unsynced: bool,
     /// Number of writes to the file, and how many of them were synced.
@@ -123,6 +125,14 @@ impl LentBlocks {
                 *lent = lent.start.min(blocks.start)..lent.end.max(blocks.end);
             }
         }
+    }
+
+    /// The state for another name of the file. Either replica may send blocks, and be deleted meanwhile.
+    pub(crate) fn share(&mut self, blocks: Range<u32>) -> Self {
+        if !matches!(self, Self::Over(_)) {
+            self.lend(blocks);
+        }
+        self.clone()
     }
 
     /// Forbids sending further blocks straight from the file, since bytes will be overwritten. Keeps the sent range.

@@ -3,6 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
+use gfs_proto::id::ChunkHandle;
+
 use super::state::Disk;
 use crate::store::files::Space;
 use crate::store::types::content::DiskSpaceReport;
@@ -13,6 +15,9 @@ use crate::store::types::error::{Error, Result};
 const SPACE_GRANT_BYTES_MAX: u64 = 1 << 20;
 /// Inodes that replicas may not use: for segments of the log, tables, and the small files that are replaced by a rename.
 pub(crate) const INODES_RESERVED: u64 = 64;
+
+/// Shards may use this part of the headroom, so that a full disk can still be coded.
+const SHARD_HEADROOM_PARTS: u64 = 8;
 
 /// What needs space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,6 +56,11 @@ impl Disk {
             total_bytes: space.total_bytes,
             free_bytes: space.free_bytes - headroom_bytes,
             reserved_bytes: space.reserved_bytes.saturating_add(headroom_bytes),
+            coding_room_bytes: if free_inodes == Some(0) {
+                0
+            } else {
+                self.room_for_shards(space.free_bytes)
+            },
             free_inodes,
             chunks: self.chunks.read().len() as u64,
             failure,
@@ -88,6 +98,29 @@ impl Disk {
         let granted = (left.min(self.headroom_bytes()) / 16).min(SPACE_GRANT_BYTES_MAX);
         self.space_granted.store(granted, Ordering::Relaxed);
         Ok(())
+    }
+
+    fn room_for_shards(&self, free_bytes: u64) -> u64 {
+        free_bytes.saturating_sub(self.headroom_bytes() - self.options.headroom_bytes / SHARD_HEADROOM_PARTS)
+    }
+
+    /// Like [`Self::check_space`], for the replica or shard with this handle.
+    pub(crate) fn check_space_for(&self, handle: ChunkHandle, bytes: u64) -> Result<()> {
+        self.excuse_shard(handle, bytes, self.check_space(bytes))
+    }
+
+    /// Like [`Self::reserve_space`], for the replica or shard with this handle.
+    pub(crate) fn reserve_space_for(&self, handle: ChunkHandle, bytes: u64) -> Result<()> {
+        self.excuse_shard(handle, bytes, self.reserve_space(bytes))
+    }
+
+    fn excuse_shard(&self, handle: ChunkHandle, bytes: u64, checked: Result<()>) -> Result<()> {
+        match checked {
+            Err(Error::DiskFull { .. }) if handle.is_shard() => {
+                self.refuse_if(self.room_for_shards(self.space()?.free_bytes) < bytes.max(1))
+            }
+            checked => checked,
+        }
     }
 
     pub(crate) fn check_space_for_compaction(&self, bytes: u64) -> Result<()> {

@@ -6,6 +6,7 @@ pub(crate) mod chunk;
 pub(crate) mod chunk_table;
 pub(crate) mod damage;
 pub(crate) mod early_sync;
+pub(crate) mod footprints;
 pub(crate) mod free_space;
 pub(crate) mod gradual_free;
 pub(crate) mod hanging;

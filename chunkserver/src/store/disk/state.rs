@@ -22,6 +22,7 @@ use super::watched_files::DiskCalls;
 use super::work_queue::WorkQueue;
 use crate::disk_calls::AdaptiveDiskCalls;
 use crate::store::disk::chunk_table::ChunkTable;
+use crate::store::disk::footprints::Footprints;
 use crate::store::disk::sharing::{SharedFiles, Sharing};
 use crate::store::files::{File, Files, Lock, Open, Space};
 use crate::store::formats::checksums;
@@ -86,6 +87,7 @@ pub(crate) struct Disk {
     pub(crate) free_queue: FreeQueue,
     pub(crate) packs: Packs,
     pub(crate) shared_files: SharedFiles,
+    pub(crate) footprints: Footprints,
     /// Whether the disk has the format that allows shards.
     pub(crate) has_shards: AtomicBool,
     /// How many of the latest new replicas this disk has got.
@@ -186,6 +188,7 @@ impl Disk {
         let sequence = self.log.append(permit, record.encode(), options);
         assert!(sequence > state.last_sequence, "a replay relies on the order of a chunk's records");
         state.last_sequence = sequence;
+        self.footprints.note_change(chunk.handle, state);
         sequence
     }
 
@@ -399,7 +402,7 @@ impl Disk {
         Ok(())
     }
 
-    fn truncate_file(&self, chunk: &Chunk, file: &dyn File, length: u32) -> Result<()> {
+    pub(crate) fn truncate_file(&self, chunk: &Chunk, file: &dyn File, length: u32) -> Result<()> {
         let length = u64::from(length);
         let _turn = chunk.syncing.lock();
         let cut = || {

@@ -122,7 +122,11 @@ impl IdentityFile {
 
     pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<Self>> {
         let failed = |error: io::Error| Error::failed(directory, "reading the identity", &error);
-        if !files.list(directory).map_err(failed)?.iter().any(|name| name == NAME) {
+        let names = files.list(directory).map_err(failed)?;
+        let is_copy = |name: &str| {
+            name.strip_suffix(second_copy::SUFFIX) == Some(NAME) && super::table::is_among(&names)
+        };
+        if !names.iter().any(|name| name == NAME || is_copy(name)) {
             return Ok(None);
         }
         second_copy::read_either(&directory.join(NAME), |path| Self::read(files, directory, path)).map(Some)

@@ -41,8 +41,9 @@ pub(crate) struct LoadedTables<T> {
 fn table_name(number: u64) -> String {
     format!("table-{number:012}")
 }
+/// A second copy counts as its table, which may be lost.
 fn table_number(name: &str) -> Option<u64> {
-    name.strip_prefix("table-")?.parse().ok()
+    name.strip_prefix("table-")?.trim_end_matches(second_copy::SUFFIX).parse().ok()
 }
 
 pub(crate) struct TableWriter<'a> {
@@ -96,7 +97,7 @@ impl<'a> TableWriter<'a> {
 
 fn remove_tables_before(files: &dyn Files, directory: &Path, number: u64) -> io::Result<()> {
     for name in files.list(directory)? {
-        if table_number(name.trim_end_matches(second_copy::SUFFIX)).is_some_and(|other| other < number) {
+        if table_number(&name).is_some_and(|other| other < number) {
             files.remove(&directory.join(name))?;
         }
     }
@@ -114,6 +115,7 @@ pub(crate) fn load<T>(
         files.list(directory).map_err(|error| Error::failed(directory, "reading the tables", &error))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| table_number(name)).collect();
     numbers.sort_unstable();
+    numbers.dedup();
     // Go backwards from the newest table to a full table. Older tables are no longer needed.
     let mut tables = Vec::new();
     for number in numbers.into_iter().rev() {

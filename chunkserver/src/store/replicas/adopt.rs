@@ -247,7 +247,7 @@ impl Adoption {
             self.check_not_overtaken(&state)?;
         }
         fault::at("store::adopt::before_record");
-        let bad = self.bad_blocks_after_commit(&state);
+        let bad = self.bad_blocks_after_commit();
         state.meta.adopt(self.version, content);
         disk.set_bad_blocks(&chunk, &mut state, bad);
         state.unsynced = false;
@@ -280,9 +280,7 @@ impl Adoption {
         if let Some(replacement) = &mut self.replacement {
             return replacement.write(&self.disk, start, piece);
         }
-        if start >= state.length() {
-            self.disk.reserve_space(piece.len() as u64)?;
-        }
+
         self.patched.insert(index);
         self.disk.write_file(&chunk, &mut state, start, piece)
     }
@@ -314,8 +312,7 @@ impl Adoption {
         }
         let blocks = 0..self.content.length.div_ceil(BLOCK_BYTES);
         self.missing = blocks.filter(|block| !self.gaps.contains(*block)).collect();
-        // An empty replica has no content to protect, so the new bytes can go straight into its own file.
-        if state.length() == 0 && !self.disk.packs.accepts(self.content.length) {
+        if state.length() == 0 && self.content.length == 0 {
             return self.disk.truncate_to_length(&self.chunk, state);
         }
         self.create_and_prefill_replacement(state)
@@ -329,8 +326,8 @@ impl Adoption {
         Ok(())
     }
 
-    fn bad_blocks_after_commit(&self, state: &State) -> BadBlocks {
-        if self.replacement.is_some() || state.length() == 0 {
+    fn bad_blocks_after_commit(&self) -> BadBlocks {
+        if self.replacement.is_some() {
             return BadBlocks { corrupt: self.gaps.clone(), ..BadBlocks::default() };
         }
         let mut bad = self.disk.damaged.of(self.chunk.handle);

@@ -72,7 +72,8 @@ pub(crate) fn copy(
         None => Content { block_crcs: content.block_crcs.clone(), requests: Requests::default(), ..content },
     };
     kept.requests = options.requests_of_copy(&content.requests, target.handle);
-    if kept.length == content.length
+    // A short rest of a truncated chunk goes into a pack.
+    if (kept.length == content.length || (BLOCK_BYTES + 1..content.length).contains(&kept.length))
         && let Some(made) = store.link(source, target, &kept)?
     {
         return Ok(made);

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::store::disk::chunk::{Chunk, LentBlocks, State};
 use crate::store::disk::state::Disk;
 use crate::store::files::{File, Open};
+use crate::store::replicas::replacement::runs_of_data;
 use crate::store::types::error::{Error, Result};
 
 /// If a file can't be copied for this long, it is changed in place. No reader waits as long for a block.
@@ -41,7 +42,7 @@ impl Disk {
         if self.space()?.free_bytes < u64::from(state.length()) {
             return Err(Error::DiskFull { disk: self.name() });
         }
-        let renewed = self.copy_file(&*file, &beside).and_then(|()| {
+        let renewed = self.copy_file(&*file, &beside, state.length()).and_then(|()| {
             let mut replaced = self.shared_files.turn.lock();
             self.open_files.rename(&beside, &path)?;
             *replaced = self.count_name_change();
@@ -65,22 +66,19 @@ impl Disk {
         Ok(())
     }
 
-    /// Copies a file, durably. Fails at an unreadable block: that may be intact, and the copy replaces the file.
-    fn copy_file(&self, from: &dyn File, to: &Path) -> io::Result<()> {
+    /// Copies the first bytes of a file, durably. Fails at an unreadable block: that may be intact, and the copy replaces the file.
+    pub(super) fn copy_file(&self, from: &dyn File, to: &Path, length: u32) -> io::Result<()> {
         let to = self.files.open(to, Open::Create)?;
-        if let (Some(from), Some(to)) = (from.descriptor(), to.descriptor())
-            && rustix::fs::ioctl_ficlone(to, from).is_ok()
-        {
-            return rustix::fs::fsync(to).map_err(io::Error::from);
-        }
-        let length = from.len()?;
+        let length = from.len()?.min(length.into());
+        let is_cloned = from.descriptor().zip(to.descriptor());
+        let is_cloned = is_cloned.is_some_and(|(from, to)| rustix::fs::ioctl_ficlone(to, from).is_ok());
         to.set_len(length)?;
         let mut block = vec![0; BLOCK_BYTES as usize];
-        for offset in (0..length).step_by(block.len()) {
-            let read = from.read_at(&mut block, offset)?;
-            // Don't write zeros, so that holes stay holes.
-            if block[..read].iter().any(|byte| *byte != 0) {
-                to.write_at(&block[..read], offset)?;
+        for offset in (0..length).step_by(block.len()).filter(|_| !is_cloned) {
+            let wanted = usize::try_from(length - offset).map_or(block.len(), |left| left.min(block.len()));
+            let read = from.read_at(&mut block[..wanted], offset)?;
+            for run in runs_of_data(&block[..read]) {
+                to.write_at(&block[run.clone()], offset + run.start as u64)?;
             }
         }
         to.sync_all()

@@ -20,6 +20,8 @@ pub(crate) struct Prefetched {
     handle: ChunkHandle,
     pub(super) offer: u64,
     pub(in crate::store) disk: Arc<Disk>,
+    /// The replica of this server that probably has the first bytes.
+    pub(crate) relative: Option<ChunkHandle>,
     /// `None` once an adoption has taken it.
     pub(super) file: Option<Replacement>,
     pub(super) block_crcs: Vec<u32>,
@@ -27,8 +29,15 @@ pub(crate) struct Prefetched {
 }
 
 impl Store {
-    /// Takes what was fetched under this offer, or begins a new file for about `length` bytes.
-    pub(crate) fn resume_prefetch(&self, handle: ChunkHandle, offer: u64, length: u32) -> Result<Prefetched> {
+    /// Takes what was fetched under this offer, or begins a file for about `data_bytes`. That is the file of one of the
+    /// `relatives`, if possible.
+    pub(crate) fn resume_prefetch(
+        &self,
+        handle: ChunkHandle,
+        offer: u64,
+        data_bytes: u32,
+        relatives: &[ChunkHandle],
+    ) -> Result<Prefetched> {
         if let Some(earlier) = self.take_prefetched(handle).filter(|earlier| earlier.offer == offer) {
             return Ok(earlier);
         }
@@ -36,14 +45,21 @@ impl Store {
             return Err(Error::Busy { what: "the list of copies" });
         }
         // A stale replica stays on its disk when it joins.
-        let disk = self.find_on_working_disk(handle).map(|(disk, _)| disk);
-        let disk = disk.or_else(|_| self.disk_for_new_replica())?;
-        disk.check_responds()?;
-        let file = Some(Replacement::File(ReplacementFile::create(disk, handle, length)?));
+        let present = self.find_on_working_disk(handle).ok().map(|(disk, _)| disk);
+        present.map_or(Ok(()), |disk| disk.check_responds())?;
+        let (disk, relative, file) = match self.share_file_of_relative(handle, relatives, present)? {
+            Some((disk, relative, file)) => (disk, Some(relative), file),
+            None => {
+                let disk = present.map_or_else(|| self.disk_for_new_replica(), Ok)?;
+                (disk.clone(), None, ReplacementFile::create(disk, handle, data_bytes)?)
+            }
+        };
+        let file = Some(Replacement::File(file));
         Ok(Prefetched {
             handle,
             offer,
-            disk: disk.clone(),
+            disk,
+            relative,
             file,
             block_crcs: Vec::new(),
             used: Moment::default(),

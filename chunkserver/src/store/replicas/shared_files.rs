@@ -1,10 +1,10 @@
-//! A copy on write shares the file of its source through a hard link, so an append after a snapshot copies nothing
-//! (docs/develop/decisions/0081).
+//! A copy on write or a truncation shares the file of its source through a hard link, and so copies nothing
+//! (docs/develop/decisions/0081). A replica that is repaired or moved shares the file of a *relative*: a replica with which it
+//! shares a file elsewhere.
 //!
 //! Each replica ends at its own length. Shared bytes never change: an overwrite copies the file first. The file's tail belongs
 //! to the replica that is as long as the file, and appends first. Any other one copies the file before it appends.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -22,7 +22,17 @@ use crate::store::formats::records::Meta;
 use crate::store::log::AppendOptions;
 use crate::store::replicas::life_cycle;
 use crate::store::replicas::read::{self, ReadFrom};
-use crate::store::{Content, ReplicaState, Result, Store, VersionedChunk};
+use crate::store::replicas::replacement::ReplacementFile;
+use crate::store::{Content, Error, ReplicaState, Result, Store, VersionedChunk};
+
+/// A new name of a replica's file, which no log record names yet.
+pub(crate) struct Link {
+    pub(super) generation: u64,
+    pub(super) source: ChunkHandle,
+    /// The source's length. These bytes of the file never change.
+    pub(super) length: u32,
+    pub(super) lent_blocks: LentBlocks,
+}
 
 impl Disk {
     pub(crate) fn is_shared(&self, file: &dyn File, state: &State) -> Result<bool> {
@@ -85,22 +95,17 @@ impl Store {
         content: &Content,
     ) -> Result<Option<ReplicaState>> {
         let (disk, chunk) = self.find_on_working_disk(source.handle)?;
-        let is_possible = self.inner.allows_links.load(Ordering::Relaxed)
-            && self.find_disk(target.handle).is_none()
-            && disk.health.intake() == Intake::Open
-            && has_own_file(&chunk.state.lock())
-            && disk.damaged.of(source.handle).is_empty();
-        if !is_possible || !self.raise_format_for_links(disk)? {
+        if self.find_disk(target.handle).is_some() {
             return Ok(None);
         }
-        disk.check_space(0)?;
-        let generation = disk.next_generation();
-        if !link_file(disk, &chunk, source.version, (target.handle, generation))? {
+        let Some(Link { generation, lent_blocks, .. }) =
+            self.link_file(disk, &chunk, Some(source.version), target.handle)?
+        else {
             return Ok(None);
-        }
+        };
         let mut meta = Meta::empty(target.version, generation);
         meta.adopt(target.version, content.clone());
-        let lent_blocks = LentBlocks::Lent(0..content.length.div_ceil(BLOCK_BYTES));
+
         let state = State { meta, created: true, lent_blocks, ..State::default() };
         let bytes = content.encoded_bytes() + SMALL_RECORD_BYTES;
         let added = disk.sync_chunk_directory(disk.count_name_change()).and_then(|()| {
@@ -111,6 +116,76 @@ impl Store {
         };
         disk.log.wait_durable(sequence)?;
         Ok(Some(copy.replica_state()))
+    }
+
+    /// New storage for a replica in the file of the longest of these relatives, which it also returns. `None` if no file can be
+    /// shared. With `only`, the file must be on that disk.
+    pub(crate) fn share_file_of_relative(
+        &self,
+        handle: ChunkHandle,
+        relatives: &[ChunkHandle],
+        only: Option<&Arc<Disk>>,
+    ) -> Result<Option<(Arc<Disk>, ChunkHandle, ReplacementFile)>> {
+        let on_disk = |relative: &ChunkHandle| {
+            let disk = self.responsive_disks().find(|disk| disk.has_chunk(*relative))?;
+            let names = [Some(*relative), disk.footprints.longest_in_file_of(*relative)];
+            let states = names.into_iter().flatten().filter_map(|name| disk.replica_state_of(name));
+            let longest =
+                states.filter(|it| it.handle != handle && !it.partial).max_by_key(|it| it.length)?;
+            only.is_none_or(|only| Arc::ptr_eq(only, disk)).then_some((disk, longest))
+        };
+        let longest = relatives.iter().filter_map(on_disk).max_by_key(|(_, relative)| relative.length);
+        let Some((disk, chunk)) = longest.and_then(|(disk, it)| Some((disk, disk.chunk(it.handle)?))) else {
+            return Ok(None);
+        };
+        let link = match self.link_file(disk, &chunk, None, handle) {
+            Err(Error::Corrupt { .. } | Error::Unreadable { .. }) => None,
+            link => link?,
+        };
+        let file = link.map(|link| ReplacementFile::in_shared_file(disk, handle, link)).transpose()?;
+        Ok(file.map(|file| (disk.clone(), chunk.handle, file)))
+    }
+
+    /// Gives the file of a replica a name for another handle. `None` if that is not possible, or the replica lacks `version`.
+    fn link_file(
+        &self,
+        disk: &Arc<Disk>,
+        chunk: &Arc<Chunk>,
+        version: Option<ChunkVersion>,
+        handle: ChunkHandle,
+    ) -> Result<Option<Link>> {
+        let is_possible = self.inner.allows_links.load(Ordering::Relaxed)
+            && disk.health.intake() == Intake::Open
+            && has_own_file(&chunk.state.lock())
+            && disk.damaged.of(chunk.handle).is_empty();
+        if !is_possible || !self.raise_format_for_links(disk)? {
+            return Ok(None);
+        }
+        let mut state = chunk.state.lock();
+        disk.await_log_and_write_overlays(chunk, &mut state)?;
+        if state.needs_truncation && has_own_file(&state) {
+            disk.truncate_to_length(chunk, &mut state)?;
+        }
+        let mut state = disk.sync_file(chunk, state)?;
+        let has_version = version.is_none_or(|version| version == state.meta.version);
+        if !has_own_file(&state) || !state.is_at_rest() || !has_version {
+            return Ok(None);
+        }
+        // Appends continue the checksum of this block.
+        let blocks = state.length().div_ceil(BLOCK_BYTES);
+        read::read_locked_blocks(disk, chunk, &mut state, blocks - 1..blocks, ReadFrom::Cache)?;
+        let generation = disk.next_generation();
+        let linked = disk
+            .files
+            .link(&disk.path_of(chunk.handle, state.meta.generation), &disk.path_of(handle, generation));
+        state.sharing = Sharing::Unknown;
+        if let Err(error) = &linked {
+            tracing::debug!(%handle, %error, "could not link a chunk's file: copying it");
+            return Ok(None);
+        }
+        disk.footprints.measure_soon(chunk.handle);
+        let lent_blocks = state.lent_blocks.share(0..blocks);
+        Ok(Some(Link { generation, source: chunk.handle, length: state.length(), lent_blocks }))
     }
 
     /// Older releases refuse the directory afterwards. False if that has to wait.
@@ -136,32 +211,4 @@ impl Store {
 
 fn has_own_file(state: &State) -> bool {
     !state.removed && state.created && state.meta.packed.is_none() && state.length() > 0
-}
-
-/// Gives the file of a replica the name of another handle and generation. False if that is not possible.
-fn link_file(
-    disk: &Disk,
-    chunk: &Arc<Chunk>,
-    version: ChunkVersion,
-    (handle, generation): (ChunkHandle, u64),
-) -> Result<bool> {
-    let mut state = chunk.state.lock();
-    disk.await_log_and_write_overlays(chunk, &mut state)?;
-    let mut state = disk.sync_file(chunk, state)?;
-    if !has_own_file(&state) || !state.is_at_rest() || state.meta.version != version {
-        return Ok(false);
-    }
-    // Appends continue the checksum of this block.
-    let blocks = state.length().div_ceil(BLOCK_BYTES);
-    read::read_locked_blocks(disk, chunk, &mut state, blocks - 1..blocks, ReadFrom::Cache)?;
-    let linked: io::Result<()> = disk
-        .files
-        .link(&disk.path_of(chunk.handle, state.meta.generation), &disk.path_of(handle, generation));
-    if let Err(error) = &linked {
-        tracing::debug!(%handle, %error, "could not link a chunk's file: copying it");
-    }
-    state.sharing = Sharing::Unknown;
-    // Either replica may send blocks of the file, and be deleted meanwhile.
-    state.lent_blocks.lend(0..blocks);
-    Ok(linked.is_ok())
 }

@@ -19,7 +19,7 @@ impl Disk {
         let Some(place) = state.meta.packed.filter(|_| !state.removed) else { return Ok(()) };
         let data = read::read_locked_blocks(self, chunk, &mut state, 0..1, ReadFrom::Cache)?;
         let length = state.length();
-        let file = ReplacementFile::create(self, chunk.handle, length)?;
+        let mut file = ReplacementFile::create(self, chunk.handle, length)?;
         if let Err(error) = file.write(self, 0, &data).and_then(|()| file.sync(self)) {
             return self.remove_file(&file.path).and(Err(error));
         }

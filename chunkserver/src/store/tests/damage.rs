@@ -542,6 +542,19 @@ fn wrong_directories_are_refused_with_the_reason() {
 }
 
 #[test]
+fn second_copy_stands_in_for_a_missing_file() {
+    let copies =
+        |paths: Vec<PathBuf>| paths.into_iter().filter(|path| path.extension() == Some("copy".as_ref()));
+    let all: Vec<_> = copies(killed(&[pattern(100_000, 1)]).0.paths()).collect();
+    assert!(all.len() >= 2, "{all:?}");
+    for copy in all {
+        let (_, files) = killed(&[pattern(100_000, 1)]);
+        files.remove(&copy.with_extension("")).unwrap();
+        assert_eq!(whole(&open_in(&files, 2).unwrap(), handle(1)).unwrap(), pattern(100_000, 1), "{copy:?}");
+    }
+}
+
+#[test]
 fn chunks_stay_while_their_tables_are_missing() {
     let (memory, files) = killed(&[pattern(100_000, 1)]);
     let is_metadata =

@@ -153,6 +153,8 @@ pub struct DiskSpaceReport {
     pub free_bytes: u64,
     /// Free bytes that chunks may not use: the headroom, and what the filesystem reserves.
     pub reserved_bytes: u64,
+    /// Bytes free for shards, which may use a part of the headroom.
+    pub coding_room_bytes: u64,
     /// Inodes free for chunks. `None` if the filesystem has no limit.
     pub free_inodes: Option<u64>,
     pub chunks: u64,

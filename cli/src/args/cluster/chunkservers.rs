@@ -181,6 +181,9 @@ pub(crate) struct Df {
     /// Show only the totals of erasure coding, which the JSON otherwise lacks
     #[arg(long, conflicts_with = "quotas")]
     pub(crate) coding: bool,
+    /// Show only what the used space holds, which the JSON otherwise lacks
+    #[arg(long, conflicts_with_all = ["quotas", "coding"])]
+    pub(crate) usage: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

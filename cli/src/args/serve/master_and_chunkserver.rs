@@ -125,6 +125,9 @@ pub(crate) struct Chunkserver {
     /// Verify every byte of each disk within this time [default: 30d]
     #[arg(long, value_name = "TIME", value_parser = parse_scrub_period)]
     pub(crate) scrub_period: Option<Duration>,
+    /// The rack if neither --rack nor the settings file names one. `gfs single` gives it.
+    #[arg(long, hide = true)]
+    pub(crate) default_rack: Option<String>,
     /// Log every call to files of this total size in calls/ of the first directory, such as 1GiB; they have all names [default: 0, no log]
     #[arg(long, value_name = "SIZE", value_parser = parse_call_log_size)]
     pub(crate) call_log: Option<u64>,

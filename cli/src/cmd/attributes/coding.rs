@@ -48,7 +48,7 @@ fn merge(present: Option<Coding>, settings: &[Setting]) -> Result<Option<Coding>
 
 /// Why the code that was just set has to wait. The change is made, so an error here must not fail the command.
 pub(super) async fn notes_after(fs: &Gfs, entry: &Attributes, settings: &[Setting]) -> Option<Vec<String>> {
-    settings.iter().find(|setting| setting.is_of_coding())?;
+    settings.iter().find(|setting| setting.is_of_coding() || matches!(setting, Setting::Replication(_)))?;
     let usage = fs.own_usage(entry).await.ok()?;
     Some(describe_misfits(usage.coding?, usage.replication?, &fs.admin().overview().await.ok()?))
 }

@@ -1,16 +1,23 @@
 //! `gfs df`
 
+use std::time::Duration;
+
 use anyhow::Result;
+use gfs_client::fs::SpaceUsage;
 use gfs_client::{Disk, ServerStatus};
 use gfs_proto::text::{escape_controls, show_bytes};
 use serde_json::{Value, json};
 
+use super::space_usage;
 use crate::args::Df;
 use crate::cmd::cluster::coding_totals;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::disks::show;
 use crate::connection::session::Session;
 use crate::output::print_line;
+
+/// The leader answers within a second.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
     if args.quotas {
@@ -25,6 +32,11 @@ pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
     }
     let details = session.fs.admin().partial_cluster_details().await?;
     let servers = &details.status.servers;
+    if args.usage {
+        let usage = session.fs.admin().space_usage().await?;
+        return session
+            .print(&space_usage::as_json(&usage, servers), || space_usage::as_text(&usage, servers));
+    }
     let widths = ColumnWidths::fitting(servers.iter().map(|server| (server.id, server.address.as_str())));
     let ColumnWidths { name, address } = widths;
     if !session.json {
@@ -39,11 +51,19 @@ pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
     }
     if !session.json {
         print_line(&describe_totals(servers))?;
+        if let Some(usage) = usage_if_known(session).await {
+            print_line(&space_usage::as_text(&usage, servers))?;
+        }
         if let Some(coding) = session.fs.admin().overview().await?.coding {
             print_line(&coding_totals::as_text(&coding))?;
         }
     }
     Ok(())
+}
+
+/// `None` if the leader is too old, a volume is silent, or this user may not ask. The list of servers is of use all the same.
+async fn usage_if_known(session: &Session) -> Option<SpaceUsage> {
+    tokio::time::timeout(USAGE_TIMEOUT, session.fs.admin().space_usage()).await.ok()?.ok()
 }
 
 /// The total of all live chunkservers.

@@ -49,6 +49,7 @@ impl Line {
 pub(crate) fn describe_health_checks(overview: &ClusterOverview) -> Vec<Line> {
     let mut lines = vec![Line { text: overview.headline(), color: Some(overview.color()) }];
     lines.extend(overview.spare_servers().map(|spare| Line::plain(format!("What may fail next: {spare}."))));
+    lines.extend(describe_machines(overview).map(Line::plain));
     for finding in &overview.findings {
         let age = Duration::from_millis(overview.measured_at_ms.saturating_sub(finding.since_ms));
         let age = if age.as_secs() < 60 {
@@ -62,6 +63,25 @@ pub(crate) fn describe_health_checks(overview: &ClusterOverview) -> Vec<Line> {
         lines.push(Line::plain(format!("{:<10} {}", "", escape_controls(&finding.command))));
     }
     lines
+}
+
+/// `None` while the leader does not know.
+fn describe_machines(overview: &ClusterOverview) -> Option<String> {
+    let critical = escape_controls(&overview.critical_machines.join(" or "));
+    match overview.machines {
+        0 => None,
+        1 => Some("All servers run on one machine, so the cluster would not survive its loss.".to_owned()),
+        _ if !critical.is_empty() => {
+            Some(format!("The cluster would not survive the loss of the machine {critical}."))
+        }
+        _ if overview.spare_chunkservers == Some(0) => Some(
+            "The cluster would not survive the loss of each machine, because no chunkserver may fail."
+                .to_owned(),
+        ),
+        count => overview
+            .machines_checked
+            .then(|| format!("The cluster survives the loss of any one of its {count} machines.")),
+    }
 }
 
 /// One line for each background task that is failing now, or for all of them.
@@ -143,6 +163,8 @@ pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
         "findings": overview.findings.iter().map(health_check_as_json).collect::<Vec<_>>(),
         "spare_masters": overview.spare_masters,
         "spare_chunkservers": overview.spare_chunkservers,
+        "machines": overview.machines,
+        "critical_machines": overview.machines_checked.then_some(&overview.critical_machines),
         "traffic": overview.traffic.map(traffic_as_json),
         "tasks": overview.tasks.iter().map(task).collect::<Vec<_>>(),
         "doors": overview.doors.iter().map(interface).collect::<Vec<_>>(),

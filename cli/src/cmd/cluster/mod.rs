@@ -13,5 +13,6 @@ pub(crate) mod fsck;
 pub(crate) mod health_checks;
 pub(crate) mod masters;
 pub(crate) mod settings;
+mod space_usage;
 pub(crate) mod status;
 pub(crate) mod volumes;

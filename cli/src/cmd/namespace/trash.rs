@@ -138,6 +138,12 @@ pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
         let kind = if session.json { kind_of(session, &trashed).await? } else { Kind::File };
         // The entry may have been restored, or have expired, in the meantime.
         let removed = session.fs.remove_from_trash(trashed.entry.id).await.if_found()?;
+        if let Some(holders) = removed.and(describe_holders(&trashed)) {
+            let path = escape_controls(&trashed.path);
+            exit::print_to_stderr(&format!(
+                "gfs: {path} keeps its space until it is closed: it is open in {holders}"
+            ));
+        }
         anyhow::Ok(removed.map(|()| as_json(&trashed, kind)))
     });
     let mut removals = std::pin::pin!(removals.try_buffered(REMOVALS_AT_A_TIME));
@@ -165,6 +171,7 @@ fn as_json(trashed: &Trashed, kind: Kind) -> Value {
         "chunks": (kind == Kind::File).then_some(trashed.entry.chunk_count),
         "deleted_ms": trashed.deleted.raw(),
         "until_ms": trashed.until.raw(),
+        "holders": trashed.holders,
     })
 }
 
@@ -177,10 +184,15 @@ fn as_text(trashed: &Trashed, kind: Kind) -> String {
         format!(" ({})", kind_name(kind))
     };
     format!(
-        "{:<8} deleted {}  until {}  {}{mark}",
+        "{:<8} deleted {}  until {}  {}{mark}{}",
         trashed.entry.id.to_string(),
         show_date_from_ms(trashed.deleted.raw()),
         show_date_from_ms(trashed.until.raw()),
-        escape_controls(&trashed.path)
+        escape_controls(&trashed.path),
+        describe_holders(trashed).map(|holders| format!("  (open in {holders})")).unwrap_or_default()
     )
+}
+
+fn describe_holders(trashed: &Trashed) -> Option<String> {
+    (!trashed.holders.is_empty()).then(|| escape_controls(&trashed.holders.join(", ")))
 }

@@ -111,6 +111,18 @@ impl Scope {
         self.ask_all(|core| async move { core.full_quotas().await }, add).await
     }
 
+    pub(crate) async fn space_usage(&self) -> Result<pb::SpaceUsage> {
+        let add = |all: &mut pb::SpaceUsage, _: &Volume, its: pb::SpaceUsage| {
+            all.age_ms = all.age_ms.zip(its.age_ms).map(|(one, other)| one.max(other));
+            all.file_bytes += its.file_bytes;
+            all.version_bytes += its.version_bytes;
+            all.trash_bytes += its.trash_bytes;
+            all.waiting_bytes += its.waiting_bytes;
+            all.holders.extend(its.holders);
+        };
+        self.ask_all(|core| async move { core.space_usage().await }, add).await
+    }
+
     pub(crate) async fn check_status(&self) -> Result<pb::CheckStatus> {
         self.ask_all(|core| async move { core.check_status().await }, add_check_status).await
     }

@@ -62,6 +62,8 @@ fn judge_silence(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
         // A master that has just started has not heard from all servers yet.
         if server.silent_ms.is_none() && facts.chunks.is_none() {
             found.mark(&name_of(server.id), Color::Grey);
+        } else if facts.failed_drive_at(&server.address).is_some() {
+            found.add(silent_server(server));
         } else if server.maintenance_ms.is_some() {
             found.add(silent_server(server).planned_if(true));
         } else {

@@ -1,7 +1,7 @@
 //! Turns what the leader has measured into health checks: what is wrong, and what to do (docs/develop/decisions/0044).
 //! Every token may read them, so they name no users, and no paths but those of volumes.
 //!
-//! May use: `disks`.
+//! May use: `disks`, `machines`.
 
 mod checks;
 mod chunks;
@@ -10,6 +10,7 @@ mod crashes;
 mod disks;
 mod expiry;
 mod interfaces;
+mod machines;
 mod masters;
 mod others;
 mod space;
@@ -24,7 +25,7 @@ use std::time::Duration;
 
 use gfs_proto::id::ServerId;
 use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color, Finding, Light};
-use gfs_proto::pb::{CheckStatus, ClusterDetailsReply, DoorReport, ServerDetails};
+use gfs_proto::pb::{CheckStatus, ClusterDetailsReply, DoorReport, DriveProblem, ServerDetails};
 use gfs_proto::standby::Freshness;
 use gfs_proto::text::{escape_controls, shell_quote, show_rough_duration};
 use gfs_proto::volume::Volume;
@@ -64,6 +65,8 @@ pub struct Facts {
     /// For each disk that is being emptied, by its server's id and its directory: how long no replica has left it.
     pub idle_drains: BTreeMap<(u64, String), Duration>,
     pub full_quotas: u64,
+    /// For each machine, the chunks that can't be read without it. `None` until they are counted.
+    pub chunks_by_machine: Option<BTreeMap<String, crate::machines::DependentChunks>>,
     /// Counted only in the root group.
     pub expiry: ExpiryFacts,
     /// `None` unless the cluster is a standby.
@@ -91,6 +94,14 @@ impl Facts {
         }
     }
 
+    /// The drive of `gfs single` that is the reason why the server at this address doesn't run.
+    fn failed_drive_at(&self, address: &str) -> Option<&DriveProblem> {
+        self.doors
+            .iter()
+            .flat_map(|door| &door.drives)
+            .find(|drive| drive.addresses.iter().any(|it| it == address))
+    }
+
     /// A `gfs master` command for the leader's own group. The short names of two groups' masters can be equal.
     fn master_command(&self, arguments: &str) -> String {
         self.for_own_group(&format!("gfs master {arguments}"), "--volume ")
@@ -109,7 +120,9 @@ pub fn judge(overview: &mut ClusterOverview, facts: &Facts) {
     disks::judge(overview, facts, &mut found);
     space::judge(overview, facts, &mut found);
     checks::judge(overview, facts, &mut found);
+    machines::judge(overview, facts, &mut found);
     interfaces::judge(facts, &mut found);
+    interfaces::judge_drives(overview, facts, &mut found);
     webhooks::judge(facts, &mut found);
     expiry::judge(facts, &mut found);
     others::judge(overview, facts, &mut found);

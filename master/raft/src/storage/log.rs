@@ -183,7 +183,7 @@ fn table_options() -> Options {
     block.set_block_cache(&rocksdb::Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     let mut options = Options::default();
     options.set_block_based_table_factory(&block);
-    options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+    options.set_write_buffer_size(gfs_proto::memory::part_of_limit(16, 2 << 20..=WRITE_BUFFER_BYTES));
     options.set_max_write_buffer_number(3);
     options.set_compression_type(DBCompressionType::Lz4);
     options

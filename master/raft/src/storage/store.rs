@@ -191,7 +191,7 @@ fn db_options(workers: &Workers) -> Options {
     options.create_missing_column_families(true);
     // The changes of one entry reach the disk in all tables or in none.
     options.set_atomic_flush(true);
-    options.set_db_write_buffer_size(WRITE_BUFFERS_BYTES);
+    options.set_db_write_buffer_size(gfs_proto::memory::part_of_limit(8, 4 << 20..=WRITE_BUFFERS_BYTES));
     options.set_max_open_files(512);
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(4 << 20);

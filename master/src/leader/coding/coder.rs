@@ -17,13 +17,14 @@ use gfs_state::lookup::read::{self, FileChunk};
 use gfs_state::{View, incarnation};
 use parking_lot::Mutex;
 
-use super::judge::Judge;
+use super::judge::{ALL_CODE_CHANGES, Judge};
 use super::pass::{Pass, STEP_ROWS, next_rows};
 use super::queue::Queue;
 use super::wanted::{Mismatch, Wanted, chunks_at, find_mismatches};
 use crate::cluster::{Cluster, Reign};
 use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
+use crate::leader::repair::repairer::Repairer;
 use crate::leader::shared::context::Context;
 
 pub(crate) const CODING_PERIOD: Duration = Duration::from_millis(100);
@@ -40,17 +41,20 @@ struct Search {
     queue: Queue,
 }
 
-/// Locks are taken in this order: `search`, `pace`, the soft state.
+/// Locks are taken in this order: `search`, the repairs, `pace`, the soft state.
 pub(crate) struct Coder {
     context: Arc<Context>,
     grants: Arc<Grants>,
+    /// It has the servers' budgets.
+    repairer: Arc<Repairer>,
     search: Mutex<Search>,
     pace: Mutex<CodingPace>,
 }
 
 impl Coder {
-    pub(crate) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Arc<Self> {
-        Arc::new(Self { context, grants, search: Mutex::default(), pace: Mutex::default() })
+    pub(crate) fn new(repairer: Arc<Repairer>) -> Arc<Self> {
+        let (context, grants) = (repairer.context.clone(), repairer.grants.clone());
+        Arc::new(Self { context, grants, repairer, search: Mutex::default(), pace: Mutex::default() })
     }
 
     pub(crate) fn begin_reign(&self) {
@@ -109,7 +113,7 @@ impl Coder {
         }
         let mismatches = {
             let view = self.context.log.view();
-            pass.count_next_chunks(&*view)?;
+            pass.count_next_chunks(&*view, &self.context.soft)?;
             self.mismatches_among(&*view, &next_rows(&*view, &mut pass.next_place)?, &mut pass.buffer)?
         };
         self.judge_each(&mismatches, &mut |judge, pace, mismatch| {
@@ -152,15 +156,19 @@ impl Coder {
         }
         let (rate, now) = (read::repair_rate(&*self.context.log.view())?, self.context.clock.moment());
         let mut started = Vec::new();
-        self.judge_each(&self.mismatches_at(&places)?, &mut |judge, pace, mismatch| {
+        let mismatches = self.mismatches_at(&places)?;
+        let mut repairs = self.repairer.repairs.lock();
+        self.judge_each(&mismatches, &mut |judge, pace, mismatch| {
             let Ok(step) = judge.next_step(mismatch, pace) else { return };
-            if let Some(load) = judge.choose_servers(mismatch, step, pace) {
-                pace.start(mismatch.chunk.handle, &load, rate, now);
-                started.push((mismatch.chunk.handle, step, load.targets));
+            let is_busy = |server| pace.is_busy(&repairs.traffic, server, now);
+            if let Some(load) = judge.choose_servers(mismatch, step, &is_busy, rate) {
+                started.push((mismatch.chunk.handle, step, load.targets.clone()));
+                pace.start(&mut repairs.traffic, mismatch.chunk.handle, load, now);
             } else {
                 search.queue.push(mismatch.place, step);
             }
         })?;
+        drop(repairs);
         for (handle, step, targets) in started {
             self.context.tasks.spawn(self.clone().convert(reign.clone(), handle, step, targets));
         }
@@ -171,16 +179,23 @@ impl Coder {
         let outcome = match step {
             Step::Revoke => self.grants.run_or_await_grant(&reign, handle, GrantOptions::read_only()).await,
             Step::Code(code) => self.grants.code_chunk(&reign, handle, code, &targets).await,
+            Step::Recode(code) => match self.grants.turn_back(&reign, handle).await {
+                Ok(()) => self.grants.code_chunk(&reign, handle, code, &targets).await,
+                failed => failed,
+            },
             Step::TurnBack => self.grants.turn_back(&reign, handle).await,
         };
         if let Err(error) = &outcome {
             tracing::debug!(%handle, ?step, %error, "chunk conversion failed");
         }
-        self.pace.lock().finish(
-            handle,
-            outcome.map_err(|error| error.to_string()),
-            self.context.clock.moment(),
-        );
+        let (outcome, now) = (outcome.map_err(|error| error.to_string()), self.context.clock.moment());
+        let has_replicas =
+            self.context.chunk(handle).is_ok_and(|chunk| chunk.coded().is_none() && chunk.lease.is_none());
+        let (mut repairs, mut pace) = (self.repairer.repairs.lock(), self.pace.lock());
+        if matches!(step, Step::Recode(_)) && (outcome.is_ok() || has_replicas) {
+            pace.record_outcome(ALL_CODE_CHANGES, outcome.clone(), now);
+        }
+        pace.finish(&mut repairs.traffic, handle, outcome, now);
     }
 
     fn mismatches_at(&self, places: &[FileChunk]) -> Result<Vec<Mismatch>> {

@@ -9,6 +9,8 @@ use gfs_state::lookup::chunk_rows::ChunkRows;
 use gfs_state::lookup::read::{self, FileChunk};
 use gfs_state::{Rejected, View};
 
+use crate::leader::shared::interfaces::SoftState;
+
 /// Rows of each table in one step. Heartbeats wait while these chunks are judged.
 pub(super) const STEP_ROWS: usize = 250;
 
@@ -35,16 +37,20 @@ impl Pass {
         }
     }
 
-    pub(super) fn count_next_chunks(&mut self, view: &dyn View) -> Result<(), Rejected> {
+    pub(super) fn count_next_chunks(&mut self, view: &dyn View, soft: &SoftState) -> Result<(), Rejected> {
         let Some(from) = self.next_chunk else { return Ok(()) };
         self.next_chunk = self.buffer.read_page(view, from, STEP_ROWS)?;
-        for chunk in self.buffer.as_slice() {
-            let Some(coded) = chunk.coded() else { continue };
-            self.totals.chunks += 1;
-            self.totals.bytes += u64::from(coded.length);
-            self.totals.stored_bytes += Layout::new(coded.code, coded.length).stored_bytes();
-            self.totals.replicated_bytes += u64::from(coded.length) * u64::from(chunk.goal);
-        }
+        soft.with(|cluster, _, _| {
+            for chunk in self.buffer.as_slice() {
+                let Some(coded) = chunk.coded() else { continue };
+                let data_bytes = cluster.data_bytes_of_shards(chunk).unwrap_or(coded.length);
+                self.totals.chunks += 1;
+                self.totals.bytes += u64::from(coded.length);
+                self.totals.stored_bytes +=
+                    Layout::new(coded.code, coded.length).stored_bytes_with_holes(data_bytes);
+                self.totals.replicated_bytes += u64::from(data_bytes) * u64::from(chunk.goal);
+            }
+        });
         Ok(())
     }
 

@@ -34,6 +34,11 @@ pub(super) enum Wanted {
         known: ReplicatedChunk,
     },
     Replicas,
+    /// Shards of another code than the present ones.
+    OtherShards {
+        code: Code,
+        rule: CodingRule,
+    },
     /// The chunk keeps its shards for this reason.
     Unchanged(Wait),
 }
@@ -74,7 +79,7 @@ pub(super) fn find_mismatches(
         for &(place, handle) in rows {
             let chunk = buffer.find(handle).ok_or(Rejected::Damaged {})?;
             let wanted = match (chunk.coded(), rule) {
-                (Some(coded), _) => wanted_of_coded(chunk, coded.code, rule),
+                (Some(coded), _) => wanted_of_coded(view, &mut rules, chunk, coded.code, rule)?,
                 (None, Some(rule @ CodingRule { code: Some(code), .. })) => {
                     Some(Wanted::Shards { code, rule, known: reader.describe(place.1, chunk, rule)? })
                 }
@@ -87,16 +92,49 @@ pub(super) fn find_mismatches(
 }
 
 /// Without a rule the shards stay: a move or a deletion must not double the space of a file.
-fn wanted_of_coded(chunk: &Chunk, has: Code, rule: Option<CodingRule>) -> Option<Wanted> {
+fn wanted_of_coded(
+    view: &dyn View,
+    rules: &mut CodingRules,
+    chunk: &Chunk,
+    has: Code,
+    rule: Option<CodingRule>,
+) -> Result<Option<Wanted>, Rejected> {
+    let other = rule.and_then(|rule| Some((rule, rule.code.filter(|code| *code != has)?)));
     if are_replicas_safer(has, chunk.goal) {
-        return Some(Wanted::Replicas);
+        let safe = other.filter(|(_, code)| !are_replicas_safer(*code, chunk.goal));
+        return Ok(Some(safe.map_or(Wanted::Replicas, |(rule, code)| Wanted::OtherShards { code, rule })));
     }
-    match rule?.code {
-        Some(code) => (code != has).then_some(Wanted::Unchanged(Wait::OtherCode { has })),
+    Ok(match (other, rule) {
+        (Some((rule, code)), _) if may_change_code(view, rules, chunk, has, code)? => {
+            Some(Wanted::OtherShards { code, rule })
+        }
+        (Some(_), _) => Some(Wanted::Unchanged(Wait::OtherCode { has })),
         // Another file may want the shards, and the chunk would go back and forth.
-        None if chunk.references > 1 => Some(Wanted::Unchanged(Wait::Shared)),
-        None => Some(Wanted::Replicas),
+        (None, Some(CodingRule { code: None, .. })) if chunk.references > 1 => {
+            Some(Wanted::Unchanged(Wait::Shared))
+        }
+        (None, Some(CodingRule { code: None, .. })) => Some(Wanted::Replicas),
+        (None, _) => None,
+    })
+}
+
+/// Files that share a chunk can ask for different codes, and it must not go back and forth. The file for which it was made decides.
+/// If that has no code, the chunk changes only towards more parity shards, or else more data shards.
+fn may_change_code(
+    view: &dyn View,
+    rules: &mut CodingRules,
+    chunk: &Chunk,
+    has: Code,
+    wanted: Code,
+) -> Result<bool, Rejected> {
+    if chunk.references <= 1 {
+        return Ok(true);
     }
+    let first = match read::entry(view, chunk.file) {
+        Err(Rejected::NoSuchEntry { .. }) => None,
+        file => rules.of_file(view, &file?)?.and_then(|rule| rule.code),
+    };
+    Ok(first.map_or((wanted.parity(), wanted.data()) > (has.parity(), has.data()), |code| code == wanted))
 }
 
 struct FileReader<'a> {

@@ -30,6 +30,9 @@ use crate::leader::shared::single_flight::{SharedTasks, wait_for_outcome};
 /// with more chunks gets shorter in steps.
 const STEP_CHUNKS_MAX: u32 = 256;
 const _: () = assert!(STEP_CHUNKS_MAX <= TAIL_CHUNKS_MAX);
+/// The rest of a shortened chunk shares a file with the old chunk, so a write would copy it. From this size on it is cheaper to
+/// let writers wait until the old chunk is deleted.
+const SHARED_REST_MIN: u32 = 1 << 20;
 /// Maximum number of truncations under way at one time.
 const TRUNCATIONS_MAX: usize = 256;
 
@@ -142,6 +145,12 @@ impl Truncations {
             drop(frozen);
             match decided? {
                 (_, Ok(Applied::Truncated { .. })) if !is_last => {}
+                decided @ (_, Ok(Applied::Truncated { .. })) if step.rest >= SHARED_REST_MIN => {
+                    if let Some(cut) = &cut {
+                        self.copies.await_end_of_original(reign, cut.old, cut.copy).await;
+                    }
+                    return Ok(decided);
+                }
                 decided => return Ok(decided),
             }
         }

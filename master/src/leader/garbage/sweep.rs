@@ -10,7 +10,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::size::DELETIONS_MAX;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault};
-use gfs_raft::Node;
+use gfs_raft::{Node, within_term};
 use gfs_state::admin::checks::are_deletions_stopped;
 use gfs_state::lookup::read;
 use gfs_state::{Chunk, DraftRange, Rejected, View};
@@ -96,6 +96,15 @@ impl Sweeper {
         node.until_applied(index.index).await?;
         let clearance = Clearance::new(node, &*self.context.clock, &self.lone_check);
         self.sweep_servers(reign, &|| node.view().check(), Some(&clearance)).await
+    }
+
+    /// Takes further steps between the ticks whenever a writer waits for a deletion, until the reign ends.
+    pub(crate) async fn sweep_on_request(&self, node: &Node, reign: &Reign) {
+        while reign.over.run_until_cancelled(self.parts.copies.wants_sweep.notified()).await.is_some() {
+            if let Err(error) = within_term(reign.term, self.sweep_garbage(node, reign)).await {
+                tracing::debug!(%error, "garbage not deleted yet");
+            }
+        }
     }
 
     /// Takes a step on all servers in parallel. `check_state` fails if a read of the state has failed: a chunk may then

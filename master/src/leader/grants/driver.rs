@@ -16,7 +16,7 @@ use gfs_raft::reports::cluster_version::BEFORE_FILES;
 use gfs_state::chunks::write_tracking;
 use gfs_state::lookup::read;
 use gfs_state::schema::command::PRECONDITIONS_LEVEL;
-use gfs_state::{Applied, Chunk, CodedForm, Command, PendingGrant, Point, Rejected};
+use gfs_state::{Chunk, CodedForm, Command, PendingGrant, Point, Rejected};
 use parking_lot::Mutex;
 
 use super::earlier_readers::EarlierReaders;
@@ -28,6 +28,7 @@ use super::lone_member::{UndecidedWrites, may_lack_writes};
 use super::older_replicas::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
 use super::restored_forms::command_for_newest_content;
+use super::step_batches::StepBatches;
 use crate::cluster::NewReplicas;
 use crate::cluster::Reign;
 use crate::cluster::corrupt_in_all;
@@ -112,6 +113,7 @@ pub(crate) struct GrantDriver {
     pub(super) context: Arc<Context>,
     pub(super) gates: Arc<FreezeGates>,
     pub(super) forms: FormChanges,
+    pub(super) batches: Arc<StepBatches>,
     older: OlderReplicas,
     undecided: UndecidedWrites,
     /// For each chunk: the version and primary of its last grant without writes. The driver makes no further grant
@@ -123,7 +125,15 @@ impl GrantDriver {
     pub(crate) fn new(context: Arc<Context>, gates: Arc<FreezeGates>) -> Self {
         let older = OlderReplicas::new(context.clone());
         let (forms, undecided) = (FormChanges::default(), UndecidedWrites::default());
-        Self { context, gates, forms, older, undecided, read_only_grants: Mutex::default() }
+        Self {
+            context,
+            gates,
+            forms,
+            batches: Arc::default(),
+            older,
+            undecided,
+            read_only_grants: Mutex::default(),
+        }
     }
 
     /// Makes a grant. If members fail, tries again without them.
@@ -294,17 +304,20 @@ impl GrantDriver {
 
     pub(super) async fn commit_prepare(&self, handle: ChunkHandle, command: Command) -> Result<(), Setback> {
         fault::try_reach("grant::before_prepare").await?;
-        let applied = self.commit_step(command).await?;
+        self.commit_step(command).await?;
         fault::try_reach("grant::prepared").await?;
-        tracing::debug!(%handle, %applied, "grant prepared");
+        tracing::debug!(%handle, "grant prepared");
         Ok(())
     }
 
     /// Commits a command that the state accepts only at one version of the chunk.
-    async fn commit_step(&self, command: Command) -> Result<Applied, Setback> {
+    async fn commit_step(&self, command: Command) -> Result<(), Setback> {
+        if self.batches.commit(&self.context, &command).await? {
+            return Ok(());
+        }
         match self.context.log.propose(command).await? {
             Err(rejected @ Rejected::VersionMismatch { .. }) => Err(Setback::Overtaken(rejected.into())),
-            decided => Ok(decided?),
+            decided => Ok(decided.map(drop)?),
         }
     }
 
@@ -578,10 +591,7 @@ impl GrantDriver {
             } else {
                 Command::ConfirmUnasked { handle, version, lease_expires_at, sources }
             };
-        let applied = self.commit_step(command).await?;
-        if applied != (Applied::Confirmed { version }) {
-            return Err(Setback::End(Error::internal(applied)));
-        }
+        self.commit_step(command).await?;
         self.forms.record_confirm(chunk, self.context.clock.moment());
         fault::try_reach("grant::confirmed").await?;
         self.context.soft.with(|cluster, view, now| {

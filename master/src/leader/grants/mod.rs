@@ -14,3 +14,4 @@ pub(crate) mod options;
 pub(crate) mod piece_survey;
 pub(crate) mod restored_forms;
 pub(crate) mod start;
+mod step_batches;

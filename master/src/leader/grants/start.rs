@@ -15,6 +15,7 @@ use gfs_state::lookup::read;
 use super::driver::GrantDriver;
 use super::freeze::{FreezeGate, FreezeGates, FrozenChunks};
 use super::options::GrantOptions;
+use super::step_batches::Batched;
 use crate::cluster::Reign;
 use crate::leader::busy_error;
 use crate::leader::shared::context::Context;
@@ -62,6 +63,11 @@ impl Grants {
 
     pub(crate) fn running_count(&self) -> usize {
         self.running.running_count()
+    }
+
+    /// Lets the grants of a chunk wait a little for those of others, until the result is dropped.
+    pub(crate) fn batch_steps_of(&self, handle: ChunkHandle) -> Batched {
+        self.driver.batches.include(handle)
     }
 
     pub(crate) fn is_running(&self, handle: ChunkHandle) -> bool {

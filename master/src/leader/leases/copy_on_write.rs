@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::time::Moment;
@@ -13,6 +14,7 @@ use gfs_state::lookup::read;
 use gfs_state::schema::reply::GrantRule;
 use gfs_state::{Applied, Chunk, Command, Rejected};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::cluster::Reign;
 use crate::leader::busy_error;
@@ -33,6 +35,10 @@ const COPIES_MAX: usize = 64;
 const RESERVED_MAX: usize = 10_000;
 /// Maximum number of chunks made by copy on write or truncation whose first grant one tick retries.
 const DETACHED_MAX: usize = 256;
+
+/// How long a truncation waits for the deletion of the old chunk, and how often it looks.
+const DELETION_TIMEOUT: Duration = Duration::from_millis(700);
+const DELETION_POLL: Duration = Duration::from_millis(5);
 
 /// The place of a chunk: its file and its index in that file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -71,13 +77,15 @@ pub(crate) struct Copies {
     undecided: Mutex<BTreeSet<ChunkHandle>>,
     /// Chunks made by copy on write or truncation that still referred to their original at the last tick.
     attached: Mutex<BTreeSet<ChunkHandle>>,
+    /// Asks the sweep for a step before its next tick.
+    pub(crate) wants_sweep: Notify,
 }
 
 impl Copies {
     pub(crate) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Self {
         let running = SharedTasks::new(context.tasks.clone());
         let (reserved, undecided, attached) = Default::default();
-        Self { context, grants, running, reserved, undecided, attached }
+        Self { context, grants, running, reserved, undecided, attached, wants_sweep: Notify::new() }
     }
 
     /// Releases the handles that were reserved for copies in earlier reigns. That is safe: a new leader applies the
@@ -328,6 +336,25 @@ impl Copies {
                 tracing::debug!(%copy, %error, "no grant for a chunk's copy: it still refers to the old chunk");
             }
         });
+    }
+
+    /// Waits a short time until the replicas of a chunk that `copy` has replaced are deleted, unless another file still has it.
+    pub(crate) async fn await_end_of_original(&self, reign: &Reign, old: ChunkHandle, copy: ChunkHandle) {
+        let holders = self.context.chunk(copy).map(|copy| copy.members).unwrap_or_default();
+        let is_stored = || {
+            self.context.soft.with(|cluster, view, now| {
+                cluster.refresh_chunk(old, view, now);
+                holders.iter().filter_map(|id| cluster.server(*id)).any(|it| it.replicas.get(old).is_some())
+            })
+        };
+        let deleted = async {
+            self.grants.revoke_lease(reign, copy).await.unwrap_or_default();
+            while self.context.chunk(old).is_err() && is_stored() {
+                self.wants_sweep.notify_one();
+                tokio::time::sleep(DELETION_POLL).await;
+            }
+        };
+        tokio::time::timeout(DELETION_TIMEOUT, deleted).await.unwrap_or_default();
     }
 
     /// Retries the first grant of chunks made by copy on write or truncation that have referred to their original

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gfs_plan::copy_limits::{Direction, PlannedCopy};
+use gfs_plan::copy_limits::{Direction, PlannedCopy, Priority};
 use gfs_plan::health::Health;
 use gfs_plan::repair::{RepairBackoffs, is_move_due};
 use gfs_proto::Result;
@@ -121,7 +121,9 @@ impl Repairer {
             Ok(match cluster.try_candidate(server, chunk_bytes, now) {
                 Err(obstacle) => Intake::Closed(obstacle),
                 Ok(candidate) if candidate.failing => Intake::LastResort,
-                Ok(_) if repairs.traffic.can_start_copy(server, Direction::In, now) => Intake::Open,
+                Ok(_) if repairs.traffic.can_start_copy(server, Direction::In, Priority::Repair, now) => {
+                    Intake::Open
+                }
                 Ok(_) => Intake::Busy,
             })
         })

@@ -8,6 +8,7 @@ pub(crate) mod lost_chunks;
 mod prefetch;
 pub(crate) mod priorities;
 pub(crate) mod rebalance;
+mod relatives;
 pub(crate) mod repairer;
 pub(crate) mod restored_replicas;
 mod shards;

@@ -33,24 +33,35 @@ async fn offer_and_fetch(
         return Ok(());
     }
     let chunk = context.chunk(handle)?;
+    let (length, relatives) = context.soft.with(|cluster, _, _| {
+        let relatives = cluster.relatives_of(&chunk);
+        let on_receivers: Vec<_> =
+            copy.to.iter().map(|server| cluster.replicas_among(*server, &relatives)).collect();
+        (cluster.chunk_length(&chunk), on_receivers)
+    });
     // The leader doesn't know the length of a chunk that is being written.
-    let is_small = copy.bytes < BYTES_MIN.into() && chunk.lease.is_none();
+    let is_small = length < BYTES_MIN && chunk.lease.is_none();
     if is_small || may_take_back_older_replica(context, &chunk)? {
         return Ok(());
     }
-    let mut request = pb::OfferReplicaRequest { handle: handle.raw(), ..Default::default() };
+    let wants_hashes = relatives.iter().any(|relatives| !relatives.is_empty());
+    let mut request = pb::OfferReplicaRequest { handle: handle.raw(), wants_hashes, ..Default::default() };
     for server in &copy.to {
         let row = read::server(&*context.log.view(), *server)?;
         request.reader_uuids.extend(row.map(|row| row.uuid.bytes().to_vec().into()));
     }
-    let pb::OfferReplicaReply { offer, length } =
+    let pb::OfferReplicaReply { offer, length, outline } =
         context.servers.offer_replica(reign, copy.from, request).await?;
     if length < BYTES_MIN {
         return Ok(());
     }
     let source = context.soft.describe_servers([copy.from].into_iter()).pop();
-    let order = pb::PrefetchRequest { handle: handle.raw(), source, offer, length, ..Default::default() };
-    let fetched = join_all(copy.to.iter().map(|server| fetch_all(context, reign, *server, &order)));
+    let order =
+        pb::PrefetchRequest { handle: handle.raw(), source, offer, length, outline, ..Default::default() };
+    let fetched = join_all(copy.to.iter().zip(relatives).map(|(server, relatives)| {
+        let relatives = relatives.into_iter().map(ChunkHandle::raw).collect();
+        fetch_all(context, reign, *server, pb::PrefetchRequest { relatives, ..order.clone() })
+    }));
     tokio::select! {
         biased;
         fetched = fetched => fetched.into_iter().collect(),
@@ -72,7 +83,7 @@ async fn fetch_all(
     context: &Context,
     reign: &Reign,
     server: ServerId,
-    order: &pb::PrefetchRequest,
+    order: pb::PrefetchRequest,
 ) -> Result<()> {
     let mut fetched = 0;
     loop {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gfs_plan::copy_limits::{CopyTraffic, Direction, PlannedCopy};
+use gfs_plan::copy_limits::{CopyTraffic, Direction, PlannedCopy, Priority};
 use gfs_plan::grant_members::ChosenMembers;
 use gfs_plan::placement::{self, Candidate};
 use gfs_plan::repair::{self, BACKOFFS_MAX, RepairBackoffs, RepairRank, RepairStage};
@@ -17,6 +17,7 @@ use gfs_state::lookup::deleted_chunks::is_only_in_trash;
 use gfs_state::lookup::read;
 use gfs_state::{Chunk, View};
 
+use super::relatives::BusyFiles;
 use super::repairer::{RepairJob, RepairPurpose, Repairer, Repairs};
 use super::shards::ShardPlanner;
 use crate::cluster::Cluster;
@@ -39,6 +40,9 @@ const BLOCK_REPAIRS_MAX: usize = 16;
 /// The repair rate is divided by this number for rebalancing, which is not urgent.
 const BALANCE_PART: u64 = 10;
 
+/// After this many failures a chunk goes to any server, even if it then shares no bytes with its relatives.
+const SHARING_FAILURES_MAX: u32 = 4;
+
 /// Plans the repairs that begin in one step.
 pub(crate) struct RepairPlanner<'a> {
     pub(crate) cluster: &'a Cluster,
@@ -47,6 +51,9 @@ pub(crate) struct RepairPlanner<'a> {
     pub(crate) wall: UnixMs,
     pub(super) chunk_bytes: u32,
     traffic: &'a mut CopyTraffic,
+    /// Of the repair that is being planned.
+    pub(super) priority: Priority,
+    busy_files: BusyFiles,
     bytes_per_second: u64,
     /// Number of replicas that a write needs.
     min_replicas: u32,
@@ -69,11 +76,22 @@ pub(crate) struct RepairRequest {
     pub(crate) leaves: BTreeSet<ServerId>,
     /// The only server that may get a new replica; `None` for any.
     pub(crate) joins: Option<ServerId>,
+    /// Whether a server with relatives of the chunk is preferred.
+    pub(crate) keeps_sharing: bool,
 }
 
 impl From<RepairPurpose> for RepairRequest {
     fn from(purpose: RepairPurpose) -> Self {
-        Self { purpose, leaves: BTreeSet::new(), joins: None }
+        Self { purpose, leaves: BTreeSet::new(), joins: None, keeps_sharing: true }
+    }
+}
+
+impl RepairRequest {
+    fn after_failures(purpose: RepairPurpose, failures: Option<u32>) -> Self {
+        Self {
+            keeps_sharing: failures.is_none_or(|failures| failures < SHARING_FAILURES_MAX),
+            ..purpose.into()
+        }
     }
 }
 
@@ -94,6 +112,8 @@ impl<'a> RepairPlanner<'a> {
             wall,
             chunk_bytes: read::settings(view)?.chunk_bytes.raw(),
             traffic,
+            priority: Priority::Repair,
+            busy_files: BusyFiles::default(),
             bytes_per_second,
             min_replicas,
             jobs: Vec::new(),
@@ -122,25 +142,30 @@ impl<'a> RepairPlanner<'a> {
         handle: ChunkHandle,
         wanted: RepairRequest,
     ) -> Result<RepairJob, PlanOutcome> {
-        if self.is_full() || self.jobs.iter().any(|(planned, _)| *planned == handle) {
+        let is_planned = self.jobs.iter().any(|(planned, _)| *planned == handle);
+        if self.is_full() || is_planned || self.busy_files.has_relative_of(self.cluster, handle) {
             return Err(PlanOutcome::Later);
         }
+        self.priority = wanted.purpose.priority();
         let chunk = self.chunk_unless_deleted(handle).ok_or(PlanOutcome::Later)?;
         if let Some(shards) = ShardPlanner::new(self, &chunk) {
             return shards.choose_job(&wanted);
         }
-        let RepairRequest { purpose, leaves, joins } = wanted;
-        let mut candidates = self.cluster.nearby_candidates(
-            NewReplicas::of(&chunk, self.chunk_bytes),
-            &BTreeSet::new(),
-            self.now,
-        );
+        let RepairRequest { purpose, leaves, joins, keeps_sharing } = wanted;
+        let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > self.wall);
+        let relatives = self.cluster.relatives_of(&chunk);
+        let mut candidates = self.candidates_for(&chunk, is_leased);
+        if keeps_sharing && joins.is_none() && !relatives.is_empty() {
+            let with_relatives = self.candidates_with_relatives(&chunk, &relatives, &candidates);
+            if !with_relatives.is_empty() {
+                candidates = with_relatives;
+            }
+        }
         let far = joins.filter(|joins| candidates.iter().all(|candidate| candidate.server != *joins));
         candidates.extend(far.and_then(|far| self.cluster.candidate(far, self.chunk_bytes, self.now)));
         for candidate in &mut candidates {
             let is_meant = joins.is_none_or(|joins| joins == candidate.server);
-            candidate.busy =
-                !is_meant || !self.traffic.can_start_copy(candidate.server, Direction::In, self.now);
+            candidate.busy = !is_meant || !self.can_start_copy(candidate.server, Direction::In);
         }
         // The same members are chosen whether or not the grant allows writes, so plan a grant without writes.
         let mut options =
@@ -154,10 +179,8 @@ impl<'a> RepairPlanner<'a> {
             return Err(if is_any_busy { PlanOutcome::Later } else { PlanOutcome::Impossible });
         };
         let can_send = |choice: &ChosenMembers| {
-            choice.joiners().is_empty()
-                || self.traffic.can_start_copy(choice.primary, Direction::Out, self.now)
+            choice.joiners().is_empty() || self.can_start_copy(choice.primary, Direction::Out)
         };
-        let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > self.wall);
         if !can_send(&choice) && !is_leased {
             // The primary already sends as many copies as it may. No client has a lease that names this
             // primary, so another member can take its place and send the content.
@@ -167,18 +190,31 @@ impl<'a> RepairPlanner<'a> {
         if !can_send(&choice) {
             return Err(PlanOutcome::Later);
         }
-        let copy = PlannedCopy {
-            from: choice.primary,
-            also_from: Vec::new(),
-            to: choice.joiners(),
-            bytes: self.cluster.chunk_length(&chunk).into(),
-        };
+        let to = choice.joiners();
+        let bytes = to.iter().map(|server| self.cluster.bytes_to_copy(&chunk, *server, &relatives)).max();
+        let bytes = bytes.unwrap_or_else(|| self.cluster.chunk_length(&chunk)).into();
+        let copy = PlannedCopy { from: choice.primary, also_from: Vec::new(), to, bytes };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
         Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, shards: None, weight: 1, began: self.now })
     }
 
+    /// The servers that can take a new replica. If no other has room for a client's write, room for this replica is enough: what
+    /// has fitted on a lost disk must fit on an equal one.
+    fn candidates_for(&self, chunk: &Chunk, is_leased: bool) -> Vec<Candidate> {
+        let with_room = |chunk_bytes| {
+            self.cluster.nearby_candidates(NewReplicas::of(chunk, chunk_bytes), &BTreeSet::new(), self.now)
+        };
+        let candidates = with_room(self.chunk_bytes);
+        if is_leased || candidates.iter().any(|candidate| !chunk.members.contains(&candidate.server)) {
+            return candidates;
+        }
+        let space = self.cluster.replica_space(chunk);
+        let bytes = space.map_or_else(|| self.cluster.chunk_length(chunk), |space| space.data_bytes);
+        with_room(Candidate::chunk_bytes_for(bytes).min(self.chunk_bytes))
+    }
+
     pub(super) fn can_start_copy(&self, server: ServerId, direction: Direction) -> bool {
-        self.traffic.can_start_copy(server, direction, self.now)
+        self.traffic.can_start_copy(server, direction, self.priority, self.now)
     }
 
     /// The soft state may not know yet that a chunk was deleted. The step must go on nevertheless: the repairs that it
@@ -189,7 +225,8 @@ impl<'a> RepairPlanner<'a> {
 
     pub(super) fn add_job(&mut self, handle: ChunkHandle, job: RepairJob) {
         let part = if job.purpose == RepairPurpose::Balance { BALANCE_PART } else { 1 };
-        self.traffic.start_copy(&job.copy, self.bytes_per_second / part, self.now);
+        self.traffic.start_copy(&job.copy, job.purpose.priority(), self.bytes_per_second / part, self.now);
+        self.busy_files.add(self.cluster, handle, &job);
         self.starts_left = self.starts_left.saturating_sub(job.weight);
         self.jobs.push((handle, job));
     }
@@ -365,7 +402,9 @@ fn surplus_members(
     let stays = chunk.members.iter().filter(|server| !cluster.is_leaving(**server, chunk.handle));
     let candidates: Vec<Candidate> =
         stays.filter_map(|server| cluster.candidate(*server, chunk_bytes, now)).collect();
-    placement::choose_surplus_members(&current, &candidates, chunk.goal, primary, chunk.handle.raw())
+    // Relatives leave the same servers. Otherwise each server would keep their shared file.
+    let salt = cluster.relatives_of(chunk).first().map_or(chunk.handle, |first| chunk.handle.min(*first));
+    placement::choose_surplus_members(&current, &candidates, chunk.goal, primary, salt.raw())
 }
 
 impl RepairPlanner<'_> {
@@ -390,8 +429,7 @@ impl RepairPlanner<'_> {
             }
             let to = cluster.members_due_for_block_repair(&chunk, *since, self.now);
             let from = chunk.members.iter().find(|server| !to.contains(server)).or(to.first()).copied();
-            let can_receive =
-                |server: &ServerId| self.traffic.can_start_copy(*server, Direction::In, self.now);
+            let can_receive = |server: &ServerId| self.can_start_copy(*server, Direction::In);
             let Some(from) = from.filter(|_| !to.is_empty() && to.iter().all(can_receive)) else { continue };
             let blocks = to
                 .iter()
@@ -433,7 +471,10 @@ impl RepairPlanner<'_> {
             if first.is_some_and(|first| first < rank.stage) {
                 break;
             }
-            match self.plan_repair(handle, RepairPurpose::Add(rank.stage).into()) {
+            let failures = backoffs.failures_unless_paused(handle, self.now);
+            match self
+                .plan_repair(handle, RepairRequest::after_failures(RepairPurpose::Add(rank.stage), failures))
+            {
                 PlanOutcome::Planned | PlanOutcome::Later => first = Some(rank.stage),
                 PlanOutcome::Impossible => backoffs.record_failure(handle, self.now),
             }
@@ -498,7 +539,9 @@ impl Repairer {
         } = repairs;
         let wall = self.context.clock.wall();
         let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
-        let servers = cluster.servers_that_take_replicas(chunk_bytes, now);
+        let servers = cluster.servers_that_take_replicas(Candidate::chunk_bytes_for(0).min(chunk_bytes), now);
+        let mut busy_files = BusyFiles::default();
+        under_way.iter().for_each(|(handle, job)| busy_files.add(cluster, *handle, job));
         let failures = |backoffs: &RepairBackoffs, handle: ChunkHandle| {
             let is_eligible = !under_way.contains_key(&handle) && !self.grants.is_running(handle);
             is_eligible.then(|| backoffs.failures_unless_paused(handle, now)).flatten()
@@ -507,7 +550,11 @@ impl Repairer {
         let repair_failures = |cluster: &Cluster, rank: RepairRank, handle| {
             let can_be_joined = cluster.any_can_take_replica(handle, rank.stage.live, &servers);
             // Bad blocks are repaired first: a new replica would need them.
-            failures(backoffs, handle).filter(|_| can_be_joined && !cluster.has_repairable_blocks(handle))
+            failures(backoffs, handle).filter(|_| {
+                can_be_joined
+                    && !cluster.has_repairable_blocks(handle)
+                    && !busy_files.has_relative_of(cluster, handle)
+            })
         };
         // In a small cluster, the limit of repairs per server already protects the leader.
         let starts_max = match (cluster.is_crowded(), cluster.is_counted()) {
@@ -521,7 +568,7 @@ impl Repairer {
         let mut slowly_written = cluster.take_slowly_written_chunks();
         let cluster = &*cluster;
         let mut planner = RepairPlanner::new(cluster, view, now, wall, traffic)?;
-        planner.starts_left = starts_max;
+        (planner.starts_left, planner.busy_files) = (starts_max, busy_files.clone());
         // Chunks without a current replica come first: servers that are no longer members may still have the
         // whole content.
         for handle in next_unreadable_chunks(cluster, searched) {
@@ -548,7 +595,9 @@ impl Repairer {
         if are_deletions_stopped(view) || planner.starts_left == 0 {
             return Ok(planner.jobs);
         }
-        let is_eligible = |handle: ChunkHandle| failures(backoffs, handle).is_some();
+        let is_eligible = |handle: ChunkHandle| {
+            failures(backoffs, handle).is_some() && !busy_files.has_relative_of(cluster, handle)
+        };
         slowly_written.retain(|handle| is_eligible(*handle));
         planner.plan_replacements(slowly_written, replacements);
         let surplus = cluster.over_replicated_chunks().iter().copied().take(SEARCHED_MAX);
@@ -568,7 +617,11 @@ impl Repairer {
         }
         planner.plan_surplus_removals(surplus, backoffs);
         for handle in moved {
-            if planner.plan_repair(handle, RepairPurpose::Move.into()) == PlanOutcome::Impossible {
+            let wanted = RepairRequest::after_failures(
+                RepairPurpose::Move,
+                backoffs.failures_unless_paused(handle, now),
+            );
+            if planner.plan_repair(handle, wanted) == PlanOutcome::Impossible {
                 backoffs.record_failure(handle, now);
             }
         }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gfs_plan::copy_limits::{Direction, slots_for};
+use gfs_plan::copy_limits::{Direction, Priority, slots_for};
 use gfs_plan::rebalance::{Imbalance, ServerLoad};
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
@@ -15,9 +15,9 @@ use super::priorities::{PlanOutcome, RepairPlanner, RepairRequest};
 use super::repairer::{RepairJob, RepairPurpose};
 use crate::cluster::{Cluster, Server};
 
-/// Number of slots for moves: at least this many, and `MOVE_SLOTS_PER_SERVER` for each server. A large chunk takes four.
-const MOVE_SLOTS: usize = 32;
-const MOVE_SLOTS_PER_SERVER: usize = 4;
+/// Number of slots for moves: at least this many, and `MOVE_SLOTS_PER_SERVER` for each server. A large chunk takes 16.
+const MOVE_SLOTS: usize = 128;
+const MOVE_SLOTS_PER_SERVER: usize = 16;
 /// Maximum number of replicas that one step looks at.
 const SEARCHED_MAX: usize = 1000;
 /// How long to ignore a server if none of its replicas can move without leaving a chunk in fewer racks.
@@ -135,9 +135,7 @@ impl Rebalancing {
 
 /// What a server holds, without the replicas that it is about to delete.
 fn server_load(id: ServerId, server: &Server) -> ServerLoad {
-    let length =
-        |handle: &ChunkHandle| server.replicas.get(*handle).map_or(0, |replica| u64::from(replica.length));
-    let garbage: u64 = server.denied.iter().map(length).sum();
+    let garbage = server.denied_bytes(GARBAGE_MAX);
     ServerLoad {
         server: id,
         rack: server.rack.clone(),
@@ -166,6 +164,7 @@ impl RepairPlanner<'_> {
     ) {
         let Some(mut imbalance) = imbalance else { return };
         let Self { cluster, view, .. } = *self;
+        self.priority = Priority::Rebalancing;
         let mut free_slots =
             MOVE_SLOTS.max(MOVE_SLOTS_PER_SERVER * cluster.servers().len()).saturating_sub(used_slots);
         let mut searches = SEARCHED_MAX;
@@ -185,7 +184,10 @@ impl RepairPlanner<'_> {
                 searches -= 1;
                 search.last = Some(stored);
                 let handle = stored.chunk();
-                if replica.length == 0 || replica.length > chunk_bytes_max || !is_open(handle) {
+                // Moving one replica of a shared file frees nothing.
+                let (bytes, is_shared) =
+                    (server.stored_bytes_of(stored), server.footprints.shared_file_of(stored).is_some());
+                if bytes == 0 || is_shared || replica.length > chunk_bytes_max || !is_open(handle) {
                     continue;
                 }
                 let chunk = read::chunk(view, handle);
@@ -200,7 +202,7 @@ impl RepairPlanner<'_> {
                 } else {
                     Imbalance::choose_receiver
                 };
-                let Some(to) = choose(&imbalance, from, &racks, replica.length.into()) else {
+                let Some(to) = choose(&imbalance, from, &racks, bytes.into()) else {
                     continue;
                 };
                 search.found = true;
@@ -208,10 +210,11 @@ impl RepairPlanner<'_> {
                     purpose: RepairPurpose::Balance,
                     leaves: BTreeSet::from([from]),
                     joins: Some(to),
+                    keeps_sharing: true,
                 };
                 if self.plan_repair(handle, wanted) == PlanOutcome::Planned {
-                    imbalance.record_move(from, to, replica.length.into());
-                    free_slots = free_slots.saturating_sub(slots_for(replica.length.into()));
+                    imbalance.record_move(from, to, bytes.into());
+                    free_slots = free_slots.saturating_sub(slots_for(bytes.into()));
                     if !self.can_start_copy(to, Direction::In) {
                         imbalance.leave_out_receivers(|server| server == to);
                     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_plan::copy_limits::{CopyTraffic, PlannedCopy};
+use gfs_plan::copy_limits::{CopyTraffic, Ended, PlannedCopy, Priority, SMALL_COPY_BYTES};
 use gfs_plan::grant_members::WantedMembers;
 use gfs_plan::repair::{RepairBackoffs, RepairStage};
 use gfs_plan::repair_pace::RepairPace;
@@ -130,6 +130,14 @@ impl RepairPurpose {
             Self::Move => WantedMembers::Spread,
         }
     }
+    pub(crate) fn priority(self) -> Priority {
+        match self {
+            Self::Restore | Self::Blocks | Self::Add(_) => Priority::Repair,
+            Self::Trim | Self::Move => Priority::Drain,
+            Self::Balance => Priority::Rebalancing,
+        }
+    }
+
     /// The urgency of a repair that adds a missing replica; `None` for other repairs.
     pub(crate) fn stage(self) -> Option<RepairStage> {
         match self {
@@ -165,7 +173,11 @@ impl Repairs {
     fn finish_repair(&mut self, handle: ChunkHandle, failure: Option<Error>, now: Moment) {
         let failed = failure.is_some();
         if let Some(job) = self.under_way.remove(&handle) {
-            self.traffic.finish_copy(&job.copy, job.began, now);
+            self.traffic.finish_copy(
+                &job.copy,
+                job.purpose.priority(),
+                Ended::of_copy(job.began, now, failed),
+            );
             if !failed {
                 self.finished.count_repair(job.purpose);
             }
@@ -222,8 +234,12 @@ impl Repairer {
         for (handle, job) in jobs {
             let repairer = self.clone();
             let reign = reign.clone();
+            let is_small = job.shards.is_none() && job.copy.bytes <= SMALL_COPY_BYTES;
+            let is_urgent = matches!(job.purpose, RepairPurpose::Restore | RepairPurpose::Blocks);
+            let batched = (is_small && !is_urgent).then(|| self.grants.batch_steps_of(handle));
             self.context.tasks.spawn(async move {
                 let outcome = repairer.run_repair(&reign, handle, &job).await;
+                drop(batched);
                 if let Err(error) = &outcome {
                     tracing::debug!(%handle, %error, "chunk not repaired yet");
                 }

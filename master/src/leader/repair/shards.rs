@@ -129,7 +129,17 @@ impl<'a> ShardPlanner<'a> {
             Some(only) => Vec::from_iter(
                 cluster.candidate(only, chunk_bytes, now).filter(|it| cluster.takes_shards(it)),
             ),
-            None => cluster.shard_candidates(self.chunk, self.form.code, chunk_bytes, now),
+            None => {
+                let with_room =
+                    |chunk_bytes| cluster.shard_candidates(self.chunk, self.form.code, chunk_bytes, now);
+                let has_none =
+                    |it: &Candidate| self.census.live.iter().all(|shard| shard.server != it.server);
+                // As for replicas, room for this shard is enough if no server has more.
+                let shard_bytes = Layout::new(self.form.code, self.form.length).shard_bytes();
+                Some(with_room(chunk_bytes))
+                    .filter(|found| found.iter().any(has_none))
+                    .unwrap_or_else(|| with_room(Candidate::chunk_bytes_for(shard_bytes).min(chunk_bytes)))
+            }
         };
         candidates.retain(|&Candidate { server, .. }| {
             cluster.server(server).is_some_and(Server::has_full_report)

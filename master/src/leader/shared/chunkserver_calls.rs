@@ -126,7 +126,7 @@ impl Chunkservers {
         mut request: pb::OfferReplicaRequest,
     ) -> Reply<'_, pb::OfferReplicaReply> {
         request.head = self.order_head(reign, server);
-        self.orders.offer_replica(self.soft.address_of(server), request)
+        self.fail_if_silent(reign, server, self.orders.offer_replica(self.soft.address_of(server), request))
     }
 
     pub(crate) fn prefetch(

@@ -20,6 +20,9 @@ use super::interfaces::{Orders, Reply, ServerAddress, ShardOrders};
 
 /// Timeout of orders for which a chunkserver syncs at most one file.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of orders that fetch a whole shard or chunk, over any link. The server gives up as soon as a source is silent, and the
+/// leader as soon as the server is.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Timeout of requests for which a chunkserver syncs no file.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the leader waits for spans: a client waits [`REQUEST_TIMEOUT`](gfs_proto::leader::REQUEST_TIMEOUT) for
@@ -54,7 +57,7 @@ impl GrpcOrders {
             gfs_proto::access::Role::Chunkserver,
             self.net.clone(),
             &to.address,
-            RECONCILE_TIMEOUT,
+            TRANSFER_TIMEOUT,
         )?;
         let client = BatchingClient::new(TrailedChannel::new(channel, Callee::Chunkserver(to.server), None));
         clients.insert(to.server, (to.address.clone(), client.clone()));
@@ -124,7 +127,7 @@ impl Orders for GrpcOrders {
         request: pb::OfferReplicaRequest,
     ) -> Reply<'_, pb::OfferReplicaReply> {
         let send = async move |mut client: Client| client.offer_replica(request).await;
-        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send))
+        Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send))
     }
     fn prefetch(&self, to: ServerAddress, request: pb::PrefetchRequest) -> Reply<'_, pb::PrefetchReply> {
         let send = async move |mut client: Client| client.prefetch(request).await;
@@ -184,7 +187,7 @@ impl ShardOrders for GrpcOrders {
     }
     fn make_shard(&self, to: ServerAddress, request: pb::MakeShardRequest) -> Reply<'_, pb::MakeShardReply> {
         let send = async move |mut client: Shards| client.make_shard(request).await;
-        Box::pin(self.call_shards(to, RECONCILE_TIMEOUT, send))
+        Box::pin(self.call_shards(to, TRANSFER_TIMEOUT, send))
     }
     fn name_shards(
         &self,
@@ -201,7 +204,7 @@ impl ShardOrders for GrpcOrders {
         request: pb::DecodeChunkRequest,
     ) -> Reply<'_, pb::DecodeChunkReply> {
         let send = async move |mut client: Shards| client.decode_chunk(request).await;
-        Box::pin(self.call_shards(to, RECONCILE_TIMEOUT, send))
+        Box::pin(self.call_shards(to, TRANSFER_TIMEOUT, send))
     }
     fn read_description(
         &self,

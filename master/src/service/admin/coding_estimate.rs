@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gfs_plan::coding::{Wait, check_worth_coding};
+use gfs_plan::coding::{ReplicaSpace, Wait, check_worth_coding};
 use gfs_proto::coding::{Code, Layout};
 use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::{Error, Result, pb};
@@ -71,7 +71,11 @@ impl Service {
                     } else {
                         cluster.chunk_length(chunk).min(*length_in_file)
                     };
-                    estimator.add(chunk, length, chunk_bytes);
+                    let space = match cluster.data_bytes_of_shards(chunk) {
+                        Some(data_bytes) => Some(ReplicaSpace { data_bytes, own_bytes: data_bytes }),
+                        None => cluster.replica_space(chunk),
+                    };
+                    estimator.add(chunk, length, space, chunk_bytes);
                 }
             });
             tokio::task::yield_now().await;
@@ -123,16 +127,20 @@ impl Estimator {
         Ok(found)
     }
 
-    fn add(&mut self, chunk: &Chunk, length: u32, chunk_bytes: u32) {
+    fn add(&mut self, chunk: &Chunk, length: u32, space: Option<ReplicaSpace>, chunk_bytes: u32) {
         let (sum, layout) = (&mut self.sum, Layout::new(self.code, length));
-        let present = chunk.coded().map_or(u64::from(length) * u64::from(chunk.goal), |coded| {
-            Layout::new(coded.code, coded.length).stored_bytes()
+        let ReplicaSpace { data_bytes, own_bytes } =
+            space.unwrap_or(ReplicaSpace { data_bytes: length, own_bytes: length });
+        let present = chunk.coded().map_or(u64::from(own_bytes) * u64::from(chunk.goal), |coded| {
+            Layout::new(coded.code, coded.length).stored_bytes_with_holes(data_bytes)
         });
-        let (count, estimated) = match check_worth_coding(layout, chunk.goal, chunk_bytes) {
+        let (count, estimated) = match check_worth_coding(layout, space, chunk.goal, chunk_bytes) {
+            Ok(()) if chunk.coded().is_none_or(|coded| coded.code != self.code) => {
+                (&mut sum.codable_chunks, layout.stored_bytes_with_holes(data_bytes))
+            }
             _ if chunk.coded().is_some() => (&mut sum.coded_chunks, present),
-            Ok(()) => (&mut sum.codable_chunks, layout.stored_bytes()),
             Err(Wait::SaferAsReplicas { .. }) => (&mut sum.safer_chunks, present),
-            Err(_) => (&mut sum.short_chunks, present),
+            _ => (&mut sum.short_chunks, present),
         };
         *count += 1;
         let sharers = u64::from(chunk.references.max(1));

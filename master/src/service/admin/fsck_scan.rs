@@ -10,7 +10,7 @@ use gfs_state::lookup::{read, small_trees};
 use gfs_state::metadata::directory_sums::{directories_down_to, inherited_replication};
 use gfs_state::schema::file_versions::{Edition, EditionKey};
 use gfs_state::schema::format;
-use gfs_state::{Chunk, Entry, Rejected, Table, View};
+use gfs_state::{Chunk, Entry, Place, Rejected, Table, TrashRecord, View};
 
 use super::fsck::is_healthy_and_undamaged;
 use super::servers::PAGE_TIME;
@@ -148,27 +148,65 @@ impl Survey {
         let mut files: Vec<read::FileChunk> = rows.iter().map(|(place, _)| *place).collect();
         files.dedup_by_key(|(file, _)| *file);
         let entries = read::referenced_entries(view, files.iter().map(|(file, _)| *file))?;
-        let mut names = BTreeMap::new();
+        let (mut names, mut deleted) = (BTreeMap::new(), BTreeMap::new());
         for ((file, first), entry) in files.into_iter().zip(&entries) {
             if let Some(name) = self.scope.name_in_scope(view, entry)? {
                 names.insert(file, name);
+            } else if self.scope.top.is_none() {
+                deleted.insert(file, entry);
             }
             if first.raw() == 0 {
                 self.count_if_short(view, entry)?;
             }
         }
-        rows.retain(|((file, _), _)| names.contains_key(file));
+        // A deleted file can still be restored, so a rebuild is not done while one lacks a replica. One that is lost doesn't count:
+        // deleting it is how an operator gives it up.
+        let is_rebuilding = |handle| cluster.weak_chunks().get(handle).is_some_and(|weak| weak.live > 0);
+        let mut in_trash = BTreeMap::new();
+        for ((file, _), _) in rows.iter().filter(|(_, handle)| is_rebuilding(*handle)) {
+            if let Some(entry) = deleted.remove(file) {
+                in_trash.extend(path_in_trash(view, entry)?.map(|path| (*file, path)));
+            }
+        }
+        rows.retain(|((file, _), handle)| {
+            names.contains_key(file) || (in_trash.contains_key(file) && is_rebuilding(*handle))
+        });
         let keys: Vec<_> = rows.iter().map(|(_, handle)| format::chunk_key(*handle)).collect();
         let chunks: Vec<Chunk> = read::referenced_rows(view, Table::Chunk, &keys)?;
         for (((file, index), handle), chunk) in rows.into_iter().zip(chunks) {
             self.checked += 1;
             let is_misplaced = cluster.misplaced_chunks().contains_key(&handle);
             if is_misplaced || !cluster.is_healthy(&chunk, now) {
-                self.found.push(Finding { path: names[&file].path(view)?, index, chunk, is_misplaced });
+                let path =
+                    in_trash.get(&file).map_or_else(|| names[&file].path(view), |path| Ok(path.clone()))?;
+                self.found.push(Finding { path, index, chunk, is_misplaced });
             }
         }
         Ok(())
     }
+}
+
+/// What the file is called, if it or a directory above it can be restored.
+fn path_in_trash(view: &dyn View, file: &Entry) -> Result<Option<String>, Rejected> {
+    let (mut names, mut at) = (Vec::new(), file.clone());
+    while names.len() < read::CLIMB_MAX {
+        let (parent, name) = match (at.file_version_key(), at.parent()) {
+            (Some(version), _) => (version.top, version.key.clone()),
+            (None, Some(parent)) => (parent, at.name().to_owned()),
+            (None, None) => break,
+        };
+        names.push(name);
+        at = read::entry(view, parent)?;
+    }
+    let Place::Trash { collect_at } = at.place else { return Ok(None) };
+    let trashed: Option<TrashRecord> = read::row(view, Table::Trash, &format::trash_key(collect_at, at.id))?;
+    let is_restorable = collect_at > read::clock(view)? && !at.more.is_overdue;
+    let Some(trashed) = trashed.filter(|trashed| is_restorable && !trashed.path.is_empty()) else {
+        return Ok(None);
+    };
+    names.push(trashed.path);
+    names.reverse();
+    Ok(Some(format!("{} (in the trash)", names.join("/"))))
 }
 
 /// Whether the current file of an old version's path has no more replicas than it: somebody wants that number.

@@ -14,4 +14,5 @@ pub(crate) mod masters;
 pub(crate) mod overview;
 pub(crate) mod secure_and_rotate;
 pub(crate) mod servers;
+mod space;
 pub(crate) mod status;

@@ -62,6 +62,10 @@ impl pb::insight_server::Insight for Service {
         Ok(Response::new(pb::FullQuotasReply { directories: self.list_full_quotas() }))
     }
 
+    async fn space(&self, _: Request<pb::SpaceRequest>) -> Answer<pb::SpaceUsage> {
+        Ok(Response::new(self.space_usage().await?))
+    }
+
     async fn exchange(&self, request: Request<pb::MasterReport>) -> Answer<pb::ExchangeReply> {
         self.leader.require_leadership()?;
         self.record_master_report(request.into_inner());
@@ -130,9 +134,24 @@ impl Service {
         self.overview.history.lock().changes_since(since_ms)
     }
 
-    /// The overview of the last second.
+    /// The overview of the last second, unless servers have come or gone since. It would contradict a newer list of them.
     pub(crate) async fn measure_as_leader(&self) -> Result<Arc<Measured>> {
         self.leader.require_leadership()?;
+        let measured = self.share(&self.overview.latest, self.measure()).await?;
+        let with_space = |is_alive: bool, total_bytes: u64| {
+            usize::from(is_alive) + usize::from(is_alive && total_bytes > 0)
+        };
+        let then: usize =
+            measured.overview.chunkservers.iter().map(|it| with_space(it.alive, it.total_bytes)).sum();
+        let is_outdated = self.soft.with(|cluster, _, now| {
+            let servers =
+                cluster.servers().values().map(|it| with_space(it.is_alive(now), it.space.total_bytes));
+            !cluster.is_crowded() && servers.sum::<usize>() != then
+        });
+        if !is_outdated {
+            return Ok(measured);
+        }
+        self.overview.latest.lock().await.take_if(|latest| Arc::ptr_eq(latest, &measured));
         self.share(&self.overview.latest, self.measure()).await
     }
 
@@ -177,6 +196,7 @@ impl Service {
         self.add_facts_of_masters(&mut facts, now);
         facts.failing_tasks = self.leader.duties().health.failing();
         facts.full_quotas = self.list_full_quotas().len() as u64;
+        facts.chunks_by_machine = self.leader.duties().machines.last_result();
         facts.webhooks = self.measure_webhooks()?;
         let stored = events::totals(&self.node.view())?.unwrap_or_default();
         facts.checks = self.check_status()?;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use gfs_plan::placement::Candidate;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, MasterId, ServerId};
+use gfs_proto::pb::server_details::Intake;
 use gfs_proto::{Error, Result, pb};
 use gfs_raft::within_term;
 use gfs_raft::{Member, ReadView};
@@ -12,6 +14,7 @@ use gfs_state::{Chunk, Command, Rejected};
 
 use super::fsck::read_chunk_page;
 use super::servers::PAGE_TIME;
+use crate::cluster::Obstacle;
 use crate::leader::busy_error;
 use crate::service::{Service, to_millis};
 
@@ -107,6 +110,7 @@ impl Service {
                     maintenance_ms: plans.maintenance_ms,
                     drain_waits_for: plans.waits_for,
                     unreachable: unreachable.unwrap_or_default().to_owned(),
+                    intake: intake_of(cluster.try_candidate(id, chunk_bytes, now)).into(),
                 }
             };
             let servers = status.servers.iter().map(details).collect();
@@ -255,7 +259,7 @@ impl Service {
         }
         let command = Command::RegisterServer { uuid: row.uuid, address: String::new(), rack: row.rack };
         let rev = within_term(reign.term, self.propose(None, 0, command)).await?.rev;
-        tracing::warn!(server = %id, address = row.address, "an operator removed a lost chunkserver");
+        tracing::warn!(server = %id, address = row.address, "removed a lost chunkserver");
         Ok(pb::RevReply { rev })
     }
 
@@ -285,6 +289,16 @@ impl Service {
         Err(Error::bad_argument(format!(
             "{id} may have the last replica or a needed shard of {last} chunks or more, which `gfs fsck` names: bring it back, or give them up (--give-up)"
         )))
+    }
+}
+
+fn intake_of(judged: Result<Candidate, Obstacle>) -> Intake {
+    match judged {
+        Ok(candidate) if candidate.failing => Intake::Closed,
+        // These last only until the server's next heartbeat.
+        Ok(_) | Err(Obstacle::Suspect | Obstacle::Starting) => Intake::Open,
+        Err(Obstacle::Full { .. }) => Intake::Full,
+        Err(_) => Intake::Closed,
     }
 }
 

@@ -235,13 +235,10 @@ impl pb::master_server::Master for Service {
                     ..Default::default()
                 });
             }
-            Ok(convert::trash_reply(&read::restorable_entries(
-                view,
-                clock.wall(),
-                &below,
-                after,
-                page_limit(request.limit),
-            )?))
+            Ok(convert::trash_reply(
+                &read::restorable_entries(view, clock.wall(), &below, after, page_limit(request.limit))?,
+                &|entry| self.holder_names(view, entry),
+            ))
         };
         let (page, rev) = self.read_state(request.freshness, page).await?;
         self.check_trash_is_here(&below, known_volumes)?;

@@ -90,6 +90,7 @@ mod tests {
             full: Some(ReportPart { first, last }),
             replicas: Vec::new(),
             bad_blocks: Vec::new(),
+            footprints: Default::default(),
             removed: Vec::new(),
             catches_up: false,
         }

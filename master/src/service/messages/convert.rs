@@ -69,10 +69,14 @@ pub(crate) fn entry_to_message(entry: &Entry) -> pb::Entry {
 }
 
 /// A page of deleted entries that can be restored.
-pub(crate) fn trash_reply(page: &RestorablePage) -> pb::ListTrashReply {
+pub(crate) fn trash_reply(
+    page: &RestorablePage,
+    holders_of: &dyn Fn(&Entry) -> Vec<String>,
+) -> pb::ListTrashReply {
     let entries = page.items.iter().map(|(trashed, found)| pb::TrashEntry {
         entry: Some(entry_to_message(found)),
         path: trashed.path.clone(),
+        holders: holders_of(found),
         deleted_ms: trashed.deleted_at.raw(),
         collect_ms: trashed.collect_at.raw(),
         deleted_in: found.more.deleted_in,
@@ -123,6 +127,11 @@ pub(crate) fn parse_report(request: &pb::ReportRequest) -> Result<Report> {
         full: request.full.then_some(ReportPart { first: request.first, last: request.last }),
         replicas: request.replicas.iter().map(parse_replica).collect(),
         bad_blocks: request.replicas.iter().filter_map(parse_bad_blocks).collect(),
+        footprints: request
+            .replicas
+            .iter()
+            .filter_map(|it| Some((ChunkHandle::from_raw(it.handle), it.footprint?)))
+            .collect(),
         removed: request.removed.iter().copied().map(ChunkHandle::from_raw).collect(),
         catches_up: request.catches_up,
     })

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 /// A gateway or mount that is silent for this long is forgotten. An idle one reports every minute.
 const INTERFACE_SILENCE_MAX: Duration = Duration::from_secs(150);
+/// As many drives as `gfs single` can have.
+const DRIVES_MAX: usize = 32;
 /// Maximum number of gateways and mounts: of one token, which many mounts may share, and of all.
 const TOKEN_INTERFACES_MAX: usize = 1024;
 const INTERFACES_MAX: usize = 4096;
@@ -58,6 +60,14 @@ impl Told {
             return Err(Error::bad_argument("only a gateway or a mount can report"));
         }
         [&mut report.name, &mut report.release].into_iter().for_each(make_harmless);
+        report.drives.truncate(DRIVES_MAX);
+        for drive in &mut report.drives {
+            drive.addresses.truncate(2);
+            [&mut drive.path, &mut drive.text]
+                .into_iter()
+                .chain(&mut drive.addresses)
+                .for_each(make_harmless);
+        }
         let key = (report.kind.clone(), report.name.clone());
         if self.doors.get_mut(&token).and_then(|doors| doors.remove(&key)).is_none() {
             self.forget_silent_interfaces();

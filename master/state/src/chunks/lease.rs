@@ -11,7 +11,6 @@ use gfs_proto::time::UnixMs;
 use crate::change::Change;
 use crate::chunks::copy_on_write;
 use crate::chunks::write_tracking;
-use crate::id_skip;
 use crate::lookup::{file_versions, read};
 use crate::schema::command::FILE_COPIES_LEVEL;
 use crate::schema::command::PRECONDITIONS_LEVEL;
@@ -21,6 +20,7 @@ use crate::schema::format::{AcceptedReplica, Chunk, Lease, PendingGrant, Point};
 use crate::schema::forms::CodedForm;
 use crate::schema::reply::{Applied, GrantRule, Limit, Rejected};
 use crate::schema::table::View;
+use crate::{Framed, GrantStep, id_skip};
 
 /// Maximum number of points (version and mutation count) kept to recognise up-to-date replicas of former members.
 /// Each grant since the last write adds one, so this is enough unless the chunk's servers come and go many times.
@@ -28,6 +28,9 @@ pub const POINTS_MAX: usize = 16;
 
 /// Maximum number of leases that one command extends.
 pub const LEASES_PER_COMMAND_MAX: usize = 4096;
+
+/// Maximum number of steps in one command.
+pub const STEPS_PER_COMMAND_MAX: usize = 256;
 
 pub(crate) struct GrantRequest<'a> {
     pub handle: ChunkHandle,
@@ -240,6 +243,42 @@ pub(crate) fn confirm_revocation(
     let report = WriteReport { handle, point: Point { version, serial: 0 }, length };
     write_tracking::apply_reports(change, &[report], true)?;
     Ok(confirmed)
+}
+
+/// Takes each step as if it were a command of its own.
+pub(crate) fn take_steps(change: &mut Change<'_>, steps: &[Framed<GrantStep>]) -> Result<Applied, Rejected> {
+    Limit::Leases {}.check(steps.len(), STEPS_PER_COMMAND_MAX)?;
+    let mut refused = Vec::new();
+    for (position, Framed(step)) in (0..).zip(steps) {
+        let taken = change.try_part(|change| match *step {
+            GrantStep::Prepare { handle, expected_version, ref members, ref base, primary } => {
+                let allowed = BaseMembers::Confirmed;
+                let (writer, fresh) = (false, false);
+                prepare_grant(
+                    change,
+                    &GrantRequest {
+                        handle,
+                        expected_version,
+                        members,
+                        base,
+                        primary,
+                        writer,
+                        fresh,
+                        allowed,
+                    },
+                )
+            }
+            GrantStep::Confirm { handle, version, ref sources, length } => {
+                confirm_revocation(change, handle, version, sources, length)
+            }
+        });
+        match taken {
+            Ok(_) => {}
+            Err(damaged @ Rejected::Damaged {}) => return Err(damaged),
+            Err(_) => refused.push(position),
+        }
+    }
+    Ok(Applied::GrantSteps { refused })
 }
 
 /// Updates `older`, the points at which a former member's replica is up to date, after a confirm. Adds `sources`,

@@ -83,7 +83,7 @@ pub(crate) fn replace_lost_chunk(
     if is_last || is_added {
         write_tracking::stop_watching_for_length(change, &old)?;
         new.chunk_count = index.raw() + 1;
-        truncate::move_chunks_to_hidden_tail(change, &old, new.chunk_count)?;
+        truncate::move_chunks_to_hidden_tail(change, &old, new.chunk_count, truncate::TAIL_KEPT)?;
         new.more.length = None;
         write_tracking::watch_if_length_unknown(change, &new)?;
     }

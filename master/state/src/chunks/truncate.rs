@@ -14,6 +14,7 @@ use crate::lookup::read;
 use crate::metadata::directory_sums;
 use crate::metadata::extended_attributes;
 use crate::schema::attributes::Attributes;
+use crate::schema::command::FREED_TAILS_LEVEL;
 use crate::schema::command::TruncatedCopy;
 use crate::schema::format::{Entry, Place, TrashRecord};
 use crate::schema::reply::{Applied, GrantRule, Limit, Rejected};
@@ -24,7 +25,7 @@ use crate::schema::table::View;
 pub const TAIL_CHUNKS_MAX: u32 = 1024;
 /// How long the hidden file with the removed chunks is kept. The leader needs much less time to raise the
 /// versions of these chunks.
-const TAIL_KEPT: Duration = Duration::from_secs(60);
+pub(super) const TAIL_KEPT: Duration = Duration::from_secs(60);
 
 pub(crate) fn truncate(
     change: &mut Change<'_>,
@@ -107,7 +108,9 @@ pub(super) fn end_file(
     kept: u32,
     length: u64,
 ) -> Result<Applied, Rejected> {
-    let tail = move_chunks_to_hidden_tail(change, old, kept)?;
+    // The leader has frozen these chunks, so their servers refuse readers with an old location already.
+    let kept_for = if change.level() >= FREED_TAILS_LEVEL { Duration::ZERO } else { TAIL_KEPT };
+    let tail = move_chunks_to_hidden_tail(change, old, kept, kept_for)?;
     let mut new = old.clone();
     new.chunk_count = kept;
     new.more.length = Some(length).filter(|_| kept > 0);
@@ -154,6 +157,7 @@ pub(crate) fn move_chunks_to_hidden_tail(
     change: &mut Change<'_>,
     file: &Entry,
     kept: u32,
+    kept_for: Duration,
 ) -> Result<Option<EntryId>, Rejected> {
     let count = file.chunk_count.saturating_sub(kept);
     Limit::Truncation {}.check_u64(count.into(), TAIL_CHUNKS_MAX.into())?;
@@ -169,7 +173,7 @@ pub(crate) fn move_chunks_to_hidden_tail(
         change.put_or_remove_watched_chunk(handle, file.id, None);
         change.put_file_chunk(id, ChunkIndex::from_raw(index), handle);
     }
-    let collect_at = now.plus(TAIL_KEPT);
+    let collect_at = now.plus(kept_for);
     let mut tail = Entry {
         id,
         place: Place::Trash { collect_at },

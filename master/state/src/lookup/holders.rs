@@ -2,6 +2,7 @@
 
 use gfs_proto::id::{ClientId, EntryId};
 
+use crate::Entry;
 use crate::lookup::read;
 use crate::schema::actor::Actor;
 use crate::schema::format::{self, Session};
@@ -33,4 +34,10 @@ fn has_holder(view: &dyn View, file: EntryId, counts: impl Fn(&Session) -> bool)
         }
     }
     Ok(false)
+}
+
+/// The first open sessions that hold a file.
+pub fn open_holders(view: &dyn View, file: &Entry, limit: usize) -> Result<Vec<ClientId>, Rejected> {
+    let sessions = if file.more.held { holding_sessions(view, file.id)? } else { Vec::new() };
+    Ok(sessions.into_iter().filter(|client| read::session(view, *client).is_ok()).take(limit).collect())
 }

@@ -34,7 +34,7 @@ use crate::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow};
 
 use declaration::{Effect, commands};
 pub use levels::*;
-pub use parts::{AttributeChange, KindFilter, SmallFile, TruncatedCopy, WriteReport};
+pub use parts::{AttributeChange, GrantStep, KindFilter, SmallFile, TruncatedCopy, WriteReport};
 
 record! {
     /// One entry of the operation log.
@@ -762,6 +762,10 @@ commands! {
         138 CopyFile since 23, Grows {
             file: EntryId,
             target: Address,
+        }
+        /// Prepares or confirms grants without a writer. A step that is refused is left out.
+        139 GrantSteps since 24, Keeps {
+            steps: Vec<Framed<GrantStep>>,
         }
     }
 }

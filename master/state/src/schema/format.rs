@@ -741,7 +741,7 @@ pub(crate) fn reply_key(client: ClientId, sequence: u64) -> Vec<u8> {
 pub(crate) fn replies_end_key(client: ClientId) -> Vec<u8> {
     key_after_prefix(client.raw())
 }
-pub(crate) fn trash_key(collect_at: UnixMs, entry: EntryId) -> Vec<u8> {
+pub fn trash_key(collect_at: UnixMs, entry: EntryId) -> Vec<u8> {
     concat(&collect_at.raw().to_be_bytes(), &entry.raw().to_be_bytes())
 }
 /// The first key of deleted entries that expire after `now`.

@@ -193,6 +193,10 @@ tagged! {
             /// `None` for a marker.
             file: Option<EntryId>,
         }
+        27 GrantSteps {
+            /// The positions of the steps that were left out.
+            refused: Vec<u32>,
+        }
     }
 }
 

@@ -212,6 +212,7 @@ impl Model {
             | Command::Make { .. }
             | Command::Link { .. }
             | Command::CopyFile { .. }
+            | Command::GrantSteps { .. }
             | Command::Remove { .. }
             | Command::Move { .. }
             | Command::MoveIf { .. }

@@ -21,4 +21,4 @@ pub use request_check::{
 };
 #[cfg(any(test, fuzzing))]
 pub(crate) use saved::fuzz_credentials;
-pub use saved::{forget_credentials, is_readable_by_others, saved_masters};
+pub use saved::{forget_credentials, has_certificate, is_readable_by_others, saved_masters};

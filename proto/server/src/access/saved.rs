@@ -106,6 +106,11 @@ pub fn saved_masters(dirs: &[PathBuf]) -> Vec<String> {
     load(dirs).map(|saved| saved.masters).unwrap_or_default()
 }
 
+/// Whether this data directory has an intact key with its certificate.
+pub fn has_certificate(dir: &Path) -> bool {
+    load(&[dir.to_owned()]).is_ok_and(|saved| !saved.chain.is_empty())
+}
+
 /// Whether all users of this machine can enter a directory.
 pub fn is_readable_by_others(dir: &Path) -> bool {
     dir.ancestors()

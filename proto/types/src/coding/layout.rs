@@ -8,7 +8,12 @@ use std::ops::Range;
 
 use super::code::Code;
 use super::shard_id::ShardIndex;
-use crate::size::BLOCK_BYTES;
+use crate::size::{BLOCK_BYTES, PAGE_BYTES};
+
+/// The space that a shard of this length usually takes. Its header has one block, most of which is a hole, except in a pack.
+pub fn usual_shard_bytes(length: u32) -> u32 {
+    if length <= BLOCK_BYTES { length } else { length - BLOCK_BYTES + PAGE_BYTES }
+}
 
 /// The layout of one coded chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,9 +60,17 @@ impl Layout {
         let range = self.chunk_range(index);
         if self.code.is_data(index) { range.end - range.start } else { self.shard_bytes() }
     }
-    /// The space that all shards take, with a header of one block each. Only the largest chunks have longer headers.
+    /// The space that all shards take, if the chunk has no holes.
     pub fn stored_bytes(self) -> u64 {
-        self.code.indexes().map(|index| u64::from(self.payload_length(index) + BLOCK_BYTES)).sum()
+        let of_shard = |index| usual_shard_bytes(self.payload_length(index) + BLOCK_BYTES);
+        self.code.indexes().map(|index| u64::from(of_shard(index))).sum()
+    }
+
+    /// The most space that all shards take, if the chunk has only this many bytes outside its holes.
+    pub fn stored_bytes_with_holes(self, data_bytes: u32) -> u64 {
+        let parity = u64::from(self.code.parity()) * u64::from(self.shard_bytes().saturating_sub(data_bytes));
+        let holes = if data_bytes < self.length { u64::from(self.length - data_bytes) + parity } else { 0 };
+        self.stored_bytes().saturating_sub(holes)
     }
 
     /// Splits a range of the chunk at the borders of the data shards. Leaves out bytes past the end of the chunk.
@@ -85,7 +98,7 @@ mod tests {
         let lengths: Vec<u32> = layout.code().indexes().map(|index| layout.payload_length(index)).collect();
         let full = 2 * BLOCK_BYTES;
         assert_eq!(lengths, [full, full, 1, 0, full, full]);
-        assert_eq!(layout.stored_bytes(), u64::from(14 * BLOCK_BYTES + 1));
+        assert_eq!(layout.stored_bytes(), u64::from(9 * BLOCK_BYTES + 5 * PAGE_BYTES + 1));
     }
 
     #[test]

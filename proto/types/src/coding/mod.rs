@@ -6,10 +6,12 @@
 mod code;
 mod layout;
 mod shard_id;
+mod spread;
 
 pub use code::{Code, SHARDS_MAX};
-pub use layout::{Layout, Part};
+pub use layout::{Layout, Part, usual_shard_bytes};
 pub use shard_id::{DescriptionHash, ShardHandle, ShardIndex};
+pub use spread::Spread;
 
 /// The cluster version from which chunks can be coded.
 pub const CODING_LEVEL: u32 = 20;

@@ -93,6 +93,7 @@ fn describe_chunkserver(server: &pb::ServerStatus, more: Option<&pb::ServerDetai
         failed_disks: count(more.disks.iter().filter(|disk| !disk.failure.is_empty()).count()),
         slow: more.slow_ms > 0,
         draining: more.drains,
+        takes_no_data: !server.alive || more.drains || more.intake() == pb::server_details::Intake::Closed,
         chunks_left: more.chunks_left,
         maintenance_ms: more.maintenance_ms,
         release: more.release.clone(),

@@ -101,6 +101,8 @@ lights! {
     Unmeasured = "unmeasured",
     /// The cluster lacks the servers, racks or room for the erasure code of a directory.
     CodingBlocked = "coding_blocked",
+    /// The cluster would not survive the loss of one machine.
+    MachineCritical = "machine_critical",
 }
 
 impl Light {

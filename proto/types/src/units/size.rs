@@ -16,6 +16,8 @@ pub const CHUNK_BYTES_MIN: u32 = 4 * BLOCK_BYTES;
 pub const CHUNK_BYTES_MAX: u32 = 1024 * 1024 * 1024;
 /// A chunkserver gets new chunks only while it has free space for this many full chunks.
 pub const ROOM_CHUNKS: u64 = 2;
+/// The unit in which file systems allocate space, and so the smallest hole.
+pub const PAGE_BYTES: u32 = 4096;
 /// Largest number of chunks in a file.
 pub const CHUNKS_PER_FILE_MAX: u32 = 1 << 24;
 /// Largest payload of a data frame, and so of one write or append request.

@@ -1,6 +1,8 @@
 //! A pool of buffers for the payloads of streams. Without it, freed buffers would often go back to the kernel, which
 //! would have to zero new pages for each payload.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
@@ -12,6 +14,16 @@ const SMALL_BYTES: usize = 512 << 10;
 const POOLED_MAX: usize = 40;
 
 static POOL: BufferPool = BufferPool(Mutex::new(Vec::new()));
+/// Whether a buffer was asked for since the last [`release_unused`].
+static IS_POOL_USED: AtomicBool = AtomicBool::new(false);
+
+/// Frees the kept buffers, unless one was asked for since the last call.
+pub fn release_unused() {
+    if !IS_POOL_USED.swap(false, Ordering::Relaxed) {
+        let unused = std::mem::take(&mut *POOL.0.lock());
+        drop(unused);
+    }
+}
 
 /// An empty buffer of exactly this capacity. Pass it to [`freeze`] when it is filled.
 pub fn with_capacity(capacity: usize) -> BytesMut {
@@ -39,7 +51,11 @@ struct BufferPool(Mutex<Vec<BytesMut>>);
 
 impl BufferPool {
     fn take(&self, capacity: usize) -> BytesMut {
-        let kept = if capacity == POOLED_BYTES { self.0.lock().pop() } else { None };
+        if capacity != POOLED_BYTES {
+            return BytesMut::with_capacity(capacity);
+        }
+        IS_POOL_USED.store(true, Ordering::Relaxed);
+        let kept = self.0.lock().pop();
         kept.unwrap_or_else(|| BytesMut::with_capacity(capacity))
     }
 

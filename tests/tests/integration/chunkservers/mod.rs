@@ -10,6 +10,7 @@ pub(crate) mod drains;
 pub(crate) mod fsck;
 pub(crate) mod healing;
 pub(crate) mod slow_members;
+pub(crate) mod space;
 pub(crate) mod stops;
 
 use gfs_client::fs::{Gfs, Result};

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use gfs_client::{ClusterDetails, ServerStatus};
+use gfs_proto::pb::server_details::Intake;
 use gfs_proto::size::ROOM_CHUNKS;
 
-/// The chunkservers that are alive and not being drained, by whether they have room for new chunks.
+/// The chunkservers to which the leader would give new data, and those that only lack the room.
 #[derive(Default)]
 pub(super) struct ServersByRoom {
     free: BTreeSet<u64>,
@@ -41,14 +42,21 @@ impl Shortage {
 impl ServersByRoom {
     pub(super) fn from_cluster(details: &ClusterDetails) -> Self {
         let needed = details.status.chunk_bytes.saturating_mul(ROOM_CHUNKS);
-        // Leave out a server whose disks have all failed: it reports a total size of 0.
-        let is_usable = |server: &&ServerStatus| {
-            server.alive && server.total_bytes > 0 && details.drain_of(server.id).is_none()
+        let of_older_leader = |server: &ServerStatus| match server.free_bytes >= needed {
+            _ if !server.alive || server.total_bytes == 0 || details.drain_of(server.id).is_some() => {
+                Intake::Closed
+            }
+            true => Intake::Open,
+            false => Intake::Full,
         };
         let mut space = Self::default();
-        for server in details.status.servers.iter().filter(is_usable) {
-            let side = if server.free_bytes >= needed { &mut space.free } else { &mut space.full };
-            side.insert(server.id);
+        for server in &details.status.servers {
+            let judged = details.intakes.iter().find(|(id, _)| id.raw() == server.id);
+            match judged.map_or_else(|| of_older_leader(server), |(_, intake)| *intake) {
+                Intake::Open => space.free.insert(server.id),
+                Intake::Full => space.full.insert(server.id),
+                Intake::Closed | Intake::Unspecified => false,
+            };
         }
         space
     }

@@ -100,6 +100,10 @@ pub(in crate::health_checks) fn add_verdicts(overview: &mut ClusterOverview, fac
         let current = heard.current().unwrap_or(&unknown);
         overview.spare_masters = overview.spare_masters.min(current.spare_masters);
         overview.spare_chunkservers = overview.spare_chunkservers.min(current.spare_chunkservers);
+        overview.machines_checked &= current.machines_checked;
+        overview.critical_machines.extend(current.critical_machines.iter().cloned());
+        overview.critical_machines.sort_unstable();
+        overview.critical_machines.dedup();
         overview.chunks_below_goal = sum_if_known(overview.chunks_below_goal, current.chunks_below_goal);
         overview.chunks_unreadable = sum_if_known(overview.chunks_unreadable, current.chunks_unreadable);
         unreadable = unreadable.saturating_add(current.chunks_unreadable.unwrap_or(0));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use gfs_plan::placement::{Urgency, pick_failing_servers, pick_servers};
+use gfs_plan::placement::{Candidate, Urgency, pick_failing_servers, pick_servers};
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
@@ -46,6 +46,10 @@ pub(crate) async fn decode_on_servers(
     };
     let length = copy.as_ref().and_then(|copy| copy.length).unwrap_or(coded.length);
     let request = pb::DecodeChunkRequest { copy, ..orders.decode_request(coded)? };
+    // Without a writer, room for the replica itself is enough.
+    let is_background = matches!(purpose, DecodePurpose::FullGoal);
+    let chunk_bytes =
+        if is_background { Candidate::chunk_bytes_for(length).min(chunk_bytes) } else { chunk_bytes };
     let wanted = NewReplicas { members: &chunk.members, goal: chunk.goal, chunk_bytes, salt: handle.raw() };
     let mut targets = Targets { wanted, least: least.max(1), tried: avoid.clone(), decoded: Vec::new() };
     for _ in 0..ROUNDS_MAX {

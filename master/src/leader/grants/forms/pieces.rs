@@ -1,7 +1,7 @@
 //! The orders by which servers make and verify pieces before a grant names them.
 
 use bytes::Bytes;
-use gfs_plan::coding_pace::RATE_DIVISOR;
+
 use gfs_plan::tie_break_hash;
 use gfs_proto::access::pass::{PassIssuer, Right, Terms};
 use gfs_proto::coding::{Code, DescriptionHash, ShardHandle};
@@ -103,8 +103,11 @@ impl PieceOrders<'_> {
         sources: Vec<pb::PieceSource>,
         (index, server): PlacedShard,
     ) -> Result<()> {
-        let divisor = if self.chunk.coded().is_some() { 1 } else { RATE_DIVISOR };
-        let copy_bytes_per_second = read::repair_rate(&*self.context.log.view())?.div_ceil(divisor);
+        let copy_bytes_per_second = self.context.soft.with(|cluster, view, _| {
+            let (rate, chunk_bytes) = (read::repair_rate(view)?, read::settings(view)?.chunk_bytes.raw());
+            let is_repair = self.chunk.coded().is_some();
+            Ok::<_, Error>(if is_repair { rate } else { cluster.coding_rate(self.chunk, rate, chunk_bytes) })
+        })?;
         let request = pb::MakeShardRequest {
             head: None,
             handle: self.chunk.handle.raw(),

@@ -61,6 +61,7 @@ impl Coded {
                 full: None,
                 replicas: Vec::from_iter(shard.map(|shard| (stored, shard))),
                 bad_blocks: Vec::from_iter(bad.map(|bad| (stored, bad))),
+                footprints: Default::default(),
                 removed: Vec::from_iter(shard.is_none().then_some(stored)),
             };
             assert!(cluster.add_report(server(raw), &report, view, now));

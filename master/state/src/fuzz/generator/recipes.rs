@@ -11,8 +11,8 @@ use gfs_state::schema::checks::{Fault, Round};
 use gfs_state::schema::command::{ATTRIBUTES_LEVEL, LEVEL};
 use gfs_state::schema::locks::HolderInfo;
 use gfs_state::{
-    AttributeChange, Command, Entry, Framed, KindFilter, ServerDirectories, SmallFile, TruncatedCopy,
-    WriteReport,
+    AttributeChange, Command, Entry, Framed, GrantStep, KindFilter, ServerDirectories, SmallFile,
+    TruncatedCopy, WriteReport,
 };
 
 use super::Scope;
@@ -131,6 +131,10 @@ const OTHERS: &[Recipe] = &[
     (8, note_writes),
     (7, truncate),
     (3, frozen_ends::confirm_revocation),
+    (3, |pick| {
+        let commands = [prepare_grant(pick), frozen_ends::confirm_revocation(pick), prepare_grant(pick)];
+        Command::GrantSteps { steps: commands.iter().filter_map(GrantStep::of).map(Framed).collect() }
+    }),
     (6, frozen_ends::change_end),
     (3, |pick| {
         let (file, index, chunk) = pick.chunk_of_a_file();

@@ -34,7 +34,13 @@
 ///   private directory. `Hold` refuses an unfinished snapshot
 /// - 23: tag 138. The earlier paths of a file begin at its directory with versions. No writer gets a chunk that a
 ///   running snapshot needs
-pub const LEVEL: u32 = 23;
+/// - 24: tag 139. The chunks that a truncation has frozen and cut off are collected at once
+pub const LEVEL: u32 = 24;
+
+/// From this cluster version on, one command can prepare or confirm the grants of many chunks.
+pub const GRANT_STEPS_LEVEL: u32 = 24;
+/// From this cluster version on, the space that a truncation cuts off is freed at once.
+pub const FREED_TAILS_LEVEL: u32 = 24;
 
 /// From this cluster version on, a file or an old version can be copied by its id.
 pub const FILE_COPIES_LEVEL: u32 = 23;

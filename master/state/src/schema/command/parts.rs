@@ -63,3 +63,57 @@ record! {
         members: Vec<ServerId>,
     }
 }
+
+tagged! {
+    /// One step of [`GrantSteps`](super::Command::GrantSteps).
+    pub enum GrantStep {
+        /// As [`PrepareGrant`](super::Command::PrepareGrant), without a writer, for a chunk that has content.
+        1 Prepare {
+            handle: ChunkHandle,
+            expected_version: ChunkVersion,
+            members: Vec<ServerId>,
+            base: Vec<ServerId>,
+            primary: ServerId,
+        }
+        /// As [`ConfirmRevocation`](super::Command::ConfirmRevocation).
+        2 Confirm {
+            handle: ChunkHandle,
+            version: ChunkVersion,
+            sources: Vec<Point>,
+            length: u32,
+        }
+    }
+}
+
+impl GrantStep {
+    /// The step that does the same as a command, if there is one.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command is a step")]
+    pub fn of(command: &super::Command) -> Option<Self> {
+        match *command {
+            super::Command::PrepareGrant {
+                handle,
+                expected_version,
+                ref members,
+                ref base,
+                primary,
+                writer: false,
+                fresh: false,
+            } => Some(Self::Prepare {
+                handle,
+                expected_version,
+                members: members.clone(),
+                base: base.clone(),
+                primary,
+            }),
+            super::Command::ConfirmRevocation { handle, version, ref sources, length } => {
+                Some(Self::Confirm { handle, version, sources: sources.clone(), length })
+            }
+            _ => None,
+        }
+    }
+
+    pub fn handle(&self) -> ChunkHandle {
+        let (Self::Prepare { handle, .. } | Self::Confirm { handle, .. }) = self;
+        *handle
+    }
+}

@@ -129,6 +129,10 @@ impl fmt::Display for Command {
                 write!(f, "move{} {source} {target}{changes}", if *replace { " -f" } else { "" })
             }
             Self::Change { at, changes, .. } => write!(f, "change {at}{changes}"),
+            Self::GrantSteps { steps } => {
+                f.write_str("steps of the grants of")?;
+                steps.iter().try_for_each(|step| write!(f, " {}", step.0.handle()))
+            }
             Self::ChangeAll { parts } => {
                 write!(f, "change {} entries", parts.len())?;
                 parts.iter().try_for_each(|part| write!(f, "; {}{}", part.0.at, part.0.changes))

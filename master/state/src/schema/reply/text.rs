@@ -55,6 +55,7 @@ impl fmt::Display for Applied {
             }
             Self::Locked { token, .. } => write!(f, "locked with token {token}"),
             Self::Marked { marker, .. } => write!(f, "delete marker {marker}"),
+            Self::GrantSteps { refused } => write!(f, "steps taken, {} refused", refused.len()),
             Self::VersionRemoved { .. } => f.write_str("version removed"),
             Self::LockInUse {} => f.write_str("the lock is in use"),
             Self::Unlocked { mark } => write!(f, "unlocked, mark {mark}"),

@@ -1,8 +1,12 @@
 //! Tests of chunks, grants and leases, each written as a script.
 
 use expect_test::expect;
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::time::UnixMs;
 
 use crate::tests::check;
+use crate::tests::script::World;
+use crate::{Applied, Command, Framed, GrantStep, Proposal};
 
 #[test]
 fn second_client_gets_the_chunk_that_the_first_added() {
@@ -231,4 +235,40 @@ fn extension_with_a_wrong_version_is_ignored() {
             chunk c1                         -> c1 v1 confirmed v1 on [s1], leased to s1 until 100
         "#]],
     );
+}
+
+#[test]
+fn steps_of_a_batch_succeed_and_fail_like_single_commands() {
+    let mut alone = World::with_attributes();
+    alone.run_lines(
+        "level 24; create /f; add e2 0 s1,s2 s1; confirm c1 v1 @60; add e2 1 s1,s2 s1; confirm c2 v1 @60",
+    );
+    let mut together = alone.clone();
+    let [first, second] = [1, 2].map(ChunkHandle::from_raw);
+    let prepare = |handle, version| Command::PrepareGrant {
+        handle,
+        expected_version: ChunkVersion::from_raw(version),
+        members: [1, 2, 3].map(ServerId::from_raw).to_vec(),
+        base: [1, 2].map(ServerId::from_raw).to_vec(),
+        primary: ServerId::from_raw(1),
+        writer: false,
+        fresh: false,
+    };
+    let confirm = |handle| Command::ConfirmRevocation {
+        handle,
+        version: ChunkVersion::from_raw(2),
+        sources: Vec::new(),
+        length: 9,
+    };
+    let commands =
+        [prepare(first, 7), prepare(second, 1), confirm(first), prepare(first, 1), confirm(second)];
+    let propose = |command| Proposal::internal(UnixMs::from_raw(0), command);
+    let failed = commands.clone().map(|command| alone.apply(&propose(command)).reply.is_err());
+    assert_eq!(failed, [true, false, true, false, false]);
+    let steps = commands.iter().filter_map(GrantStep::of).map(Framed).collect();
+    let reply = together.apply(&propose(Command::GrantSteps { steps })).reply;
+    assert_eq!(reply, Ok(Applied::GrantSteps { refused: vec![0, 2] }));
+    for line in ["chunk c1", "chunk c2", "pending"] {
+        assert_eq!(together.line(line), alone.line(line));
+    }
 }

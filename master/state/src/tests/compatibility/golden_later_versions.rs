@@ -141,6 +141,19 @@ pub(in crate::tests) fn commands() -> Vec<Command> {
     [all, claims(), vec![open, Command::PublishAll { files: vec![file.clone(), file] }], checks(), locks()]
         .concat()
 }
+fn grant_steps() -> Command {
+    let (handle, primary) = (HANDLE, ServerId::from_raw(2));
+    let prepare = crate::GrantStep::Prepare {
+        handle,
+        expected_version: VERSION,
+        members: vec![primary],
+        base: vec![primary],
+        primary,
+    };
+    let confirm = crate::GrantStep::Confirm { handle, version: VERSION, sources: Vec::new(), length: 300 };
+    Command::GrantSteps { steps: vec![Framed(prepare), Framed(confirm)] }
+}
+
 fn locks() -> Vec<Command> {
     let flock = LockTarget { kind: LockKind::Flock, ..TARGET };
     vec![
@@ -162,6 +175,7 @@ fn locks() -> Vec<Command> {
     .chain(with_preconditions())
     .chain(crate::tests::share_links::golden_commands())
     .chain([Command::CopyFile { file: FILE, target: at("/a/n") }])
+    .chain([grant_steps()])
     .collect()
 }
 fn with_preconditions() -> [Command; 3] {
@@ -285,6 +299,7 @@ fn applied() -> Vec<Applied> {
         Applied::Unlocked { mark: 300 },
         Applied::Marked { file: Some(FILE), marker: VersionId::Marker(300) },
         Applied::VersionRemoved { file: None },
+        Applied::GrantSteps { refused: vec![1] },
     ]
 }
 
@@ -394,6 +409,7 @@ fn newer_commands_keep_their_golden_bytes() {
         AddShareLink         0188070707070707070707070707070707070707070707070707070707070707070703616e6e016b04062f612f622f660301020301a08d06ac02
         EndShareLink         01890707070707070707070707070707070707070707070707070707070707070707
         CopyFile             018a0400042f612f6e01
+        GrantSteps           018b020801010101020102020602010100ac02
     "#]]
     .assert_eq(&encoded);
 }

@@ -169,6 +169,7 @@ classes! {
     InsightTraffic             Unconfined   Never    Outline  Own        Proceeds Request WithId;
     InsightFindingChanges      Unconfined   Never    Outline  Own        Proceeds Request WithId;
     InsightFullQuotas          Admins       AsLookup Outline  All        Proceeds Request WithId;
+    InsightSpace               Admins       AsLookup Outline  All        Proceeds Request WithId;
     InsightExchange            Masters      Never    Outline  Always     Proceeds Request WithId;
     TrailsTell                 Tokens       Never    Outline  Own        Proceeds Request Never;
     TrailsCalls                Monitors     Never    Outline  Own        Proceeds Request Never;

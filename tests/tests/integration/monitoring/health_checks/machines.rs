@@ -149,3 +149,43 @@ async fn master_with_a_stalled_disk_is_found() {
     std::fs::remove_file(flag).unwrap();
     see_green(&cluster).await;
 }
+
+/// Two masters share the first loopback address, and each further server has one of its own.
+#[derive(Debug)]
+struct CrowdedFirstHost;
+
+impl gfs_tests::Hosts for CrowdedFirstHost {
+    fn address(&self, name: &str) -> anyhow::Result<String> {
+        let host = match name {
+            "master-1" | "master-2" | "chunkserver-1" => 1,
+            "master-3" | "chunkserver-2" => 2,
+            "master-4" | "chunkserver-3" => 3,
+            _ => 4,
+        };
+        Ok(gfs_tests::Loopback.address(name)?.replace("127.0.0.1", &format!("127.0.0.{host}")))
+    }
+
+    fn spawn(&self, name: &str, command: &mut std::process::Command) -> anyhow::Result<std::process::Child> {
+        gfs_tests::Loopback.spawn(name, command)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn most_masters_share_a_machine() {
+    let shape = Shape { masters: 3, ..Shape::default() };
+    let mut cluster = Cluster::start_on(shape, std::sync::Arc::new(CrowdedFirstHost)).await.unwrap();
+    see(&cluster, "machine_critical", &["GfsFinding"]).await;
+    crate::until_printed(
+        &cluster,
+        "cluster status",
+        &["would not survive the loss of the machine 127.0.0.1"],
+    )
+    .await;
+    for _ in 0..2 {
+        cluster.join(Role::Master).unwrap();
+        cluster.wait_until_up().await.unwrap();
+    }
+    see_green(&cluster).await;
+    crate::until_printed(&cluster, "cluster status", &["survives the loss of any one of its 4 machines"])
+        .await;
+}

@@ -1,19 +1,23 @@
-//! How much memory a master uses to cache its state.
+//! How much memory this process may use. Caches and buffers take their default sizes from that.
 
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
-const CACHE_BYTES_MIN: usize = 64 << 20;
-/// Thirty million files need about 8 GiB.
-const CACHE_BYTES_MAX: usize = 8 << 30;
+/// A lower limit in bytes. `gfs single` sets it for its servers, which share one container.
+pub const LIMIT_VARIABLE: &str = "GFS_MEMORY_LIMIT";
 
-/// Size of the state's cache: an eighth of the memory that this process may use. The cache grows only as needed.
-/// If the state is much larger than the cache, lookups take 50 % longer.
-pub(crate) fn cache_bytes() -> usize {
+/// The memory of the machine, or the limit of this process's container if that is lower.
+pub fn limit_bytes() -> u64 {
     let system = rustix::system::sysinfo();
     let total = system.totalram.saturating_mul(u64::from(system.mem_unit));
-    let share = total.min(cgroup_memory_limit().unwrap_or(u64::MAX)) / 8;
-    usize::try_from(share).unwrap_or(usize::MAX).clamp(CACHE_BYTES_MIN, CACHE_BYTES_MAX)
+    let given = std::env::var(LIMIT_VARIABLE).ok().and_then(|text| text.parse().ok());
+    [cgroup_memory_limit(), given].into_iter().flatten().fold(total, u64::min)
+}
+
+/// One of so many parts of the limit, within these sizes.
+pub fn part_of_limit(parts: u64, sizes: RangeInclusive<usize>) -> usize {
+    usize::try_from(limit_bytes() / parts).unwrap_or(usize::MAX).clamp(*sizes.start(), *sizes.end())
 }
 
 /// The lowest memory limit of this process's cgroup (container, or systemd's `MemoryMax`) and its parent groups.
