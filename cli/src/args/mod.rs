@@ -69,7 +69,7 @@ pub(crate) use serve::dev::Dev;
 pub(crate) use serve::gateway::Gateway;
 pub(crate) use serve::master_and_chunkserver::{Chunkserver, DetachDisk, Master, WatchChunkserver};
 pub(crate) use serve::mount::Mount;
-pub(crate) use serve::single::{Health, Single};
+pub(crate) use serve::single::{EmptyDrives, Health, Single};
 pub(crate) use serve::web_ui::WebUi;
 pub(crate) use share_links::{Share, ShareList, ShareRevoke};
 pub(crate) use standby::{Standby, StandbyPromote, StandbyRun, StandbyStatus};

@@ -22,7 +22,7 @@ Environment:
 Examples:
   GFS_S3_BUCKETS=photos,logs gfs single --data ~/s3 --private-buckets
   gfs single --data ~/s3 --access-file access.toml
-  gfs single --data /mnt/disk{1...4}
+  gfs single --data /mnt/disk{1...4} --empty-drives mounted
   gfs single --data /srv/gfs --s3 :9443 --tls-cert /etc/ssl/s3.pem
   gfs single --data /srv/gfs --advertise 10.0.0.1";
 
@@ -32,6 +32,9 @@ pub(crate) struct Single {
     /// Directory for everything that is stored, or one for each drive, as in /data{1...4} [default: /data]
     #[arg(long, value_name = "DIR", num_args = 1..)]
     pub(crate) data: Vec<PathBuf>,
+    /// Which empty directories may become one of several drives
+    #[arg(long, value_name = "WHICH", value_enum, default_value_t)]
+    pub(crate) empty_drives: EmptyDrives,
     /// Let other machines reach the master and the chunkserver, by this name or address [default: 127.0.0.1]
     #[arg(long, value_name = "HOST")]
     pub(crate) advertise: Option<String>,
@@ -44,7 +47,7 @@ pub(crate) struct Single {
     /// Verify every stored byte within this time [default: 30d] [env: GFS_SCRUB_PERIOD]
     #[arg(long, value_name = "TIME", value_parser = parse_scrub_period)]
     pub(crate) scrub_period: Option<Duration>,
-    /// Memory of all chunkservers together for received data and for coding [default: 128MiB for each drive]
+    /// Memory of all chunkservers together for received data and for coding [default: 128MiB for each drive, or an eighth of all memory]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) buffer: Option<u64>,
     /// Close new buckets to other users, as `gfs set / private=on` does [env: GFS_PRIVATE_BUCKETS]
@@ -57,6 +60,17 @@ pub(crate) struct Single {
     pub(crate) gateway: Gateway,
     #[command(flatten)]
     pub(crate) minio: MinioServer,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum EmptyDrives {
+    /// All but those that seem to be the mount point of a drive that is not mounted
+    #[default]
+    Auto,
+    /// Only the root of a file system
+    Mounted,
+    /// All, also on the system's disk
+    Any,
 }
 
 /// The arguments of `minio server`, so that its command line works.
@@ -90,7 +104,9 @@ pub(crate) struct MinioServer {
 fn hide_flag_of_gateway(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "data" | "advertise" | "master_port" | "chunkserver_port" | "scrub_period" | "log" => flag,
-        "buffer" | "console_address" | "console_url" | "private_buckets" | "access_file" => flag,
+        "empty_drives" | "buffer" | "console_address" | "console_url" | "private_buckets" | "access_file" => {
+            flag
+        }
         "proxies" => flag.help("Addresses or ranges of the proxies in front of S3 and the web UI"),
         "s3" => flag
             .help("Address for S3: HOST:PORT, or :PORT for every address of this machine [default: :9000]"),

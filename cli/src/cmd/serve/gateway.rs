@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Result;
+use gfs_proto::pb::DriveProblem;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::master_and_chunkserver::stop_on_signal;
@@ -36,8 +38,14 @@ impl BoundGateway {
         Ok(Self { config, listener, metrics })
     }
 
-    pub(super) fn with_token_copies(mut self, copies: Vec<PathBuf>) -> Self {
-        self.config.token_copies = copies;
+    /// For `gfs single`, each of whose drives has a copy of the token.
+    pub(super) fn with_drives(
+        mut self,
+        token_copies: Vec<PathBuf>,
+        problems: watch::Receiver<Vec<DriveProblem>>,
+    ) -> Self {
+        (self.config.token_copies, self.config.drive_problems) =
+            (token_copies, Some(gfs_gateway::DriveProblems(problems)));
         self
     }
 

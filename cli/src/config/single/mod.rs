@@ -30,6 +30,7 @@ const BITNAMI_DATA: &str = "/bitnami/minio/data";
 #[derive(Debug)]
 pub(crate) struct SingleSettings {
     pub(crate) drives: Vec<WantedDrive>,
+    pub(crate) empty_drives: args::EmptyDrives,
     /// `None` leaves it to the settings file.
     pub(crate) scrub_period: Option<Duration>,
     /// For each chunkserver. `None` leaves it to the settings file.
@@ -67,6 +68,7 @@ pub(crate) struct IgnoredSetting {
 pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> Result<SingleSettings> {
     let args::Single {
         data,
+        empty_drives,
         advertise,
         master_port,
         chunkserver_port,
@@ -129,6 +131,7 @@ pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> 
         .collect();
     Ok(SingleSettings {
         drives,
+        empty_drives,
         scrub_period,
         buffer_bytes,
         gateway,

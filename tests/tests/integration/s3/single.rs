@@ -207,6 +207,38 @@ async fn flags_of_the_gateway_work_and_health_needs_no_certificate() {
     }
 }
 
+/// The limit is given as a variable, so this needs no root.
+#[tokio::test(flavor = "multi_thread")]
+async fn parallel_uploads_stay_within_the_memory_limit_and_give_it_back() {
+    const LIMIT_KIB: u64 = 256 << 10;
+    let (mut single, limit) = (Instance::new(), (LIMIT_KIB << 10).to_string());
+    let variables = [("GFS_S3_BUCKETS", "work"), ("GFS_MEMORY_LIMIT", &limit)];
+    single.start(&[&ROOT.variables()[..], &variables].concat(), &[]).await;
+    let of_process = |process: u32| {
+        let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        line.trim_end_matches("kB").trim().parse::<u64>().unwrap()
+    };
+    let processes = [children_of(single.id()), vec![single.id()]].concat();
+    let used_kib = || processes.iter().copied().map(of_process).sum::<u64>();
+    let (body, before, mut peak) = ("0123456789abcdef".repeat(1 << 20), used_kib(), 0);
+    std::thread::scope(|scope| {
+        let (single, body) = (&single, &body);
+        let upload = |number| scope.spawn(move || single.put(ROOT, &format!("/work/{number}"), body));
+        let uploads: Vec<_> = (0..32).map(upload).collect();
+        while !uploads.iter().all(std::thread::ScopedJoinHandle::is_finished) {
+            peak = peak.max(used_kib());
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    });
+    assert!(peak < LIMIT_KIB, "{peak} KiB");
+    let has_returned = async || {
+        ensure!(used_kib() < before + (64 << 10), "{} KiB, and {before} before", used_kib());
+        Ok(())
+    };
+    eventually("the memory has returned", STEP_TIMEOUT, has_returned).await.unwrap();
+}
+
 struct AddedServer(Child);
 
 impl Drop for AddedServer {

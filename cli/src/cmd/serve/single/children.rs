@@ -1,6 +1,6 @@
 //! The masters and chunkservers of `gfs single`. They share its log, are restarted when they die, and end with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
@@ -8,8 +8,11 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use gfs_proto::memory;
+use gfs_proto::pb::DriveProblem;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process};
 use tokio::signal::unix::{self, SignalKind};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::drives::{Drive, Drives};
@@ -25,6 +28,13 @@ const DEATHS_MAX: u32 = 4;
 const SOON: Duration = Duration::from_secs(30);
 /// How often such a server is tried again, while the servers of other drives do its work.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// A master that has died this often may be given a new directory.
+const DEATHS_BEFORE_RENEWAL: u32 = 2;
+/// The rack of all drives. If the cluster grows, replicas and shards then spread to the other machines.
+const RACK: &str = "single";
+/// Of the memory, all masters get one of this many parts, and so do all chunkservers.
+const MEMORY_PARTS: u64 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Role {
@@ -64,10 +74,16 @@ impl ServerPlan<'_> {
 
     /// A new server joins with the invitation that the master of `inviter` writes.
     fn command(&self, server: Server, inviter: &Drive) -> Result<Command> {
-        let Drive { directory, master, chunkserver } = self.drive(server);
+        let Drive { directory, master, chunkserver, .. } = self.drive(server);
         let mut command =
             Command::new(std::env::current_exe().context("can't find the path of this program")?);
         command.arg(server.role.to_string());
+        let peers =
+            if server.role == Role::Master { self.drives.masters().len() } else { self.drives.usable.len() };
+        command.env(
+            memory::LIMIT_VARIABLE,
+            (memory::limit_bytes() / MEMORY_PARTS / peers.max(1) as u64).to_string(),
+        );
         let address = match server.role {
             Role::Master => {
                 let address = master.as_ref().context("this drive has no master")?;
@@ -78,6 +94,7 @@ impl ServerPlan<'_> {
                 if !others.is_empty() {
                     // Members need this too: they all move at once when --advertise changes.
                     command.args(["--join", &others.join(",")]);
+                    command.args(directory.has_shadow().then_some("--shadow"));
                     if !directory.has_cluster() {
                         command.arg("--invited").arg(inviter.directory.invitation().with_extension("master"));
                     }
@@ -91,6 +108,9 @@ impl ServerPlan<'_> {
                 command.arg("--data").arg(Directories::escape(&directory.chunks()));
                 command.arg("--invited").arg(inviter.directory.invitation());
                 command.args(["--masters", &self.drives.masters().join(",")]);
+                if self.drives.are_several() {
+                    command.args(["--default-rack", RACK]);
+                }
                 if let Some(period) = self.scrub_period {
                     command.args(["--scrub-period", &show_duration(period)]);
                 }
@@ -125,16 +145,35 @@ struct Child {
     early_deaths: u32,
 }
 
+/// How the upkeep learns of masters that keep ending, and has them join anew. Both name drives by their index.
+pub(super) struct MasterControl {
+    pub(super) failing: watch::Receiver<BTreeSet<usize>>,
+    pub(super) renew: mpsc::Sender<usize>,
+}
+
 /// Use it only on the main thread: the kernel kills children with the thread that started them.
 pub(super) struct Children<'a> {
     plan: ServerPlan<'a>,
     servers: BTreeMap<Server, Child>,
     child_ended: unix::Signal,
+    problems: watch::Sender<Vec<DriveProblem>>,
+    failing_masters: watch::Sender<BTreeSet<usize>>,
+    renewals: mpsc::Receiver<usize>,
+    /// The masters whose directories are set aside before their next start.
+    to_renew: BTreeSet<Server>,
 }
 
 impl<'a> Children<'a> {
-    pub(super) fn new(plan: ServerPlan<'a>) -> Result<Self> {
-        Ok(Self { plan, servers: BTreeMap::new(), child_ended: unix::signal(SignalKind::child())? })
+    pub(super) fn new(
+        plan: ServerPlan<'a>,
+        problems: watch::Sender<Vec<DriveProblem>>,
+    ) -> Result<(Self, MasterControl)> {
+        let ((failing_masters, failing), (renew, renewals)) =
+            (watch::channel(BTreeSet::new()), mpsc::channel(1));
+        let (servers, to_renew, child_ended) =
+            (BTreeMap::new(), BTreeSet::new(), unix::signal(SignalKind::child())?);
+        let children = Self { plan, servers, child_ended, problems, failing_masters, renewals, to_renew };
+        Ok((children, MasterControl { failing, renew }))
     }
 
     /// Starts the masters that have the cluster's state, or the one that makes the cluster.
@@ -168,6 +207,16 @@ impl<'a> Children<'a> {
         if self.plan.drives.are_several() && !self.plan.drive(server).directory.is_present() {
             self.servers.insert(server, child);
             return self.note_death(server, "its drive is gone");
+        }
+        if self.to_renew.remove(&server) {
+            let directory = &self.plan.drive(server).directory;
+            let drive = directory.path().display();
+            match directory.set_master_aside() {
+                Ok(()) => {
+                    tracing::warn!(%drive, "the master of a drive joins anew: its former directory is `master.set-aside`")
+                }
+                Err(error) => tracing::warn!(%drive, %error, "can't set the directory of a master aside"),
+            }
         }
         let mut command = self.plan.command(server, self.plan.drive(self.inviter().unwrap_or(server)))?;
         let process = command.spawn().with_context(|| format!("can't start the {}", server.role))?;
@@ -203,10 +252,14 @@ impl<'a> Children<'a> {
             if let Err(error) = self.note_deaths() {
                 return error;
             }
+            self.publish_problems();
             let waiting = self.servers.iter().filter(|(_, child)| child.pid.is_none());
             let next = waiting.map(|(server, child)| (child.start, *server)).min();
             tokio::select! {
                 _ = self.child_ended.recv() => {}
+                Some(drive) = self.renewals.recv() => self.renew_master(drive),
+                // A server that has stayed up for a while has recovered.
+                () = tokio::time::sleep(SOON), if self.servers.values().any(|child| child.early_deaths > 0) => {}
                 Some(server) = async { let (due, server) = next?; sleep_until(due).await; Some(server) } => {
                     if let Err(error) = self.start(server) {
                         return error;
@@ -214,6 +267,43 @@ impl<'a> Children<'a> {
                 }
             }
         }
+    }
+
+    fn renew_master(&mut self, drive: usize) {
+        let server = Server { role: Role::Master, drive };
+        let Some(child) = self.servers.get_mut(&server) else { return };
+        (child.early_deaths, child.start) = (0, Instant::now());
+        self.to_renew.insert(server);
+        if let Some(Err(error)) = child.pid.map(|pid| kill_process(pid, Signal::KILL)) {
+            tracing::debug!(%error, "can't end a master");
+        }
+    }
+
+    fn publish_problems(&mut self) {
+        let has_recovered = |child: &&mut Child| child.pid.is_some() && child.start.elapsed() >= SOON;
+        self.servers.values_mut().filter(has_recovered).for_each(|child| child.early_deaths = 0);
+        let mut problems = self.plan.drives.problems();
+        for (index, drive) in self.plan.drives.usable.iter().enumerate() {
+            let waiting =
+                self.servers.iter().filter(|(server, child)| server.drive == index && child.pid.is_none());
+            let worst = waiting.max_by_key(|(_, child)| child.early_deaths);
+            problems.extend(worst.and_then(|(server, child)| match child.early_deaths {
+                DEATHS_MAX.. if drive.directory.is_present() => {
+                    Some(drive.problem(&format!("has a {} that keeps ending; the log says why", server.role)))
+                }
+                DEATHS_BEFORE_RENEWAL.. if !drive.directory.is_present() => Some(drive.problem("is gone")),
+                _ => None,
+            }));
+        }
+        if *self.problems.borrow() != problems {
+            self.problems.send_replace(problems);
+        }
+        let failing = self.with_role(Role::Master).filter(|(server, child)| {
+            child.pid.is_none()
+                && child.early_deaths >= DEATHS_BEFORE_RENEWAL
+                && self.plan.drive(*server).directory.is_present()
+        });
+        self.failing_masters.send_replace(failing.map(|(server, _)| server.drive).collect());
     }
 
     fn note_deaths(&mut self) -> Result<()> {

@@ -5,8 +5,10 @@
 //! token gateway.token        of the administrator and of the gateway
 //! invitation[.master]        kept fresh by the master
 //! single.lock s3-address     held while the command runs; where `gfs health` asks
-//! drive-number               its position among several drives; the first has no such file
-//! drive-count                how many drives the store has had, if several
+//! drive-label                see `label.rs`
+//! drive-number drive-count   its position and the number of drives, if several; releases before 0.18.0 read only these
+//! master.set-aside/          a master that was damaged or replaced, and has joined anew
+//! master-is-shadow           the cluster has grown, so this drive's master has no vote
 //! ```
 
 use std::fs::{self, File, TryLockError};
@@ -17,13 +19,17 @@ use std::{fmt, io};
 
 use anyhow::{Context, Result};
 use gfs_master::identity;
-use gfs_proto::files::{create_private_directory, none_if_absent, replace_file};
+use gfs_proto::access::{forget_credentials, has_certificate};
+use gfs_proto::files::{create_private_directory, replace_file};
 use gfs_proto::text::shell_quote;
 
+use super::label::{self, Label};
 use crate::exit::usage_error;
 
 pub(super) const MASTER: &str = "master";
 const CHUNKS: &str = "chunks";
+const SET_ASIDE: &str = "master.set-aside";
+const SHADOW_MARK: &str = "master-is-shadow";
 const TOKEN: &str = "token";
 const GATEWAY_TOKEN: &str = "gateway.token";
 const INVITATION: &str = "invitation";
@@ -58,8 +64,7 @@ pub(super) fn link_of_image() -> Option<PathBuf> {
 }
 
 impl DataDirectory {
-    /// `number` counts the drives from 1.
-    pub(super) fn open(path: PathBuf, number: usize) -> Result<Self> {
+    pub(super) fn open(path: PathBuf) -> Result<Self> {
         let lock = create_private_directory(&path)
             .and_then(|()| File::options().create(true).truncate(false).write(true).open(path.join(LOCK)))
             .map_err(|error| explain_unwritable(&path, error))?;
@@ -76,21 +81,39 @@ impl DataDirectory {
             let made = create_private_directory(&server).and_then(|()| fs::read_dir(&server));
             made.map_err(|error| explain_unwritable(&directory.path, error))?;
         }
-        let file = directory.path.join(DRIVE_NUMBER);
-        if number > 1 && !file.exists() {
-            replace_file(&file, format!("{number}\n").as_bytes())
-                .map_err(|error| explain_unwritable(&directory.path, error))?;
-        }
         Ok(directory)
     }
 
-    pub(super) fn raise_drive_count(&self, count: usize) -> Result<()> {
-        if count <= drive_count(&self.path) {
-            return Ok(());
+    /// Writes only changes, so that a full disk does not prevent the start.
+    pub(super) fn write_label(&self, label: &Label) -> Result<()> {
+        let count = label.depths.len();
+        let mut files = vec![(label::FILE_NAME, label.to_text())];
+        if count > 1 {
+            files
+                .extend([(DRIVE_NUMBER, format!("{}\n", label.number)), (DRIVE_COUNT, format!("{count}\n"))]);
         }
-        let file = self.path.join(DRIVE_COUNT);
-        replace_file(&file, format!("{count}\n").as_bytes())
-            .with_context(|| format!("can't write {}", file.display()))
+        files.into_iter().try_for_each(|(name, text)| replace_if_different(&self.path.join(name), &text))
+    }
+
+    /// Leaves an empty directory for a new master. The old one stays until the next time, in case an operator needs it.
+    pub(super) fn set_master_aside(&self) -> io::Result<()> {
+        let aside = self.path.join(SET_ASIDE);
+        if aside.exists() {
+            fs::remove_dir_all(&aside)?;
+        }
+        fs::rename(self.master(), aside)?;
+        create_private_directory(&self.master())
+    }
+
+    /// Removes the credentials of a chunkserver if they are damaged. Returns whether it has run before, and now needs a new key.
+    pub(super) fn drop_damaged_key(&self) -> bool {
+        has_chunks(&self.path)
+            && !has_certificate(&self.chunks())
+            && forget_credentials(&self.chunks()).is_ok()
+    }
+
+    pub(super) fn has_shadow(&self) -> bool {
+        self.path.join(SHADOW_MARK).exists()
     }
 
     /// Whether the path still leads to the directory that was locked.
@@ -116,13 +139,7 @@ impl DataDirectory {
         if s3.ip().is_unspecified() {
             s3.set_ip(Ipv4Addr::LOCALHOST.into());
         }
-        let (file, text) = (self.path.join(S3_ADDRESS), format!("{s3}\n"));
-        // Write only a change, so that a full disk does not prevent the start.
-        if !fs::read_to_string(&file).is_ok_and(|old| old == text) {
-            replace_file(&file, text.as_bytes())
-                .with_context(|| format!("can't write {}", file.display()))?;
-        }
-        Ok(())
+        replace_if_different(&self.path.join(S3_ADDRESS), &format!("{s3}\n"))
     }
 
     /// MinIO takes directories for buckets, and some compose files make their buckets with `mkdir`.
@@ -131,8 +148,9 @@ impl DataDirectory {
         let names = entries
             .filter(|entry| entry.path().is_dir())
             .map(|entry| entry.file_name().display().to_string());
-        let is_other =
-            |name: &String| ![MASTER, CHUNKS, "lost+found"].contains(&&**name) && !name.starts_with('.');
+        let is_other = |name: &String| {
+            ![MASTER, CHUNKS, SET_ASIDE, "lost+found"].contains(&&**name) && !name.starts_with('.')
+        };
         let others: Vec<String> = names.filter(is_other).take(NAMES_MAX).collect();
         if !others.is_empty() {
             tracing::warn!(
@@ -165,6 +183,18 @@ impl DataDirectory {
     }
 }
 
+pub(super) fn replace_if_different(file: &Path, text: &str) -> Result<()> {
+    if fs::read_to_string(file).is_ok_and(|old| old == text) {
+        return Ok(());
+    }
+    replace_file(file, text.as_bytes()).with_context(|| format!("can't write {}", file.display()))
+}
+
+/// Makes the next master on this drive a shadow.
+pub(super) fn mark_as_shadow(path: &Path) -> Result<()> {
+    replace_if_different(&path.join(SHADOW_MARK), "")
+}
+
 /// Lets the other commands in the container find this directory.
 pub(super) fn point_link_to(path: &Path) {
     if let Some(link) = link_of_image()
@@ -195,37 +225,15 @@ fn has_chunks(path: &Path) -> bool {
     path.join(CHUNKS).join("identity").exists()
 }
 
-fn drive_count(path: &Path) -> usize {
-    fs::read_to_string(path.join(DRIVE_COUNT)).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(1)
+pub(super) fn unchecked_count(path: &Path) -> Option<usize> {
+    fs::read_to_string(path.join(DRIVE_COUNT)).ok()?.trim().parse().ok()
 }
 
-/// Without its last drives, a store would lack redundancy or a quorum, and nothing would name the cause.
-pub(super) fn check_drive_count(path: &Path, given: usize) -> Result<()> {
-    let count = drive_count(path);
-    if given < count {
-        return Err(usage_error(format!(
-            "{} belongs to a store of {count} drives: give all of them, also those that have failed",
-            path.display()
-        )));
-    }
-    Ok(())
-}
-
-/// The position of a drive decides on its ports, and on whether it has a master.
-pub(super) fn check_drive_number(path: &Path, number: usize) -> Result<()> {
-    let file = path.join(DRIVE_NUMBER);
-    let stored = match none_if_absent(&file, fs::read_to_string(&file)) {
-        Ok(Some(text)) => text.trim().parse().ok(),
-        Ok(None) => has_chunks(path).then_some(1),
-        Err(_) => None,
-    };
-    match stored.filter(|stored| *stored != number) {
-        None => Ok(()),
-        Some(stored) => Err(usage_error(format!(
-            "{} is drive {stored} of its store, but is given as drive {number}: give all drives in their former order, also \
-             those that have failed",
-            path.display()
-        ))),
+/// Older releases wrote no number on the first drive.
+pub(super) fn unchecked_number(path: &Path) -> Option<usize> {
+    match fs::read_to_string(path.join(DRIVE_NUMBER)) {
+        Ok(text) => text.trim().parse().ok(),
+        Err(_) => has_chunks(path).then_some(1),
     }
 }
 

@@ -3,22 +3,32 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
-use std::os::unix::fs::MetadataExt;
+
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use gfs_master::identity;
-use gfs_proto::files::replace_private_file;
+use gfs_proto::files::{create_private_directory, replace_private_file};
+use gfs_proto::id::ClusterId;
+use gfs_proto::pb::DriveProblem;
 
 use super::directory::{self, DataDirectory, InUse};
+use super::label::Label;
+use super::mounts::{Surroundings, depth_of, device_of, memo_file};
+use super::roster::{Claim, Roster};
+use crate::args::EmptyDrives;
 use crate::config::single::{Redundancy, ServerAddress, WantedDrive};
 use crate::exit::{message_of, usage_error};
 
 /// A usable drive, and the addresses of its servers.
 pub(super) struct Drive {
     pub(super) directory: DataDirectory,
+    /// Its position in the store, from 1.
+    number: usize,
     pub(super) master: Option<ServerAddress>,
     pub(super) chunkserver: ServerAddress,
+    /// Whether its chunkserver has lost the key that the masters know.
+    pub(super) lacks_key: bool,
 }
 
 impl Drive {
@@ -26,12 +36,31 @@ impl Drive {
     pub(super) fn joined_master(&self) -> Option<&str> {
         self.master.as_ref().filter(|_| self.directory.has_cluster()).map(|address| &*address.advertise)
     }
+
+    pub(super) fn problem(&self, text: &str) -> DriveProblem {
+        let Self { directory, master, chunkserver, .. } = self;
+        problem_of(
+            &WantedDrive {
+                path: directory.path().to_owned(),
+                master: master.clone(),
+                chunkserver: chunkserver.clone(),
+            },
+            text,
+        )
+    }
 }
 
 /// A drive that the servers start without.
 struct UnusableDrive {
-    path: PathBuf,
+    wanted: WantedDrive,
     error: anyhow::Error,
+    /// The rest of a sentence that begins with its path.
+    reason: &'static str,
+}
+
+fn problem_of(drive: &WantedDrive, text: &str) -> DriveProblem {
+    let addresses = drive.master.iter().chain([&drive.chunkserver]).map(|it| it.advertise.clone()).collect();
+    DriveProblem { path: drive.path.display().to_string(), text: text.to_owned(), addresses }
 }
 
 pub(super) struct Drives {
@@ -40,34 +69,64 @@ pub(super) struct Drives {
     unusable: Vec<UnusableDrive>,
     /// Whether this start makes the cluster.
     pub(super) is_new: bool,
+    /// As in the labels.
+    depths: Vec<Option<usize>>,
+    memo: Option<PathBuf>,
 }
 
 impl Drives {
     /// A new store needs all its drives. An existing one starts without those that have failed.
-    pub(super) fn open(wanted: &[WantedDrive]) -> Result<Self> {
+    pub(super) fn open(wanted: &[WantedDrive], rule: EmptyDrives) -> Result<Self> {
         let paths: Vec<&Path> = wanted.iter().map(|drive| drive.path.as_path()).collect();
-        for (path, number) in paths.iter().zip(1..) {
-            directory::refuse_data_of_others(path)?;
-            directory::check_drive_number(path, number)?;
-            directory::check_drive_count(path, paths.len())?;
-        }
-        refuse_several_clusters(&paths)?;
-        let is_new = !paths.iter().any(|path| identity::has_started(&path.join(directory::MASTER)));
+        let roster = Roster::of(&paths, &paths.iter().copied().map(Claim::read).collect::<Vec<_>>())?;
+        let own =
+            || (0..paths.len()).filter(|index| !roster.foreign.contains(index)).map(|index| paths[index]);
+        let is_new = !own().any(|path| identity::has_started(&path.join(directory::MASTER)));
+        let (memo, mut depths) = (memo_file(&paths).filter(|_| paths.len() > 1), roster.depths.clone());
         if is_new {
+            paths.iter().copied().try_for_each(directory::refuse_data_of_others)?;
             paths.iter().copied().try_for_each(directory::refuse_chunks_without_master)?;
+            let former = memo.as_deref().and_then(Label::read).map(|label| label.depths).unwrap_or_default();
+            depths = vec![former.iter().copied().max().flatten(); former.len()];
         }
-        let used: BTreeSet<u64> = paths
-            .iter()
-            .filter(|path| directory::was_used(path))
-            .filter_map(|path| device_of(path))
-            .collect();
-        let mut drives = Self { usable: Vec::new(), unusable: Vec::new(), is_new };
-        for (WantedDrive { path, master, chunkserver }, number) in wanted.iter().cloned().zip(1..) {
-            let mounted = if is_new { Ok(()) } else { check_mounted(&path, &used) };
-            match mounted.and_then(|()| DataDirectory::open(path.clone(), number)) {
-                Ok(directory) => drives.usable.push(Drive { directory, master, chunkserver }),
-                Err(error) if is_new || error.is::<InUse>() => return Err(error),
-                Err(error) => drives.unusable.push(UnusableDrive { path, error }),
+        let surroundings = Surroundings::of(own().filter(|path| directory::was_used(path)));
+        let mut drives = Self { usable: Vec::new(), unusable: Vec::new(), is_new, depths, memo };
+        // The addresses belong to the position in the store, not to that in the list.
+        for (position, (index, addresses)) in roster.order.iter().zip(wanted).enumerate() {
+            let wanted = WantedDrive { path: paths[*index].to_owned(), ..addresses.clone() };
+            let checked = match directory::was_used(&wanted.path) {
+                _ if roster.foreign.contains(index) => Err("belongs to another store"),
+                _ if directory::refuse_data_of_others(&wanted.path).is_err() => {
+                    Err("has the data of another program")
+                }
+                false if !is_new && !wanted.path.exists() => Err("is missing"),
+                false if paths.len() > 1 => surroundings.check_empty(
+                    &wanted.path,
+                    drives.depths.get(position).copied().flatten(),
+                    rule,
+                ),
+                true | false => Ok(()),
+            };
+            let opened = match checked {
+                Ok(()) => {
+                    DataDirectory::open(wanted.path.clone()).map_err(|error| (error, "can't be written"))
+                }
+                Err(reason) => Err((usage_error(format!("{} {reason}", wanted.path.display())), reason)),
+            };
+            match opened {
+                Ok(directory) => {
+                    let WantedDrive { master, chunkserver, .. } = wanted;
+                    let lacks_key = paths.len() > 1 && directory.drop_damaged_key();
+                    drives.usable.push(Drive {
+                        directory,
+                        number: position + 1,
+                        master,
+                        chunkserver,
+                        lacks_key,
+                    });
+                }
+                Err((error, _)) if is_new || error.is::<InUse>() => return Err(error),
+                Err((error, reason)) => drives.unusable.push(UnusableDrive { wanted, error, reason }),
             }
         }
         if is_new {
@@ -79,8 +138,47 @@ impl Drives {
                 |drive| drive.error,
             ));
         }
-        drives.write_to_each(|directory| directory.raise_drive_count(drives.usable.len()))?;
+        roster.store.filter(|_| !is_new).into_iter().for_each(|store| drives.write_labels(store));
         Ok(drives)
+    }
+
+    /// A new store gets its labels as soon as it has an id.
+    pub(super) fn label_if_new(&self) {
+        let member = identity::member_of(&self.usable[0].directory.master()).filter(|_| self.is_new);
+        member.into_iter().for_each(|member| self.write_labels(member.cluster));
+    }
+
+    /// A drive that can't get its label now gets it at the next start.
+    fn write_labels(&self, store: ClusterId) {
+        let mut depths = if self.is_new { Vec::new() } else { self.depths.clone() };
+        for drive in &self.usable {
+            depths.resize(depths.len().max(drive.number), None);
+            depths[drive.number - 1] = depth_of(drive.directory.path());
+        }
+        let label = |number| Label { store, number, depths: depths.clone() };
+        for error in
+            self.usable.iter().filter_map(|drive| drive.directory.write_label(&label(drive.number)).err())
+        {
+            tracing::warn!(error = message_of(&error), "can't label a drive");
+        }
+        if let Some(memo) = self.memo.as_deref().filter(|_| !self.share_file_systems()) {
+            let written = memo.parent().map_or(Ok(()), create_private_directory).map_err(anyhow::Error::from);
+            if let Err(error) =
+                written.and_then(|()| directory::replace_if_different(memo, &label(1).to_text()))
+            {
+                tracing::debug!(error = message_of(&error), "can't keep a copy of the label");
+            }
+        }
+    }
+
+    fn share_file_systems(&self) -> bool {
+        self.directories().map(|directory| device_of(directory.path())).collect::<BTreeSet<_>>().len()
+            < self.usable.len()
+    }
+
+    /// The drives that this start has left out.
+    pub(super) fn problems(&self) -> Vec<DriveProblem> {
+        self.unusable.iter().map(|drive| problem_of(&drive.wanted, drive.reason)).collect()
     }
 
     pub(super) fn directories(&self) -> impl Iterator<Item = &DataDirectory> {
@@ -98,19 +196,23 @@ impl Drives {
     }
 
     pub(super) fn log_problems(&self) {
-        for UnusableDrive { path, error } in &self.unusable {
+        for UnusableDrive { wanted, error, .. } in &self.unusable {
             tracing::error!(
-                drive = %path.display(), error = message_of(error),
+                drive = %wanted.path.display(), error = message_of(error),
                 "starting without a drive: mount it, or an empty one in its place, and restart"
             );
         }
-        let devices: BTreeSet<_> = self.directories().map(|directory| device_of(directory.path())).collect();
-        if devices.len() < self.usable.len() {
+        if self.share_file_systems() {
             tracing::warn!(
                 "some drives share a file system, and would fail together: give each a disk of its own"
             );
-        } else if self.are_several() && devices.contains(&device_of(Path::new("/"))) {
-            tracing::warn!("one drive is on the root file system: check that its disk is mounted");
+        }
+        let is_on_root = |path: &&Path| self.are_several() && device_of(path) == device_of(Path::new("/"));
+        for path in self.directories().map(DataDirectory::path).filter(is_on_root) {
+            tracing::warn!(
+                drive = %path.display(),
+                "a drive is on the root file system: check that its disk is mounted; `--empty-drives mounted` refuses such drives"
+            );
         }
         self.directories().for_each(DataDirectory::warn_of_other_files);
     }
@@ -148,48 +250,5 @@ impl Drives {
             tracing::warn!(error = message_of(error), "can't write to a drive");
         }
         Ok(())
-    }
-}
-
-fn device_of(path: &Path) -> Option<u64> {
-    fs::metadata(path).ok().map(|found| found.dev())
-}
-
-/// Guard unmounted_drive: a bare mount point looks like a new drive, and repair would fill the system's disk.
-/// `used` has the devices of the drives that are not new.
-fn check_mounted(path: &Path, used: &BTreeSet<u64>) -> Result<()> {
-    let device = fs::metadata(path).with_context(|| format!("can't open {}", path.display()))?.dev();
-    if Some(device) == device_of(Path::new("/")) && !used.contains(&device) {
-        bail!("{} is empty and on the root file system, unlike the other drives", path.display());
-    }
-    Ok(())
-}
-
-fn refuse_several_clusters(paths: &[&Path]) -> Result<()> {
-    let mut clusters = paths
-        .iter()
-        .filter_map(|path| Some((path, identity::member_of(&path.join(directory::MASTER))?.cluster)));
-    if let Some((first, cluster)) = clusters.next()
-        && let Some((other, _)) = clusters.find(|(_, other)| *other != cluster)
-    {
-        return Err(usage_error(format!(
-            "{} and {} belong to different stores: replace the wrong one with an empty drive",
-            first.display(),
-            other.display()
-        )));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bare_mount_point_is_not_a_new_drive() {
-        let root = Path::new("/");
-        let device = device_of(root).unwrap();
-        assert!(check_mounted(root, &BTreeSet::from([device + 1])).is_err());
-        assert!(check_mounted(root, &BTreeSet::from([device, device + 1])).is_ok());
     }
 }

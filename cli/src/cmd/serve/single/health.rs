@@ -48,6 +48,9 @@ async fn check(flags: args::Health) -> Result<&'static str> {
         .with_context(|| format!("can't ask {address}"))?;
     let line = head.lines().next().unwrap_or_default();
     match line.split(' ').nth(1) {
+        Some("200") if head.contains("\nx-gfs-degraded: true") => Ok(
+            "degraded: some objects can't be read, because drives or chunkservers are gone; see `gfs cluster status`",
+        ),
         Some("200") if head.contains("\nx-gfs-full: true") => {
             Ok("full: objects can be read and deleted, but nothing can be written")
         }

@@ -9,6 +9,9 @@ mod console;
 mod directory;
 mod drives;
 pub(crate) mod health;
+mod label;
+mod mounts;
+mod roster;
 mod setup;
 mod upkeep;
 
@@ -46,6 +49,7 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
     let mut signal = StopSignal::listen()?;
     let SingleSettings {
         drives,
+        empty_drives,
         scrub_period,
         buffer_bytes,
         gateway,
@@ -56,12 +60,14 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
         console,
         ignored,
     } = single_settings(flags, Variables::new(std::env::vars_os()))?;
-    let drives = Drives::open(&drives)?;
+    let drives = Drives::open(&drives, empty_drives)?;
+    let (problems, reported_problems) = tokio::sync::watch::channel(drives.problems());
     let mut tokens = drives.directories().map(DataDirectory::gateway_token);
     let (log, settings_file) = (gateway.log, settings_file(top, &gateway));
     let own_cluster = args::Gateway { masters: drives.masters(), token_file: tokens.next(), ..gateway };
     // Clients that come early wait in the port's queue, instead of being refused.
-    let gateway = BoundGateway::bind(top, own_cluster).await?.with_token_copies(tokens.collect());
+    let gateway =
+        BoundGateway::bind(top, own_cluster).await?.with_drives(tokens.collect(), reported_problems);
     let access = WantedAccess::read(gateway.root(), private_buckets, access_file.as_deref())?;
     let s3 = gateway.address()?;
     drives.announce(s3)?;
@@ -76,19 +82,21 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<
         wait_for_free_port("--chunkserver-port", &drive.chunkserver).await?;
     }
 
-    let mut children =
-        Children::new(ServerPlan { drives: &drives, scrub_period, buffer_bytes, log, settings_file })?;
+    let plan = ServerPlan { drives: &drives, scrub_period, buffer_bytes, log, settings_file };
+    let (mut children, control) = Children::new(plan, problems)?;
     let setup = Setup { drives: &drives };
     let stop = CancellationToken::new();
     let web_ui = TaskTracker::new();
     let start = async {
         children.start_first_masters()?;
         let fs = children.watch_during(setup.log_in()).await?;
+        drives.label_if_new();
         children.start_other_servers()?;
         if drives.are_several() {
             // Before the setup: recovered masters serve no file until the servers of replaced drives are forgotten.
             tokio::spawn(
-                stop.clone().run_until_cancelled_owned(Box::pin(Upkeep::new(fs.clone(), &drives).run())),
+                stop.clone()
+                    .run_until_cancelled_owned(Box::pin(Upkeep::new(fs.clone(), &drives, control).run())),
             );
         }
         children.watch_during(Box::pin(setup.prepare(&fs, &key, &access, &buckets))).await?;

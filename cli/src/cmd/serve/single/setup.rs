@@ -152,10 +152,15 @@ impl Setup<'_> {
         if is_full.await? {
             tracing::warn!("a disk is too full for new objects: servers keep 512 MiB of it free");
         }
+        let has_shadow = |address: &str| {
+            drives.iter().any(|it| it.joined_master() == Some(address) && it.directory.has_shadow())
+        };
         let masters = self.drives.masters();
         repeat_while_unavailable("the master's new address", async || {
             let members = fs.admin().leader().await?.members;
-            let own = members.iter().filter(|member| member.voter && masters.contains(&member.address));
+            let own = members.iter().filter(|member| {
+                masters.contains(&member.address) && (member.voter || has_shadow(&member.address))
+            });
             wait_unless(own.count() >= needed(masters.len()), "it is not announced")?;
             // Commands find the masters by the token file, and each connection saves the present addresses in it.
             if let Some(connected) = self.try_token(DataDirectory::token).await? {
