@@ -368,6 +368,7 @@ bench-long: setup-tests build
 	$(RUN) gfs-bench -- volumes
 	$(RUN) gfs-bench -- versions
 	$(RUN) gfs-bench -- paper
+	$(RUN) gfs-bench -- repair
 	$(RUN) gfs-bench -- fleet
 	$(RUN) gfs-bench -- fleet idle --servers 342 --chunks 992000 --files 735000
 	$(RUN) gfs-bench -- fleet snapshot commands --servers 12 --chunks 1000000

@@ -12,6 +12,7 @@ mod counts;
 mod empty_fuse;
 mod fleet;
 mod large_objects;
+mod links;
 mod locks;
 mod logs;
 mod machine;
@@ -21,6 +22,7 @@ mod mount;
 mod network_delay;
 mod other_release;
 mod paper;
+mod repair;
 mod replay;
 mod rivals;
 mod s3;
@@ -135,6 +137,8 @@ enum OtherCommand {
     Fleet(fleet::Arguments),
     /// Repeats Figure 3 of the GFS paper, on links that are as slow as its were. Needs root. Takes about two minutes.
     Paper,
+    /// Measures repair on slow links, and the drain of small replicas. Needs root. Takes about four minutes.
+    Repair(repair::Arguments),
 }
 
 impl Arguments {
@@ -299,6 +303,7 @@ async fn run(arguments: Arguments) -> Result<()> {
         Some(OtherCommand::SyncMemory(arguments)) => return sync_memory::run(arguments).await,
         Some(OtherCommand::Fleet(arguments)) => return fleet::run(arguments).await,
         Some(OtherCommand::Paper) => return paper::run().await,
+        Some(OtherCommand::Repair(arguments)) => return repair::run(arguments).await,
         None => {}
     }
     if let Some(delay_ms) = arguments.delay_ms {

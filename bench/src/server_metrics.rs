@@ -9,18 +9,19 @@ use tokio::net::TcpStream;
 pub(crate) async fn read_from_chunkservers(cluster: &Cluster, counter: &str) -> Result<Vec<f64>> {
     let mut all = Vec::new();
     for name in cluster.names(Role::Chunkserver) {
-        let address = cluster.address_of(&name).context("a chunkserver has no address")?;
-        let mut connection = TcpStream::connect(&address).await?;
-        let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-        connection.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        connection.read_to_string(&mut answer).await?;
-        ensure!(answer.contains("gfs_info"), "{name} shows no metrics: {answer}");
-        let mut sum = 0.0;
-        for line in answer.lines().filter(|line| line.starts_with(counter)) {
-            sum += line.rsplit(' ').next().unwrap_or_default().parse::<f64>()?;
-        }
-        all.push(sum);
+        all.push(read(cluster, &name, counter).await?);
     }
     Ok(all)
+}
+
+pub(crate) async fn read(cluster: &Cluster, server: &str, counter: &str) -> Result<f64> {
+    let address = cluster.address_of(server).context("a server has no address")?;
+    let mut connection = TcpStream::connect(&address).await?;
+    let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    connection.write_all(request.as_bytes()).await?;
+    let mut answer = String::new();
+    connection.read_to_string(&mut answer).await?;
+    ensure!(answer.contains("gfs_info"), "{server} shows no metrics: {answer}");
+    let values = answer.lines().filter(|line| line.starts_with(counter));
+    values.map(|line| Ok(line.rsplit(' ').next().unwrap_or_default().parse::<f64>()?)).sum()
 }

@@ -12,25 +12,27 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::run_command;
 
-pub(super) const LINK_MBITS: u32 = 100;
-pub(super) const TRUNK_MBITS: u32 = 1000;
+pub(crate) const LINK_MBITS: u32 = 100;
+pub(crate) const TRUNK_MBITS: u32 = 1000;
 const OWN_NAMESPACE: &str = "/proc/thread-self/ns/net";
 
 #[derive(Debug)]
-pub(super) struct Network {
+pub(crate) struct Network {
     servers: BTreeMap<String, Machine>,
-    pub(super) clients: Vec<Arc<Machine>>,
+    pub(crate) clients: Vec<Arc<Machine>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Machine {
+pub(crate) struct Machine {
     namespace: File,
     address: String,
+    /// The other end of its link, in the switch.
+    port: String,
 }
 
 impl Network {
     /// Puts the switches into the namespace of this process, which must be its own.
-    pub(super) fn build(servers: impl Iterator<Item = String>, clients: u32) -> Result<Self> {
+    pub(crate) fn build(servers: impl Iterator<Item = String>, clients: u32) -> Result<Self> {
         run_lines(&format!(
             "ip link set lo up
              ip link add servers up type bridge
@@ -47,6 +49,25 @@ impl Network {
             servers.zip(clients + 1..).map(|(name, number)| Ok((name, Machine::add("servers", number)?)));
         let clients = (1..=clients).map(|number| Machine::add("clients", number).map(Arc::new));
         Ok(Self { servers: servers.collect::<Result<_>>()?, clients: clients.collect::<Result<_>>()? })
+    }
+
+    /// Gives the links of all servers another speed.
+    pub(crate) fn limit_servers(&self, mbits: u32) -> Result<()> {
+        self.servers.values().try_for_each(|machine| {
+            run_lines(&limit_command(&machine.port, mbits))?;
+            machine.run(|| run_lines(&limit_command("eth0", mbits)))
+        })
+    }
+
+    /// The bytes that a server has sent, with the headers of the packets.
+    pub(crate) fn sent_by(&self, server: &str) -> Result<u64> {
+        let port = format!("{}:", self.machine_of(server)?.port);
+        let devices = std::fs::read_to_string("/proc/thread-self/net/dev")?;
+        let counts = devices.lines().find_map(|line| line.trim_start().strip_prefix(&port));
+        Ok(counts
+            .and_then(|counts| counts.split_whitespace().next())
+            .context("a port has no counts")?
+            .parse()?)
     }
 
     fn machine_of(&self, server: &str) -> Result<&Machine> {
@@ -82,11 +103,11 @@ impl Machine {
         });
         let namespace = making.join().map_err(|_| anyhow!("making a machine has panicked"))??;
         run_lines(&format!("ip link set {port} up master {switch}\n{}", limit_command(&port, LINK_MBITS)))?;
-        Ok(Self { namespace, address })
+        Ok(Self { namespace, address, port })
     }
 
     /// Moves this thread to the machine for the time of `work`.
-    pub(super) fn run<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub(crate) fn run<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let home = File::open(OWN_NAMESPACE)?;
         setns(&self.namespace, CloneFlags::CLONE_NEWNET)?;
         let result = work();
@@ -97,7 +118,10 @@ impl Machine {
 
 /// The command that limits what a device sends. The burst holds the largest packet that the kernel has not split yet.
 fn limit_command(device: &str, mbits: u32) -> String {
-    format!("tc qdisc add dev {device} root tbf rate {mbits}mbit burst {}kb latency 20ms", 64 + mbits / 10)
+    format!(
+        "tc qdisc replace dev {device} root tbf rate {mbits}mbit burst {}kb latency 20ms",
+        64 + mbits / 10
+    )
 }
 
 fn run_lines(commands: &str) -> Result<()> {

@@ -1,9 +1,5 @@
 //! Figure 3 of the GFS paper: reads, writes and record appends of 1 and of 16 clients, with 16 chunkservers on links that
 //! are as slow as the paper's. Needs root and iproute2.
-//!
-//! May use: `baselines`, `machine`, `network_delay`, `table`.
-
-mod network;
 
 use std::io::Write;
 use std::sync::Arc;
@@ -17,9 +13,9 @@ use gfs_tests::{Cluster, Shape};
 use tokio::io::AsyncWriteExt;
 
 use crate::baselines::{COPIES, gigabytes, noise};
+use crate::links::{LINK_MBITS, Network, TRUNK_MBITS};
 use crate::table::{Round, Table};
 use crate::{machine, network_delay};
-use network::{LINK_MBITS, Network, TRUNK_MBITS};
 
 const MASTERS: usize = 3;
 const CHUNKSERVERS: usize = 16;
