@@ -164,15 +164,18 @@ pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
 }
 
 fn as_json(trashed: &Trashed, kind: Kind) -> Value {
-    json!({
-        "id": trashed.entry.id.raw(),
-        "path": trashed.path,
-        "kind": kind_name(kind),
-        "chunks": (kind == Kind::File).then_some(trashed.entry.chunk_count),
-        "deleted_ms": trashed.deleted.raw(),
-        "until_ms": trashed.until.raw(),
-        "holders": trashed.holders,
-    })
+    let mut line = json!({
+    "id": trashed.entry.id.raw(),
+    "path": trashed.path,
+    "kind": kind_name(kind),
+    "chunks": (kind == Kind::File).then_some(trashed.entry.chunk_count),
+    "deleted_ms": trashed.deleted.raw(),
+    "until_ms": trashed.until.raw(),
+        });
+    if !trashed.holders.is_empty() {
+        line["holders"] = json!(trashed.holders);
+    }
+    line
 }
 
 fn as_text(trashed: &Trashed, kind: Kind) -> String {

@@ -465,6 +465,7 @@ fn replies_of_version_2_keep_their_golden_bytes() {
         Unlocked             0118ac02
         Marked               0119010402ac02
         VersionRemoved       011a00
+        GrantSteps           011b0101
         TooEarly             011d
         Changed              011e04
         TooManyLinks         011f022f61
