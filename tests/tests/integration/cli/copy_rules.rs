@@ -114,6 +114,18 @@ impl Tree {
         }
     }
 
+    /// False if the file is gone: a paused run may have sent its removal already.
+    async fn replace_if_present(&self, path: &str, content: &[u8]) -> bool {
+        let Self::Cluster(fs, top) = self else {
+            self.write(path, 0o644, content.to_vec()).await;
+            return true;
+        };
+        let (path, changes) =
+            (format!("{top}{path}"), Changes::new().mode(0o644).modified(SystemTime::now()));
+        let Ok(old) = fs.attributes(&path).await else { return false };
+        fs.write(path, content.to_vec()).if_id(old.id).fresh().changes(changes).await.is_ok()
+    }
+
     async fn remove(&self, path: &str) {
         match self {
             Self::Local(top) => {
@@ -276,8 +288,9 @@ impl Trial<'_> {
                 .map(|it| it.0)
                 .find(is_extra);
             if let Some(path) = extra.filter(|_| now != before && planted.is_empty()) {
-                self.target.write(path, 0o644, b"open 15 planted".to_vec()).await;
-                planted.push(path.clone());
+                planted.extend(
+                    self.target.replace_if_present(path, b"open 15 planted").await.then(|| path.clone()),
+                );
             } else if self.random.random_ratio(1, 4) {
                 touched.insert(self.change_source().await);
             }
@@ -292,7 +305,10 @@ impl Trial<'_> {
         // Rule 5.
         let differences: Vec<_> =
             self.differences(&after).into_iter().filter(|path| !is_touched(path)).collect();
-        assert!(!status.success() || differences.is_empty(), "{context}: success without {differences:?}");
+        assert!(
+            !status.success() || differences.is_empty(),
+            "{context}: success without {differences:?}; planted {planted:?}"
+        );
         self.recover(context).await;
     }
 

@@ -191,6 +191,7 @@ impl Drill {
 async fn drill_of_ten_planned_switches_loses_nothing() {
     require!(Need::Fuse, Need::Python);
     let (mut drill, mut bookmark, mut records) = (Drill::start().await, Bookmark::default(), 0_u64);
+    let mut sent_until = serde_json::Value::Null;
     for switch in 0..10 {
         let object = format!("/vault/{switch}");
         drill.gateways[0].allows(&drill.key, &format!("PUT {object}"));
@@ -211,7 +212,14 @@ async fn drill_of_ten_planned_switches_loses_nothing() {
         stop(copying);
         drill.sites.step(Step::LastRun);
         let promoted = drill.sites.step(Step::Promote);
-        assert!(promoted["kept_aside"].is_null(), "{promoted}");
+        // A write that the masters noted in the millisecond of the last snapshot may be later than that, so its file is kept.
+        if let Some(aside) = promoted["kept_aside"].as_str() {
+            let kept =
+                crate::json_lines(&drill.sites.standby.cluster.run_gfs(&["find", aside, "--json"]).unwrap());
+            let mut files = kept.iter().filter(|entry| entry["kind"] == "file");
+            assert!(files.all(|file| file["modified_ms"] == sent_until), "{promoted} {sent_until} {kept:?}");
+        }
+        sent_until = promoted["directories"][0]["taken_ms"].clone();
         let retention = drill.sites.primary.fs.attributes(&object).await.unwrap().retention;
         assert_refused(&drill.sites.try_step(Step::LastRun, ""), 2, "is the primary now");
         assert_eq!(drill.take_over().await, written, "switch {switch}");
