@@ -229,6 +229,7 @@ async fn files_that_cannot_be_opened_for_a_while_are_not_lost() {
         });
     };
     rename("chunks", "aside");
+    run_once(&cluster, "scrub --no-wait", &[]);
     let advice = until_fsck_says(&cluster, 5, "0 lost, 0 damaged, 2 away").await;
     assert!(advice.contains("unreadable") && advice.contains("keep these files"), "{advice}");
     assert_eq!(cluster.logged("checksum mismatch"), [""; 0]);

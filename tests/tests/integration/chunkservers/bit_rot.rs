@@ -42,6 +42,8 @@ async fn damage_is_repaired_and_never_read() {
     cluster.kill(&down).unwrap();
     flip(&chunk_file(&cluster, &down, &read[1]).unwrap(), 5).unwrap();
     cluster.restart(&down).unwrap();
+    cluster.wait_until_up().await.unwrap();
+    crate::run_once(&cluster, "scrub --no-wait", &[]);
     for (server, chunk) in rotten.iter().chain([&(down, &read[1])]) {
         let line = format!("checksum mismatch handle={}", chunk.handle);
         eventually("the damage is found", SCRUB_TIMEOUT, async || {
@@ -60,6 +62,7 @@ async fn damage_is_repaired_and_never_read() {
     });
     let (pack, packed) = pack.await.unwrap();
     flip(&pack, 2).unwrap();
+    crate::run_once(&cluster, "scrub --no-wait", &[]);
     wait_until_whole(&client, 3).await;
     assert!(!cluster.logged(&format!("checksum mismatch handle={}", packed.handle)).is_empty());
 

@@ -358,6 +358,7 @@ async fn file_with_a_lost_block_leaves_a_drained_disk() {
     stage.cluster.restart(SERVER).unwrap();
     stage.cluster.join(Role::Chunkserver).unwrap();
     stage.cluster.wait_until_up().await.unwrap();
+    run_once(&stage.cluster, "scrub --no-wait", &[]);
     stage.until_listed("the scrubber finds the damage", |disks| disks[0]["damaged_replicas"] == 1).await;
     until_printed(&stage.cluster, "disk list", &["chunkserver-2"]).await;
     run_once(&stage.cluster, &format!("disk drain {server} {disk}"), &["drained: safe to remove"]);

@@ -215,7 +215,9 @@ async fn open(commit: &str, state: &str) {
     if let Some(stored) = report.text("coded") {
         let forms =
             |chunks: &str| -> Vec<_> { chunks.lines().map(|line| line.contains("(coded 2+1")).collect() };
-        assert_eq!(forms(&run_once(&cluster, "chunks /coded/large", &[])), forms(&stored));
+        let (before, now) = (forms(&stored), forms(&run_once(&cluster, "chunks /coded/large", &[])));
+        // The last chunk was too short for the code of earlier releases.
+        assert_eq!(now.split_last().unwrap().1, before.split_last().unwrap().1);
     }
     if secured {
         let token = saved.join("closed.alice");

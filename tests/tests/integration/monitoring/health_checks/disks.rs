@@ -28,6 +28,8 @@ async fn rotting_and_drained_disks_are_found() {
         file.write_all_at(b"rot", 1).unwrap();
     }
     cluster.restart(SERVER).unwrap();
+    cluster.wait_until_up().await.unwrap();
+    operate(&cluster, "scrub --no-wait");
     see(&cluster, "disk_failing", &["GfsFinding"]).await;
     until_check_fails(&cluster, "disk_failing", |found| found["subject"] == name).await;
     operate(&cluster, &format!("disk undrain {disk}"));
