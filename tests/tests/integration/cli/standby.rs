@@ -191,7 +191,7 @@ impl Drill {
 async fn drill_of_ten_planned_switches_loses_nothing() {
     require!(Need::Fuse, Need::Python);
     let (mut drill, mut bookmark, mut records) = (Drill::start().await, Bookmark::default(), 0_u64);
-    let mut sent_until = serde_json::Value::Null;
+    let mut sent_until = Value::Null;
     for switch in 0..10 {
         let object = format!("/vault/{switch}");
         drill.gateways[0].allows(&drill.key, &format!("PUT {object}"));
