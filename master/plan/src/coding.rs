@@ -40,6 +40,13 @@ pub struct ReplicaSpace {
     pub own_bytes: u32,
 }
 
+impl ReplicaSpace {
+    /// The space of a replica that shares none of its bytes.
+    pub fn unshared(data_bytes: u32) -> Self {
+        Self { data_bytes, own_bytes: data_bytes }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Ends a lease that its writer no longer uses.
@@ -101,8 +108,7 @@ pub fn check_worth_coding(
         layout.stored_bytes_with_holes(data_bytes) < u64::from(freed) * u64::from(goal)
             && data_bytes >= chunk_bytes / SHORT_DIVISOR
     };
-    let ReplicaSpace { data_bytes, own_bytes } =
-        space.unwrap_or(ReplicaSpace { data_bytes: length, own_bytes: length });
+    let ReplicaSpace { data_bytes, own_bytes } = space.unwrap_or(ReplicaSpace::unshared(length));
     if !is_worth(length, length) {
         Err(Wait::TooShort)
     } else if !is_worth(data_bytes, data_bytes) {

@@ -8,7 +8,7 @@ use gfs_proto::time::Moment;
 
 use crate::copy_limits::{CopyTraffic, Direction, Ended, Priority, Share, Transfer, time_for};
 
-/// Conversions get this part of the repair rate, unless space is short.
+/// Conversions get the repair rate divided by this, unless space is short.
 pub const RATE_DIVISOR: u64 = 10;
 /// Conversions at one time for each server. The second one uses the time in which the first waits for commits.
 const PER_SERVER_MAX: usize = 2;
@@ -100,7 +100,7 @@ impl CodingPace {
         self.record_outcome(handle, outcome, now);
     }
 
-    /// Begins or ends the pause of a chunk.
+    /// A failure makes the chunk back off before its next attempt. A success resets that.
     pub fn record_outcome(&mut self, handle: ChunkHandle, outcome: Result<(), String>, now: Moment) {
         if let Err(error) = outcome {
             if self.backoffs.len() >= REMEMBERED_MAX {

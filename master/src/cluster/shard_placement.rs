@@ -17,7 +17,7 @@ use super::{Cluster, NewReplicas};
 /// Neighbours for each shard, in one search after the other. A search is widened if its racks are too uneven.
 const NEIGHBOURS_PER_SHARD: [u32; 3] = [1, 4, 32];
 
-/// Space is short on a server if less than this part of it is free.
+/// A server is short of space if it has less free than its size divided by this.
 const SHORT_SPACE_PARTS: u64 = 10;
 
 impl Cluster {

@@ -94,7 +94,7 @@ impl Facts {
         }
     }
 
-    /// The drive of `gfs single` that is the reason why the server at this address doesn't run.
+    /// The failed drive of `gfs single` that holds the server with this address.
     fn failed_drive_at(&self, address: &str) -> Option<&DriveProblem> {
         self.doors
             .iter()

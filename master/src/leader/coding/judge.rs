@@ -19,7 +19,8 @@ use crate::cluster::Cluster;
 /// Turning back stops while servers still have this many times the room that a write needs, so that clients can go on.
 const SPARE_FACTOR: u32 = 4;
 
-/// A change of code that fails may leave replicas, so it begins a pause for all chunks. That is recorded under this unused handle.
+/// The key of the backoff that all changes of code share; no chunk has this handle. A failed change can leave a chunk as
+/// replicas, so going on with further chunks could fill the cluster.
 pub(super) const ALL_CODE_CHANGES: ChunkHandle = ChunkHandle::from_raw(0);
 
 /// Judges chunks at one moment. It remembers the answers that take a look at every server.
@@ -102,10 +103,7 @@ impl<'a> Judge<'a> {
         pace: &CodingPace,
     ) -> Result<Step, Wait> {
         let length = self.cluster.chunk_length(chunk);
-        let space = self
-            .cluster
-            .data_bytes_of_shards(chunk)
-            .map(|data_bytes| ReplicaSpace { data_bytes, own_bytes: data_bytes });
+        let space = self.cluster.data_bytes_of_shards(chunk).map(ReplicaSpace::unshared);
         let is_unsafe = chunk.coded().is_some_and(|coded| are_replicas_safer(coded.code, chunk.goal));
         let can_be_coded = check_worth_coding(Layout::new(code, length), space, chunk.goal, self.chunk_bytes)
             .and_then(|()| self.check_placement(chunk, code, racks));

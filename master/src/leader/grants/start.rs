@@ -65,9 +65,9 @@ impl Grants {
         self.running.running_count()
     }
 
-    /// Lets the grants of a chunk wait a little for those of others, until the result is dropped.
+    /// While the returned guard exists, this chunk's grants share their log entries with those of other chunks.
     pub(crate) fn batch_steps_of(&self, handle: ChunkHandle) -> Batched {
-        self.driver.batches.include(handle)
+        self.driver.batches.add_chunk(handle)
     }
 
     pub(crate) fn is_running(&self, handle: ChunkHandle) -> bool {

@@ -47,7 +47,7 @@ impl Drop for Batched {
 }
 
 impl StepBatches {
-    pub(super) fn include(self: &Arc<Self>, handle: ChunkHandle) -> Batched {
+    pub(super) fn add_chunk(self: &Arc<Self>, handle: ChunkHandle) -> Batched {
         self.state.lock().chunks.insert(handle);
         Batched { batches: self.clone(), handle }
     }

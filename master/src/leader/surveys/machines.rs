@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use crate::leader::shared::context::Context;
 
 const STEP_CHUNKS: usize = 1000;
-/// After a pass the leader rests this many times as long as the pass took, and at least the next time.
+/// After a pass the leader rests this many times as long as the pass took, but at least `REST_MIN`.
 const REST_FACTOR: u32 = 9;
 const REST_MIN: Duration = Duration::from_secs(2);
 

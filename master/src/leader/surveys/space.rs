@@ -114,7 +114,7 @@ impl Pass {
             for (_, handle) in rows.iter().filter(|_| kind != Kind::File) {
                 let chunk = read::chunk(view, *handle)?;
                 found.extend(
-                    self.kind_of_chunk(*handle, chunk.references, kind).map(|kind| (chunk, kind, holder)),
+                    self.note_reference(*handle, chunk.references, kind).map(|kind| (chunk, kind, holder)),
                 );
             }
         }
@@ -129,8 +129,8 @@ impl Pass {
         Ok(last.is_some())
     }
 
-    /// `None` until all files of a chunk were seen here.
-    fn kind_of_chunk(&mut self, handle: ChunkHandle, references: u32, kind: Kind) -> Option<Kind> {
+    /// Notes one file's reference to a chunk. Returns the chunk's kind once all its `references` are noted.
+    fn note_reference(&mut self, handle: ChunkHandle, references: u32, kind: Kind) -> Option<Kind> {
         let (seen, first) = self.shared.remove(&handle).unwrap_or((0, kind));
         let (seen, first) = (seen + 1, first.min(kind));
         if seen < references && self.shared.len() < SHARED_MAX {

@@ -72,7 +72,7 @@ impl Service {
                         cluster.chunk_length(chunk).min(*length_in_file)
                     };
                     let space = match cluster.data_bytes_of_shards(chunk) {
-                        Some(data_bytes) => Some(ReplicaSpace { data_bytes, own_bytes: data_bytes }),
+                        Some(data_bytes) => Some(ReplicaSpace::unshared(data_bytes)),
                         None => cluster.replica_space(chunk),
                     };
                     estimator.add(chunk, length, space, chunk_bytes);
@@ -129,8 +129,7 @@ impl Estimator {
 
     fn add(&mut self, chunk: &Chunk, length: u32, space: Option<ReplicaSpace>, chunk_bytes: u32) {
         let (sum, layout) = (&mut self.sum, Layout::new(self.code, length));
-        let ReplicaSpace { data_bytes, own_bytes } =
-            space.unwrap_or(ReplicaSpace { data_bytes: length, own_bytes: length });
+        let ReplicaSpace { data_bytes, own_bytes } = space.unwrap_or(ReplicaSpace::unshared(length));
         let present = chunk.coded().map_or(u64::from(own_bytes) * u64::from(chunk.goal), |coded| {
             Layout::new(coded.code, coded.length).stored_bytes_with_holes(data_bytes)
         });

@@ -33,7 +33,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 const DEATHS_BEFORE_RENEWAL: u32 = 2;
 /// The rack of all drives. If the cluster grows, replicas and shards then spread to the other machines.
 const RACK: &str = "single";
-/// Of the memory, all masters get one of this many parts, and so do all chunkservers.
+/// The masters together get the memory limit divided by this, and so do the chunkservers.
 const MEMORY_PARTS: u64 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

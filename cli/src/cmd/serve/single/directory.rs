@@ -105,7 +105,7 @@ impl DataDirectory {
         create_private_directory(&self.master())
     }
 
-    /// Removes the credentials of a chunkserver if they are damaged. Returns whether it has run before, and now needs a new key.
+    /// If the chunkserver has run before but has no intact certificate, removes its credentials and returns true.
     pub(super) fn drop_damaged_key(&self) -> bool {
         has_chunks(&self.path)
             && !has_certificate(&self.chunks())
@@ -225,12 +225,12 @@ fn has_chunks(path: &Path) -> bool {
     path.join(CHUNKS).join("identity").exists()
 }
 
-pub(super) fn unchecked_count(path: &Path) -> Option<usize> {
+pub(super) fn read_drive_count(path: &Path) -> Option<usize> {
     fs::read_to_string(path.join(DRIVE_COUNT)).ok()?.trim().parse().ok()
 }
 
 /// Older releases wrote no number on the first drive.
-pub(super) fn unchecked_number(path: &Path) -> Option<usize> {
+pub(super) fn read_drive_number(path: &Path) -> Option<usize> {
     match fs::read_to_string(path.join(DRIVE_NUMBER)) {
         Ok(text) => text.trim().parse().ok(),
         Err(_) => has_chunks(path).then_some(1),

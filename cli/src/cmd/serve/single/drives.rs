@@ -54,7 +54,7 @@ impl Drive {
 struct UnusableDrive {
     wanted: WantedDrive,
     error: anyhow::Error,
-    /// The rest of a sentence that begins with its path.
+    /// What is wrong, shown after its path. For example "is missing".
     reason: &'static str,
 }
 

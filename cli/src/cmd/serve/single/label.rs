@@ -19,8 +19,9 @@ const HEADING: &str = "gfs drive label 1";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Label {
     pub(super) store: ClusterId,
-    /// From 1.
+    /// The drive's position in the store, counted from 1.
     pub(super) number: usize,
+    /// For each position, how far that drive was below the root of its file system (see `mounts.rs`).
     pub(super) depths: Vec<Option<usize>>,
 }
 

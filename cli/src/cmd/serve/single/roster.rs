@@ -26,8 +26,8 @@ impl Claim {
         Self {
             label: Label::read(&path.join(label::FILE_NAME)),
             master_cluster: identity::member_of(&path.join(directory::MASTER)).map(|member| member.cluster),
-            number: directory::unchecked_number(path),
-            count: directory::unchecked_count(path),
+            number: directory::read_drive_number(path),
+            count: directory::read_drive_count(path),
         }
     }
 
