@@ -57,6 +57,7 @@ flags! { bug:
     cut_with_readers_kept = 51, "a file is truncated under a grant whose members have kept the readers of earlier versions";
     former_member_keeps_readers = 52, "a former member that returns with an older replica keeps the readers of earlier versions";
     moved_while_used = 53, "a server takes over the copy of a disk that its first server still uses";
+    kept_after_writer = 54, "members keep their own content in a bulk grant, although the last grant had a writer";
 }
 flags! { variant:
     shortest = 40, "reconcile picks the shortest base member instead of the longest (durability `synced` only)";
@@ -97,6 +98,8 @@ pub(crate) struct Config {
     pub(crate) losses: u8,
     /// The disk of a lost replica may go into a server that has none of the chunk.
     pub(crate) moves: bool,
+    /// A grant without a writer that follows another one may be a bulk grant.
+    pub(crate) bulk: bool,
     pub(crate) flags: u64,
 }
 
@@ -125,6 +128,7 @@ pub(crate) const fn config(name: &'static str, members: u8, max_version: u8, req
         draft: false,
         losses: 0,
         moves: false,
+        bulk: false,
         flags: 0,
     }
 }
@@ -144,6 +148,9 @@ pub(crate) const DRAFT: Config =
 /// A disk goes into another server.
 pub(crate) const MOVED_DISK: Config =
     Config { unasked: true, prompt: true, losses: 1, moves: true, ..config("moved-disk", 0b011, 3, 1) };
+
+/// A small file is moved by a bulk grant, and then written.
+pub(crate) const BULK: Config = Config { name: "bulk", bulk: true, ..DRAFT };
 
 pub(crate) const SCENARIOS: &[Config] = &[
     Config { deaths: 1, ..config("joiner", 0b011, 3, 1) },
@@ -168,4 +175,8 @@ pub(crate) const SCENARIOS: &[Config] = &[
     DRAFT,
     Config { name: "draft-three", members: 0b111, ..DRAFT },
     Config { name: "draft-older", unasked: true, ..DRAFT },
+    BULK,
+    Config { name: "bulk-older", unasked: true, ..BULK },
+    Config { name: "bulk-snapshot", snapshot: true, requests: 0, cuts: 0, losses: 0, ..BULK },
+    Config { bulk: true, prompt: true, ..config("bulk-after-writes", 0b011, 3, 1) },
 ];

@@ -198,6 +198,17 @@ impl State {
         self.reply_adopted(i);
     }
 
+    /// A member stores a version and adopts in one step. The content is that of a confirmed grant, so it is committed.
+    pub(crate) fn take_part_in_bulk(&mut self, i: usize, version: u8, c: &Config) {
+        let (grant, x) = (self.grants[version as usize], &mut self.servers[i]);
+        if !has(grant.base, i) {
+            let readable = if c.replaces_chunk() { version } else { 0 };
+            *x = Server { answer: x.answer, readable, ..Server::default() };
+        }
+        (x.version, x.role, x.plan, x.commit) = (version, Role::None, 0, length(grant.adopt));
+        self.adopt(i);
+    }
+
     pub(crate) fn reply_adopted(&mut self, i: usize) {
         let grant = &mut self.grants[self.servers[i].version as usize];
         grant.adopted |= bit(i);

@@ -129,6 +129,7 @@ const LIKELY_SCENARIOS: &[(&str, u64)] = &[
     ("truncation", bug::cut_before_store | bug::cut_with_some_left_out | bug::cut_with_readers_kept),
     ("snapshot-older", bug::bump_keeps_readers | bug::former_member_keeps_readers),
     ("moved-disk", bug::moved_while_used),
+    ("bulk-after-writes", bug::kept_after_writer),
 ];
 
 /// Looks for a seeded bug in small scenarios: first among few states of each scenario, then among more.
@@ -153,6 +154,7 @@ fn hunt(&(name, flags, text): &(&str, u64, &str), limit: usize, show: bool) -> b
         DRAFT,
         SNAPSHOT_OLDER,
         MOVED_DISK,
+        Config { bulk: true, prompt: true, ..config("bulk-after-writes", 0b011, 2, 1) },
     ];
     let likely = LIKELY_SCENARIOS.iter().find(|(_, bugs)| bugs & flags != 0).map(|(scenario, _)| *scenario);
     grounds.sort_by_key(|ground| Some(ground.name) != likely);

@@ -62,6 +62,7 @@ pub(crate) struct Grant {
     pub(crate) primary: u8,
     pub(crate) writer: bool,
     pub(crate) keeps: bool, // the grant has no writer, and confirmed members go on serving readers of earlier versions
+    pub(crate) bulk: bool,  // the members may store the version and adopt in one step
     pub(crate) collected: u8,
     pub(crate) sent: bool, // the Adopt message exists, with `adopt` as the content every member must take
     pub(crate) adopt: Log, // the content to adopt; before the Adopt message is sent, the best content collected so far
@@ -299,7 +300,7 @@ impl State {
             ]));
         }
         for (v, g) in self.grants.iter().enumerate().filter(|(_, g)| g.members != 0) {
-            let flags = [g.writer, g.sent, g.reconciled, g.confirmed, g.fenced, g.asked, g.keeps]
+            let flags = [g.writer, g.sent, g.reconciled, g.confirmed, g.fenced, g.asked, g.keeps, g.bulk]
                 .iter()
                 .fold(0, |acc, &f| acc << 1 | u8::from(f));
             mix(pack(&[g.members, g.base, g.primary, g.collected, g.adopted, flags, g.commit, v as u8]));

@@ -13,6 +13,10 @@ pub(crate) enum Action {
     Prepare { version: u8, members: u8, base: u8, primary: usize, writer: bool }, Store { server: usize, version: u8 },
     Collect { primary: usize, from: usize }, Adopt { server: usize, version: u8 }, AdoptReplyTooEarly { server: usize },
     Reconciled { primary: usize }, Confirm { version: u8 }, Activate { primary: usize }, TellLease { version: u8 },
+    // bulk grants: a member of the base keeps its content; a new member stores it; the leader has every reply
+    Keep { server: usize, version: u8 },
+    Join { server: usize, version: u8 },
+    AllTookPart { version: u8 },
     // fences: a fence has run out; the server has acknowledged its exclusion; the leader, or a deposed one,
     // sends an answer that validates the server; this answer arrives
     FenceRunsOut { server: usize }, Revoked { server: usize }, Answer { server: usize }, DeposedLeaderAnswers { server: usize },
@@ -53,6 +57,7 @@ pub(crate) fn steps(s: &State, c: &Config, found: &mut Vec<Step>) {
     all.of_truncation();
     for i in (0..SERVERS).filter(|&i| !s.servers[i].dead) {
         all.of_grants(i);
+        all.of_bulk_grants(i);
         all.of_fences(i);
         all.of_mutations(i);
         all.of_reads(i);
@@ -169,19 +174,29 @@ impl Steps<'_> {
         // The leader may also let a grant refuse readers without need. That only leaves fewer reads to check.
         let may_keep = s.snapshot != 2 || s.confirmed > s.mark || self.is(bug::bump_keeps_readers);
         let single = self.is(bug::single_commit);
+        let is_unwritten = !s.grants[s.confirmed as usize].writer || self.is(bug::kept_after_writer);
+        let may_be_bulk = self.c.bulk && s.pending().is_none() && is_unwritten && base & !s.members == 0;
         for primary in (0..SERVERS).filter(|&j| has(base, j)) {
             for writer in [true, false] {
-                if writer && s.snapshot >= 1 || !writer && !self.c.replaces_chunk() {
+                if writer && s.snapshot >= 1 || !writer && !self.c.replaces_chunk() && !self.c.bulk {
                     continue;
                 }
                 let version = s.version + 1;
                 let keeps = may_keep && !writer;
+                let bulk = may_be_bulk && keeps;
                 let c = self.c;
                 self.go(Action::Prepare { version, members, base, primary, writer }, |t| {
                     t.version = version;
                     t.out = if early_fence { t.out & !members } else { 0 };
-                    t.grants[version as usize] =
-                        Grant { members, base, primary: primary as u8, writer, keeps, ..Grant::default() };
+                    t.grants[version as usize] = Grant {
+                        members,
+                        base,
+                        primary: primary as u8,
+                        writer,
+                        keeps,
+                        bulk,
+                        ..Grant::default()
+                    };
                     if single {
                         t.confirm(version, c);
                     }
@@ -332,6 +347,29 @@ impl Steps<'_> {
                 t.servers[i] = Server { role: Role::Active, plan: x.log, commit, ..x };
                 t.grants[v].commit = t.grants[v].commit.max(commit);
             });
+        }
+    }
+
+    /// Another leader may resume such a grant with the ordinary steps, so both kinds mix at one version.
+    pub(crate) fn of_bulk_grants(&mut self, i: usize) {
+        let (s, c) = (*self.s, self.c);
+        let x = s.servers[i];
+        for version in (1..=s.version).filter(|version| s.grants[*version as usize].bulk) {
+            let grant = s.grants[version as usize];
+            if grant.adopted == grant.members {
+                self.go(Action::AllTookPart { version }, |t| t.grants[version as usize].reconciled = true);
+            }
+            let has_confirmed = x.version == version - 1 && x.adopted == x.version && !x.partial;
+            if has(grant.base, i) && has_confirmed {
+                self.go(Action::Keep { server: i, version }, |t| {
+                    let grant = &mut t.grants[version as usize];
+                    (grant.adopt, grant.source) = (x.log, [x.adopted, length(x.log)]);
+                    t.take_part_in_bulk(i, version, c);
+                });
+            }
+            if has(grant.members & !grant.base, i) && x.version < version && grant.adopted & grant.base != 0 {
+                self.go(Action::Join { server: i, version }, |t| t.take_part_in_bulk(i, version, c));
+            }
         }
     }
 
