@@ -132,6 +132,7 @@ fn open_stores(
     let log =
         log.map_err(|error| if is_lost_log(&error) { data_dir.lost_log_error() } else { failed(error) })?;
     let state = StateStore::open(&data_dir.state_dir(), cache_bytes, workers).map_err(failed)?;
+    log.check_tables().and_then(|()| state.check_tables()).map_err(failed)?;
     let level = read::cluster_level(&state.view());
     state.poison.check().map_err(failed)?;
     check_cluster_version_is_known(level?).map_err(Error::bad_argument)?;

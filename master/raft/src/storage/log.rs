@@ -29,6 +29,7 @@ use super::codec::{self, EntryRow, LogIdRow, VoteRow};
 use super::failure::StoreFailure;
 use super::poison::Poison;
 use super::store::{column_family, preallocate_less_in_simulation};
+use super::table_check::check_tables;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::fault;
 use size::LogSize;
@@ -209,6 +210,10 @@ fn damaged_log_error(what: impl std::fmt::Display) -> io::Error {
 }
 
 impl LogStore {
+    pub(crate) fn check_tables(&self) -> io::Result<()> {
+        check_tables(&self.shared.db)
+    }
+
     /// Opens or creates the log in `dir`. A log of another owner is refused. A thread writes the log; in
     /// simulations, a task does.
     pub(crate) fn open(dir: &Path, owner: &str, workers: &Workers) -> io::Result<Self> {

@@ -11,4 +11,5 @@ pub(crate) mod log;
 pub(crate) mod poison;
 pub(crate) mod state_machine;
 pub(crate) mod store;
+pub(crate) mod table_check;
 pub(crate) mod types;

@@ -32,6 +32,7 @@ use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressio
 use super::activity::DiskActivity;
 use super::codec::{self, LogIdRow, StoredMembershipRow};
 use super::poison::Poison;
+use super::table_check::check_tables;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::fault;
 
@@ -319,6 +320,11 @@ impl StateStore {
             poison: Arc::new(Poison::new()),
             activity: DiskActivity::default(),
         })
+    }
+
+    pub(crate) fn check_tables(&self) -> io::Result<()> {
+        let live = self.live.read().clone();
+        check_tables(&live.db)
     }
 
     pub(crate) fn workers(&self) -> &Workers {

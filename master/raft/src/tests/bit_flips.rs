@@ -159,3 +159,24 @@ fn flipped_bit_in_the_state_is_detected_or_harmless() {
         "only {found} of {tried} flipped bits were detected: are checksums checked at all?"
     );
 }
+
+#[test]
+fn state_that_passes_the_check_of_a_start_can_be_read() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().join("state");
+    write_state(&dir);
+    let passes = |copy: &Path| {
+        let checked =
+            StateStore::open(copy, 1 << 20, &Workers::Threads).and_then(|store| store.check_tables());
+        assert!(checked.is_err() || read_state(copy), "the damage shows only after the start");
+        checked.is_ok()
+    };
+    assert_ne!(sweep(&dir, passes).0, 0);
+    for table in files_below(&dir).iter().filter(|file| file.extension().is_some_and(|it| it == "sst")) {
+        let (copy, _keep) = copied(&dir);
+        let file =
+            fs::File::options().write(true).open(copy.join(table.strip_prefix(&dir).unwrap())).unwrap();
+        file.set_len(file.metadata().unwrap().len() / 2).unwrap();
+        passes(&copy);
+    }
+}
