@@ -59,8 +59,6 @@ const CURRENT: &str = "CURRENT";
 
 /// Maximum total size of the write buffers.
 const WRITE_BUFFERS_BYTES: usize = 64 << 20;
-/// Maximum size of one write buffer. When one is full, all are flushed together.
-const WRITE_BUFFER_BYTES: usize = 32 << 20;
 
 /// The write buffers are also flushed after this many log entries, because a start after a crash applies all
 /// unflushed entries again. Small changes would take some hundred thousand entries to fill a buffer.
@@ -186,13 +184,25 @@ pub(crate) fn preallocate_less_in_simulation(options: &mut Options, workers: &Wo
     }
 }
 
+fn write_buffers_bytes() -> usize {
+    gfs_proto::memory::part_of_limit(8, 4 << 20..=WRITE_BUFFERS_BYTES)
+}
+
+/// The size of one write buffer. When one is full, all are flushed together. An empty one already takes its Bloom filter, and a
+/// block of memory, so both shrink with it.
+fn set_write_buffer(options: &mut Options, bytes_max: usize) {
+    let bytes = (write_buffers_bytes() / 2).min(bytes_max);
+    options.set_write_buffer_size(bytes);
+    options.set_arena_block_size(bytes / 32);
+}
+
 fn db_options(workers: &Workers) -> Options {
     let mut options = Options::default();
     preallocate_less_in_simulation(&mut options, workers);
     options.create_missing_column_families(true);
     // The changes of one entry reach the disk in all tables or in none.
     options.set_atomic_flush(true);
-    options.set_db_write_buffer_size(gfs_proto::memory::part_of_limit(8, 4 << 20..=WRITE_BUFFERS_BYTES));
+    options.set_db_write_buffer_size(write_buffers_bytes());
     options.set_max_open_files(512);
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(4 << 20);
@@ -212,7 +222,7 @@ fn table_options(cache: &Cache, compaction: Compaction) -> Options {
     let mut options = Options::default();
     options.set_block_based_table_factory(&block);
     options.set_compression_type(DBCompressionType::Lz4);
-    options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+    set_write_buffer(&mut options, usize::MAX);
     // Most reads look for rows that are not in the write buffers. A Bloom filter finds that out faster than a search.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(0.05);
@@ -223,7 +233,7 @@ fn table_options(cache: &Cache, compaction: Compaction) -> Options {
 fn family_options(name: &str, cache: &Cache, compaction: Compaction) -> Options {
     let mut options = table_options(cache, compaction);
     if name == Table::Trash.name() {
-        options.set_write_buffer_size(TRASH_BUFFER_BYTES);
+        set_write_buffer(&mut options, TRASH_BUFFER_BYTES);
     }
     if STEPPED_OVER.map(Table::name).contains(&name) {
         options.add_compact_on_deletion_collector_factory(WINDOW_ROWS, REMOVALS_MAX, 0.0);
