@@ -8,10 +8,12 @@ use gfs_plan::machines::{DependentChunks, machine_of};
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
+use gfs_raft::ChangedChunks;
 use gfs_state::Chunk;
 use gfs_state::lookup::chunk_rows::ChunkRows;
 use gfs_state::lookup::read;
 use parking_lot::Mutex;
+use tokio::sync::broadcast::{self, error::TryRecvError};
 
 use crate::leader::shared::context::Context;
 
@@ -30,6 +32,19 @@ struct State {
     pass: Option<Pass>,
     rests_until: Moment,
     last: Option<ChunksByMachine>,
+    basis: Option<Basis>,
+}
+
+/// What the latest pass has counted. There is no further one until that changes.
+struct Basis {
+    machines: BTreeMap<ServerId, String>,
+    changes: broadcast::Receiver<ChangedChunks>,
+}
+
+impl Basis {
+    fn is_current(&mut self, machines: &BTreeMap<ServerId, String>) -> bool {
+        self.machines == *machines && matches!(self.changes.try_recv(), Err(TryRecvError::Empty))
+    }
 }
 
 struct Pass {
@@ -54,15 +69,24 @@ impl MachineSurvey {
         if now < state.rests_until {
             return Ok(());
         }
-        let view = context.log.view();
         let mut pass = match state.pass.take() {
             Some(pass) => pass,
             None => {
-                let servers = read::servers(&*view)?.into_iter().filter(|row| !row.is_forgotten());
+                let servers =
+                    read::servers(&*context.log.view())?.into_iter().filter(|row| !row.is_forgotten());
                 let machines = servers.map(|row| (row.server, machine_of(&row.address).to_owned())).collect();
+                if state.last.is_some()
+                    && state.basis.as_mut().is_some_and(|basis| basis.is_current(&machines))
+                {
+                    state.rests_until = now.plus(REST_MIN);
+                    return Ok(());
+                }
+                let changes = context.log.subscribe_to_changed_chunks();
+                state.basis = Some(Basis { machines: machines.clone(), changes });
                 Pass { began: now, machines, next: ChunkHandle::default(), found: ChunksByMachine::new() }
             }
         };
+        let view = context.log.view();
         let machines = pass.machines.values().collect::<BTreeSet<_>>().len();
         let mut next = None;
         if machines == 1 {
