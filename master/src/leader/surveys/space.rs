@@ -8,7 +8,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ClientId, EntryId};
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_state::lookup::holders::open_holders;
 use gfs_state::lookup::read::{self, FileChunk};
-use gfs_state::{Entry, Place, Rejected, View};
+use gfs_state::{Entry, Rejected, View};
 use parking_lot::Mutex;
 
 use crate::leader::shared::context::Context;
@@ -179,8 +179,7 @@ impl Pass {
 
 /// The kind of an entry without a name.
 fn kind_of_top(entry: &Entry, wall: UnixMs) -> Kind {
-    let is_restorable = matches!(entry.place, Place::Trash { collect_at } if collect_at > wall);
-    if is_restorable && !entry.more.is_overdue { Kind::Trash } else { Kind::Waiting }
+    if entry.is_restorable(wall) { Kind::Trash } else { Kind::Waiting }
 }
 
 impl SpaceTotals {

@@ -200,7 +200,7 @@ fn path_in_trash(view: &dyn View, file: &Entry) -> Result<Option<String>, Reject
     }
     let Place::Trash { collect_at } = at.place else { return Ok(None) };
     let trashed: Option<TrashRecord> = read::row(view, Table::Trash, &format::trash_key(collect_at, at.id))?;
-    let is_restorable = collect_at > read::clock(view)? && !at.more.is_overdue;
+    let is_restorable = at.is_restorable(read::clock(view)?);
     let Some(trashed) = trashed.filter(|trashed| is_restorable && !trashed.path.is_empty()) else {
         return Ok(None);
     };

@@ -313,6 +313,10 @@ impl Entry {
     pub fn is_file(&self) -> bool {
         self.kind == EntryKind::File {}
     }
+    /// Whether this is the top of something in the trash that can still be undeleted at this time.
+    pub fn is_restorable(&self, now: UnixMs) -> bool {
+        matches!(self.place, Place::Trash { collect_at } if collect_at > now) && !self.more.is_overdue
+    }
     pub fn is_directory(&self) -> bool {
         self.kind == EntryKind::Directory {}
     }
