@@ -153,18 +153,25 @@ impl Grants {
         handle: ChunkHandle,
         writer: bool,
     ) -> Result<()> {
-        let bump = {
+        let outdated_original = || {
             let view = self.context.log.view();
             let origin = read::copy_origin(&*view, handle)?;
             let old =
                 origin.map(|origin| Ok::<_, Error>((read::chunk(&*view, origin.handle)?, origin.version)));
-            old.transpose()?.filter(|(old, version)| old.confirmed <= *version).map(|(old, _)| old.handle)
+            Ok::<_, Error>(
+                old.transpose()?
+                    .filter(|(old, version)| old.confirmed <= *version)
+                    .map(|(old, _)| old.handle),
+            )
         };
-        let Some(old) = bump else { return Ok(()) };
-        match self.run_or_await_grant(reign, old, GrantOptions::read_only()).await {
-            Err(error) if writer => Err(error),
-            Err(_) | Ok(()) => Ok(()),
+        // The first grant may be one that was under way, and only confirms the version from which the copy was made.
+        for _ in 0..GRANTS_MAX {
+            let Some(old) = outdated_original()? else { break };
+            if let Err(error) = self.run_or_await_grant(reign, old, GrantOptions::read_only()).await {
+                return if writer { Err(error) } else { Ok(()) };
+            }
         }
+        Ok(())
     }
 
     /// Freezes the given chunks: starts to revoke their leases, and stops before the second commit of each

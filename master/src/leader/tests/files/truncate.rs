@@ -50,6 +50,17 @@ async fn lease_is_revoked_before_the_file_is_truncated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn truncated_chunk_is_deleted_without_a_second_attempt() {
+    let (stage, handle, client) = written().await;
+    // The confirm of the frozen chunk is then still under way when its copy needs a grant.
+    stage.log.set_delay(Duration::from_millis(10));
+    let truncating = stage.parts.truncations.truncate_file(&stage.reign, wish(&stage, client, (1, 5)));
+    stage.during(truncating).await.0.unwrap().1.unwrap();
+    stage.pass(Duration::from_secs(1)).await;
+    assert!(read::chunk(&*stage.view(), handle).is_err());
+}
+
+#[tokio::test(start_paused = true)]
 async fn writer_asks_again_if_its_chunk_is_truncated_away_during_the_grant() {
     let (stage, _, client) = written().await;
     let handle = stage.add_chunk(1);
