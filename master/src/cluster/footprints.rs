@@ -4,17 +4,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_plan::coding::ReplicaSpace;
+use gfs_plan::copy_limits::PREFETCHED_BYTES_MIN;
+use gfs_plan::placement::Candidate;
 use gfs_proto::coding::{Layout, ShardHandle, usual_shard_bytes};
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::pb::Footprint;
 use gfs_proto::time::Moment;
 use gfs_state::Chunk;
+use gfs_state::View;
+use gfs_state::lookup::read;
 
 use super::{Cluster, Server};
 
 /// How many relatives are taken from each side of a chunk, and from each end of their list. They were made one after the other,
 /// and are repaired in that order, except that files come before the trash.
 const RELATIVES_PER_SIDE: usize = 12;
+
+/// Maximum number of chunks whose relatives one step looks for.
+const CHECKED_MAX: usize = 64;
+
+/// A move of a replica to a server that has more of its relatives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Reunion {
+    pub(crate) handle: ChunkHandle,
+    pub(crate) from: ServerId,
+    pub(crate) to: ServerId,
+}
 
 /// Only few replicas have a footprint, so these are kept apart from the packed reports.
 #[derive(Debug, Default)]
@@ -77,6 +92,10 @@ impl Server {
     }
 }
 
+fn has_replica(server: &Server, handle: ChunkHandle) -> bool {
+    server.replicas.get(handle).is_some_and(|it| it.has_content()) && !server.denied.contains(&handle)
+}
+
 impl Cluster {
     fn member_servers<'a>(&'a self, chunk: &'a Chunk) -> impl Iterator<Item = &'a Server> {
         chunk.members.iter().filter_map(|id| self.servers.get(id))
@@ -87,6 +106,77 @@ impl Cluster {
         self.member_servers(chunk).flat_map(|server| server.footprints.relatives_of(chunk.handle)).collect()
     }
 
+    pub(super) fn note_whether_shared(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>) {
+        let is_shared = |server: &Server| server.footprints.shared_file_of(handle).is_some();
+        if chunk.is_some_and(|chunk| self.member_servers(chunk).any(is_shared)) {
+            self.unchecked_relatives.insert(handle);
+        } else {
+            self.unchecked_relatives.remove(&handle);
+        }
+    }
+
+    /// Checks the next chunks that share a file, from `searched` on, and returns the moves that bring their relatives together. A move
+    /// can part them, because it is planned from reports, which don't have the latest snapshots.
+    pub(crate) fn next_reunions(
+        &mut self,
+        view: &dyn View,
+        searched: &mut ChunkHandle,
+        now: Moment,
+    ) -> Vec<Reunion> {
+        let mut unchecked = self.unchecked_relatives.range(*searched..).copied();
+        let next: Vec<ChunkHandle> = unchecked.by_ref().take(CHECKED_MAX).collect();
+        *searched = unchecked.next().unwrap_or_default();
+        let mut reunions = Vec::new();
+        for handle in next {
+            let found =
+                read::chunk(view, handle).ok().and_then(|chunk| self.reunion_around(view, &chunk, now));
+            // A chunk stays listed until no move is left, because the move may have to wait.
+            if found.is_none() {
+                self.unchecked_relatives.remove(&handle);
+            }
+            reunions.extend(found);
+        }
+        reunions
+    }
+
+    /// A move of this chunk, or of a relative that one of its members lacks.
+    fn reunion_around(&self, view: &dyn View, chunk: &Chunk, now: Moment) -> Option<Reunion> {
+        let mut apart = self.relatives_of(chunk);
+        apart.retain(|relative| !self.member_servers(chunk).all(|server| has_replica(server, *relative)));
+        let others = apart.iter().filter_map(|relative| read::chunk(view, *relative).ok());
+        let own = (!apart.is_empty()).then(|| chunk.clone());
+        own.into_iter().chain(others).find_map(|chunk| self.reunion_of(view, &chunk, now))
+    }
+
+    /// Each such move goes to a server with more relatives, or with as many and a higher id. So the moves end.
+    fn reunion_of(&self, view: &dyn View, chunk: &Chunk, now: Moment) -> Option<Reunion> {
+        let relatives = self.relatives_of(chunk);
+        let rank = |server: &ServerId| (self.replicas_among(*server, &relatives).len(), *server);
+        let from = chunk.members.iter().copied().min_by_key(rank)?;
+        let in_rack_of = |server: ServerId| {
+            chunk
+                .members
+                .iter()
+                .filter(|member| **member != from && self.rack_of(**member) == self.rack_of(server))
+                .count()
+        };
+        let can_take = |server: &ServerId| {
+            let bytes = Candidate::chunk_bytes_for(self.bytes_to_copy(chunk, *server, &relatives));
+            self.candidate(*server, bytes, now).is_some_and(|it| !it.failing)
+                && in_rack_of(*server) <= in_rack_of(from)
+        };
+        let holders = relatives.iter().filter_map(|it| read::chunk(view, *it).ok()).flat_map(|it| it.members);
+        let others: BTreeSet<ServerId> = holders.filter(|server| !chunk.members.contains(server)).collect();
+        let to = others
+            .into_iter()
+            .filter(|to| rank(to).0 > 0 && rank(to) > rank(&from))
+            .filter(can_take)
+            .max_by_key(rank)?;
+        // A shorter replica is copied by its grant, which shares no file.
+        let can_share = chunk.coded().is_none() && self.chunk_length(chunk) >= PREFETCHED_BYTES_MIN;
+        can_share.then_some(Reunion { handle: chunk.handle, from, to })
+    }
+
     /// Those of these chunks of which a server has a replica that counts.
     pub(crate) fn replicas_among(
         &self,
@@ -94,10 +184,7 @@ impl Cluster {
         chunks: &BTreeSet<ChunkHandle>,
     ) -> Vec<ChunkHandle> {
         let Some(server) = self.servers.get(&server) else { return Vec::new() };
-        let has_it = |handle: &ChunkHandle| {
-            server.replicas.get(*handle).is_some_and(|it| it.has_content()) && !server.denied.contains(handle)
-        };
-        chunks.iter().copied().filter(has_it).collect()
+        chunks.iter().copied().filter(|handle| has_replica(server, *handle)).collect()
     }
 
     /// `None` if each replica of a chunk takes the space of its length.

@@ -55,6 +55,7 @@ pub(crate) use candidates::Obstacle;
 pub(crate) use drain::DrainProgress;
 pub(crate) use duplicate_servers::Admission;
 pub(crate) use fence::{FENCE, Reign, fence_end};
+pub(crate) use footprints::Reunion;
 pub(crate) use full_servers::Shortage;
 pub(crate) use piece_map::stored_handle;
 pub(crate) use replica_health::{KnownReplica, chunk_health};
@@ -104,6 +105,8 @@ pub(crate) struct Cluster {
     on_bad_disks: bad_disks::ChunksOnBadDisks,
     /// Chunks with enough replicas, but in fewer racks than live servers allow.
     misplaced: BTreeMap<ChunkHandle, TooFewRacks>,
+    /// Chunks that share a file, and whose relatives may be on other servers.
+    unchecked_relatives: BTreeSet<ChunkHandle>,
     /// The chunkservers that are being drained or are in maintenance.
     plans: drain::PlannedServers,
     /// Number of racks with a live server that is not being drained, up to the highest replication.
@@ -557,6 +560,7 @@ impl Cluster {
         }
         self.update_bad_disks(handle, &members, is_leaving, now);
         self.update_drain_membership(handle, chunk);
+        self.note_whether_shared(handle, chunk);
         self.update_replica_count(handle, chunk, live, &ShardCensus::default(), now);
         let could_be = self.racks.min(live as usize);
         self.set_misplaced(handle, chunk.filter(|chunk| live >= chunk.goal && rack_count < could_be), now);

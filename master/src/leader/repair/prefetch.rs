@@ -3,18 +3,14 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use gfs_plan::copy_limits::PlannedCopy;
+use gfs_plan::copy_limits::{PREFETCHED_BYTES_MIN, PlannedCopy};
 use gfs_proto::id::{ChunkHandle, ServerId};
-use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::{Error, Result, pb};
 use gfs_state::Chunk;
 use gfs_state::lookup::read;
 
 use crate::cluster::Reign;
 use crate::leader::shared::context::Context;
-
-/// A grant copies a smaller replica about as fast as it sends a message.
-const BYTES_MIN: u32 = 2 * BLOCK_BYTES;
 
 /// Whatever fails here, the grant fetches what is missing. So it does for servers of an older release.
 pub(super) async fn prefetch(context: &Context, reign: &Reign, handle: ChunkHandle, copy: &PlannedCopy) {
@@ -40,7 +36,7 @@ async fn offer_and_fetch(
         (cluster.chunk_length(&chunk), on_receivers)
     });
     // The leader doesn't know the length of a chunk that is being written.
-    let is_small = length < BYTES_MIN && chunk.lease.is_none();
+    let is_small = length < PREFETCHED_BYTES_MIN && chunk.lease.is_none();
     if is_small || may_take_back_older_replica(context, &chunk)? {
         return Ok(());
     }
@@ -52,7 +48,7 @@ async fn offer_and_fetch(
     }
     let pb::OfferReplicaReply { offer, length, outline } =
         context.servers.offer_replica(reign, copy.from, request).await?;
-    if length < BYTES_MIN {
+    if length < PREFETCHED_BYTES_MIN {
         return Ok(());
     }
     let source = context.soft.describe_servers([copy.from].into_iter()).pop();

@@ -531,6 +531,7 @@ impl Repairer {
             backoffs,
             searched,
             searched_gaps,
+            searched_relatives,
             passed,
             balance,
             pace,
@@ -566,6 +567,10 @@ impl Repairer {
         let weak =
             next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, limit, repair_failures);
         let mut slowly_written = cluster.take_slowly_written_chunks();
+        // Like rebalancing, these moves wait until nothing else is under way.
+        let is_quiet = weak.is_empty() && under_way.values().all(|job| job.purpose == RepairPurpose::Balance);
+        let reunions =
+            if is_quiet { cluster.next_reunions(view, searched_relatives, now) } else { Vec::new() };
         let cluster = &*cluster;
         let mut planner = RepairPlanner::new(cluster, view, now, wall, traffic)?;
         (planner.starts_left, planner.busy_files) = (starts_max, busy_files.clone());
@@ -613,6 +618,7 @@ impl Repairer {
         let imbalance = balance.measure_imbalance(cluster, under_way, chunk_bytes, now);
         if !has_other_work {
             let moving = under_way.values().map(|job| job.copy.slots()).sum();
+            planner.plan_reunions(&reunions, is_eligible);
             planner.plan_moves(imbalance, balance, moving, chunk_bytes, is_eligible);
         }
         planner.plan_surplus_removals(surplus, backoffs);

@@ -8,9 +8,10 @@ use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_state::Chunk;
 use gfs_state::lookup::read;
 
-use super::priorities::RepairPlanner;
-use super::repairer::RepairJob;
-use crate::cluster::Cluster;
+use super::priorities::{RepairPlanner, RepairRequest};
+use super::rebalance::may_move;
+use super::repairer::{RepairJob, RepairPurpose};
+use crate::cluster::{Cluster, Reunion};
 
 /// The shared files of which a replica is being copied, each with its server. Relatives are copied one after the other, because
 /// each needs the file of the one before.
@@ -33,6 +34,16 @@ fn shared_file(cluster: &Cluster, server: ServerId, handle: ChunkHandle) -> Opti
 }
 
 impl RepairPlanner<'_> {
+    /// Plans those of these moves that can begin now.
+    pub(super) fn plan_reunions(&mut self, reunions: &[Reunion], is_eligible: impl Fn(ChunkHandle) -> bool) {
+        for &Reunion { handle, from, to } in reunions.iter().filter(|reunion| is_eligible(reunion.handle)) {
+            if read::chunk(self.view, handle).is_ok_and(|chunk| may_move(self.cluster, &chunk, self.wall)) {
+                let (leaves, joins) = (BTreeSet::from([from]), Some(to));
+                self.plan_repair(handle, RepairRequest { leaves, joins, ..RepairPurpose::Balance.into() });
+            }
+        }
+    }
+
     /// The servers that have a relative of a chunk, and room for the rest of it. Sharing never costs a rack, so `others` must not
     /// have a server in a rack with fewer replicas.
     pub(super) fn candidates_with_relatives(

@@ -42,6 +42,8 @@ pub(crate) struct Repairs {
     pub(crate) searched: ChunkHandle,
     /// The same for chunks with lost blocks.
     pub(crate) searched_gaps: ChunkHandle,
+    /// The same for chunks that share a file.
+    pub(crate) searched_relatives: ChunkHandle,
     /// How many weak chunks the next search skips, because the last searches could repair none of them.
     pub(crate) passed: usize,
     pub(crate) pace: RepairPace,

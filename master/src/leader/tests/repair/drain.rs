@@ -7,7 +7,7 @@ use crate::cluster::DrainProgress;
 use crate::leader::tests::*;
 
 /// Makes `servers` chunkservers, with chunks on servers 1 to 3. Nobody writes the chunks any more.
-async fn stage(servers: u64, chunks: u32) -> (Stage, Vec<ChunkHandle>) {
+pub(super) async fn stage(servers: u64, chunks: u32) -> (Stage, Vec<ChunkHandle>) {
     let stage = Stage::new(servers);
     stage.propose(Command::RaiseLevel { level: LEVEL }).unwrap();
     let mut handles = Vec::new();
@@ -20,13 +20,13 @@ async fn stage(servers: u64, chunks: u32) -> (Stage, Vec<ChunkHandle>) {
     (stage, handles)
 }
 
-fn drain(stage: &Stage, raw: u64, drains: bool) {
+pub(super) fn drain(stage: &Stage, raw: u64, drains: bool) {
     let plan = Command::PlanServer { server: server(raw), drains: Some(drains), maintenance_until: None };
     stage.propose(plan).unwrap();
 }
 
 /// Lets repair work for this many seconds.
-async fn work(stage: &Stage, seconds: u32) {
+pub(super) async fn work(stage: &Stage, seconds: u32) {
     let duties = stage.duties();
     for _ in 0..4 * seconds {
         stage.pass(Duration::from_millis(250)).await;
@@ -38,7 +38,7 @@ async fn work(stage: &Stage, seconds: u32) {
 fn left(stage: &Stage, raw: u64) -> Option<DrainProgress> {
     stage.soft.with(|cluster, _, now| cluster.drain_progress(server(raw), now))
 }
-fn members(stage: &Stage, handle: ChunkHandle) -> Vec<u64> {
+pub(super) fn members(stage: &Stage, handle: ChunkHandle) -> Vec<u64> {
     stage.chunk(handle).members.iter().map(|member| member.raw()).collect()
 }
 

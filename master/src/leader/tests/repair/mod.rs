@@ -7,5 +7,6 @@ pub(crate) mod lost_replicas;
 pub(crate) mod missing_count;
 pub(crate) mod priorities;
 pub(crate) mod rebalance;
+pub(crate) mod relatives;
 pub(crate) mod shards;
 pub(crate) mod slow_members;
