@@ -39,6 +39,7 @@ use gfs_proto::batches::with_batches;
 use gfs_proto::leader::MasterChannel;
 use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Connection, Listener};
+use gfs_proto::pb::bulk_grants_server::BulkGrantsServer;
 use gfs_proto::process::ProcessService;
 use gfs_proto::{Environment, Error, Result, frame};
 use tokio::sync::{Semaphore, mpsc};
@@ -174,7 +175,9 @@ async fn serve(
     tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
     tasks.spawn(masters::stamp_renewal::run_stamp_renewal(server.clone(), stop.clone()));
     let shards = ShardService::for_server(groups.clone(), data.buffer().clone());
-    let orders = with_batches(ControlService(groups.clone(), data.buffer().clone())).add_service(shards);
+    let control = ControlService(groups.clone(), data.buffer().clone());
+    let orders =
+        with_batches(control.clone()).add_service(BulkGrantsServer::new(control)).add_service(shards);
     accept_connections(listener, orders, &groups, &data, &stop).await;
     let ended = async { while tasks.join_next().await.is_some() {} };
     if tokio::time::timeout(END_TIMEOUT, ended).await.is_err() {

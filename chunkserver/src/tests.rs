@@ -2,6 +2,7 @@
 //! and orders as a leader sends them.
 
 mod bad_blocks;
+mod bulk_grants;
 mod coded_reads;
 mod exactly_once;
 mod fsck_accept;
@@ -87,6 +88,7 @@ struct Said {
     /// The epochs of the servers that have left.
     left: Vec<u64>,
     located_shards: pb::LocateShardsReply,
+    allows_packs: bool,
 }
 
 impl Said {
@@ -195,6 +197,7 @@ impl pb::registry_server::Registry for Master {
                 sequence: request.sequence,
                 reported: request.reported,
                 denied: said.denied.clone(),
+                allows_packs: said.allows_packs,
                 // A server that has the list is not sent it again.
                 lock_marks: said.lock_marks.clone().map(|all| {
                     match all.changed == request.lock_marks_changed {

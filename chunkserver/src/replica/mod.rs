@@ -399,6 +399,11 @@ impl Replica {
         self.hold_without_role(held);
     }
 
+    /// Records that the replica has kept its content in a bulk grant, which has no primary either.
+    pub(crate) fn on_kept(&mut self, held: ReplicaSummary) {
+        self.hold_without_role(held);
+    }
+
     fn hold_without_role(&mut self, held: ReplicaSummary) {
         self.summary = held;
         self.role = Role::None;

@@ -48,6 +48,9 @@ impl Chunkserver {
             let participation = Replica::decide_participation(us, handle, here, &grant)?;
             let stored = match participation {
                 Participation::AlreadyStored => {
+                    // Guard version_not_durable: this syncs the log, for which a bulk grant may still be waiting.
+                    let synced = self.store.store_version(handle, version, Membership::Base);
+                    synced.map_err(|error| self.to_wire_error(&error))?;
                     let replica = state.replica(handle)?;
                     replica.refuse_earlier_readers_unless_kept(&grant);
                     return Ok(replica.summary());
@@ -60,7 +63,11 @@ impl Chunkserver {
             if state.replica.is_none() {
                 state.replica = Some(self.record_new_replica(handle, stored, CommitState::Unknown));
             }
-            trace::log_version_stored(handle, &grant);
+            trace::log_version_stored(
+                handle,
+                version,
+                grant.members.iter().map(|member| member.server.raw()),
+            );
             state.replica(handle)?.on_version_stored(grant, participation, stored, self.now());
             state.wake_waiters_and_drop_tickets();
             self.record_change(handle, Change::Changed);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use gfs_proto::pb;
+use gfs_proto::pb::bulk_grants_server::BulkGrants;
 use gfs_proto::pb::chunkserver_server::Chunkserver as Service;
 use gfs_proto::trail::{self, Place, keep_worst};
 use tonic::{Request, Response, Status};
@@ -110,4 +111,21 @@ impl Service for ControlService {
         self.0.for_order(request.handle)?.adopt(request).await?;
         Ok(Response::new(pb::AdoptReply {}))
     }
+}
+
+#[gfs_proto::boxed]
+impl BulkGrants for ControlService {
+    async fn take_part(&self, request: Request<pb::TakePartRequest>) -> Reply<pb::TakePartReply> {
+        let request = request.into_inner();
+        Ok(Response::new(self.0.for_order(first_handle(&request.grants))?.take_part(request).await?))
+    }
+
+    async fn fetch_kept(&self, request: Request<pb::FetchKeptRequest>) -> Reply<pb::FetchKeptReply> {
+        let request = request.into_inner();
+        Ok(Response::new(self.0.for_order(first_handle(&request.grants))?.read_kept(&request)?))
+    }
+}
+
+fn first_handle(grants: &[pb::BulkGrant]) -> u64 {
+    grants.first().map_or(0, |grant| grant.handle)
 }

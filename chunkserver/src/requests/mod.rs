@@ -4,6 +4,7 @@
 //! May use: `codec`, `data`, `replica`, `state`, `store`.
 
 pub(crate) mod block_sources;
+pub(crate) mod bulk_grants;
 pub(crate) mod coded_read;
 pub(crate) mod data_handler;
 pub(crate) mod disks;

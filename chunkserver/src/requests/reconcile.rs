@@ -40,7 +40,7 @@ const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 const FETCH_BYTES: u32 = 1 << 20;
 const _: () = assert!(FETCH_BYTES <= PAYLOAD_BYTES_MAX);
 const FETCHES: usize = 4;
-const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the primary chooses the sources of its blocks. Once one has failed, all members verify their replicas.
 const CHOICES_MAX: usize = 3;
 
@@ -356,7 +356,7 @@ impl Chunkserver {
 
     // ---- at the members ----
 
-    fn check_caller_is_member(&self, chunk: &Chunk, version: ChunkVersion) -> Result<()> {
+    pub(super) fn check_caller_is_member(&self, chunk: &Chunk, version: ChunkVersion) -> Result<()> {
         match current_call().caller {
             _ if self.gate.mode() != Mode::Closed => Ok(()),
             Caller::Server(server) => chunk.check_member(server.uuid, version),

@@ -7,16 +7,17 @@
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::time::machine_ns;
 
-use crate::replica::Grant;
-
 /// Traces that this server has stored a grant's version on disk, which ends its role in any older version.
-pub(crate) fn log_version_stored(handle: ChunkHandle, grant: &Grant) {
-    let members = || grant.members.iter().map(|member| member.server.raw().to_string()).collect::<Vec<_>>();
+pub(crate) fn log_version_stored(
+    handle: ChunkHandle,
+    version: ChunkVersion,
+    members: impl Iterator<Item = u64>,
+) {
     tracing::trace!(
         target: "gfs::lease",
         handle = handle.raw(),
-        version = grant.version.raw(),
-        members = members().join(","),
+        version = version.raw(),
+        members = members.map(|member| member.to_string()).collect::<Vec<_>>().join(","),
         at_ns = machine_ns(),
         "stored"
     );

@@ -175,6 +175,13 @@ impl Orders for Anybody {
             self.answer(request.handle, usual).await
         })
     }
+    fn take_part(
+        &self,
+        _: ServerAddress,
+        _: pb::TakePartRequest,
+    ) -> BoxFuture<'_, Result<pb::TakePartReply>> {
+        Box::pin(std::future::ready(Ok(pb::TakePartReply::default())))
+    }
     fn offer_replica(
         &self,
         _: ServerAddress,

@@ -145,7 +145,7 @@ pub(crate) fn begin_adoption(
     begun.map(|()| adoption)
 }
 
-fn check_content(handle: ChunkHandle, content: &Content, limit: u32) -> Result<()> {
+pub(super) fn check_content(handle: ChunkHandle, content: &Content, limit: u32) -> Result<()> {
     let bad = |what| Err(Error::BadContent { handle, what });
     if content.length > limit {
         return bad("longer than a chunk");

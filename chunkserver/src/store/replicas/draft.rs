@@ -70,7 +70,7 @@ pub(crate) fn create_with_content(
 }
 
 /// One record has the replica and its content, so a crash leaves both or neither.
-fn create_in_pack(
+pub(super) fn create_in_pack(
     disk: &Disk,
     handle: ChunkHandle,
     meta: Meta,
@@ -82,7 +82,7 @@ fn create_in_pack(
     let ticket = Ticket::new(0, length, completion.clone());
     let state = State { meta: Meta { packed: Some(place), ..meta }, ..State::default() };
     let summary = state.replica_state(handle);
-    let record_bytes = SMALL_RECORD_BYTES + data.len();
+    let record_bytes = SMALL_RECORD_BYTES + state.meta.content.encoded_bytes() + data.len();
     let done = Box::new(move |result| completion.finish(result));
     let options = AppendOptions { data, sync_level: SyncLevel::Durable, done: Some(done) };
     let added = life_cycle::add_to_disk(disk, handle, state, record_bytes, options);

@@ -4,6 +4,7 @@
 
 pub(crate) mod adopt;
 pub(crate) mod apply;
+pub(crate) mod bulk;
 pub(crate) mod copy;
 pub(crate) mod deletions;
 pub(crate) mod draft;

@@ -114,7 +114,7 @@ pub(crate) struct GrantDriver {
     pub(super) gates: Arc<FreezeGates>,
     pub(super) forms: FormChanges,
     pub(super) batches: Arc<StepBatches>,
-    older: OlderReplicas,
+    pub(super) older: OlderReplicas,
     undecided: UndecidedWrites,
     /// For each chunk: the version and primary of its last grant without writes. The driver makes no further grant
     /// without writes while that primary is active.

@@ -59,6 +59,6 @@ pub(crate) async fn wait_for_exclusions(
 }
 
 /// Guard exclusion_forgotten: a server's promise to stop serving a chunk counts only if made in its current epoch.
-fn is_current_epoch(soft: &SoftState, server: ServerId, epoch: u64) -> bool {
+pub(super) fn is_current_epoch(soft: &SoftState, server: ServerId, epoch: u64) -> bool {
     soft.with(|cluster, _, _| cluster.server(server).is_some_and(|known| known.epoch.raw() == epoch))
 }

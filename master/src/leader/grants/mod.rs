@@ -3,6 +3,7 @@
 //!
 //! May use: `shared`.
 
+pub(crate) mod bulk;
 pub(crate) mod driver;
 pub(crate) mod earlier_readers;
 pub(crate) mod fence;

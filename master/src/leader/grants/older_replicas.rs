@@ -67,7 +67,12 @@ impl OlderReplicas {
         self.record_source(handle, version, source)
     }
 
-    fn record_source(&self, handle: ChunkHandle, version: ChunkVersion, source: Point) -> Vec<Point> {
+    pub(super) fn record_source(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        source: Point,
+    ) -> Vec<Point> {
         if source.version == ChunkVersion::NONE {
             return Vec::new();
         }

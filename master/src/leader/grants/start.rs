@@ -51,7 +51,7 @@ pub(crate) struct Grants {
     pub(super) context: Arc<Context>,
     pub(super) driver: GrantDriver,
     gates: Arc<FreezeGates>,
-    running: SharedTasks<ChunkHandle, ()>,
+    pub(super) running: SharedTasks<ChunkHandle, ()>,
 }
 
 impl Grants {

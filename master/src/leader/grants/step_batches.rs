@@ -61,17 +61,31 @@ impl StepBatches {
         {
             return Ok(false);
         }
-        let (answer, answered) = oneshot::channel();
+        Ok(self.commit_all(context, vec![step]).await? == [true])
+    }
+
+    /// Commits steps together with others, and returns for each whether it was accepted. Needs [`GRANT_STEPS_LEVEL`].
+    pub(super) async fn commit_all(
+        self: &Arc<Self>,
+        context: &Arc<Context>,
+        steps: Vec<GrantStep>,
+    ) -> Result<Vec<bool>> {
+        let (answers, answered): (Vec<_>, Vec<_>) = steps.iter().map(|_| oneshot::channel()).unzip();
         let is_first = {
             let waiting = &mut self.state.lock().waiting;
-            waiting.push((step, answer));
-            waiting.len() == 1
+            let is_first = waiting.is_empty() && !steps.is_empty();
+            waiting.extend(steps.into_iter().zip(answers));
+            is_first
         };
         if is_first {
             context.tasks.spawn(self.clone().send_batch(context.clone()));
         }
         self.changed.notify_one();
-        answered.await.map_err(|_| Error::NotLeader { leader: None })?
+        let mut accepted = Vec::new();
+        for answer in answered {
+            accepted.push(answer.await.map_err(|_| Error::NotLeader { leader: None })??);
+        }
+        Ok(accepted)
     }
 
     async fn send_batch(self: Arc<Self>, context: Arc<Context>) {

@@ -22,6 +22,7 @@ use super::repairer::{RepairJob, RepairPurpose, Repairer, Repairs};
 use super::shards::ShardPlanner;
 use crate::cluster::Cluster;
 use crate::cluster::{Drain, NewReplicas};
+use crate::leader::grants::bulk::BulkGrant;
 use crate::leader::grants::older_replicas::heirs_of_members;
 use crate::leader::grants::options::{AvailableServers, GrantOptions, plan_grant};
 
@@ -58,6 +59,8 @@ pub(crate) struct RepairPlanner<'a> {
     /// Number of replicas that a write needs.
     min_replicas: u32,
     jobs: Vec<(ChunkHandle, RepairJob)>,
+    /// The chunks of `jobs`.
+    planned: BTreeSet<ChunkHandle>,
     starts_left: usize,
 }
 
@@ -117,6 +120,7 @@ impl<'a> RepairPlanner<'a> {
             bytes_per_second,
             min_replicas,
             jobs: Vec::new(),
+            planned: BTreeSet::new(),
             starts_left: usize::MAX,
         })
     }
@@ -142,7 +146,7 @@ impl<'a> RepairPlanner<'a> {
         handle: ChunkHandle,
         wanted: RepairRequest,
     ) -> Result<RepairJob, PlanOutcome> {
-        let is_planned = self.jobs.iter().any(|(planned, _)| *planned == handle);
+        let is_planned = self.planned.contains(&handle);
         if self.is_full() || is_planned || self.busy_files.has_relative_of(self.cluster, handle) {
             return Err(PlanOutcome::Later);
         }
@@ -195,7 +199,20 @@ impl<'a> RepairPlanner<'a> {
         let bytes = bytes.unwrap_or_else(|| self.cluster.chunk_length(&chunk)).into();
         let copy = PlannedCopy { from: choice.primary, also_from: Vec::new(), to, bytes };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
-        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, shards: None, weight: 1, began: self.now })
+        let mut job = RepairJob {
+            purpose,
+            copy,
+            leaves,
+            avoid_as_primary,
+            shards: None,
+            bulk: None,
+            weight: 1,
+            began: self.now,
+        };
+        if job.is_done(&chunk, &choice.members) {
+            job.bulk = BulkGrant::plan(self.cluster, self.view, &chunk, &choice, self.now).map(Box::new);
+        }
+        Ok(job)
     }
 
     /// The servers that can take a new replica. If no other has room for a client's write, room for this replica is enough: what
@@ -228,6 +245,7 @@ impl<'a> RepairPlanner<'a> {
         self.traffic.start_copy(&job.copy, job.purpose.priority(), self.bytes_per_second / part, self.now);
         self.busy_files.add(self.cluster, handle, &job);
         self.starts_left = self.starts_left.saturating_sub(job.weight);
+        self.planned.insert(handle);
         self.jobs.push((handle, job));
     }
 }
@@ -418,7 +436,7 @@ impl RepairPlanner<'_> {
             if self.jobs.len() >= limit || self.is_full() {
                 break;
             }
-            let is_planned = self.jobs.iter().any(|(planned, _)| planned == handle);
+            let is_planned = self.planned.contains(handle);
             let Some(chunk) = self.chunk_unless_deleted(*handle).filter(|_| !is_planned) else { continue };
             let in_place =
                 |shards: ShardPlanner<'_>| shards.choose_job_in_place(*since, failures(*handle).unwrap_or(0));
@@ -450,6 +468,7 @@ impl RepairPlanner<'_> {
                     leaves: BTreeSet::new(),
                     avoid_as_primary: None,
                     shards: None,
+                    bulk: None,
                     weight: 1,
                     began: self.now,
                 },
@@ -585,6 +604,7 @@ impl Repairer {
                     leaves: BTreeSet::new(),
                     avoid_as_primary: None,
                     shards: None,
+                    bulk: None,
                     weight: 1,
                     began: now,
                 };

@@ -19,6 +19,7 @@ use super::prefetch::prefetch;
 use super::rebalance::Rebalancing;
 use super::slow_members::Replacements;
 use crate::cluster::{Cluster, Reign, stored_handle};
+use crate::leader::grants::bulk::{BulkGrant, BulkGroup};
 use crate::leader::grants::forms::ShardChange;
 use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
@@ -117,6 +118,8 @@ pub(crate) struct RepairJob {
     pub(crate) avoid_as_primary: Option<ServerId>,
     /// What the repair does if the chunk is coded.
     pub(crate) shards: Option<ShardChange>,
+    /// Set if a bulk grant can do the repair.
+    pub(crate) bulk: Option<Box<BulkGrant>>,
     /// As how many starts it counts in the [`RepairPace`].
     pub(crate) weight: usize,
     pub(crate) began: Moment,
@@ -150,9 +153,10 @@ impl RepairPurpose {
 }
 
 impl RepairJob {
-    fn is_done(&self, before: &Chunk, after: &Chunk) -> bool {
-        let count = u32::try_from(after.members.len()).unwrap_or(u32::MAX);
-        let has_left = |server: &ServerId| !after.members.contains(server);
+    /// Whether the repair is done once a chunk has these members.
+    pub(super) fn is_done(&self, before: &Chunk, members: &[ServerId]) -> bool {
+        let count = u32::try_from(members.len()).unwrap_or(u32::MAX);
+        let has_left = |server: &ServerId| !members.contains(server);
         match self.purpose {
             RepairPurpose::Restore | RepairPurpose::Blocks => true,
             RepairPurpose::Add(stage) => count > stage.live,
@@ -160,7 +164,7 @@ impl RepairJob {
             RepairPurpose::Move => {
                 let is_changed =
                     count as usize != before.members.len() || before.members.iter().any(has_left);
-                count >= after.goal && is_changed
+                count >= before.goal && is_changed
             }
         }
     }
@@ -233,24 +237,52 @@ impl Repairer {
         self.repairs.lock().finished.log_if_due(self.context.clock.moment());
         let jobs = self.plan_and_reserve_repairs()?;
         let started: usize = jobs.iter().map(|(_, job)| job.weight).sum();
-        for (handle, job) in jobs {
-            let repairer = self.clone();
-            let reign = reign.clone();
-            let is_small = job.shards.is_none() && job.copy.bytes <= SMALL_COPY_BYTES;
-            let is_urgent = matches!(job.purpose, RepairPurpose::Restore | RepairPurpose::Blocks);
-            let batched = (is_small && !is_urgent).then(|| self.grants.batch_steps_of(handle));
+        let (mut in_bulk, mut grants) = (BTreeMap::new(), Vec::new());
+        for (handle, mut job) in jobs {
+            if let Some(grant) = job.bulk.take() {
+                grants.push(*grant);
+                in_bulk.insert(handle, (job, self.grants.batch_steps_of(handle)));
+            } else {
+                self.start_repair(reign, handle, job);
+            }
+        }
+        for group in BulkGroup::divide(grants) {
+            let jobs: Vec<_> = group.handles().filter_map(|handle| in_bulk.remove_entry(&handle)).collect();
+            let (repairer, reign) = (self.clone(), reign.clone());
             self.context.tasks.spawn(async move {
-                let outcome = repairer.run_repair(&reign, handle, &job).await;
-                drop(batched);
-                if let Err(error) = &outcome {
-                    tracing::debug!(%handle, %error, "chunk not repaired yet");
+                let done = repairer.grants.run_in_bulk(&reign, group).await;
+                let done = done
+                    .inspect_err(|error| tracing::debug!(%error, "bulk grants failed"))
+                    .unwrap_or_default();
+                for (handle, (job, batched)) in jobs {
+                    drop(batched);
+                    if done.contains(&handle) {
+                        repairer.repairs.lock().finish_repair(handle, None, repairer.context.clock.moment());
+                    } else {
+                        repairer.start_repair(&reign, handle, job);
+                    }
                 }
-                // A repair that was stopped by the end of the reign does not count as failed.
-                let failure = outcome.err().filter(|_| !reign.over.is_cancelled());
-                repairer.repairs.lock().finish_repair(handle, failure, repairer.context.clock.moment());
             });
         }
         Ok(started)
+    }
+
+    /// Starts a repair with a grant of its own.
+    fn start_repair(self: &Arc<Self>, reign: &Reign, handle: ChunkHandle, job: RepairJob) {
+        let (repairer, reign) = (self.clone(), reign.clone());
+        let is_small = job.shards.is_none() && job.copy.bytes <= SMALL_COPY_BYTES;
+        let is_urgent = matches!(job.purpose, RepairPurpose::Restore | RepairPurpose::Blocks);
+        let batched = (is_small && !is_urgent).then(|| self.grants.batch_steps_of(handle));
+        self.context.tasks.spawn(async move {
+            let outcome = repairer.run_repair(&reign, handle, &job).await;
+            drop(batched);
+            if let Err(error) = &outcome {
+                tracing::debug!(%handle, %error, "chunk not repaired yet");
+            }
+            // A repair that was stopped by the end of the reign does not count as failed.
+            let failure = outcome.err().filter(|_| !reign.over.is_cancelled());
+            repairer.repairs.lock().finish_repair(handle, failure, repairer.context.clock.moment());
+        });
     }
 
     fn repair_options(&self, chunk: &Chunk, job: &RepairJob) -> GrantOptions {
@@ -309,7 +341,7 @@ impl Repairer {
             after = self.context.chunk(handle)?;
         }
         // A grant succeeds even if its new member has failed, so check that the members have changed as planned.
-        if !job.is_done(&before, &after) {
+        if !job.is_done(&before, &after.members) {
             return Err(Error::unavailable("no new replica was made, or an old one was not removed"));
         }
         if job.purpose == RepairPurpose::Blocks {

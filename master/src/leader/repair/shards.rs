@@ -204,6 +204,15 @@ impl<'a> ShardPlanner<'a> {
             return Err(PlanOutcome::Impossible);
         }
         let (leaves, weight, began) = (BTreeSet::new(), repair_weight(self.form.code), self.planner.now);
-        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary: None, shards: Some(change), weight, began })
+        Ok(RepairJob {
+            purpose,
+            copy,
+            leaves,
+            avoid_as_primary: None,
+            bulk: None,
+            shards: Some(change),
+            weight,
+            began,
+        })
     }
 }

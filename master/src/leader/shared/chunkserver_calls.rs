@@ -119,6 +119,16 @@ impl Chunkservers {
         self.orders.exclude(self.soft.address_of(server), request)
     }
 
+    pub(crate) fn take_part(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        mut request: pb::TakePartRequest,
+    ) -> Reply<'_, pb::TakePartReply> {
+        request.head = self.order_head(reign, server);
+        self.fail_if_silent(reign, server, self.orders.take_part(self.soft.address_of(server), request))
+    }
+
     pub(crate) fn offer_replica(
         &self,
         reign: &Reign,

@@ -23,6 +23,8 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of orders that fetch a whole shard or chunk, over any link. The server gives up as soon as a source is silent, and the
 /// leader as soon as the server is.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Timeout of an order to fetch small replicas. It is longer than the time after which the server gives up on its source.
+const BULK_FETCH_TIMEOUT: Duration = Duration::from_secs(12);
 /// Timeout of requests for which a chunkserver syncs no file.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the leader waits for spans: a client waits [`REQUEST_TIMEOUT`](gfs_proto::leader::REQUEST_TIMEOUT) for
@@ -133,6 +135,15 @@ impl Orders for GrpcOrders {
         let send = async move |mut client: Client| client.prefetch(request).await;
         Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send))
     }
+    fn take_part(&self, to: ServerAddress, request: pb::TakePartRequest) -> Reply<'_, pb::TakePartReply> {
+        let timeout = if request.role() == pb::BulkRole::Joiner { BULK_FETCH_TIMEOUT } else { ORDER_TIMEOUT };
+        Box::pin(async move {
+            let reply =
+                tokio::time::timeout(timeout, self.client_for(&to)?.bulk_grants().take_part(request)).await;
+            Ok(reply.map_err(|_| silence_error(&to))??.into_inner())
+        })
+    }
+
     fn delete(
         &self,
         to: ServerAddress,

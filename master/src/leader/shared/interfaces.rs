@@ -109,6 +109,8 @@ pub(crate) trait Orders: ShardOrders + Send + Sync {
         request: pb::OfferReplicaRequest,
     ) -> Reply<'_, pb::OfferReplicaReply>;
     fn prefetch(&self, to: ServerAddress, request: pb::PrefetchRequest) -> Reply<'_, pb::PrefetchReply>;
+    /// Steps 2 to 4 of bulk grants, or the exclusions from them.
+    fn take_part(&self, to: ServerAddress, request: pb::TakePartRequest) -> Reply<'_, pb::TakePartReply>;
     /// Deletes replicas that are garbage.
     fn delete(
         &self,

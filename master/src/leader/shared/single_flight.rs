@@ -1,6 +1,6 @@
 //! Shared tasks: a caller joins the running task with the same key instead of starting a second one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gfs_proto::{Error, Result};
@@ -30,6 +30,18 @@ impl<K: Ord + Copy + Send + 'static, T: Send + Sync + 'static> SharedTasks<K, T>
 
     pub(crate) fn is_running(&self, key: K) -> bool {
         self.running.lock().contains_key(&key)
+    }
+
+    /// Lets the caller work on those of these keys that have no task. Others wait for that as for a task, and see it succeed.
+    pub(crate) fn claim(&self, keys: impl Iterator<Item = K>) -> Claim<K, T>
+    where
+        T: Default,
+    {
+        let (ended, outcome) = watch::channel(None);
+        let mut running = self.running.lock();
+        let keys: BTreeSet<K> = keys.filter(|key| !running.contains_key(key)).collect();
+        running.extend(keys.iter().map(|key| (*key, outcome.clone())));
+        Claim { running: self.running.clone(), keys, ended }
     }
 
     /// Returns a receiver for the result of the task with this key. If none runs, spawns `work`, which continues until
@@ -65,6 +77,29 @@ impl<K: Ord + Copy + Send + 'static, T: Send + Sync + 'static> SharedTasks<K, T>
             sender.send_replace(Some(outcome));
         });
         Some(receiver)
+    }
+}
+
+/// Frees its keys when it is dropped.
+pub(crate) struct Claim<K: Ord, T: Default> {
+    running: Arc<Mutex<BTreeMap<K, OutcomeReceiver<T>>>>,
+    keys: BTreeSet<K>,
+    ended: watch::Sender<Option<Result<T>>>,
+}
+
+impl<K: Ord, T: Default> Claim<K, T> {
+    pub(crate) fn has(&self, key: &K) -> bool {
+        self.keys.contains(key)
+    }
+}
+
+impl<K: Ord, T: Default> Drop for Claim<K, T> {
+    fn drop(&mut self) {
+        let mut running = self.running.lock();
+        for key in &self.keys {
+            running.remove(key);
+        }
+        self.ended.send_replace(Some(Ok(T::default())));
     }
 }
 

@@ -329,6 +329,26 @@ impl Orders for Servers {
             })
         })
     }
+    fn take_part(
+        &self,
+        target: ServerAddress,
+        request: pb::TakePartRequest,
+    ) -> BoxFuture<'_, Result<pb::TakePartReply>> {
+        Box::pin(async move {
+            let mood = self.reach(&target).await?;
+            if mood == Mood::Older {
+                return Err(Error::internal("unimplemented"));
+            }
+            let role = request.role();
+            self.record(format!("{}: {role:?} in {} grants", target.server, request.grants.len()));
+            let grants = request.grants.iter().filter(|_| mood != Mood::Partial);
+            let stored = grants.clone().filter(|_| role != pb::BulkRole::LeftOut);
+            self.stored.lock().extend(stored.map(|grant| (grant.handle, grant.version, target.server.raw())));
+            let taken =
+                grants.map(|grant| pb::PartTaken { handle: grant.handle, ..Default::default() }).collect();
+            Ok(pb::TakePartReply { taken, epoch: if mood == Mood::Forgetful { 0 } else { 1 } })
+        })
+    }
     fn offer_replica(
         &self,
         _: ServerAddress,

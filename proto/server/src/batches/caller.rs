@@ -8,6 +8,7 @@ use bytes::Bytes;
 use gfs_transport::trace::{self, TracedChannel};
 use gfs_types::access::table::Allowed;
 use gfs_types::pb::batches_client::BatchesClient;
+use gfs_types::pb::bulk_grants_client::BulkGrantsClient;
 use gfs_types::pb::chunkserver_client::ChunkserverClient;
 use gfs_types::pb::shards_client::ShardsClient;
 use gfs_types::size::MESSAGE_BYTES_MAX;
@@ -65,6 +66,11 @@ impl BatchingClient {
         ShardsClient::new(self.channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// For bulk grants, on the same connection.
+    pub fn bulk_grants(&self) -> BulkGrantsClient<TracedChannel> {
+        BulkGrantsClient::new(self.channel.clone())
     }
 
     /// The caller sets the timeout. A call with a trace leaves at once, because a client waits for it.

@@ -23,6 +23,10 @@ pub use self::service::with_batches;
 /// Maximum number of calls in a batch. Each may take a thread of the server while it waits for a sync.
 const CALLS_MAX: usize = 128;
 
+/// Maximum number of bulk grants in one call, and the size of their contents. Writers of these chunks wait for the whole call.
+pub const BULK_GRANTS_MAX: usize = 256;
+pub const BULK_BYTES_MAX: u32 = 1 << 20;
+
 /// A request that may be part of a batch.
 pub trait GrantStep: Message + Clone + 'static {
     type Reply: Message + Default;

@@ -1,7 +1,9 @@
 //! A chunkserver is drained, removed and forgotten, while all files stay readable.
 
-use gfs_tests::{Cluster, Shape};
+use futures::{StreamExt, TryStreamExt, stream};
+use gfs_tests::{Cluster, Role, Shape};
 
+use super::disks::until_packs_are_allowed;
 use super::{chunks_of, until_dead};
 use crate::{complaint, json_lines, printed};
 
@@ -68,4 +70,39 @@ async fn drained_server_can_be_removed() {
     assert!(refused.status.code() == Some(2) && message.contains("1 is missing"), "{message}");
     let listed = json_lines(&cluster.run_gfs(&["--json", "server", "list"]).unwrap());
     assert!(listed.iter().all(|server| server["draining"] == false), "{listed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_replicas_leave_in_bulk_grants() {
+    const SMALL_FILES: usize = 600;
+    let shape = Shape {
+        chunkservers: 4,
+        closed: true,
+        log: Some("info,gfs_master::leader::grants=debug"),
+        ..Shape::default()
+    };
+    let mut cluster = Cluster::start(shape).await.unwrap();
+    let (fs, names) = (cluster.connect().await.unwrap(), cluster.names(Role::Chunkserver));
+    for name in &names {
+        until_packs_are_allowed(&cluster.data_of(name)).await;
+    }
+    let content = |number: usize| number.to_string().repeat(1 + number * 20);
+    let write = |number| fs.write(format!("/{number}"), content(number)).into_future();
+    stream::iter(0..SMALL_FILES)
+        .map(write)
+        .buffer_unordered(16)
+        .try_for_each(async |_| Ok(()))
+        .await
+        .unwrap();
+    cluster.wait_until_replicated().await.unwrap();
+    let servers = cluster.status().await.unwrap().servers;
+    printed(&cluster.run_gfs(&["server", "drain", &servers[0].id.to_string()]).unwrap());
+    let log = cluster.log_of("master-1");
+    assert!(!log.contains("grant confirmed"), "a replica has got a grant of its own: {log}");
+
+    // Each file now has a replica on the last server.
+    servers[..3].iter().for_each(|server| cluster.kill(&cluster.name_at(&server.address).unwrap()).unwrap());
+    for number in 0..SMALL_FILES {
+        assert!(fs.read(format!("/{number}")).await.unwrap() == content(number), "{number}");
+    }
 }

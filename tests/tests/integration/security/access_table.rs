@@ -167,7 +167,7 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
     for method in Method::ALL {
         let mut admitted = Vec::new();
         for (name, master, chunkserver) in &channels {
-            let channel = if ["Chunkserver/", "Batches/", "Shards/"]
+            let channel = if ["Chunkserver/", "Batches/", "BulkGrants/", "Shards/"]
                 .iter()
                 .any(|service| method.name().starts_with(service))
             {

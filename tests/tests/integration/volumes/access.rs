@@ -158,7 +158,9 @@ async fn each_rpc_goes_to_the_group_of_its_row() {
     let mut methods: Vec<_> = Method::ALL
         .iter()
         .filter(|method| {
-            !["Chunkserver/", "Batches/", "Shards/"].iter().any(|service| method.name().starts_with(service))
+            !["Chunkserver/", "Batches/", "BulkGrants/", "Shards/"]
+                .iter()
+                .any(|service| method.name().starts_with(service))
         })
         .collect();
     // This request has no field that could be wrong, so it does remove the volume.

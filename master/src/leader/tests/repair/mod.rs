@@ -1,5 +1,6 @@
 //! Tests of repair and of moves of replicas.
 
+pub(crate) mod bulk_grants;
 pub(crate) mod drain;
 pub(crate) mod fsck_accept;
 pub(crate) mod lost_chunks;

@@ -126,6 +126,8 @@ classes! {
     ChunkserverAdopt           Chunkservers Never    Messages Always     Proceeds Request WithId;
     BatchesFromLeader          Masters      Never    Outline  Always     Proceeds Request WithId;
     BatchesFromPrimary         Chunkservers Never    Outline  Always     Proceeds Request WithId;
+    BulkGrantsTakePart         Masters      Never    Outline  Always     Proceeds Request WithId;
+    BulkGrantsFetchKept        Chunkservers Never    Outline  Always     Proceeds Request WithId;
     ShardsDescribeChunk        Masters      Never    Messages Always     Proceeds Request WithId;
     ShardsMakeShard            Masters      Never    Messages Always     Proceeds Request WithId;
     ShardsNameShards           Masters      Never    Messages Always     Proceeds Request WithId;
