@@ -167,8 +167,12 @@ impl Store {
             disk.truncate_to_length(chunk, &mut state)?;
         }
         let mut state = disk.sync_file(chunk, state)?;
-        let has_version = version.is_none_or(|version| version == state.meta.version);
-        if !has_own_file(&state) || !state.is_at_rest() || !has_version {
+        let is_usable = match version {
+            Some(version) => version == state.meta.version && state.is_at_rest(),
+            // A relative may go on appending: the new replica compares the bytes that it shares, and syncs them itself.
+            None => state.overlays.is_empty() && !state.needs_truncation,
+        };
+        if !has_own_file(&state) || !is_usable {
             return Ok(None);
         }
         // Appends continue the checksum of this block.

@@ -97,3 +97,41 @@ fn last_replica_in_a_file_gets_no_bytes_of_a_deleted_one() {
         [&pattern(LENGTH, 1)[..], &[0; 50], &pattern(1, 3)].concat()
     );
 }
+
+/// A snapshot of a log is repaired on a server that has the log. The log has unsynced appends before, and other ones after a power cut.
+#[test]
+fn repaired_replica_shares_the_file_of_one_that_is_being_written() {
+    let block = gfs_proto::size::BLOCK_BYTES as usize;
+    for seed in 0..20 {
+        let ((memory, files), random) = (memory(), SeededRandom::new(seed));
+        let store = three_in_one_file(&files);
+        let unsynced = Mutation { durability: Durability::Replicated, ..append(2, pattern(2 * block, 2)) };
+        store.apply(handle(1), &unsynced).unwrap().wait().unwrap();
+        let bytes = whole(&store, handle(1)).unwrap().slice(..4 * block);
+
+        let mut prefetched = store.resume_prefetch(handle(4), 7, 0, &[handle(1)]).unwrap();
+        prefetched.append(&bytes).unwrap();
+        store.keep_prefetched(prefetched, Default::default()).unwrap();
+        store.store_version(handle(4), version(2), Membership::Joiner).unwrap();
+        let block_crcs = bytes.chunks(block).map(crc32fast::hash).collect();
+        let content =
+            Content { length: u32::try_from(bytes.len()).unwrap(), block_crcs, ..Content::default() };
+        let known = KnownBlocks { offer: 7, ..KnownBlocks::default() };
+        store
+            .begin_adoption_with(handle(4), version(2), content, Origin::Unknown, known)
+            .unwrap()
+            .commit()
+            .unwrap();
+        assert_eq!(files.open(&chunk_path(&memory), files::Open::Existing).unwrap().link_count().unwrap(), 4);
+
+        memory.cut_power(&random);
+        drop(store);
+        let store = open_in(&files, seed).unwrap();
+        store.store_version(handle(1), version(3), Membership::Base).unwrap();
+        let own = store.content(handle(1)).unwrap();
+        store.begin_adoption(handle(1), version(3), own, Origin::Own).unwrap().commit().unwrap();
+        let overwrite = Mutation { version: version(3), ..write(1, 0, pattern(5 * block, 3)) };
+        store.apply(handle(1), &overwrite).unwrap().wait().unwrap();
+        assert!(whole(&store, handle(4)).unwrap() == bytes, "seed {seed}");
+    }
+}
