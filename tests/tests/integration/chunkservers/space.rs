@@ -87,7 +87,7 @@ impl Model {
         let chunks = &mut self.0.get_mut(path).unwrap().chunks;
         chunks.resize_with(chunks.len().max(index + 1), Rc::default);
         let length = chunks[index].borrow().length;
-        let mut chunk = self.take_chunk(path, index, at.min(length));
+        let mut chunk = self.take_chunk(path, index, if at < length { 0 } else { length });
         chunk.length = length.max(at + 1);
         chunk.extent.borrow_mut().truncate(length);
         chunk.extent.borrow_mut().resize(chunk.length, 0);
@@ -199,6 +199,33 @@ impl Trial {
         }
     }
 
+    /// Waits until no replica's file has an end that nobody uses. An append before that copies the file, which the model can't know.
+    async fn await_cut_ends(&self) {
+        let are_cut = async || {
+            let (extents, mut lengths) = (self.model.extents(), BTreeMap::new());
+            for file in self.model.0.values() {
+                for found in self.fs.admin().explain(file.id, 0).await?.chunks {
+                    let extent =
+                        file.chunks.get(found.index as usize).map(|chunk| Rc::as_ptr(&chunk.borrow().extent));
+                    lengths.extend(extent.map(|extent| (found.handle, extents[&extent].length * UNIT)));
+                }
+            }
+            for name in self.cluster.names(Role::Chunkserver) {
+                for entry in std::fs::read_dir(self.cluster.data_of(&name).join("chunks"))?.flatten() {
+                    let file = entry.file_name().to_string_lossy().into_owned();
+                    let handle = u64::from_str_radix(
+                        file.split(|c: char| !c.is_ascii_hexdigit()).next().unwrap(),
+                        16,
+                    )?;
+                    let used = lengths.get(&handle).map_or(u64::MAX, |length| *length as u64);
+                    ensure!(entry.metadata()?.len() <= used, "{name} has more than {used} bytes in {file}");
+                }
+            }
+            Ok(())
+        };
+        eventually("unused ends of files are freed", SETTLE_TIMEOUT, are_cut).await.unwrap();
+    }
+
     fn run(&self, arguments: &[&str]) -> String {
         printed(&self.cluster.run_gfs(arguments).unwrap())
     }
@@ -293,6 +320,7 @@ async fn space_adds_up_after_random_changes() {
     for work in ["repair", "drain", "coding", "repair", "coding", "drain"] {
         for _ in 0..15 {
             trial.change_a_file().await;
+            trial.await_cut_ends().await;
         }
         trial.settle("changes").await;
         let before = trial.model.bytes();
