@@ -17,13 +17,15 @@ use crate::memory_limit::UNIT_BYTES;
 
 /// Maximum number of units that are read ahead for one program.
 const WINDOW_MAX: u64 = 32;
-/// A read still counts as in order if it starts at most this far before or after the expected position. The
+/// A read still counts as in order if it starts at most this many reads before or after the expected position. The
 /// kernel sends several requests at a time, and they may arrive in any order.
-const BACK: u64 = 4 << 20;
-const FORWARD: u64 = 16 << 20;
-/// For smaller reads both distances shrink in proportion. Otherwise random reads in a file of some MiB would count as in
-/// order, and fetch the same units again and again.
+const BACK_READS: u64 = 32;
+const FORWARD_READS: u64 = 128;
+/// Larger reads count as this size.
 const FULL_READ_BYTES: u64 = 128 << 10;
+/// Both distances grow with the window, by this many reads for each unit. Otherwise random reads in a file of some MiB would
+/// count as in order, and fetch the same units again and again.
+const READS_PER_UNIT: u64 = 4;
 
 /// Number of units that stay behind a read. The kernel has up to four requests in flight, and the last may arrive first.
 const KEPT_BEHIND: u64 = 3;
@@ -49,8 +51,10 @@ pub(crate) struct ReadPattern {
 impl ReadPattern {
     /// Notes a read. Returns how many units to read ahead; 0 if the program does not read in order.
     pub(crate) fn advance_and_size_window(&mut self, range: &Range<u64>) -> u64 {
-        let size = (range.end - range.start).min(FULL_READ_BYTES);
-        let [back, forward] = [BACK, FORWARD].map(|distance| distance / FULL_READ_BYTES * size);
+        let size = range.end - range.start;
+        let earned = size.saturating_mul(READS_PER_UNIT * self.window.max(1));
+        let [back, forward] =
+            [BACK_READS, FORWARD_READS].map(|reads| earned.min(reads * size.min(FULL_READ_BYTES)));
         let is_near =
             range.start.saturating_add(back) >= self.next && range.start <= self.next.saturating_add(forward);
         if !is_near {
@@ -253,6 +257,24 @@ mod tests {
         let mut read = |page: u64| pattern.advance_and_size_window(&(page * 4096..(page + 1) * 4096));
         assert_eq!([700, 200, 1500, 900, 2000].map(&mut read), [0; 5]);
         assert_eq!([2001, 2002, 2003].map(read), [0, 1, 2]);
+    }
+
+    #[test]
+    fn large_random_reads_seldom_start_a_read_ahead() {
+        for file_reads in [256, 512, 2048] {
+            let (mut pattern, random) = (ReadPattern::default(), gfs_proto::random::SeededRandom::new(1));
+            let mut read = |_| {
+                let start = gfs_proto::random::Random::below(&random, file_reads) * FULL_READ_BYTES;
+                pattern.advance_and_size_window(&(start..start + FULL_READ_BYTES))
+            };
+            // Beside the window, the unit of the read itself is fetched.
+            let units: u64 =
+                (0..10_000).map(&mut read).filter(|window| *window > 0).map(|window| window + 1).sum();
+            assert!(
+                units * UNIT_BYTES < 10_000 * FULL_READ_BYTES / 10,
+                "{units} units in {file_reads} reads"
+            );
+        }
     }
 
     #[test]
