@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gfs_types::id::EntryId;
 use gfs_types::id::ServerId;
 use gfs_types::limits::DRAFTS_MAX;
 use gfs_types::pb;
@@ -32,6 +33,8 @@ pub(crate) enum Placement {
 #[derive(Debug, Default)]
 pub(crate) struct SpareDrafts {
     kept: Mutex<BTreeMap<Placement, KeptDrafts>>,
+    /// The replication that new files in some directories inherit, and when a master was asked. With it, these directories share drafts.
+    replications: Mutex<BTreeMap<EntryId, (u32, Moment)>>,
     /// Held while asking a master, so that concurrent calls share its answer.
     pub(crate) asking: KeyedLocks<Placement>,
     pub(crate) late: LateWriters,
@@ -66,6 +69,21 @@ impl SpareDrafts {
             all.clear();
         }
         all.insert(place, KeptDrafts { drafts, named: now, asked });
+    }
+
+    pub(crate) fn note_replication(&self, directory: EntryId, replication: u32, asked: Moment) {
+        let mut all = self.replications.lock();
+        all.retain(|_, (_, known)| asked.since(*known) < LIFE);
+        if all.len() >= PLACES_MAX {
+            all.pop_first();
+        }
+        all.insert(directory, (replication, asked));
+    }
+
+    /// 0 if no master has told it within the life of a draft.
+    pub(crate) fn replication_in(&self, directory: EntryId, now: Moment) -> u32 {
+        let known = self.replications.lock().get(&directory).copied();
+        known.filter(|(_, asked)| now.since(*asked) < LIFE).map_or(0, |(replication, _)| replication)
     }
 
     /// Keeps the next drafts away from a server that has delayed one.

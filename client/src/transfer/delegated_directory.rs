@@ -75,6 +75,7 @@ impl Core {
         if !reply.granted {
             return Ok(None);
         }
+        core.spare_drafts.note_replication(directory, reply.replication, sent);
         let state = watch::Sender::new(DelegationState::Ours);
         let receiver = state.subscribe();
         let mut delegations = core.delegations.lock();

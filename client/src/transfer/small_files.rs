@@ -215,10 +215,16 @@ impl Core {
     async fn take_or_request_draft(&self, at: &pb::Address, replication: u32) -> Result<pb::Draft> {
         // The servers of a spare draft must suit the file's replication: the given one, or else that of its
         // directory.
+        let directory = at.path.rsplit_once('/').map_or("", |(directory, _)| directory);
+        let replication = match replication {
+            0 if directory.is_empty() => {
+                self.spare_drafts.replication_in(EntryId::from_raw(at.base), self.now())
+            }
+            given => given,
+        };
         let place = if replication > 0 {
             Placement::Replicas(replication)
         } else {
-            let directory = at.path.rsplit_once('/').map_or("", |(directory, _)| directory);
             Placement::Directory { base: at.base, path: directory.to_owned() }
         };
         if let Ok(draft) = self.spare_drafts.take(&place, self.now()) {

@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use gfs_proto::id::{ClientId, EntryId};
 use gfs_proto::leader::REQUEST_TIMEOUT;
+use gfs_proto::path::FilePath;
 use gfs_proto::time::{Moment, VALIDITY};
 use gfs_proto::{Error, Result, pb};
 use gfs_state::lookup::read;
+use gfs_state::namespace::small_files::replication_at;
+use gfs_state::schema::address::Address;
 use gfs_state::{Applied, Command, Rejected};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -154,7 +157,11 @@ impl pb::claims_server::Claims for Service {
                 let granted = !self.delegation_holders.is_ending(id.client, directory)
                     && read::claiming_session(&self.node.view(), directory).map_err(Error::from)?
                         == Some(id.client);
-                Ok(Response::new(pb::ClaimReply { granted, first: first.raw(), is_empty, rev: rev.raw() }))
+                let any_file =
+                    FilePath::parse("/file").map(|path| Address { base: directory, path, follow: false });
+                let replication = any_file.ok().and_then(|at| replication_at(&self.node.view(), &at, 0).ok());
+                let (first, replication) = (first.raw(), replication.unwrap_or(0));
+                Ok(Response::new(pb::ClaimReply { granted, first, is_empty, rev: rev.raw(), replication }))
             }
             (rev, Err(Rejected::Claimed { .. })) => {
                 Ok(Response::new(pb::ClaimReply { rev: rev.raw(), ..pb::ClaimReply::default() }))
