@@ -21,6 +21,9 @@ pub(crate) const NAMES_MAX: usize = 1000;
 const LISTED_MAX: usize = 16;
 /// After this number of lookups in one directory within [`FRESH`], its names are fetched.
 const LOOKS: u32 = 4;
+/// Each directory with that many lookups earns two early listings, up to this number. The next directories are then listed at their
+/// first lookup, because a program seems to be walking a tree.
+const EARLY_LISTINGS_MAX: u32 = 32;
 /// The records of this mount's changes are pruned of expired ones when there are more than this number.
 const CHANGES: usize = 10_000;
 
@@ -51,6 +54,8 @@ struct CachedDirectories {
     enough: usize,
     /// Answers to questions from before this time are not cached.
     distrusted: Option<Instant>,
+    /// How many directories may be listed at their first lookup, and when the last of these listings was earned.
+    early_listings: Option<(u32, Instant)>,
 }
 
 #[derive(Debug)]
@@ -122,10 +127,14 @@ impl DirectoryCache {
         }
         found.looks += 1;
         let is_listed = found.names.as_ref().is_some_and(|names| time_left_valid(names.asked, now).is_some());
+        let looks = found.looks;
+        if looks == LOOKS + 1 {
+            state.early_listings = Some(((state.early_listings_left(now) + 2).min(EARLY_LISTINGS_MAX), now));
+        }
         if is_listed {
             return state.look_up(directory, name, now);
         }
-        if !is_busy && found.looks <= LOOKS {
+        if !is_busy && looks <= LOOKS && !(looks == 1 && state.take_early_listing(now)) {
             return CachedLookup::Ask;
         }
         state.begin_listing(directory, now);
@@ -225,6 +234,13 @@ impl DirectoryCache {
             directory.attributes.take_if(|seen| is_it(seen));
         }
     }
+    /// Whether this mount may have changed one of these entries, or the names in it, since a master was asked.
+    pub(crate) fn has_changed_any(&self, mut entries: impl Iterator<Item = EntryId>, asked: Instant) -> bool {
+        let state = self.0.lock();
+        state.distrusted >= Some(asked)
+            || entries.any(|id| state.changed.get(&id).is_some_and(|changed| *changed >= asked))
+    }
+
     /// Notes that this mount has changed the attributes of an entry.
     pub(crate) fn record_change(&self, id: EntryId) {
         self.0.lock().record_change(id, Instant::now());
@@ -232,6 +248,17 @@ impl DirectoryCache {
 }
 
 impl CachedDirectories {
+    fn early_listings_left(&self, now: Instant) -> u32 {
+        let earned = self.early_listings.filter(|(_, earned)| now.saturating_duration_since(*earned) < FRESH);
+        earned.map_or(0, |(left, _)| left)
+    }
+
+    fn take_early_listing(&mut self, now: Instant) -> bool {
+        let left = self.early_listings_left(now);
+        self.early_listings = self.early_listings.map(|(_, earned)| (left.saturating_sub(1), earned));
+        left > 0
+    }
+
     fn begin_listing(&mut self, directory: EntryId, now: Instant) {
         let names = CachedNames { asked: now, current: now, entries: None, end: None };
         self.directory_mut(directory, now).names = Some(names);
@@ -330,4 +357,31 @@ impl CachedDirectories {
 /// How much longer an answer requested at `asked` may be cached; `None` if less than 100 ms (`MISSING`) are left.
 fn time_left_valid(asked: Instant, now: Instant) -> Option<Duration> {
     FRESH.checked_sub(now.saturating_duration_since(asked)).filter(|left| *left >= MISSING)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of the lookup at which a directory is listed.
+    fn listed_at(cache: &DirectoryCache, directory: u64, lookups: u32, now: Instant) -> Option<u32> {
+        let is_listing =
+            |_: &u32| matches!(cache.look_up(EntryId::from_raw(directory), "a", now), CachedLookup::List(_));
+        (1..=lookups).filter(is_listing).min()
+    }
+
+    #[test]
+    fn walk_of_a_tree_lists_directories_at_their_first_lookup() {
+        let (cache, now) = (DirectoryCache::default(), Instant::now());
+        let walked: Vec<_> = (1..=4).map(|directory| listed_at(&cache, directory, 10, now)).collect();
+        assert_eq!(walked, [Some(LOOKS + 1), Some(1), Some(1), Some(1)]);
+        assert_eq!(listed_at(&cache, 5, 1, now + FRESH), None, "the walk has ended");
+    }
+
+    #[test]
+    fn single_lookups_soon_list_nothing() {
+        let (cache, now) = (DirectoryCache::default(), Instant::now());
+        listed_at(&cache, 1, 1000, now);
+        assert_eq!((2..100).filter_map(|directory| listed_at(&cache, directory, 1, now)).count(), 2);
+    }
 }

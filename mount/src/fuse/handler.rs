@@ -41,7 +41,6 @@ use crate::open_files::handles::{Access, Caching, ReportingCall};
 use crate::open_files::inode::SaveScope;
 use crate::operations::create::NewEntry;
 use crate::operations::free_space;
-use crate::operations::readdir::OpenDirectory;
 use crate::operations::tree::{KernelEntry, Tree};
 use crate::statistics::{MountStatistics, STATISTICS_ATTRIBUTE};
 
@@ -573,14 +572,14 @@ impl Filesystem for FuseHandler {
         let listings = self.listings.clone();
         self.answer("opendir", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
-            let send = |reply: ReplyOpen, allowed| {
-                if let Err(error) = allowed {
-                    return reply.error(error);
+            let send = |reply: ReplyOpen, opened| match opened {
+                Ok(listing) => {
+                    listings.lock().insert(number, Arc::new(listing));
+                    reply.opened(FileHandle(number), FopenFlags::empty());
                 }
-                listings.lock().insert(number, Arc::new(OpenDirectory::new(id)));
-                reply.opened(FileHandle(number), FopenFlags::empty());
+                Err(error) => reply.error(error),
             };
-            tree.calls_on(id).run(caller, Order::Free, reply, tree.check_may_list(caller, id), send).await;
+            tree.calls_on(id).run(caller, Order::Free, reply, tree.open_directory(caller, id), send).await;
         });
     }
     fn readdir(&self, request: &Request, ino: INodeNo, handle: FileHandle, from: u64, reply: ReplyDirectory) {

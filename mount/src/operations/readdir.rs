@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::iter::once;
 
 use futures::{Stream, StreamExt, TryStreamExt};
 use gfs_client::fs::{Attributes, EntryId, Gfs, Result};
@@ -11,11 +12,14 @@ use tokio::time::Instant;
 
 use super::tree::{KernelEntry, Tree};
 use crate::caches::kernel_names::Caller;
+use crate::caches::timeouts::MISSING;
 use crate::errno::{KernelResult, into_errno};
 use crate::open_files::visible_attributes::AttributeReport;
 
 /// Maximum number of names fetched at once.
 const ENTRIES_MAX: usize = 1000;
+/// How many names are fetched when a directory is opened. Not every program lists it then.
+const FIRST_ENTRIES: u16 = 64;
 /// A listing keeps every `KEPT`th name as a point to resume from.
 const KEPT: u64 = 1000;
 /// A listing remembers the hashes of at most this many returned names (8 MiB), to resume after a seek back.
@@ -28,23 +32,33 @@ const HASHES_MAX: usize = 1 << 20;
 pub(crate) struct OpenDirectory {
     pub(crate) id: EntryId,
     positions: tokio::sync::Mutex<NamePositions>,
+    /// For the first answer.
+    first_page: parking_lot::Mutex<Option<FirstPage>>,
+}
+
+/// The first entries of a directory, which came with the check of its path.
+#[derive(Debug)]
+struct FirstPage {
+    entries: Vec<Attributes>,
+    asked: Instant,
 }
 
 impl OpenDirectory {
-    pub(crate) fn new(id: EntryId) -> Self {
-        Self { id, positions: tokio::sync::Mutex::default() }
-    }
-
     /// Returns up to `count` entries from a `readdir` position on, each with the position of the next entry.
-    /// Position 0 restarts the listing.
-    pub(crate) async fn read_from(
+    /// Position 0 restarts the listing. The entries `known` for that position are not fetched again.
+    async fn read_from(
         &self,
         fs: &Gfs,
         position: u64,
         count: usize,
+        known: Option<Vec<Attributes>>,
     ) -> KernelResult<Vec<(Attributes, u64)>> {
+        let is_all_known = known.as_ref().is_some_and(|known| known.len() < FIRST_ENTRIES.into());
         let list = |after, page: usize| {
-            fs.list(self.id).after(after).page_size(u32::try_from(page).unwrap_or(0)).stream()
+            let known = known.unwrap_or_default();
+            let after = known.last().map_or(after, |last| last.name.clone());
+            let rest = fs.list(self.id).after(after).page_size(u32::try_from(page).unwrap_or(0)).stream();
+            futures::stream::iter(known).map(Ok).chain(rest.take(if is_all_known { 0 } else { usize::MAX }))
         };
         let mut positions = self.positions.lock().await;
         positions.read(position, count, list, |entry: &Attributes| &entry.name).await.map_err(into_errno)
@@ -158,19 +172,44 @@ impl Tree {
         count: usize,
     ) -> KernelResult<impl Iterator<Item = (KernelEntry, u64)>> {
         self.files.announce_new_files(Some(listing.id)).await;
-        let asked = Instant::now();
-        let entries = listing.read_from(&self.fs, position, count).await?.into_iter();
+        // The kernel must not get older attributes than it has.
+        let first_page = listing.first_page.lock().take().filter(|FirstPage { entries, asked }| {
+            let ids = once(listing.id).chain(entries.iter().map(|entry| entry.id));
+            position == 0 && asked.elapsed() < MISSING && !self.directory_cache().has_changed_any(ids, *asked)
+        });
+        let asked = first_page.as_ref().map_or_else(Instant::now, |page| page.asked);
+        let known = first_page.map(|page| page.entries);
+        let entries = listing.read_from(&self.fs, position, count, known).await?.into_iter();
         Ok(entries
             .map(move |(entry, next)| (self.report_to_kernel_entry(AttributeReport { entry, asked }), next)))
     }
 
-    pub(crate) async fn check_may_list(&self, caller: Caller, directory: EntryId) -> KernelResult<()> {
-        self.refuse_if_gone(caller, directory, self.confirm_stand_in(directory).await)?;
-        self.refuse_if_replaced(caller, directory, Instant::now()).await?;
-        if self.rights.is_full() {
-            return Ok(());
+    pub(crate) async fn open_directory(&self, caller: Caller, id: EntryId) -> KernelResult<OpenDirectory> {
+        self.refuse_if_gone(caller, id, self.confirm_stand_in(id).await)?;
+        let began = Instant::now();
+        let first_page = self.list_by_cached_path(id, began).await;
+        if first_page.is_none() {
+            self.refuse_if_replaced(caller, id, began).await?;
         }
-        self.rights.check(&self.attributes(directory, true).await?.entry, Wanted::READ_OK)
+        if !self.rights.is_full() {
+            self.rights.check(&self.attributes(id, true).await?.entry, Wanted::READ_OK)?;
+        }
+        Ok(OpenDirectory { id, positions: tokio::sync::Mutex::default(), first_page: first_page.into() })
+    }
+
+    /// Lists the path by which the kernel may have reached a directory without asking. `None` unless the entries show that the path
+    /// still leads there.
+    async fn list_by_cached_path(&self, id: EntryId, asked: Instant) -> Option<FirstPage> {
+        let (start, path) = self.kernel_names.cached_path(id, asked)?;
+        // A listing would wait for the volume, or lack the new files.
+        if self.holds_silent_volume(id) || self.delegations.delegated_since(id).is_some() {
+            return None;
+        }
+        let list = self.fs.list((start, path.as_str())).page_size(FIRST_ENTRIES.into());
+        let entries: Vec<Attributes> = list.stream().take(FIRST_ENTRIES.into()).try_collect().await.ok()?;
+        let is_it =
+            !entries.is_empty() && entries.iter().all(|entry| entry.parent == Some(id) && entry.id != id);
+        is_it.then_some(FirstPage { entries, asked })
     }
 }
 

@@ -7,4 +7,5 @@ pub(crate) mod lifecycle;
 pub(crate) mod locks;
 pub(crate) mod names;
 pub(crate) mod programs;
+pub(crate) mod round_trips;
 pub(crate) mod two_mounts;
