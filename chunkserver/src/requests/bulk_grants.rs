@@ -9,7 +9,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, Uuid};
 use gfs_proto::link::Peer;
 use gfs_proto::net::blocking;
 use gfs_proto::size::BLOCK_BYTES;
-use gfs_proto::{Error, Result, fault, pb};
+use gfs_proto::{Error, Result, pb};
 use prost::Message;
 
 use super::grant::{parse_chunk_handle, parse_version};
@@ -75,7 +75,6 @@ impl Chunkserver {
                 length: kept.length,
             });
         }
-        fault::try_reach("bulk::taken_part").await?;
         Ok(pb::TakePartReply { taken, epoch: self.fence.lock().epoch().raw() })
     }
 

@@ -9,7 +9,7 @@ use gfs_proto::batches::{BULK_BYTES_MAX, BULK_GRANTS_MAX};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
-use gfs_proto::{Error, Result, fault, pb};
+use gfs_proto::{Error, Result, pb};
 use gfs_state::lookup::read;
 use gfs_state::schema::command::GRANT_STEPS_LEVEL;
 use gfs_state::{Chunk, GrantStep, Point, View};
@@ -118,7 +118,6 @@ impl Grants {
         });
         let steps = async {
             let (mut grants, denied_since) = self.prepare_in_bulk(&servers, chunks).await?;
-            fault::try_reach("bulk::prepared").await?;
             let mut contents = self.keep_on_base(reign, &servers, &mut grants).await?;
             let source = Some(self.context.soft.describe_server(servers.source));
             let order = pb::TakePartRequest { source, ..order_for(pb::BulkRole::Joiner, &servers, &grants) };
@@ -132,7 +131,6 @@ impl Grants {
             for parts in excluded.into_iter().flatten().chain([joined.0]) {
                 grants.retain(|grant| parts.contains_key(&grant.handle));
             }
-            fault::try_reach("bulk::before_confirm").await?;
             self.confirm_in_bulk(&servers, &grants, &mut contents, denied_since).await
         };
         reign.over.run_until_cancelled(steps).await.unwrap_or(Err(Error::NotLeader { leader: None }))

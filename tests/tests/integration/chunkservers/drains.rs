@@ -106,3 +106,23 @@ async fn small_replicas_leave_in_bulk_grants() {
         assert!(fs.read(format!("/{number}")).await.unwrap() == content(number), "{number}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_keeps_the_only_good_copy_of_a_small_file() {
+    let mut cluster = Cluster::start(Shape { chunkservers: 3, ..Shape::default() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    for name in cluster.names(Role::Chunkserver) {
+        until_packs_are_allowed(&cluster.data_of(&name)).await;
+    }
+    fs.upload("/f", &b"content"[..]).replication(2).await.unwrap();
+    cluster.wait_until_replicated().await.unwrap();
+    let replicas = chunks_of(&fs, "/f").await.unwrap().remove(0).replicas;
+    let [good, damaged] = [0, 1].map(|index| cluster.name_at(&replicas[index].address).unwrap());
+    for pack in std::fs::read_dir(cluster.data_of(&damaged).join("packs")).unwrap() {
+        let pack = std::fs::File::options().write(true).open(pack.unwrap().path()).unwrap();
+        std::os::unix::fs::FileExt::write_all_at(&pack, b"X", 0).unwrap();
+    }
+    printed(&cluster.run_gfs(&["server", "drain", &replicas[0].id.to_string()]).unwrap());
+    cluster.kill(&good).unwrap();
+    assert_eq!(fs.read("/f").await.unwrap(), "content");
+}
