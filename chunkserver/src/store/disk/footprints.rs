@@ -135,15 +135,10 @@ impl Disk {
     /// Measures some of the replicas that are due, and frees the ends of files that no replica uses any more.
     pub(crate) fn measure_footprints(&self) -> Result<()> {
         for handle in self.take_due_replicas() {
-            let place = self.own_file_of(handle);
-            // A file that can't be opened counts with its length. Reads and the scrubber deal with such errors.
-            let found = place.and_then(|(path, length)| self.measure_file(handle, &path, length).ok());
-            let file =
-                found.as_ref().filter(|it| it.is_shared || is_unusual(handle, &it.file)).map(|it| it.file);
-            self.footprints.is_used.fetch_or(file.is_some(), Ordering::Relaxed);
-            let mut index = self.footprints.index.lock();
-            index.record(handle, file);
-            let Some(found) = found.filter(|found| found.has_longer_file) else { continue };
+            let Some(found) = self.measure_and_record(handle).filter(|found| found.has_longer_file) else {
+                continue;
+            };
+            let index = self.footprints.index.lock();
             let names: Vec<_> = match found.is_shared {
                 false => vec![handle],
                 true if index.names_of(found.file.inode).next_back() != Some(handle) => continue,
@@ -155,6 +150,26 @@ impl Disk {
             self.cut_unused_end(&names)?;
         }
         Ok(())
+    }
+
+    /// Measures replicas that have just begun to share a file, so that their next report says so. The leader could otherwise copy them
+    /// side by side, each into a file of its own.
+    pub(crate) fn measure_now(&self, handles: [ChunkHandle; 2]) {
+        for handle in handles {
+            self.measure_and_record(handle);
+            // Only the regular step frees an unused end.
+            self.footprints.measure_soon(handle);
+        }
+    }
+
+    fn measure_and_record(&self, handle: ChunkHandle) -> Option<Measurement> {
+        let place = self.own_file_of(handle);
+        // A file that can't be opened counts with its length. Reads and the scrubber deal with such errors.
+        let found = place.and_then(|(path, length)| self.measure_file(handle, &path, length).ok());
+        let file = found.as_ref().filter(|it| it.is_shared || is_unusual(handle, &it.file)).map(|it| it.file);
+        self.footprints.is_used.fetch_or(file.is_some(), Ordering::Relaxed);
+        self.footprints.index.lock().record(handle, file);
+        found
     }
 
     fn take_due_replicas(&self) -> Vec<ChunkHandle> {

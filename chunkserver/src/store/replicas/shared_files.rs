@@ -115,6 +115,7 @@ impl Store {
             return disk.remove_file(&disk.path_of(target.handle, generation)).and(added).map(|_| None);
         };
         disk.log.wait_durable(sequence)?;
+        disk.measure_now([source.handle, target.handle]);
         Ok(Some(copy.replica_state()))
     }
 

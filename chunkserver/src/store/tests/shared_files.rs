@@ -27,6 +27,13 @@ fn three_in_one_file(files: &Arc<dyn Files>) -> Store {
 }
 
 #[test]
+fn first_report_of_a_copy_names_its_shared_file() {
+    let store = three_in_one_file(&memory().1);
+    let shared_file = |chunk| store.condition(handle(chunk)).footprint.unwrap().shared_file;
+    assert!(shared_file(1) != 0 && shared_file(1) == shared_file(3));
+}
+
+#[test]
 fn append_to_a_copy_copies_nothing() {
     let (memory, files) = memory();
     let store = three_in_one_file(&files);
@@ -101,7 +108,7 @@ fn last_replica_in_a_file_gets_no_bytes_of_a_deleted_one() {
 /// A snapshot of a log is repaired on a server that has the log. The log has unsynced appends before, and other ones after a power cut.
 #[test]
 fn repaired_replica_shares_the_file_of_one_that_is_being_written() {
-    let block = gfs_proto::size::BLOCK_BYTES as usize;
+    let block = BLOCK_BYTES as usize;
     for seed in 0..20 {
         let ((memory, files), random) = (memory(), SeededRandom::new(seed));
         let store = three_in_one_file(&files);
