@@ -426,6 +426,28 @@ fn surplus_members(
 }
 
 impl RepairPlanner<'_> {
+    /// Plans grants for chunks without a current replica: servers that are no longer members may still have the whole content.
+    fn plan_restores(&mut self, unreadable: Vec<ChunkHandle>, is_eligible: impl Fn(ChunkHandle) -> bool) {
+        for handle in unreadable {
+            if !self.is_full()
+                && is_eligible(handle)
+                && is_restorable(self.cluster, self.view, handle, self.now)
+            {
+                let job = RepairJob {
+                    purpose: RepairPurpose::Restore,
+                    copy: PlannedCopy::default(),
+                    leaves: BTreeSet::new(),
+                    avoid_as_primary: None,
+                    shards: None,
+                    bulk: None,
+                    weight: 1,
+                    began: self.now,
+                };
+                self.add_job(handle, job);
+            }
+        }
+    }
+
     /// Plans up to `count` grants in which the members of a chunk repair each other.
     fn plan_block_repairs(&mut self, count: usize, failures: impl Fn(ChunkHandle) -> Option<u32>) {
         let (cluster, limit) = (self.cluster, self.jobs.len() + count);
@@ -593,24 +615,9 @@ impl Repairer {
         let cluster = &*cluster;
         let mut planner = RepairPlanner::new(cluster, view, now, wall, traffic)?;
         (planner.starts_left, planner.busy_files) = (starts_max, busy_files.clone());
-        // Chunks without a current replica come first: servers that are no longer members may still have the
-        // whole content.
-        for handle in next_unreadable_chunks(cluster, searched) {
-            let is_eligible = !planner.is_full() && failures(backoffs, handle).is_some();
-            if is_eligible && is_restorable(cluster, view, handle, now) {
-                let job = RepairJob {
-                    purpose: RepairPurpose::Restore,
-                    copy: PlannedCopy::default(),
-                    leaves: BTreeSet::new(),
-                    avoid_as_primary: None,
-                    shards: None,
-                    bulk: None,
-                    weight: 1,
-                    began: now,
-                };
-                planner.add_job(handle, job);
-            }
-        }
+        planner.plan_restores(next_unreadable_chunks(cluster, searched), |handle| {
+            failures(backoffs, handle).is_some()
+        });
         let running = under_way.values().filter(|job| job.purpose == RepairPurpose::Blocks).count();
         planner.plan_block_repairs(BLOCK_REPAIRS_MAX.saturating_sub(running), |handle| {
             failures(backoffs, handle)
