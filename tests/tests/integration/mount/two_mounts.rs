@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::process::Command;
 use std::time::Duration;
 
@@ -108,19 +108,19 @@ async fn other_host_finds_what_a_mount_took_before_its_end() {
 async fn listing_shows_own_changes_since_its_directory_was_opened() {
     require!(Need::Fuse);
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let (fs, mounted) = (cluster.connect().await.unwrap(), Mounted::new(&cluster, "mount", &[]).unwrap());
+    let (client, mounted) = (cluster.connect().await.unwrap(), Mounted::new(&cluster, "mount", &[]).unwrap());
     // Below, at and above the number of names that `opendir` fetches.
     for count in [1, 63, 64, 65, 300] {
         let directory = mounted.point().join(count.to_string());
-        fs.create_dir(format!("/{count}")).await.unwrap();
+        client.create_dir(format!("/{count}")).await.unwrap();
         for number in 0..count {
-            fs.write(format!("/{count}/{number:03}"), "").await.unwrap();
+            client.write(format!("/{count}/{number:03}"), "").await.unwrap();
         }
         assert!(directory.is_dir());
-        assert_eq!(std::fs::read_dir(&directory).unwrap().count(), count);
-        let (listing, first) = (std::fs::read_dir(&directory).unwrap(), directory.join("000"));
-        std::fs::set_permissions(&first, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), count);
+        let (listing, first) = (fs::read_dir(&directory).unwrap(), directory.join("000"));
+        fs::set_permissions(&first, fs::Permissions::from_mode(0o600)).unwrap();
         assert_eq!(listing.count(), count);
-        assert_eq!(std::os::unix::fs::MetadataExt::mode(&first.metadata().unwrap()) & 0o777, 0o600);
+        assert_eq!(first.metadata().unwrap().mode() & 0o777, 0o600);
     }
 }
