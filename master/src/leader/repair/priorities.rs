@@ -199,16 +199,7 @@ impl<'a> RepairPlanner<'a> {
         let bytes = bytes.unwrap_or_else(|| self.cluster.chunk_length(&chunk)).into();
         let copy = PlannedCopy { from: choice.primary, also_from: Vec::new(), to, bytes };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
-        let mut job = RepairJob {
-            purpose,
-            copy,
-            leaves,
-            avoid_as_primary,
-            shards: None,
-            bulk: None,
-            weight: 1,
-            began: self.now,
-        };
+        let mut job = RepairJob { leaves, avoid_as_primary, ..RepairJob::new(purpose, copy, self.now) };
         if job.is_done(&chunk, &choice.members) {
             job.bulk = BulkGrant::plan(self.cluster, self.view, &chunk, &choice, self.now).map(Box::new);
         }
@@ -433,16 +424,7 @@ impl RepairPlanner<'_> {
                 && is_eligible(handle)
                 && is_restorable(self.cluster, self.view, handle, self.now)
             {
-                let job = RepairJob {
-                    purpose: RepairPurpose::Restore,
-                    copy: PlannedCopy::default(),
-                    leaves: BTreeSet::new(),
-                    avoid_as_primary: None,
-                    shards: None,
-                    bulk: None,
-                    weight: 1,
-                    began: self.now,
-                };
+                let job = RepairJob::new(RepairPurpose::Restore, PlannedCopy::default(), self.now);
                 self.add_job(handle, job);
             }
         }
@@ -481,20 +463,7 @@ impl RepairPlanner<'_> {
                 to,
                 bytes: blocks.unwrap_or(0) as u64 * u64::from(BLOCK_BYTES),
             };
-            let purpose = RepairPurpose::Blocks;
-            self.add_job(
-                *handle,
-                RepairJob {
-                    purpose,
-                    copy,
-                    leaves: BTreeSet::new(),
-                    avoid_as_primary: None,
-                    shards: None,
-                    bulk: None,
-                    weight: 1,
-                    began: self.now,
-                },
-            );
+            self.add_job(*handle, RepairJob::new(RepairPurpose::Blocks, copy, self.now));
         }
     }
 

@@ -153,6 +153,20 @@ impl RepairPurpose {
 }
 
 impl RepairJob {
+    /// A repair of a chunk with replicas, in which no member leaves.
+    pub(super) fn new(purpose: RepairPurpose, copy: PlannedCopy, began: Moment) -> Self {
+        Self {
+            purpose,
+            copy,
+            leaves: BTreeSet::new(),
+            avoid_as_primary: None,
+            shards: None,
+            bulk: None,
+            weight: 1,
+            began,
+        }
+    }
+
     /// Whether the repair is done once a chunk has these members.
     pub(super) fn is_done(&self, before: &Chunk, members: &[ServerId]) -> bool {
         let count = u32::try_from(members.len()).unwrap_or(u32::MAX);

@@ -1,7 +1,6 @@
 //! Repair of coded chunks. Shards that exist are taken back, and damaged ones are replaced where they are. A missing shard
 //! is made on a server without one, and a shard that has to move is copied.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gfs_plan::copy_limits::{Direction, PlannedCopy};
@@ -203,16 +202,7 @@ impl<'a> ShardPlanner<'a> {
         if self.planner.cluster.is_restored(self.chunk.handle) {
             return Err(PlanOutcome::Impossible);
         }
-        let (leaves, weight, began) = (BTreeSet::new(), repair_weight(self.form.code), self.planner.now);
-        Ok(RepairJob {
-            purpose,
-            copy,
-            leaves,
-            avoid_as_primary: None,
-            bulk: None,
-            shards: Some(change),
-            weight,
-            began,
-        })
+        let job = RepairJob::new(purpose, copy, self.planner.now);
+        Ok(RepairJob { shards: Some(change), weight: repair_weight(self.form.code), ..job })
     }
 }
