@@ -65,7 +65,7 @@ impl Chunkserver {
         };
         let mut taken = Vec::new();
         for TakenPart { handle, kept, ticket } in parts {
-            // Guard version_not_durable: the answer names only what is on the disk.
+            // Guard version_not_durable: wait for the sync of the log before telling the leader that the version is stored.
             if let Some(ticket) = ticket {
                 self.wait_as_disk_call(handle, ticket).await?.map_err(|error| self.to_wire_error(&error))?;
             }

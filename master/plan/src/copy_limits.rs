@@ -22,7 +22,8 @@ const SMALL_COPY_SLOTS: usize = 2;
 const LARGE_COPY_SLOTS: usize = 16;
 /// The grants of replicas up to this size share their log entries.
 pub const SMALL_COPY_BYTES: u64 = 1 << 20;
-/// Replicas from this size on are fetched before their grant. A grant copies a smaller one about as fast as it sends a message.
+/// A replica of at least this size is copied before its grant, so that writers don't wait for the copy. For a smaller one, the
+/// additional calls would take longer than the copy itself.
 pub const PREFETCHED_BYTES_MIN: u32 = 2 * BLOCK_BYTES;
 /// The window is the total size of the copies that one server may have under way; a single copy may be larger. It grows
 /// while copies end within `QUICK`, and halves after a slower one. So copies don't crowd each other and the clients out of a

@@ -139,7 +139,7 @@ impl Cluster {
         reunions
     }
 
-    /// A move of this chunk, or of a relative that one of its members lacks.
+    /// Looks for a move that brings this chunk and its relatives together. Either the chunk or one of the relatives may have to move.
     fn reunion_around(&self, view: &dyn View, chunk: &Chunk, now: Moment) -> Option<Reunion> {
         let mut apart = self.relatives_of(chunk);
         apart.retain(|relative| !self.member_servers(chunk).all(|server| has_replica(server, *relative)));
@@ -148,7 +148,8 @@ impl Cluster {
         own.into_iter().chain(others).find_map(|chunk| self.reunion_of(view, &chunk, now))
     }
 
-    /// Each such move goes to a server with more relatives, or with as many and a higher id. So the moves end.
+    /// Looks for a server that has more of the chunk's relatives than one of its members has. In a tie the higher id wins, so that
+    /// a replica does not move back and forth.
     fn reunion_of(&self, view: &dyn View, chunk: &Chunk, now: Moment) -> Option<Reunion> {
         let relatives = self.relatives_of(chunk);
         let rank = |server: &ServerId| (self.replicas_among(*server, &relatives).len(), *server);

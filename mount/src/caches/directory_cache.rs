@@ -363,7 +363,7 @@ fn time_left_valid(asked: Instant, now: Instant) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    /// The number of the lookup at which a directory is listed.
+    /// Makes `lookups` lookups in a directory, and returns which of them, counted from 1, caused a listing.
     fn listed_at(cache: &DirectoryCache, directory: u64, lookups: u32, now: Instant) -> Option<u32> {
         let is_listing =
             |_: &u32| matches!(cache.look_up(EntryId::from_raw(directory), "a", now), CachedLookup::List(_));

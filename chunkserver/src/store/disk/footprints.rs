@@ -152,8 +152,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Measures replicas that have just begun to share a file, so that their next report says so. The leader could otherwise copy them
-    /// side by side, each into a file of its own.
+    /// Measures replicas that have just begun to share a file, so that their next report says so. Otherwise a repair could copy
+    /// both at the same time, and the new replicas would share no file.
     pub(crate) fn measure_now(&self, handles: [ChunkHandle; 2]) {
         for handle in handles {
             self.measure_and_record(handle);

@@ -16,8 +16,8 @@ use crate::store::types::error::{Error, Result};
 use crate::store::types::ticket::{Completion, Ticket};
 
 impl Store {
-    /// Lets a replica adopt its own content at a later version, as committed. Fails, and changes nothing, unless the replica is whole
-    /// and durable, has adopted the `confirmed` version, and has one block.
+    /// Raises a replica from the `confirmed` version to a later one, keeps its bytes, and marks them as committed. Fails without a
+    /// change if the replica has another version, may lack data, has unsynced writes, or is empty or longer than one block.
     pub(crate) fn keep_content(
         &self,
         VersionedChunk { handle, version }: VersionedChunk,

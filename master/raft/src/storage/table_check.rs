@@ -1,5 +1,5 @@
 //! Looks for damaged table files before a master starts. RocksDB finds the damage only when it reads that part, and until then the
-//! master would look healthy: an operator could take another one away.
+//! master would look healthy. An operator might then remove another master, and leave the group without a working majority.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -126,7 +126,7 @@ impl Grants {
                 .iter()
                 .map(|server| self.exclude_in_bulk(reign, *server, &servers, &grants, denied_since));
             let (joined, excluded) =
-                join(self.order_part(reign, servers.joiner, order), join_all(excluded)).await;
+                join(self.send_bulk_order(reign, servers.joiner, order), join_all(excluded)).await;
             // Guard no_fence_wait: a grant is confirmed only if all that it leaves out have stopped serving.
             for parts in excluded.into_iter().flatten().chain([joined.0]) {
                 grants.retain(|grant| parts.contains_key(&grant.handle));
@@ -151,7 +151,7 @@ impl Grants {
         });
         let accepted = self.driver.batches.commit_all(&self.context, steps.collect()).await?;
         let prepared = chunks.into_iter().zip(accepted).filter(|(_, is_accepted)| *is_accepted);
-        // The soft state has taken in these commits before it calls the closure.
+        // `SoftState::with` first applies the commits above, so from `now` on no heartbeat answer validates a server that is left out.
         Ok(self.context.soft.with(|cluster, view, now| {
             let grants = prepared.filter_map(|(before, _)| {
                 let chunk =
@@ -183,7 +183,8 @@ impl Grants {
         let joiner_uuid = joiner.map(|row| row.uuid.bytes().to_vec().into()).unwrap_or_default();
         let order = pb::TakePartRequest { joiner_uuid, ..order_for(pb::BulkRole::Base, servers, grants) };
         let answers =
-            join_all(servers.base.iter().map(|server| self.order_part(reign, *server, order.clone()))).await;
+            join_all(servers.base.iter().map(|server| self.send_bulk_order(reign, *server, order.clone())))
+                .await;
         let mut contents = BTreeMap::new();
         grants.retain(|grant| {
             let parts = answers.iter().map(|(parts, _)| parts.get(&grant.handle));
@@ -215,12 +216,18 @@ impl Grants {
             return None;
         }
         let (parts, epoch) =
-            self.order_part(reign, server, order_for(pb::BulkRole::LeftOut, servers, grants)).await;
+            self.send_bulk_order(reign, server, order_for(pb::BulkRole::LeftOut, servers, grants)).await;
         (!is_fenced()).then(|| if is_current_epoch(soft, server, epoch) { parts } else { Parts::new() })
     }
 
-    /// Returns the parts that a server has done, and its epoch. One that fails, or is too old for the order, has done none.
-    async fn order_part(&self, reign: &Reign, server: ServerId, order: pb::TakePartRequest) -> (Parts, u64) {
+    /// Sends an order to one server, and returns the grants in which it has done its part, and its epoch. The list is empty if the
+    /// call fails, as it does on a server of an older release.
+    async fn send_bulk_order(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        order: pb::TakePartRequest,
+    ) -> (Parts, u64) {
         if order.grants.is_empty() {
             return Default::default();
         }

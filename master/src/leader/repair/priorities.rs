@@ -417,7 +417,7 @@ fn surplus_members(
 }
 
 impl RepairPlanner<'_> {
-    /// Plans grants for chunks without a current replica: servers that are no longer members may still have the whole content.
+    /// Plans grants that make unreadable chunks readable again, by taking back former members that still have all their data.
     fn plan_restores(&mut self, unreadable: Vec<ChunkHandle>, is_eligible: impl Fn(ChunkHandle) -> bool) {
         for handle in unreadable {
             if !self.is_full()
