@@ -68,8 +68,9 @@ impl Cluster {
     /// # Errors
     /// Those of [`Cluster::restart_cleanly`].
     pub async fn upgrade(&mut self, name: &str) -> Result<()> {
+        self.stop_cleanly(name).await?;
         self.server(name)?.program = None;
-        self.restart_cleanly(name).await
+        self.start_until_it_works(name).await
     }
 
     /// Starts a server again with the program of another release.
@@ -77,9 +78,10 @@ impl Cluster {
     /// # Errors
     /// Those of [`Cluster::restart_cleanly`].
     pub async fn downgrade(&mut self, name: &str, program: &Path) -> Result<()> {
+        self.stop_cleanly(name).await?;
         self.expected_errors.extend(HARMLESS_IN_OLD_RELEASES);
         self.server(name)?.program = Some(program.to_owned());
-        self.restart_cleanly(name).await
+        self.start_until_it_works(name).await
     }
 
     /// Stops a server as an operator does (SIGTERM).
@@ -104,6 +106,10 @@ impl Cluster {
     pub async fn restart_cleanly(&mut self, name: &str) -> Result<()> {
         self.stop_cleanly(name).await?;
 
+        self.start_until_it_works(name).await
+    }
+
+    async fn start_until_it_works(&mut self, name: &str) -> Result<()> {
         // Wait for a log line: the cluster's status shows a stopped server as alive for some more seconds.
         let before = self.server(name)?.lines_with(STARTED).len();
         self.restart(name)?;
