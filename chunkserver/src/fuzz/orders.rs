@@ -187,6 +187,7 @@ impl Stage {
                     file,
                     index,
                     appended: None,
+                    allows_links: false,
                 };
                 let source = before.iter().find(|state| state.handle.raw() == handle);
                 let is_new = before.iter().all(|state| state.handle.raw() != copy);

@@ -156,6 +156,9 @@ impl Chunkserver {
         if let Some(chunk) = &earlier {
             chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
         }
+        if request.allows_links && self.group.is_root() {
+            self.store.allow_links();
+        }
         let made = self.store.copy(source, VersionedChunk { handle: copy, version }, options);
         let mut appending = None;
         let made = made.and_then(|made| match &appended {

@@ -183,30 +183,36 @@ impl Store {
     /// Lets small replicas share files from now on. Older releases refuse the directories afterwards. The server must
     /// have registered. If a disk fails, continues with the others and returns the first error.
     pub fn allow_packs(&self) -> Result<()> {
-        let mut result = Ok(());
         let _only_writer = self.inner.identity_writer.lock();
-        // Don't keep `identities` locked while a disk is written.
-        let identities = self.inner.identities.lock().clone();
-        for (at, (index, mut identity)) in identities.into_iter().enumerate() {
-            let disk = &self.inner.disks[index];
-            if identity.allows_packs || disk.check_not_failed().and(disk.check_responds()).is_err() {
-                continue;
-            }
-            identity.allows_packs = true;
-            let made = disk.files.create_directory(&paths::pack_directory(&disk.directory));
-            let made = made.and_then(|()| disk.files.sync_directory(&disk.directory));
-            let made =
-                made.map_err(|error| Error::failed(&disk.directory, "making the directory of packs", &error));
-            match made.and_then(|()| identity.save(&*disk.files, &disk.directory)) {
-                Ok(()) => {
-                    self.inner.identities.lock()[at].1.allows_packs = true;
-                    disk.packs.allow();
-                }
-                Err(error) => result = result.and(Err(error)),
+        let count = self.inner.identities.lock().len();
+        let mut result = Ok(());
+        for at in 0..count {
+            let disk = &self.inner.disks[self.inner.identities.lock()[at].0];
+            if disk.check_not_failed().and(disk.check_responds()).is_ok() {
+                result = result.and(self.raise_format_for_packs(at));
             }
         }
         result
     }
+
+    /// `at` is a position in `identities`. The caller holds `identity_writer`.
+    fn raise_format_for_packs(&self, at: usize) -> Result<()> {
+        // Don't keep `identities` locked while a disk is written.
+        let (index, mut identity) = self.inner.identities.lock()[at].clone();
+        if identity.allows_packs {
+            return Ok(());
+        }
+        let disk = &self.inner.disks[index];
+        let made = disk.files.create_directory(&paths::pack_directory(&disk.directory));
+        made.and_then(|()| disk.files.sync_directory(&disk.directory))
+            .map_err(|error| Error::failed(&disk.directory, "making the directory of packs", &error))?;
+        identity.allows_packs = true;
+        identity.save(&*disk.files, &disk.directory)?;
+        self.inner.identities.lock()[at].1.allows_packs = true;
+        disk.packs.allow();
+        Ok(())
+    }
+
     pub fn disks(&self) -> Vec<DiskSpaceReport> {
         let disks = self.inner.disks.iter().map(|disk| disk.space_report());
         disks.chain(self.inner.lost.iter().cloned()).collect()

@@ -89,6 +89,32 @@ async fn failed_copies_leave_nothing_and_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copy_shares_its_file_before_a_heartbeat_allows_it() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.grant(1, &[1], &[]).await.unwrap();
+    let mutation = cluster.mutation(1);
+    cluster.write(1, &mutation, 0, Bytes::from(vec![9; 200_000])).await.unwrap();
+    let files = cluster.servers[0].files.clone();
+    for (copy, allows_links) in [(0x50, false), (0x51, true)] {
+        let (head, handle) = (Cluster::head(1), CHUNK.raw());
+        let request = pb::CopyReplicaRequest {
+            head,
+            handle,
+            version: 1,
+            copy,
+            copy_version: 1,
+            allows_links,
+            ..Default::default()
+        };
+        cluster.control(1).await.copy_replica(request).await.unwrap();
+        let path =
+            files.paths().into_iter().find(|path| path.to_string_lossy().contains(&format!("{copy:016x}")));
+        let file = files.open(&path.unwrap(), gfs_proto::files::Open::Existing).unwrap();
+        assert_eq!(file.link_count().unwrap() > 1, allows_links);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_grant_of_version_0_is_refused() {
     let cluster = Cluster::start(1).await;
     let refused = cluster.grant(0, &[1], &[7]).await;

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use gfs_proto::net::blocking;
@@ -24,6 +25,9 @@ use crate::store::replicas::life_cycle;
 use crate::store::replicas::read::{self, ReadFrom};
 use crate::store::replicas::replacement::ReplacementFile;
 use crate::store::{Content, Error, ReplicaState, Result, Store, VersionedChunk};
+
+/// How long the first link on a disk waits for another thread that changes the format of a disk, which may hang.
+const FORMAT_CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A new name of a replica's file, which no log record names yet.
 pub(crate) struct Link {
@@ -155,8 +159,7 @@ impl Store {
         version: Option<ChunkVersion>,
         handle: ChunkHandle,
     ) -> Result<Option<Link>> {
-        let is_possible = self.inner.allows_links.load(Ordering::Relaxed)
-            && disk.health.intake() == Intake::Open
+        let is_possible = disk.health.intake() == Intake::Open
             && has_own_file(&chunk.state.lock())
             && disk.damaged.of(chunk.handle).is_empty();
         if !is_possible || !self.raise_format_for_links(disk)? {
@@ -198,14 +201,22 @@ impl Store {
         if disk.shared_files.may_exist.load(Ordering::SeqCst) {
             return Ok(true);
         }
-        // Don't wait: a thread that waits for a hanging disk may hold this lock.
-        let Some(_only_writer) = self.inner.identity_writer.try_lock() else { return Ok(false) };
-        let identities = self.inner.identities.lock().clone();
-        let mut identities = identities.into_iter().enumerate();
-        let own = identities.find(|(_, (index, identity))| {
-            Arc::ptr_eq(&self.inner.disks[*index], disk) && identity.allows_packs
-        });
-        let Some((at, (_, mut identity))) = own else { return Ok(false) };
+        if !self.inner.allows_links.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let Some(_only_writer) = self.inner.identity_writer.try_lock_for(FORMAT_CHANGE_TIMEOUT) else {
+            return Ok(false);
+        };
+        let own = self
+            .inner
+            .identities
+            .lock()
+            .iter()
+            .position(|(index, _)| Arc::ptr_eq(&self.inner.disks[*index], disk));
+        let Some(at) = own else { return Ok(false) };
+        // The format with links includes packs, which a new disk may not have got yet.
+        self.raise_format_for_packs(at)?;
+        let mut identity = self.inner.identities.lock()[at].1.clone();
         identity.has_links = true;
         identity.save(&*disk.files, &disk.directory)?;
         self.inner.identities.lock()[at].1.has_links = true;

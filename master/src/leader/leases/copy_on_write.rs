@@ -11,6 +11,7 @@ use gfs_proto::{Error, Result, fault, pb};
 use gfs_state::chunks::copy_on_write::is_shared;
 use gfs_state::lookup::frozen;
 use gfs_state::lookup::read;
+use gfs_state::schema::command::SHARED_FILES_LEVEL;
 use gfs_state::schema::reply::GrantRule;
 use gfs_state::{Applied, Chunk, Command, Rejected};
 use parking_lot::Mutex;
@@ -279,6 +280,7 @@ impl Copies {
             file: file.raw(),
             index: index.raw(),
             appended: appended.cloned(),
+            allows_links: read::cluster_level(&*self.context.log.view())? >= SHARED_FILES_LEVEL,
         };
         let expected = length.map(|length| length.saturating_add(appended.map_or(0, |meta| meta.length)));
         // Guard original_turned_back: the original stays coded. A write to a copy must not weaken or inflate a snapshot or a

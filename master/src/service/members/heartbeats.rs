@@ -415,6 +415,9 @@ impl Service {
             return Err(self.leader.not_leader_error());
         }
         self.node.until_applied(confirmed.index).await?;
+        // A new server gets replicas after its first heartbeat, even if that one validates nothing.
+        let level = read::cluster_level(&self.node.view())?;
+        (reply.allows_packs, reply.allows_links) = (level >= GROUPS_LEVEL, level >= SHARED_FILES_LEVEL);
         let head = HeartbeatHead {
             epoch: Epoch::from_raw(request.epoch),
             reported: request.reported,
@@ -440,8 +443,7 @@ impl Service {
         self.take_lease_and_failure_reports(server, request, reply);
         Denials { handles: reply.denied, ranges: reply.denied_ranges } = denied;
         reply.lock_marks = self.lock_marks(request.lock_marks_changed, request.takes_short_answers)?;
-        let level = read::cluster_level(&self.node.view())?;
-        (reply.allows_packs, reply.allows_links) = (level >= GROUPS_LEVEL, level >= SHARED_FILES_LEVEL);
+
         reply.term = reign.term.raw();
         reply.leader = true;
         Ok(())
