@@ -16,8 +16,8 @@ pub use gfs_transport::{
 };
 pub use gfs_types::locks::ranges as lock_ranges;
 pub use gfs_types::{
-    Error, Result, Retry, blocks, buffer, coding, disk, error, frame, id, limits, locks, method, overview,
-    path, pattern, pb, size, standby, text, time, versions, volume,
+    Error, Result, Retry, blocks, buffer, cache, coding, disk, error, frame, id, limits, locks, method,
+    overview, pacing, path, pattern, pb, size, standby, text, time, versions, volume,
 };
 
 /// Authentication and authorization.

@@ -1,5 +1,6 @@
 //! Decides what the mounter does next for a volume.
 
+use gfs_pacing::ExponentialBackoff;
 use std::time::Duration;
 
 /// A mount ends within 90 s after SIGTERM. One that takes this long is frozen.
@@ -70,7 +71,7 @@ pub(super) fn next_step(seen: Observed) -> Step {
 }
 
 pub(super) fn pause_after(failures: u32) -> Duration {
-    PAUSE_MIN.saturating_mul(2u32.saturating_pow(failures)).min(PAUSE_MAX)
+    ExponentialBackoff::new(PAUSE_MIN, PAUSE_MAX).pause_after(failures)
 }
 
 #[cfg(test)]

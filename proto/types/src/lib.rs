@@ -2,6 +2,7 @@
 //! messages. Nothing here opens a connection or a file.
 
 pub mod access;
+pub mod cache;
 pub mod coding;
 pub mod disk;
 pub mod error;
@@ -17,6 +18,7 @@ pub mod volume;
 mod wire;
 
 pub use error::{Error, Result, Retry};
+pub use gfs_pacing as pacing;
 pub use units::{blocks, limits, size, text, time};
 pub use wire::{buffer, frame, method, schema};
 

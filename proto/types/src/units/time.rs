@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+pub use gfs_pacing::Moment;
 use serde::{Deserialize, Serialize};
 
 /// How long a replica may serve reads after a heartbeat that the leader has answered, counted from the moment
@@ -45,32 +46,6 @@ impl UnixMs {
 impl fmt::Display for UnixMs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
-    }
-}
-
-/// A moment on this process's monotonic clock, meaningless in any other process. Used for leases, deadlines, and
-/// the time for which a replica may serve reads.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Moment(Duration);
-
-impl Moment {
-    /// The moment this long after the clock's start.
-    pub const fn from_start(since_start: Duration) -> Self {
-        Self(since_start)
-    }
-    #[inline]
-    pub fn plus(self, duration: Duration) -> Self {
-        Self(self.0.saturating_add(duration))
-    }
-    /// An earlier moment, but none before the clock's start.
-    #[inline]
-    pub fn minus(self, duration: Duration) -> Self {
-        Self(self.0.saturating_sub(duration))
-    }
-    /// The time since `earlier`; zero if `earlier` is the later of the two.
-    #[inline]
-    pub fn since(self, earlier: Self) -> Duration {
-        self.0.saturating_sub(earlier.0)
     }
 }
 
@@ -121,7 +96,7 @@ impl SystemClock {
         }
         let suspended = known.max(suspended_ns);
         let suspended = Duration::from_nanos(suspended.saturating_sub(self.suspended_before));
-        Moment(self.start.elapsed().saturating_add(suspended))
+        Moment::from_start(self.start.elapsed().saturating_add(suspended))
     }
 }
 
@@ -164,7 +139,7 @@ impl Clock for ManualClock {
         UnixMs(0).plus(*self.now.lock())
     }
     fn moment(&self) -> Moment {
-        Moment(*self.now.lock())
+        Moment::from_start(*self.now.lock())
     }
 }
 
