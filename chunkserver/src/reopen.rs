@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use gfs_proto::net::{Connection, Listener};
+use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::size::{CHUNK_BYTES_MAX, ChunkBytes};
 use gfs_proto::{Environment, Error, Result};
 use tokio::sync::Mutex;
@@ -42,7 +43,7 @@ pub(crate) async fn run_until_stopped(
     }
     let address = listener.local_address().map_err(Error::unavailable)?;
     let listener = SharedListener { listener: Arc::new(Mutex::new(listener)), address };
-    let mut pause = PAUSE_MIN;
+    let mut backoff = ExponentialBackoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         let end = stop.child_token();
         let (config_now, listener) = (config.clone(), Box::new(listener.clone()));
@@ -50,13 +51,13 @@ pub(crate) async fn run_until_stopped(
             run_with_store(store.clone(), config_now, environment.clone(), listener, end.clone());
         tokio::select! {
             ended = &mut serving => return ended,
-            () = wait_for_a_disk(&store, &options, &environment, pause) => end.cancel(),
+            () = wait_for_a_disk(&store, &options, &environment, backoff.next_pause()) => end.cancel(),
         }
         tracing::info!("a disk that was out of use works again: starting again with it");
         if let Err(error) = serving.await {
             tracing::warn!(%error, "could not close all disks");
         }
-        pause = (pause * 2).min(PAUSE_MAX);
+
         let mut attempts = 1..ATTEMPTS;
         store = loop {
             match open(&config, &options, &environment).await? {

@@ -1,12 +1,12 @@
 //! The writing side of a connection: one task sends the answers in the order in which they become ready.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::frame::{Frame, Head, Kind};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::net::{WriteHalf, blocking};
@@ -100,8 +100,11 @@ pub(super) async fn send_answers<H: Handler>(
     mut answers: mpsc::Receiver<Answer>,
     signs: Arc<RequestTracker>,
 ) -> io::Result<()> {
-    let mut sender =
-        AnswerWriter { writer, gathered: BytesMut::with_capacity(GATHER_BYTES), ahead: BTreeMap::new() };
+    let mut sender = AnswerWriter {
+        writer,
+        gathered: BytesMut::with_capacity(GATHER_BYTES),
+        ahead: BoundedCache::default(),
+    };
     let mut sign = interval(signs_of_life::PERIOD);
     sign.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -145,7 +148,7 @@ struct AnswerWriter {
     writer: WriteHalf,
     gathered: BytesMut,
     /// The position of the sequential reader of each chunk.
-    ahead: BTreeMap<ChunkHandle, ReadAheadPosition>,
+    ahead: BoundedCache<ChunkHandle, ReadAheadPosition, STREAMS_MAX>,
 }
 
 #[derive(Clone, Copy)]
@@ -240,7 +243,7 @@ impl AnswerWriter {
             // Requests of one reader may arrive slightly out of order.
             offset <= ahead.end + AHEAD_BYTES / 2 && offset + AHEAD_BYTES / 2 >= ahead.end
         };
-        let (from, to) = match self.ahead.get_mut(&handle).filter(near) {
+        let (from, to) = match self.ahead.get(&handle).filter(near) {
             Some(ahead) => {
                 ahead.end = ahead.end.max(end);
                 if ahead.prefetched_to >= ahead.end + AHEAD_BYTES / 2 {
@@ -252,9 +255,6 @@ impl AnswerWriter {
                 (from, ahead.prefetched_to.min(range.file.len().unwrap_or(u64::MAX)))
             }
             None => {
-                if self.ahead.len() >= STREAMS_MAX {
-                    self.ahead.clear();
-                }
                 self.ahead.insert(handle, ReadAheadPosition { end, prefetched_to: end });
                 (offset, end)
             }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use gfs_proto::access::Gate;
+use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::volume::VOLUMES_MAX;
 use gfs_proto::{Environment, Error, Result, net, pb};
@@ -165,11 +166,13 @@ impl CrashReporter {
 
 /// Starts the crash reporter, and another one whenever it has ended, until `stop`.
 pub(crate) async fn keep_running(reporter: Arc<CrashReporter>, stop: CancellationToken) {
-    let mut pause = CHECK_PAUSE;
+    let mut backoff = ExponentialBackoff::new(CHECK_PAUSE, CHECK_PAUSE_MAX);
     loop {
         let was_missing = net::blocking(|| reporter.start_unless_running());
-        pause = if was_missing { (2 * pause).min(CHECK_PAUSE_MAX) } else { CHECK_PAUSE };
-        if !crate::sleep_unless_stopped(pause, &stop).await {
+        if !was_missing {
+            backoff.reset();
+        }
+        if !crate::sleep_unless_stopped(backoff.next_pause(), &stop).await {
             return;
         }
     }

@@ -1,8 +1,8 @@
 //! Reads the descriptions in the headers of this server's shards, and caches them.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::ChunkVersion;
 use gfs_proto::net::blocking;
@@ -24,16 +24,19 @@ struct ShardIdentity {
     first_crc: Option<u32>,
 }
 
-/// Drops the oldest entries when it is full.
 #[derive(Default)]
 pub(crate) struct DescriptionCache(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
-    by_shard: BTreeMap<ShardHandle, (ShardIdentity, Arc<Description>)>,
-    /// Each insertion with its size. If a shard was inserted twice, it is dropped early.
-    inserted: VecDeque<(ShardHandle, usize)>,
+    /// Bounded by `bytes`.
+    by_shard: BoundedCache<ShardHandle, (ShardIdentity, Arc<Description>), { usize::MAX }>,
     bytes: usize,
+}
+
+/// A description holds its fields both encoded and decoded.
+fn bytes_of(description: &Description) -> usize {
+    size_of::<Description>() + 2 * description.encoded().len()
 }
 
 impl DescriptionCache {
@@ -47,18 +50,15 @@ impl DescriptionCache {
     }
 
     fn insert(&self, shard: ShardHandle, identity: ShardIdentity, description: Arc<Description>) {
-        // A description holds its fields both encoded and decoded.
-        let bytes = size_of::<Description>() + 2 * description.encoded().len();
-        let mut entries = self.0.lock();
-        entries.bytes += bytes;
-        while entries.bytes > CACHE_BYTES_MAX
-            && let Some((oldest, freed)) = entries.inserted.pop_front()
+        let Entries { by_shard, bytes } = &mut *self.0.lock();
+        *bytes += bytes_of(&description);
+        *bytes -=
+            by_shard.insert(shard, (identity, description)).map_or(0, |(_, earlier)| bytes_of(&earlier));
+        while *bytes > CACHE_BYTES_MAX
+            && let Some((_, oldest)) = by_shard.remove_oldest()
         {
-            entries.by_shard.remove(&oldest);
-            entries.bytes -= freed;
+            *bytes -= bytes_of(&oldest);
         }
-        entries.by_shard.insert(shard, (identity, description));
-        entries.inserted.push_back((shard, bytes));
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::ServerId;
+use gfs_proto::pacing::slow_limit;
 use gfs_proto::pb;
 use gfs_proto::size::TIMED_SERVERS_MAX;
 use gfs_proto::time::{MEMBER_TIMINGS_PERIOD, Moment};
@@ -14,9 +15,8 @@ use parking_lot::Mutex;
 const PERIOD: Duration = MEMBER_TIMINGS_PERIOD;
 /// Fewest members that can be compared: with two, it is unclear which of them is unusually slow or fast.
 const MEMBERS_MIN: usize = 3;
-/// A mutation is a stall of a member if it takes this long there, and this many times as long as on the others.
+/// A mutation is a stall of a member if it takes this long there, and is slow compared with the others.
 const STALL_MIN: Duration = Duration::from_millis(100);
-const STALL_TIMES: u32 = 5;
 
 /// One member's mutations in one period: their number, and their times added up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -71,7 +71,7 @@ impl MemberTimings {
                 sum.mutations += 1;
                 sum.own += *own;
                 sum.others += others;
-                if *own >= STALL_MIN.max(others * STALL_TIMES) {
+                if *own >= slow_limit(others, STALL_MIN) {
                     sum.stalled += *own;
                 }
             }

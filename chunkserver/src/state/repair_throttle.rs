@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use gfs_proto::pacing::RateLimiter;
 use gfs_proto::time::{Moment, RECONCILE_TIMEOUT};
 use parking_lot::Mutex;
 
@@ -13,10 +14,7 @@ const _: () = assert!(COPY_TIME_MAX.as_millis() < RECONCILE_TIMEOUT.as_millis())
 
 /// Limits the rate of all copies that this server receives.
 #[derive(Debug, Default)]
-pub(crate) struct Throttle {
-    /// When the next piece may be fetched without exceeding the rate. Locked for single operations only.
-    used_until: Mutex<Moment>,
-}
+pub(crate) struct Throttle(Mutex<RateLimiter>);
 
 impl Throttle {
     /// How long to wait before a piece of a copy is fetched. `copy` is the length of the whole copy. A rate
@@ -32,11 +30,7 @@ impl Throttle {
             return Duration::ZERO;
         }
         let rate = bytes_per_second.max(u64::from(copy) / COPY_TIME_MAX.as_secs());
-        let takes = Duration::from_micros(u64::from(piece) * 1_000_000 / rate.max(1));
-        let mut used_until = self.used_until.lock();
-        let begins = (*used_until).max(now);
-        *used_until = begins.plus(takes);
-        begins.since(now)
+        self.0.lock().reserve(piece.into(), rate, now)
     }
 }
 

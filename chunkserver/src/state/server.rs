@@ -10,6 +10,7 @@ use std::time::Duration;
 use gfs_proto::access::{Gate, Role};
 use gfs_proto::batches::BatchingClient;
 use gfs_proto::blocks::BadBlocks;
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, Epoch, Serial, ServerId};
 use gfs_proto::link::Links;
 use gfs_proto::link::Peer;
@@ -66,7 +67,7 @@ pub(crate) struct Shared {
     /// Limits the rate at which this server fetches replicas from other servers.
     pub(crate) throttle: Throttle,
     pub(crate) descriptions: DescriptionCache,
-    channels: Mutex<BTreeMap<(ServerId, String), Arc<BatchingClient>>>,
+    channels: Mutex<BoundedCache<(ServerId, String), Arc<BatchingClient>, CHANNELS_MAX>>,
     /// The running calls that may wait for a disk.
     pub(crate) disk_waits: DiskHangDetector,
     pub(crate) traffic: gfs_proto::monitor::TrafficCounters,
@@ -466,13 +467,10 @@ impl Chunkserver {
         if let Some(client) = channels.get(&key) {
             return Ok(client.clone());
         }
-        if channels.len() >= CHANNELS_MAX {
-            channels.clear();
-        }
         let channel =
             net::channel_to(Role::Chunkserver, self.environment.net.clone(), &peer.address, PEER_TIMEOUT)?;
         let client = BatchingClient::new(TracedChannel::new(channel, Callee::Chunkserver(peer.server), None));
-        Ok(channels.entry(key).or_insert(client).clone())
+        Ok(channels.get_or_insert_with(key, || client).clone())
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::ClientId;
+use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::size::ASKED_SESSIONS_MAX;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
@@ -76,17 +77,19 @@ impl ExpiredSessions {
 
 /// Forgets the request ids of ended sessions, until `stop`.
 pub(crate) async fn run_request_id_expiry(server: Arc<Chunkserver>, stop: CancellationToken) {
-    let mut period = PERIOD_MIN;
+    let mut backoff = ExponentialBackoff::new(PERIOD_MIN, PERIOD_MAX);
+    let mut period = backoff.next_pause();
     let mut after = ClientId::default();
     while crate::sleep_unless_stopped(period, &stop).await {
         match run_expiry_round(&server, after).await {
             Ok(RoundResult { next, keep }) => {
                 after = next;
+                backoff.reset();
                 period = pause_before_next_round(next, keep);
             }
             Err(error) => {
                 tracing::debug!(%error, "could not ask the leader for expired sessions");
-                period = (period * 2).min(PERIOD_MAX);
+                period = backoff.next_pause().max(period);
             }
         }
     }

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::coding::DescriptionHash;
 use gfs_proto::id::{ChunkVersion, ServerId};
+use gfs_proto::pacing::{AvoidedPeers, LatencyEstimator};
 use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment};
 use gfs_proto::{Error, Result, pb};
@@ -25,16 +27,14 @@ pub(crate) const LOOKUP_PAUSE: Duration = Duration::from_millis(250);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A master that has answered no heartbeat for this long is forgotten when another one answers.
 const MASTER_LIFE: Duration = Duration::from_secs(60);
-/// Maximum number of chunks with cached locations. When the cache is full, it is cleared.
+/// Maximum number of chunks with cached locations.
 const LOCATIONS_MAX: usize = 2048;
 /// A sibling that was silent or slow is asked last for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
-/// A read from a sibling is hedged after this many times the average latency.
-const LATE_FACTOR: u32 = 4;
+
 /// Far above a disk's seek, because decoding reads k times as much.
 const HEDGE_AFTER_MIN: Duration = Duration::from_millis(200);
-/// The average latency follows about this many of the last reads.
-const AVERAGED_READS: u32 = 8;
+
 /// An answer that takes this long marks the links as saturated. Hedged reads would then multiply the load.
 const SLOW_ANSWER: Duration = Duration::from_millis(500);
 const SATURATED_FOR: Duration = Duration::from_secs(20);
@@ -45,10 +45,10 @@ const HEDGE_AFTER_IF_SATURATED: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct Siblings {
     masters: Mutex<BTreeMap<String, AnsweringMaster>>,
-    locations: Mutex<BTreeMap<DescriptionHash, (Moment, Arc<pb::LocateShardsReply>)>>,
-    avoided_until: Mutex<BTreeMap<ServerId, Moment>>,
-    /// The moving average of the answers that were faster than `SLOW_ANSWER`.
-    average_latency: Mutex<Duration>,
+    locations: Mutex<BoundedCache<DescriptionHash, (Moment, Arc<pb::LocateShardsReply>), LOCATIONS_MAX>>,
+    avoided: Mutex<AvoidedPeers<ServerId>>,
+    /// Of the answers that were faster than `SLOW_ANSWER`.
+    latency: Mutex<LatencyEstimator>,
     saturation: Mutex<Option<Saturation>>,
 }
 
@@ -82,9 +82,7 @@ impl Siblings {
 
     pub(crate) fn record_latency(&self, sibling: ServerId, took: Duration, now: Moment) {
         if took < SLOW_ANSWER {
-            let mut average = self.average_latency.lock();
-            *average = (*average * (AVERAGED_READS - 1) + took) / AVERAGED_READS;
-            return;
+            return self.latency.lock().record(took);
         }
         let asked_at = now.minus(took);
         let mut saturation = self.saturation.lock();
@@ -98,17 +96,15 @@ impl Siblings {
         if self.saturation.lock().is_some_and(|known| now < known.until) {
             return HEDGE_AFTER_IF_SATURATED;
         }
-        (*self.average_latency.lock() * LATE_FACTOR).max(HEDGE_AFTER_MIN)
+        self.latency.lock().late_after(HEDGE_AFTER_MIN).unwrap_or(HEDGE_AFTER_MIN)
     }
 
     pub(crate) fn avoid(&self, server: ServerId, now: Moment) {
-        let mut avoided = self.avoided_until.lock();
-        avoided.retain(|_, until| *until > now);
-        avoided.insert(server, now.plus(AVOIDED_FOR));
+        self.avoided.lock().avoid(server, AVOIDED_FOR, now);
     }
 
     pub(crate) fn is_avoided(&self, server: ServerId, now: Moment) -> bool {
-        self.avoided_until.lock().get(&server).is_some_and(|until| *until > now)
+        self.avoided.lock().contains(server, now)
     }
 }
 
@@ -131,11 +127,7 @@ impl Chunkserver {
         let answer = self.ask_masters_for_shards(description).await.map(Arc::new);
         let located = answer.or(cached.map(|(_, located)| located));
         let located = located.ok_or(Error::NotValidated { handle: description.handle(), damaged: false })?;
-        let mut locations = self.siblings.locations.lock();
-        if locations.len() >= LOCATIONS_MAX {
-            locations.clear();
-        }
-        locations.insert(description.hash(), (self.now(), located.clone()));
+        self.siblings.locations.lock().insert(description.hash(), (self.now(), located.clone()));
         Ok(located)
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use gfs_proto::pacing::{Moment, RateLimiter};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -23,8 +24,8 @@ const BURST: Duration = Duration::from_millis(100);
 pub(crate) struct Meter {
     counter: Arc<dyn Fn(u64) + Send + Sync>,
     bytes_per_second: Option<NonZeroU64>,
-    /// When the limit allows all bytes that were counted so far.
-    due: Arc<Mutex<Instant>>,
+    began: Instant,
+    limiter: Arc<Mutex<RateLimiter>>,
     stop: CancellationToken,
 }
 
@@ -39,7 +40,7 @@ impl Meter {
     }
 
     pub(crate) fn unlimited(counter: Arc<dyn Fn(u64) + Send + Sync>, stop: CancellationToken) -> Self {
-        Self { counter, bytes_per_second: None, due: Arc::new(Mutex::new(Instant::now())), stop }
+        Self { counter, bytes_per_second: None, began: Instant::now(), limiter: Arc::default(), stop }
     }
 
     /// Shows progress without using bandwidth.
@@ -58,11 +59,10 @@ impl Meter {
 
     /// Charges these bytes to the bandwidth limit, and returns the time to wait until; `None` without a limit.
     fn reserve(&self, bytes: usize) -> Option<Instant> {
-        let time = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second?.get() as f64);
-        let mut due = self.due.lock();
-        let idle = due.elapsed().saturating_sub(BURST);
-        *due += idle + time;
-        Some(*due)
+        let (rate, now) = (self.bytes_per_second?.get(), Moment::from_start(self.began.elapsed()));
+        let mut limiter = self.limiter.lock();
+        limiter.reserve(bytes as u64, rate, now.minus(BURST));
+        Some(self.began + limiter.backlog(Moment::default()))
     }
 }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use gfs_types::Result;
 use gfs_types::id::ServerId;
+use gfs_types::pacing::late_limit;
 use gfs_types::time::Moment;
 use tokio::time::timeout;
 
 use crate::state::core::Core;
-use crate::state::latencies::{LATE_FACTOR, ReadSize};
+use crate::state::latencies::ReadSize;
 use crate::values::entry::Server;
 
 /// A shorter wait never marks a server as slow.
@@ -103,7 +104,7 @@ fn watch_loser<T: Send + 'static>(core: &Core, loser: Request<T>, winner_took: D
     let Request { server, sent_at, mut reply, .. } = loser;
     let (latencies, clock) = (core.latencies.clone(), core.environment.clock.clone());
     let mut waited = core.now().since(sent_at);
-    let mut check_at = winner_took.saturating_mul(LATE_FACTOR).max(SLOW_WAIT_MIN).max(waited);
+    let mut check_at = late_limit(winner_took, SLOW_WAIT_MIN).max(waited);
     core.runtime.spawn(async move {
         while timeout(check_at.saturating_sub(waited), &mut reply).await.is_err() {
             // Not from the clock: a pause of this process says nothing about the server.

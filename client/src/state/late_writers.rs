@@ -2,57 +2,36 @@
 //! the masters for drafts without them (docs/develop/decisions/0094). The latency of reads is kept apart: it
 //! says nothing about syncs, and its short hiccups must not decide where data stays.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 use gfs_types::id::ServerId;
 use gfs_types::limits::LATE_SERVERS_MAX;
+use gfs_types::pacing::{AvoidedPeers, slow_limit};
 use gfs_types::time::Moment;
 use parking_lot::Mutex;
 
-/// A server is late if it takes this many times as long as the slowest of the others. So none is if all are slow.
-const LATE_TIMES: u32 = 5;
 /// Shorter delays are usual on a busy machine.
 const LATE_MIN: Duration = Duration::from_millis(30);
-/// A late server is avoided for this many times its delay, so trying it again costs about 1 % of the time.
-const AVOIDED_TIMES: u32 = 100;
+
 /// A server that has recovered gets drafts again after this long at the latest.
 const AVOIDED_MAX: Duration = Duration::from_secs(60);
 
 /// When the last server of a draft counts as late, if the others have taken this long.
 pub(crate) fn late_after(others: Duration) -> Duration {
-    others.saturating_mul(LATE_TIMES).max(LATE_MIN)
+    slow_limit(others, LATE_MIN)
 }
 
-/// Sorted by delay, the longest first.
 #[derive(Debug, Default)]
-pub(crate) struct LateWriters(Mutex<Vec<LateWriter>>);
-
-#[derive(Debug)]
-struct LateWriter {
-    server: ServerId,
-    delay: Duration,
-    until: Moment,
-}
+pub(crate) struct LateWriters(Mutex<AvoidedPeers<ServerId>>);
 
 impl LateWriters {
     /// Returns whether the server was not avoided before.
     pub(crate) fn record(&self, server: ServerId, delay: Duration, now: Moment) -> bool {
-        let until = now.plus(delay.saturating_mul(AVOIDED_TIMES).min(AVOIDED_MAX));
-        let mut all = self.0.lock();
-        all.retain(|late| now < late.until);
-        let is_new = all.iter().all(|late| late.server != server);
-        all.retain(|late| late.server != server || late.until > until);
-        if all.iter().all(|late| late.server != server) {
-            all.push(LateWriter { server, delay, until });
-            all.sort_by_key(|late| Reverse(late.delay));
-            all.truncate(LATE_SERVERS_MAX);
-        }
-        is_new
+        self.0.lock().avoid_for_delay(server, delay, AVOIDED_MAX, now)
     }
 
     pub(crate) fn slowest_first(&self, now: Moment) -> Vec<u64> {
-        self.0.lock().iter().filter(|late| now < late.until).map(|late| late.server.raw()).collect()
+        self.0.lock().worst_first(now).into_iter().take(LATE_SERVERS_MAX).map(ServerId::raw).collect()
     }
 }
 

@@ -1,11 +1,12 @@
 //! What a client has observed of the chunkservers: the usual latency, and which servers were slow. Also keeps the
 //! budget for hedged reads (docs/run/slow-requests.md).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use gfs_types::id::ServerId;
+use gfs_types::pacing::{AvoidedPeers, LatencyEstimator};
 use gfs_types::size::BLOCK_BYTES;
 use gfs_types::time::Moment;
 use parking_lot::Mutex;
@@ -13,20 +14,12 @@ use parking_lot::Mutex;
 use crate::values::entry::Server;
 use crate::values::read_counts::ReadCounts;
 
-/// An answer is late after this many times the usual latency.
-pub(crate) const LATE_FACTOR: u32 = 4;
-/// The usual latency is the median of this many answers. A high percentile would follow the slow server.
-const SAMPLES_MAX: usize = 32;
-/// The median is computed after every this many answers.
-const SAMPLES_STEP: usize = 8;
 /// When a small read is late while there is no median. That leaves time to connect.
 const FIRST_READS_LATE_AFTER: Duration = Duration::from_millis(50);
-/// A server counts as slow for this many times the wait that it has caused, so a hiccup is soon forgotten.
-const SLOW_FACTOR: u32 = 100;
+
 /// A server that has recovered is used again after this time at the latest.
 const SLOW_FOR_MAX: Duration = Duration::from_secs(30);
-/// Maximum number of servers that count as slow.
-const SLOW_SERVERS_MAX: usize = 256;
+
 /// This many requests pay for one hedge.
 const REQUESTS_PER_HEDGE: u32 = 40;
 /// The budget at the start and at most. A stall hits all pieces that a stream has in flight.
@@ -60,29 +53,9 @@ impl ReadSize {
 }
 
 #[derive(Debug, Default)]
-struct Samples {
-    latest: VecDeque<Duration>,
-    median: Option<Duration>,
-}
-
-impl Samples {
-    fn add(&mut self, took: Duration) {
-        if self.latest.len() == SAMPLES_MAX {
-            self.latest.drain(..SAMPLES_STEP);
-        }
-        self.latest.push_back(took);
-        if self.latest.len().is_multiple_of(SAMPLES_STEP) {
-            let mut sorted: Vec<Duration> = self.latest.iter().copied().collect();
-            sorted.sort_unstable();
-            self.median = sorted.get(sorted.len() / 2).copied();
-        }
-    }
-}
-
-#[derive(Debug, Default)]
 struct Table {
-    samples: BTreeMap<ReadSize, Samples>,
-    slow_until: BTreeMap<ServerId, Moment>,
+    estimators: BTreeMap<ReadSize, LatencyEstimator>,
+    slow: AvoidedPeers<ServerId>,
     /// The budget for hedges, counted in the requests that have paid for it.
     credit: u32,
     counts: ReadCounts,
@@ -104,27 +77,21 @@ impl Latencies {
 
     /// Notes how long a server took for a successful answer.
     pub(crate) fn record(&self, size: ReadSize, took: Duration) {
-        self.table().lock().samples.entry(size).or_default().add(took);
+        self.table().lock().estimators.entry(size).or_default().record(took);
     }
     /// When an answer is late; `None` until enough answers are recorded.
     fn late_after(&self, size: ReadSize) -> Option<Duration> {
-        let median = self.table().lock().samples.get(&size)?.median?;
-        Some(median.saturating_mul(LATE_FACTOR).max(size.late_after_min()))
+        self.table().lock().estimators.get(&size)?.late_after(size.late_after_min())
     }
 
     /// Notes that a server has caused this wait while one of its peers was quick.
     pub(crate) fn mark_slow(&self, server: ServerId, waited: Duration, now: Moment) {
-        let mut table = self.table().lock();
-        table.slow_until.retain(|_, until| now < *until);
-        if table.slow_until.len() < SLOW_SERVERS_MAX || table.slow_until.contains_key(&server) {
-            let until = table.slow_until.entry(server).or_default();
-            *until = now.plus(waited.saturating_mul(SLOW_FACTOR).min(SLOW_FOR_MAX)).max(*until);
-        }
+        self.table().lock().slow.avoid_for_delay(server, waited, SLOW_FOR_MAX, now);
     }
     /// Moves slow servers to the end, the worst last. The others keep their order.
     pub(crate) fn move_slow_last(&self, servers: &mut [Server], now: Moment) {
         let table = self.table().lock();
-        servers.sort_by_key(|server| table.slow_until.get(&server.id).copied().filter(|until| now < *until));
+        servers.sort_by_key(|server| table.slow.until(server.id, now));
     }
 
     /// When to hedge a read. `None` for the first large reads: the client's own link may be what is slow.
@@ -175,7 +142,7 @@ mod tests {
         }
         assert_eq!(latencies.hedge_after(ReadSize::Small), Some(4 * MS));
         assert_eq!(latencies.hedge_after(ReadSize::Large), None);
-        (0..SAMPLES_MAX).for_each(|_| latencies.record(ReadSize::Small, 100 * MS));
+        (0..32).for_each(|_| latencies.record(ReadSize::Small, 100 * MS));
         assert_eq!(latencies.hedge_after(ReadSize::Small), Some(400 * MS), "all servers are slow");
     }
 

@@ -1,9 +1,9 @@
 //! Tells whether a server runs on this machine, without DNS and without sending anything.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
 
 use gfs_transport::work::Workers;
+use gfs_types::cache::BoundedCache;
 use parking_lot::Mutex;
 
 /// Maximum number of remembered addresses: more than a cluster has machines.
@@ -14,7 +14,7 @@ pub(crate) struct LocalHost {
     /// `None` in a simulation, which must not depend on the machine.
     name: Option<String>,
     /// Whether an address is local. Locked briefly, never across `.await`.
-    addresses: Mutex<BTreeMap<IpAddr, bool>>,
+    addresses: Mutex<BoundedCache<IpAddr, bool, ADDRESSES_MAX>>,
 }
 
 impl LocalHost {
@@ -33,11 +33,8 @@ impl LocalHost {
 
     fn has_address(&self, address: IpAddr) -> bool {
         let mut addresses = self.addresses.lock();
-        if addresses.len() >= ADDRESSES_MAX {
-            addresses.clear();
-        }
         // Only an address of this machine can be bound.
-        *addresses.entry(address).or_insert_with(|| UdpSocket::bind((address, 0)).is_ok())
+        *addresses.get_or_insert_with(address, || UdpSocket::bind((address, 0)).is_ok())
     }
 }
 

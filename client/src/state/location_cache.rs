@@ -2,15 +2,17 @@
 //!
 //! Entries may be outdated: chunkservers check versions, and an error drops the entry (trap T12).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_transport::link::Peer;
 use gfs_types::access::chunk_token::ChunkTokens;
+use gfs_types::cache::BoundedCache;
 use gfs_types::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
+use gfs_types::pacing::AvoidedPeers;
 use gfs_types::time::Moment;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 use crate::values::data_shards::DataShards;
@@ -35,8 +37,6 @@ const ENTRIES_MAX: usize = 16 * 1024;
 /// A master's answer names slow servers, to be tried last. At most this many are taken from one answer.
 const SLOW_MAX: usize = 64;
 /// Maximum number of servers that are marked to be tried last.
-const AVOIDED_MAX: usize = 1024;
-
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Location {
     pub(crate) handle: ChunkHandle,
@@ -87,7 +87,7 @@ pub(crate) struct ListedChunk {
     pub(crate) passes: ChunkTokens,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Renewable {
     Location,
     Lease,
@@ -102,35 +102,32 @@ pub(crate) struct Renewal {
     pub(crate) used: Moment,
 }
 
-type ChunkKey = (EntryId, ChunkIndex);
+/// A number from `Entries::file_numbers`, and the chunk's index in that file.
+type ChunkKey = (u64, ChunkIndex);
 
-/// Entries that expire; if there are too many, the oldest are dropped.
+/// Entries that expire, each with its end.
 #[derive(Debug)]
-struct ExpiringMap<K, V> {
-    entries: BTreeMap<K, (Moment, V)>,
-    /// Keys in order of insertion; may include removed entries.
-    order: VecDeque<K>,
-    limit: usize,
+struct ExpiringMap<K: Hash + Eq, V, const LIMIT: usize = ENTRIES_MAX> {
+    entries: BoundedCache<K, (Moment, V), LIMIT>,
 }
 
-impl<K: Ord + Copy, V: Clone> ExpiringMap<K, V> {
-    fn new(limit: usize) -> Self {
-        Self { entries: BTreeMap::new(), order: VecDeque::new(), limit }
+impl<K: Hash + Eq, V, const LIMIT: usize> Default for ExpiringMap<K, V, LIMIT> {
+    fn default() -> Self {
+        Self { entries: BoundedCache::default() }
     }
+}
+
+impl<K: Hash + Eq, V: Clone, const LIMIT: usize> ExpiringMap<K, V, LIMIT> {
     fn insert(&mut self, key: K, value: V, ends: Moment) {
-        if self.entries.insert(key, (ends, value)).is_none() {
-            self.order.push_back(key);
-        }
-        while self.entries.len() > self.limit || self.order.len() > 2 * self.limit {
-            let Some(oldest) = self.order.pop_front() else { break };
-            self.entries.remove(&oldest);
-        }
+        self.entries.insert(key, (ends, value));
     }
-    fn find(&self, key: K, now: Moment) -> Option<V> {
+
+    fn find(&mut self, key: K, now: Moment) -> Option<V> {
         self.entries.get(&key).filter(|(ends, _)| now < *ends).map(|(_, value)| value.clone())
     }
+
     fn ends_soon(&self, key: K, now: Moment) -> bool {
-        self.entries.get(&key).is_some_and(|(ends, _)| now < *ends && ends.since(now) < RENEW_BELOW)
+        self.entries.peek(&key).is_some_and(|(ends, _)| now < *ends && ends.since(now) < RENEW_BELOW)
     }
 }
 
@@ -141,13 +138,17 @@ pub(crate) struct Cache {
     renewals: mpsc::Sender<Renewal>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Entries {
+    /// The number under which a file's locations and leases are cached. A file that is dropped here gets a new number, so
+    /// its old entries are never found again.
+    file_numbers: BoundedCache<EntryId, u64, ENTRIES_MAX>,
+    last_number: u64,
     locations: ExpiringMap<ChunkKey, Arc<Location>>,
     leases: ExpiringMap<ChunkKey, Arc<Lease>>,
     listed: ExpiringMap<ChunkHandle, ListedChunk>,
-    avoided: ExpiringMap<ServerId, ()>,
-    recently_queued: ExpiringMap<(Renewable, ChunkKey), ()>,
+    avoided: AvoidedPeers<ServerId>,
+    recently_queued: ExpiringMap<(Renewable, ChunkKey), (), RENEWALS_MAX>,
 }
 
 impl Cache {
@@ -159,22 +160,21 @@ impl Cache {
     /// A cache, and the queue of its entries that should be renewed.
     pub(crate) fn with_renewals() -> (Self, mpsc::Receiver<Renewal>) {
         let (renewals, due) = mpsc::channel(RENEWALS_MAX);
-        let cache = Self {
-            inner: Mutex::new(Entries {
-                locations: ExpiringMap::new(ENTRIES_MAX),
-                leases: ExpiringMap::new(ENTRIES_MAX),
-                listed: ExpiringMap::new(ENTRIES_MAX),
-                avoided: ExpiringMap::new(AVOIDED_MAX),
-                recently_queued: ExpiringMap::new(RENEWALS_MAX),
-            }),
-            renewals,
-        };
-        (cache, due)
+        (Self { inner: Mutex::default(), renewals }, due)
+    }
+
+    /// Locks the entries, and returns the key of a chunk in them.
+    fn lock_chunk(&self, file: EntryId, index: ChunkIndex) -> (MutexGuard<'_, Entries>, ChunkKey) {
+        let mut inner = self.inner.lock();
+        inner.last_number += 1;
+        let unused = inner.last_number;
+        let number = *inner.file_numbers.get_or_insert_with(file, || unused);
+        (inner, (number, index))
     }
 
     /// Whether the entry is still cached, and has not been renewed.
     pub(crate) fn is_due(&self, renewal: Renewal, now: Moment) -> bool {
-        let (inner, key) = (self.inner.lock(), (renewal.file, renewal.index));
+        let (inner, key) = self.lock_chunk(renewal.file, renewal.index);
         match renewal.what {
             Renewable::Location => inner.locations.ends_soon(key, now),
             Renewable::Lease => inner.leases.ends_soon(key, now),
@@ -185,7 +185,8 @@ impl Cache {
         if !self.is_due(renewal, used) {
             return;
         }
-        let (mut inner, key) = (self.inner.lock(), (what, (file, index)));
+        let (mut inner, chunk) = self.lock_chunk(file, index);
+        let key = (what, chunk);
         if inner.recently_queued.find(key, used).is_none() && self.renewals.try_send(renewal).is_ok() {
             inner.recently_queued.insert(key, (), used.plus(RENEWAL_PAUSE));
         }
@@ -196,8 +197,8 @@ impl Cache {
     }
     /// Replaces a cached location of the same chunk. A late answer brings no entry back, and replaces no newer one.
     pub(crate) fn renew_location(&self, file: EntryId, index: ChunkIndex, location: Location, now: Moment) {
-        let mut inner = self.inner.lock();
-        if let Some((ends, held)) = inner.locations.entries.get_mut(&(file, index))
+        let (mut inner, key) = self.lock_chunk(file, index);
+        if let Some((ends, held)) = inner.locations.entries.get(&key)
             && held.handle == location.handle
             && held.version <= location.version
             && !location.replicas.is_empty()
@@ -208,8 +209,8 @@ impl Cache {
     /// Like [`Self::renew_location`], for a lease and the location that it contains.
     pub(crate) fn renew_lease(&self, file: EntryId, lease: Lease, now: Moment) {
         self.renew_location(file, lease.index, lease.location(), now);
-        let mut inner = self.inner.lock();
-        if let Some((ends, held)) = inner.leases.entries.get_mut(&(file, lease.index))
+        let (mut inner, key) = self.lock_chunk(file, lease.index);
+        if let Some((ends, held)) = inner.leases.entries.get(&key)
             && (held.handle, held.version) == (lease.handle, lease.version)
         {
             (*ends, *held) = (lease.ends, Arc::new(lease));
@@ -219,7 +220,8 @@ impl Cache {
     /// Also counts as a use of the location.
     pub(crate) fn location(&self, file: EntryId, index: ChunkIndex, now: Moment) -> Option<Arc<Location>> {
         self.queue_if_due(Renewal { what: Renewable::Location, file, index, used: now });
-        self.inner.lock().locations.find((file, index), now)
+        let (mut inner, key) = self.lock_chunk(file, index);
+        inner.locations.find(key, now)
     }
     pub(crate) fn cache_location_if_confirmed(
         &self,
@@ -230,30 +232,31 @@ impl Cache {
     ) {
         // A chunk without a confirmed grant will get one soon, so its location is not cached.
         if location.version != ChunkVersion::NONE && !location.replicas.is_empty() {
-            let ends = now.plus(LOCATION_LIFE);
-            self.inner.lock().locations.insert((file, index), Arc::new(location), ends);
+            let (mut inner, key) = self.lock_chunk(file, index);
+            inner.locations.insert(key, Arc::new(location), now.plus(LOCATION_LIFE));
         }
     }
     /// Drops a wrong location, unless the cache has a newer one in its place.
     pub(crate) fn drop_location(&self, file: EntryId, index: ChunkIndex, wrong: &Location) {
-        let mut inner = self.inner.lock();
-        if inner.locations.entries.get(&(file, index)).is_some_and(|(_, held)| **held == *wrong) {
-            inner.locations.entries.remove(&(file, index));
+        let (mut inner, key) = self.lock_chunk(file, index);
+        if inner.locations.entries.get(&key).is_some_and(|(_, held)| **held == *wrong) {
+            inner.locations.entries.remove(&key);
         }
     }
 
     pub(crate) fn lease(&self, file: EntryId, index: ChunkIndex, now: Moment) -> Option<Arc<Lease>> {
-        self.inner.lock().leases.find((file, index), now)
+        let (mut inner, key) = self.lock_chunk(file, index);
+        inner.leases.find(key, now)
     }
     /// Caches a lease until it ends. Also caches the location of the replicas, which the lease contains.
     pub(crate) fn put_lease_and_location(&self, file: EntryId, lease: &Arc<Lease>, now: Moment) {
         self.cache_location_if_confirmed(file, lease.index, lease.location(), now);
-        self.inner.lock().leases.insert((file, lease.index), lease.clone(), lease.ends);
+        let (mut inner, key) = self.lock_chunk(file, lease.index);
+        inner.leases.insert(key, lease.clone(), lease.ends);
     }
     /// Drops a wrong lease unless there is a newer one.
     pub(crate) fn drop_lease(&self, file: EntryId, wrong: &Lease) {
-        let mut inner = self.inner.lock();
-        let key = (file, wrong.index);
+        let (mut inner, key) = self.lock_chunk(file, wrong.index);
         // Compare the handles too: a copy on write puts a new chunk at this index, whose versions start again.
         let is_wrong = |held: &Lease| {
             let is_same = held.version == wrong.version && held.passes == wrong.passes;
@@ -273,37 +276,28 @@ impl Cache {
 
     /// Forgets everything about a file; called when it is opened (GFS §2.7.1).
     pub(crate) fn purge(&self, file: EntryId) {
-        let all = (file, ChunkIndex::from_raw(0))..=(file, ChunkIndex::from_raw(u32::MAX));
-        let mut inner = self.inner.lock();
-        let keys: Vec<ChunkKey> = inner.locations.entries.range(all.clone()).map(|(key, _)| *key).collect();
-        for key in keys {
-            inner.locations.entries.remove(&key);
-        }
-        let keys: Vec<ChunkKey> = inner.leases.entries.range(all).map(|(key, _)| *key).collect();
-        for key in keys {
-            inner.leases.entries.remove(&key);
-        }
+        self.inner.lock().file_numbers.remove(&file);
     }
 
     /// Marks a server that did not answer, so that it is tried last for a while.
     pub(crate) fn avoid(&self, server: ServerId, now: Moment) {
-        self.inner.lock().avoided.insert(server, (), now.plus(AVOIDED_FOR));
+        self.inner.lock().avoided.avoid(server, AVOIDED_FOR, now);
     }
     /// Marks servers that are far slower than their peers: they are tried last for [`LOCATION_LIFE`].
     pub(crate) fn avoid_slow(&self, servers: &[u64], now: Moment) {
         let mut inner = self.inner.lock();
         for server in servers.iter().take(SLOW_MAX) {
-            inner.avoided.insert(ServerId::from_raw(*server), (), now.plus(LOCATION_LIFE));
+            inner.avoided.avoid(ServerId::from_raw(*server), LOCATION_LIFE, now);
         }
     }
     /// Whether a server is slow or did not answer recently.
     pub(crate) fn is_avoided(&self, server: ServerId, now: Moment) -> bool {
-        self.inner.lock().avoided.find(server, now).is_some()
+        self.inner.lock().avoided.contains(server, now)
     }
     /// Moves servers that are slow or did not answer recently to the end.
     pub(crate) fn move_avoided_last(&self, servers: &mut [Server], now: Moment) {
         let inner = self.inner.lock();
-        servers.sort_by_key(|server| inner.avoided.find(server.id, now).is_some());
+        servers.sort_by_key(|server| inner.avoided.contains(server.id, now));
     }
 }
 
@@ -405,10 +399,10 @@ mod tests {
 
     #[test]
     fn oldest_entries_are_dropped_first() {
-        let mut aging = ExpiringMap::new(2);
+        let mut aging = ExpiringMap::<_, _, 2>::default();
         for key in 0..1000 {
             aging.insert(key % 5, key, at(1));
-            assert!(aging.entries.len() <= 2 && aging.order.len() <= 4);
+            assert!(aging.entries.len() <= 2);
         }
         assert_eq!(aging.find(4, at(0)), Some(999));
         assert_eq!(aging.find(4, at(1)), None);

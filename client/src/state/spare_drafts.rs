@@ -1,9 +1,9 @@
 //! A stock of drafts (a handle and servers each) that a master has chosen in advance. A client that stores many small
 //! files in a directory requests several at once.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gfs_types::cache::BoundedCache;
 use gfs_types::id::EntryId;
 use gfs_types::id::ServerId;
 use gfs_types::limits::DRAFTS_MAX;
@@ -21,7 +21,7 @@ const LIFE: Duration = Duration::from_secs(1);
 const PLACES_MAX: usize = 64;
 
 /// What decides a draft's number of servers. Files can share spare drafts only if this value is equal.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Placement {
     /// The number of replicas that the file wants.
     Replicas(u32),
@@ -32,9 +32,9 @@ pub(crate) enum Placement {
 /// The unused drafts for new files.
 #[derive(Debug, Default)]
 pub(crate) struct SpareDrafts {
-    kept: Mutex<BTreeMap<Placement, KeptDrafts>>,
+    kept: Mutex<BoundedCache<Placement, KeptDrafts, PLACES_MAX>>,
     /// The replication that new files in some directories inherit, and when a master was asked. With it, these directories share drafts.
-    replications: Mutex<BTreeMap<EntryId, (u32, Moment)>>,
+    replications: Mutex<BoundedCache<EntryId, (u32, Moment), PLACES_MAX>>,
     /// Held while asking a master, so that concurrent calls share its answer.
     pub(crate) asking: KeyedLocks<Placement>,
     pub(crate) late: LateWriters,
@@ -55,7 +55,7 @@ impl SpareDrafts {
     /// number grows while files follow each other quickly.
     pub(crate) fn take(&self, place: &Placement, now: Moment) -> Result<pb::Draft, u32> {
         let mut all = self.kept.lock();
-        let kept = all.get_mut(place).filter(|kept| now.since(kept.named) < LIFE).ok_or(1_u32)?;
+        let kept = all.get(place).filter(|kept| now.since(kept.named) < LIFE).ok_or(1_u32)?;
         kept.drafts.pop().ok_or((4 * kept.asked).min(DRAFTS_MAX))
     }
 
@@ -65,18 +65,12 @@ impl SpareDrafts {
         drafts.reverse();
         let mut all = self.kept.lock();
         all.retain(|_, kept| now.since(kept.named) < LIFE);
-        if all.len() >= PLACES_MAX {
-            all.clear();
-        }
         all.insert(place, KeptDrafts { drafts, named: now, asked });
     }
 
     pub(crate) fn note_replication(&self, directory: EntryId, replication: u32, asked: Moment) {
         let mut all = self.replications.lock();
         all.retain(|_, (_, known)| asked.since(*known) < LIFE);
-        if all.len() >= PLACES_MAX {
-            all.pop_first();
-        }
         all.insert(directory, (replication, asked));
     }
 

@@ -1,10 +1,10 @@
 //! Access control: finds the access key of each request, and checks its rights.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use gfs_client::fs::{Error, Gfs, Identity};
+use gfs_proto::cache::BoundedCache;
 use hyper::{HeaderMap, Method, Uri};
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
@@ -83,7 +83,7 @@ pub(crate) struct KeyCache {
     /// Whether the gateway has a token. If so, errors reveal nothing about the cluster to unauthenticated clients.
     has_token: bool,
     /// Looked-up keys by id. Locked briefly, never across `.await`.
-    cache: Arc<Mutex<BTreeMap<String, CachedKey>>>,
+    cache: Arc<Mutex<BoundedCache<String, CachedKey, KNOWN_MAX>>>,
 }
 
 impl KeyCache {
@@ -114,11 +114,7 @@ impl KeyCache {
             Some(key) => Lookup::Valid(Arc::new(key)),
             None => Lookup::Unknown,
         };
-        let mut cache = self.cache.lock();
-        if cache.len() >= KNOWN_MAX {
-            cache.clear();
-        }
-        cache.insert(id.to_owned(), (asked, key.clone()));
+        self.cache.lock().insert(id.to_owned(), (asked, key.clone()));
         key.into_key()
     }
 

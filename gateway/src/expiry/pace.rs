@@ -3,8 +3,9 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use gfs_proto::pacing::RateLimiter;
+use gfs_proto::time::{Clock, Moment, SystemClock};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::lifecycle::Calendar;
 
@@ -28,8 +29,9 @@ pub(crate) struct Pace {
     rate: NonZeroU32,
     /// Whether `rate` is only where a run begins.
     follows_backlog: bool,
-    /// When the removals that were allowed so far have used up their time, and their number since the last pause.
-    busy: Mutex<(Instant, u32)>,
+    clock: SystemClock,
+    /// With the number of removals since the last pause.
+    limiter: Mutex<(RateLimiter, u32)>,
 }
 
 impl Pace {
@@ -39,7 +41,7 @@ impl Pace {
             tracing::warn!(seconds, "days of lifecycles are short, because {DAY_VARIABLE} is set");
         }
         let calendar = short_day.map_or(Calendar::UTC, Calendar::with_day_of);
-        Self { calendar, rate, follows_backlog, busy: Mutex::new((Instant::now(), 0)) }
+        Self { calendar, rate, follows_backlog, clock: SystemClock::new(), limiter: Mutex::default() }
     }
 
     /// Pause between two searches for runs that are due. It is also how often a run stores its progress.
@@ -58,8 +60,9 @@ impl Pace {
 
     /// How many entries a run removes at a time: at most those of a second.
     pub(super) fn page(&self) -> usize {
-        let (busy_until, removed) = *self.busy.lock();
-        let backlog_rate = if self.has_backlog(busy_until) { removed / BACKLOG_PART } else { 0 };
+        let (limiter, removed) = *self.limiter.lock();
+        let backlog_rate =
+            if self.has_backlog(limiter, self.clock.moment()) { removed / BACKLOG_PART } else { 0 };
         let usual = self.rate.get().min(PAGE_MAX);
         backlog_rate.clamp(usual, BACKLOG_PAGE_MAX) as usize
     }
@@ -68,8 +71,8 @@ impl Pace {
         (self.page() / 2).clamp(CALLS_MIN, CALLS_MAX)
     }
 
-    fn has_backlog(&self, busy_until: Instant) -> bool {
-        self.follows_backlog && busy_until.elapsed() <= BACKLOG_PAUSE
+    fn has_backlog(&self, limiter: RateLimiter, now: Moment) -> bool {
+        self.follows_backlog && limiter.idle_time(now) <= BACKLOG_PAUSE
     }
 
     /// Waits until so many removals are allowed.
@@ -77,18 +80,16 @@ impl Pace {
         if removals == 0 {
             return;
         }
-        let start = {
-            let (busy_until, removed) = &mut *self.busy.lock();
-            if !self.has_backlog(*busy_until) {
+        let wait = {
+            let ((limiter, removed), now) = (&mut *self.limiter.lock(), self.clock.moment());
+            if !self.has_backlog(*limiter, now) {
                 *removed = 0;
             }
             let rate = self.rate.get().max(*removed / BACKLOG_PART);
-            let start = Instant::now().max(*busy_until);
-            *busy_until = start + Duration::from_secs(removals as u64) / rate;
             *removed = removed.saturating_add(removals.try_into().unwrap_or(u32::MAX));
-            start
+            limiter.reserve(removals as u64, rate.into(), now)
         };
-        tokio::time::sleep_until(start).await;
+        tokio::time::sleep(wait).await;
     }
 }
 

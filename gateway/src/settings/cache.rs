@@ -1,10 +1,10 @@
 //! Keeps the settings of buckets for some seconds, so that requests don't ask the masters for them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_client::fs::{Attributes, EntryId, Gfs};
+use gfs_proto::cache::BoundedCache;
 use parking_lot::Mutex;
 use s3s::{S3Result, s3_error};
 use tokio::sync::watch;
@@ -72,7 +72,7 @@ fn text_for_clients(error: SettingsError) -> String {
 struct Known {
     /// Whether any bucket of the cluster has settings. If none has, no bucket is looked up.
     has_any: Option<Lookup<bool>>,
-    buckets: BTreeMap<String, Lookup<Option<Arc<Bucket>>>>,
+    buckets: BoundedCache<String, Lookup<Option<Arc<Bucket>>>, KNOWN_MAX>,
     /// The directory of the buckets, and when it was seen to pass no versions on to them.
     without_versions: Option<(EntryId, Instant)>,
 }
@@ -128,9 +128,6 @@ impl SettingsCache {
         let mut known = self.0.known.lock();
         if let Some(lookup) = known.buckets.get(name).filter(|lookup| lookup.is_current()) {
             return lookup.clone();
-        }
-        if known.buckets.len() >= KNOWN_MAX {
-            known.buckets.clear();
         }
         let lookup = Lookup::start(look_up(self.0.fs.clone(), self.0.root.bucket_path(name)));
         known.buckets.insert(name.to_owned(), lookup.clone());

@@ -3,12 +3,13 @@
 //! This costs nothing until some bucket has had a `Deny`. From then on, the gateway asks in which bucket a directory is,
 //! once in five seconds for each directory that requests use.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use gfs_client::fs::{Attributes, EntryId, Gfs, Result};
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::path::PATH_DEPTH_MAX;
 use parking_lot::Mutex;
 use s3s::{S3Result, s3_error};
@@ -30,9 +31,9 @@ struct Known {
     root: EntryId,
     with_settings: BTreeSet<EntryId>,
     /// For a directory, the bucket with a `Deny` that it is in, if any. Locked briefly, as is `paths`.
-    guards: Mutex<BTreeMap<EntryId, Option<EntryId>>>,
+    guards: Mutex<BoundedCache<EntryId, Option<EntryId>, KNOWN_MAX>>,
     /// For a path, the deepest directory of it that exists.
-    paths: Mutex<BTreeMap<String, EntryId>>,
+    paths: Mutex<BoundedCache<String, EntryId, KNOWN_MAX>>,
 }
 
 #[derive(Default)]
@@ -55,14 +56,6 @@ impl GuardedBuckets {
     }
 }
 
-fn remember<K: Ord, V>(map: &Mutex<BTreeMap<K, V>>, key: K, value: V) {
-    let mut map = map.lock();
-    if map.len() >= KNOWN_MAX {
-        map.clear();
-    }
-    map.insert(key, value);
-}
-
 impl Known {
     async fn guard_of(&self, fs: &Gfs, directory: EntryId) -> Result<Option<EntryId>> {
         let (mut passed, mut next, mut guard) = (Vec::new(), Some(directory), None);
@@ -82,7 +75,7 @@ impl Known {
                 found => found?.parent,
             };
         }
-        passed.into_iter().for_each(|id| remember(&self.guards, id, guard));
+        self.guards.lock().extend(passed.into_iter().map(|id| (id, guard)));
         Ok(guard)
     }
 
@@ -101,7 +94,7 @@ impl Known {
                 },
             };
             if known.is_none() {
-                remember(&self.paths, path.clone(), id);
+                self.paths.lock().insert(path.clone(), id);
             }
             return Ok(Some(id));
         }

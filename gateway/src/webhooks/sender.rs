@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures::TryStreamExt;
 use gfs_client::fs::{Attributes, EntryId, Error, Gfs, WebhookQueues};
+use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::pb;
 use tokio::time::Instant;
 
@@ -249,7 +250,7 @@ impl Sender {
     }
 
     async fn send_until_taken(&mut self, message: &Message) -> Result<(), Stop> {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = ExponentialBackoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             // Guard two_senders: after a slow answer of the masters, another gateway may have the duty.
             while self.noted_at.elapsed() >= RENEWAL {
@@ -265,7 +266,7 @@ impl Sender {
                 );
             }
             self.note(Some(&error)).await?;
-            let until = Instant::now() + pause;
+            let until = Instant::now() + backoff.next_pause();
             while Instant::now() < until {
                 tokio::time::sleep_until(until.min(self.noted_at + RENEWAL)).await;
                 self.note_if_due().await?;
@@ -282,7 +283,7 @@ impl Sender {
                     return self.note(Some("")).await;
                 }
             }
-            pause = (2 * pause).min(PAUSE_MAX);
+
             self.look_up_route().await;
         }
         if self.queue.error.is_empty() {

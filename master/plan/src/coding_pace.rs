@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::pacing::{ExponentialBackoff, time_for};
 use gfs_proto::time::Moment;
 
-use crate::copy_limits::{CopyTraffic, Direction, Ended, Priority, Share, Transfer, time_for};
+use crate::copy_limits::{CopyTraffic, Direction, Ended, Priority, Share, Transfer};
+use crate::failed_chunks::FailedChunks;
 
 /// Conversions get the repair rate divided by this, unless space is short.
 pub const RATE_DIVISOR: u64 = 10;
@@ -52,14 +54,13 @@ pub struct CodingPace {
     running: BTreeMap<ChunkHandle, (Load, Moment)>,
     /// The number of conversions of each server.
     servers: BTreeMap<ServerId, usize>,
-    backoffs: BTreeMap<ChunkHandle, Backoff>,
+    backoffs: FailedChunks<REMEMBERED_MAX>,
 }
 
-#[derive(Debug, Default)]
-struct Backoff {
-    failures: u32,
-    paused_until: Moment,
-    error: String,
+impl Default for FailedChunks<REMEMBERED_MAX> {
+    fn default() -> Self {
+        Self::new(ExponentialBackoff::new(Duration::from_secs(1), PAUSE_MAX))
+    }
 }
 
 impl CodingPace {
@@ -102,25 +103,16 @@ impl CodingPace {
 
     /// A failure makes the chunk back off before its next attempt. A success resets that.
     pub fn record_outcome(&mut self, handle: ChunkHandle, outcome: Result<(), String>, now: Moment) {
-        if let Err(error) = outcome {
-            if self.backoffs.len() >= REMEMBERED_MAX {
-                self.backoffs.clear();
-            }
-            let backoff = self.backoffs.entry(handle).or_default();
-            let pause = Duration::from_secs(2_u64.saturating_pow(backoff.failures)).min(PAUSE_MAX);
-            (backoff.failures, backoff.paused_until, backoff.error) =
-                (backoff.failures.saturating_add(1), now.plus(pause), error);
-        } else {
-            self.backoffs.remove(&handle);
+        match outcome {
+            Ok(()) => drop(self.backoffs.failures.remove(&handle)),
+            Err(error) => self.backoffs.record_error(handle, error, now),
         }
     }
 
     /// The error of the last conversion, during the pause after it.
     pub fn recent_failure(&self, handle: ChunkHandle, now: Moment) -> Option<&str> {
-        self.backoffs
-            .get(&handle)
-            .filter(|backoff| now < backoff.paused_until)
-            .map(|backoff| backoff.error.as_str())
+        let is_paused = self.backoffs.failures_unless_paused(handle, now).is_none();
+        is_paused.then(|| self.backoffs.last_error(handle).unwrap_or_default())
     }
 }
 

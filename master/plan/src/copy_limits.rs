@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::ServerId;
+use gfs_proto::pacing::RateLimiter;
 use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 
@@ -110,8 +111,7 @@ pub struct CopyTraffic {
 struct Lane {
     /// Until when the last copy keeps less urgent ones away.
     reserved_until: Moment,
-    /// When the bytes of all copies begun so far will have been transferred, at the allowed rate.
-    busy_until: Moment,
+    bandwidth: RateLimiter,
     slots: usize,
     bytes: u64,
 }
@@ -145,7 +145,7 @@ impl CopyTraffic {
                 true => lane.slots < SLOTS_PER_SERVER_MAX && lane.bytes < *window,
                 false => lane.slots == 0 && lane.reserved_until <= now,
             };
-            has_room && lane.busy_until.since(now) < AHEAD
+            has_room && lane.bandwidth.backlog(now) < AHEAD
         })
     }
 
@@ -173,7 +173,7 @@ impl CopyTraffic {
             let lane = self.lanes.entry((server, direction, priority)).or_default();
             lane.slots += slots;
             lane.bytes = lane.bytes.saturating_add(bytes);
-            lane.busy_until = lane.busy_until.max(now).plus(time_for(bytes, bytes_per_second));
+            lane.bandwidth.reserve(bytes, bytes_per_second, now);
         }
     }
 
@@ -190,7 +190,7 @@ impl CopyTraffic {
                 *window = (*window / 2).max(WINDOW_MIN);
                 if priority >= Priority::Coding {
                     let rest = now.since(due).saturating_mul(REST_FACTOR).min(REST_MAX);
-                    lane.busy_until = lane.busy_until.max(now.plus(rest));
+                    lane.bandwidth.pause_until(now.plus(rest));
                 }
             } else if lane.bytes >= *window {
                 // Only a full window shows that the server can take more.
@@ -226,11 +226,6 @@ impl Ended {
     pub fn of_copy(began: Moment, now: Moment, has_failed: bool) -> Self {
         Self { due: began.plus(QUICK), now, has_failed }
     }
-}
-
-pub(crate) fn time_for(bytes: u64, bytes_per_second: u64) -> Duration {
-    let micros = u128::from(bytes) * 1_000_000 / u128::from(bytes_per_second.max(1));
-    Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

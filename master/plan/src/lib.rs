@@ -7,6 +7,7 @@ pub mod coding_pace;
 pub mod copy_limits;
 pub mod disks;
 pub mod drain_space;
+pub mod failed_chunks;
 pub mod garbage;
 pub mod grant_members;
 pub mod health;

@@ -1,11 +1,10 @@
 //! Decides which chunks get new replicas first (GFS §4.3), and which must wait.
 
+use crate::failed_chunks::FailedChunks;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gfs_proto::id::ChunkHandle;
-use gfs_proto::time::Moment;
+use gfs_proto::pacing::ExponentialBackoff;
 
 /// How long a chunk stays in too few racks before one of its replicas is moved. With a shorter time, every
 /// restart of a server would cause many copies (trap T46).
@@ -60,55 +59,11 @@ impl RepairRank {
     }
 }
 
-/// Chunks whose repair failed, each with a pause before the next attempt. Without the pause, chunks that can't be
-/// repaired would use up the limit of concurrent copies, and others would never be repaired.
-#[derive(Debug, Default)]
-pub struct RepairBackoffs(BTreeMap<ChunkHandle, Backoff>);
+pub type RepairBackoffs = FailedChunks<BACKOFFS_MAX>;
 
-#[derive(Debug)]
-struct Backoff {
-    failures: u32,
-    not_before: Moment,
-    /// The error of the last attempt; empty if none was made.
-    error: String,
-}
-
-impl RepairBackoffs {
-    pub fn record_failure(&mut self, handle: ChunkHandle, now: Moment) {
-        let earlier = self.0.get(&handle).map_or(0, |backoff| backoff.failures);
-        if self.0.len() >= BACKOFFS_MAX {
-            // Forgetting a failure only means that the repair is tried again sooner.
-            self.0.clear();
-        }
-        let rest = REST_MIN.saturating_mul(1_u32.checked_shl(earlier).unwrap_or(u32::MAX)).min(REST_MAX);
-        let backoff =
-            Backoff { failures: earlier.saturating_add(1), not_before: now.plus(rest), error: String::new() };
-        self.0.insert(handle, backoff);
-    }
-
-    /// Notes why the failure that was just recorded has happened.
-    pub fn note_error(&mut self, handle: ChunkHandle, error: String) {
-        if let Some(backoff) = self.0.get_mut(&handle) {
-            backoff.error = error;
-        }
-    }
-
-    /// The error of the last attempt to repair a chunk, if that has failed.
-    pub fn last_error(&self, handle: ChunkHandle) -> Option<&str> {
-        self.0.get(&handle).map(|backoff| backoff.error.as_str()).filter(|error| !error.is_empty())
-    }
-
-    /// Keeps only the chunks that are still weak.
-    pub fn retain(&mut self, is_weak: impl Fn(ChunkHandle) -> bool) {
-        self.0.retain(|handle, _| is_weak(*handle));
-    }
-
-    /// How often the repair of a chunk has failed in a row; `None` during the pause after a failure.
-    pub fn failures_unless_paused(&self, handle: ChunkHandle, now: Moment) -> Option<u32> {
-        match self.0.get(&handle) {
-            Some(backoff) => (backoff.not_before <= now).then_some(backoff.failures),
-            None => Some(0),
-        }
+impl Default for RepairBackoffs {
+    fn default() -> Self {
+        Self::new(ExponentialBackoff::new(REST_MIN, REST_MAX))
     }
 }
 
@@ -166,6 +121,6 @@ mod tests {
         let mut backoffs = RepairBackoffs::default();
         (0..3 * BACKOFFS_MAX as u64)
             .for_each(|handle| backoffs.record_failure(ChunkHandle::from_raw(handle), Moment::default()));
-        assert!((1..=BACKOFFS_MAX).contains(&backoffs.0.len()));
+        assert!((1..=BACKOFFS_MAX).contains(&backoffs.failures.len()));
     }
 }

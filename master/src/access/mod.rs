@@ -7,7 +7,7 @@ mod invitation_files;
 mod known_cas;
 mod start;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use gfs_proto::access::certificate::{self, PrivateKey};
 use gfs_proto::access::expiry::has_expired;
 use gfs_proto::access::{Caller, Credential, Fingerprint, Gate, Mode, Role, User, UserKind};
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::{LogIndex, ServerId, Uuid};
 use gfs_proto::net::Net;
 use gfs_proto::time::Moment;
@@ -61,7 +62,7 @@ struct Cache {
     applied: Option<LogIndex>,
     settings: Option<Arc<AccessSettings>>,
     /// Users by token hash and, if the token's holder acts for another user, by that user's name.
-    users: HashMap<(Fingerprint, Option<Arc<str>>), Arc<User>>,
+    users: BoundedCache<(Fingerprint, Option<Arc<str>>), Arc<User>, USERS_MAX>,
 }
 
 pub(crate) fn policy_of(view: &dyn View, settings: &AccessSettings) -> Result<pb::AccessPolicy> {
@@ -263,10 +264,7 @@ impl Access {
             }
             None => holder,
         };
-        if cache.users.len() >= USERS_MAX {
-            cache.users.clear();
-        }
-        Ok(Some(Caller::User(cache.users.entry(key).or_insert(Arc::new(user)).clone())))
+        Ok(Some(Caller::User(cache.users.get_or_insert_with(key, || Arc::new(user)).clone())))
     }
 
     pub(crate) fn report(&self) -> Result<pb::AccessReport> {

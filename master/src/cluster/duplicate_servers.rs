@@ -1,9 +1,9 @@
 //! Decides which process may run as which chunkserver. A copy of a data directory contains the same server id
 //! as the original. If two live processes use one id, the registered one stays and the other is refused.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 
@@ -35,30 +35,24 @@ pub(super) struct ServerProcesses {
     /// The registered process.
     boot: BootId,
     /// Other processes that want to register, and since when.
-    waiting: BTreeMap<BootId, Moment>,
+    waiting: BoundedCache<BootId, Moment, OTHERS_MAX>,
     /// The previous process at the same address, which the registered one has replaced.
     replaced: Option<BootId>,
-    refused: BTreeSet<BootId>,
+    refused: BoundedCache<BootId, (), OTHERS_MAX>,
 }
 
 impl ServerProcesses {
     fn new(boot: BootId) -> Self {
-        Self { boot, waiting: BTreeMap::new(), replaced: None, refused: BTreeSet::new() }
+        Self { boot, waiting: BoundedCache::default(), replaced: None, refused: BoundedCache::default() }
     }
 
     /// Notes that a process waits, and returns since when.
     fn note_waiting(&mut self, boot: BootId, now: Moment) -> Moment {
-        if self.waiting.len() >= OTHERS_MAX && !self.waiting.contains_key(&boot) {
-            self.waiting.clear();
-        }
-        *self.waiting.entry(boot).or_insert(now)
+        *self.waiting.get_or_insert_with(boot, || now)
     }
 
     fn refuse(&mut self, boot: BootId) {
-        if self.refused.len() >= OTHERS_MAX {
-            self.refused.clear();
-        }
-        self.refused.insert(boot);
+        self.refused.insert(boot, ());
     }
 }
 
@@ -80,7 +74,7 @@ impl Cluster {
         if processes.boot == boot {
             return Admission::Admitted;
         }
-        if processes.refused.contains(&boot) {
+        if processes.refused.peek(&boot).is_some() {
             return Admission::Refused(server.address.clone());
         }
         if processes.replaced == Some(boot) {

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::ServerId;
+use gfs_proto::pacing::slow_limit;
 
 /// A bad period has at least this many freezes. A single pause says nothing about the future.
 const COUNT_MIN: u32 = 3;
-/// In a bad period, they add up to this time, and to this many times that of the median server.
+/// In a bad period, they add up to this time, and make the server slow compared with the median one.
 const TOTAL_MIN: Duration = Duration::from_secs(2);
-const MEDIAN_TIMES: u32 = 5;
+
 /// A server counts as freezing after this many bad periods in a row. It needs half of the limits to stay so.
 const BAD_PERIODS: u32 = 3;
 
@@ -41,7 +42,7 @@ impl FreezeTracker {
         let mut totals: Vec<Duration> = reports.values().map(|freezes| freezes.total).collect();
         totals.sort_unstable();
         let median = totals.get(totals.len() / 2).copied().unwrap_or_default();
-        let limit = median.saturating_mul(MEDIAN_TIMES).max(TOTAL_MIN);
+        let limit = slow_limit(median, TOTAL_MIN);
         for (server, freezes) in &reports {
             let periods = before.get(server).copied().unwrap_or(0);
             let part: u32 = if periods == BAD_PERIODS { 2 } else { 1 };

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::pacing::{ExponentialBackoff, slow_limit};
 use gfs_proto::time::{MEMBER_TIMINGS_PERIOD, Moment};
 
 use super::Cluster;
@@ -16,10 +17,9 @@ const PERIOD: Duration = MEMBER_TIMINGS_PERIOD;
 const MUTATIONS_MIN: u64 = 10;
 /// Fewer mutations are enough if they took this long in total: a very slow server completes only a few in a period.
 const BUSY_MIN: Duration = Duration::from_secs(5);
-/// A server counts as slow after this many bad periods in a row. `SLOW_TIMES` and `SLOW_MIN` define a bad period.
+/// A server counts as slow after this many bad periods in a row: periods in which it was slow compared with the slowest other member.
 const SLOW_PERIODS: u32 = 3;
-/// In a bad period, mutations take at least this many times as long on a server as on the slowest other member.
-const SLOW_TIMES: u32 = 5;
+
 /// In a bad period, a mutation takes at least this long on average: shorter delays disturb nobody.
 const SLOW_MIN: Duration = Duration::from_millis(50);
 /// A slow server counts as normal again when its mutations take less than this many times the slowest other
@@ -31,8 +31,8 @@ const REMEMBERED: Duration = Duration::from_secs(600);
 const STALLED_MIN: Duration = Duration::from_secs(2);
 /// A slow server gets new chunks on trial after this long without mutations. Only work shows whether it has recovered.
 const TRIAL_AFTER: Duration = Duration::from_secs(60);
-/// Each failed trial doubles that time, at most this often. So a trial comes before [`REMEMBERED`] has passed.
-const DOUBLINGS_MAX: u32 = 3;
+/// Each failed trial doubles that time. The last trial still comes before [`REMEMBERED`] has passed.
+const TRIALS: ExponentialBackoff = ExponentialBackoff::new(TRIAL_AFTER, TRIAL_AFTER.saturating_mul(8));
 /// Maximum number of written chunks that wait for the next step of repair. Heartbeats name the others again.
 const WRITTEN_MAX: usize = 256;
 
@@ -91,20 +91,20 @@ struct PaceVerdict {
 
 impl PaceVerdict {
     fn is_avoided(&self, now: Moment) -> bool {
-        self.slow.is_some() && now.since(self.last_heard) < TRIAL_AFTER * 2_u32.pow(self.failed_trials)
+        self.slow.is_some() && now.since(self.last_heard) < TRIALS.pause_after(self.failed_trials)
     }
 
     /// Judges the pace of one period. Returns whether the verdict has changed.
     fn judge_period(&mut self, pace: Pace, now: Moment) -> bool {
         let was_slow = self.slow.is_some();
         if was_slow && !self.is_avoided(now) {
-            self.failed_trials = (self.failed_trials + 1).min(DOUBLINGS_MAX);
+            self.failed_trials = self.failed_trials.saturating_add(1);
         }
         self.last_heard = now;
         let (own, others) = pace.average_times();
         // The period in which writes leave a server has only a few stalls, but that is no recovery.
         let still_stalls = pace.stalled > pace.own / 10 && own > others;
-        if (own >= SLOW_MIN && own >= others * SLOW_TIMES) || pace.has_many_stalls() {
+        if own >= slow_limit(others, SLOW_MIN) || pace.has_many_stalls() {
             self.periods += 1;
         } else if !was_slow || (!still_stalls && (own < SLOW_MIN || own < others * FINE_TIMES)) {
             (self.periods, self.slow, self.failed_trials) = (0, None, 0);

@@ -1,9 +1,8 @@
 //! Remembers the paths of entries, for messages.
 
 use gfs_client::EntryId;
+use gfs_proto::cache::BoundedCache;
 use parking_lot::Mutex;
-
-use crate::caches::recent_map::RecentMap;
 
 /// Number of entries to remember.
 const PLACES_MAX: usize = 20_000;
@@ -12,11 +11,11 @@ const DEPTH_MAX: usize = gfs_proto::path::PATH_DEPTH_MAX;
 
 /// The directories and names of the entries that programs have looked up or made.
 #[derive(Debug)]
-pub(crate) struct EntryNames(Mutex<RecentMap<EntryId, (EntryId, String)>>);
+pub(crate) struct EntryNames(Mutex<BoundedCache<EntryId, (EntryId, String), PLACES_MAX>>);
 
 impl Default for EntryNames {
     fn default() -> Self {
-        Self(Mutex::new(RecentMap::new(PLACES_MAX)))
+        Self(Mutex::default())
     }
 }
 
@@ -26,7 +25,7 @@ impl EntryNames {
     }
     /// The directory that contains an entry, and the entry's name.
     pub(crate) fn find(&self, id: EntryId) -> Option<(EntryId, String)> {
-        self.0.lock().find(&id).cloned()
+        self.0.lock().peek(&id).cloned()
     }
     /// The path of an entry below the mounted directory `root`. Starts with an id if the upper part is unknown.
     pub(crate) fn path(&self, id: EntryId, root: EntryId) -> String {

@@ -14,10 +14,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use fuser::{FileAttr, INodeNo, Notifier};
+use gfs_proto::cache::BoundedCache;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::caches::recent_map::RecentMap;
 
 /// Number of inodes whose last reported attributes are remembered: more than can be reported within their TTL.
 const ANSWERS_MAX: usize = 100_000;
@@ -30,7 +29,7 @@ pub(crate) struct KernelCacheInvalidator {
     /// Missing until the file system is mounted.
     notifier: OnceLock<Notifier>,
     /// Locked briefly, never across `.await`.
-    answers: Mutex<RecentMap<INodeNo, SentAttributes>>,
+    answers: Mutex<BoundedCache<INodeNo, SentAttributes, ANSWERS_MAX>>,
 }
 
 /// The attributes of one entry that were sent to the kernel since its cache was last invalidated.
@@ -55,7 +54,7 @@ impl SentAttributes {
 
 impl Default for KernelCacheInvalidator {
     fn default() -> Self {
-        Self { notifier: OnceLock::new(), answers: Mutex::new(RecentMap::new(ANSWERS_MAX)) }
+        Self { notifier: OnceLock::new(), answers: Mutex::default() }
     }
 }
 
@@ -71,7 +70,7 @@ impl KernelCacheInvalidator {
         let checksum = checksum(attributes);
         let until = Instant::now() + valid_for + DELAY_MAX;
         let mut answers = self.answers.lock();
-        let before = answers.find(&attributes.ino).copied();
+        let before = answers.peek(&attributes.ino).copied();
         let same = before.filter(|before| before.checksum == checksum);
         let last_until = same.map_or(until, |same| same.last_until.max(until));
         let earlier_until = before.and_then(|before| before.different_until(checksum));
@@ -82,7 +81,7 @@ impl KernelCacheInvalidator {
     }
     /// The length of a file in the last answer to the kernel.
     pub(crate) fn last_answered_length(&self, inode: INodeNo) -> Option<u64> {
-        self.answers.lock().find(&inode).map(|answers| answers.length)
+        self.answers.lock().peek(&inode).map(|answers| answers.length)
     }
     /// Invalidates the kernel's cached attributes if they may differ from these. Doesn't block, so it can be called
     /// just before an answer. Returns whether a notice was sent.
@@ -90,7 +89,7 @@ impl KernelCacheInvalidator {
         // Hold the lock while invalidating, so that a concurrent `open` can't return before that is done.
         let mut answers = self.answers.lock();
         let until =
-            answers.find(&attributes.ino).and_then(|known| known.different_until(checksum(attributes)));
+            answers.peek(&attributes.ino).and_then(|known| known.different_until(checksum(attributes)));
         let is_different = until.is_some_and(|until| until > Instant::now());
         if is_different {
             answers.remove(&attributes.ino);

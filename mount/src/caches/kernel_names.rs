@@ -14,10 +14,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use gfs_client::{Attributes, EntryId};
+use gfs_proto::cache::BoundedCache;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::caches::recent_map::RecentMap;
 use crate::caches::sent_names::{NamesInUse, SentNames};
 use crate::caches::timeouts::{FRESH, MISSING};
 
@@ -143,13 +143,13 @@ pub(crate) struct KernelNames(Mutex<Names>);
 
 #[derive(Debug)]
 struct Names {
-    by_id: RecentMap<EntryId, GivenName>,
+    by_id: BoundedCache<EntryId, GivenName, NAMES_MAX>,
     /// The names that the kernel has, also the expired ones.
-    by_name: RecentMap<NameHash, EntryId>,
-    contended: RecentMap<NameHash, Contention>,
+    by_name: BoundedCache<NameHash, EntryId, NAMES_MAX>,
+    contended: BoundedCache<NameHash, Contention, REFUSALS_MAX>,
     /// When a program here has last renamed an entry to a name.
-    renamed_to: RecentMap<NameHash, Instant>,
-    refusals: RecentMap<Caller, Refusal>,
+    renamed_to: BoundedCache<NameHash, Instant, REFUSALS_MAX>,
+    refusals: BoundedCache<Caller, Refusal, REFUSALS_MAX>,
     sent: SentNames,
     /// When `sent` was last emptied.
     sent_taken: Option<Instant>,
@@ -158,11 +158,11 @@ struct Names {
 impl Default for KernelNames {
     fn default() -> Self {
         Self(Mutex::new(Names {
-            by_id: RecentMap::new(NAMES_MAX),
-            by_name: RecentMap::new(NAMES_MAX),
-            contended: RecentMap::new(REFUSALS_MAX),
-            renamed_to: RecentMap::new(REFUSALS_MAX),
-            refusals: RecentMap::new(REFUSALS_MAX),
+            by_id: BoundedCache::default(),
+            by_name: BoundedCache::default(),
+            contended: BoundedCache::default(),
+            renamed_to: BoundedCache::default(),
+            refusals: BoundedCache::default(),
             sent: SentNames::default(),
             sent_taken: None,
         }))
@@ -174,9 +174,9 @@ impl KernelNames {
         let names = self.0.lock();
         let (hash, began) = (NameHash::of(at), Instant::now());
         let is_repetition =
-            names.refusals.find(&caller).is_some_and(|last| last.until > began && !last.is_repeated);
+            names.refusals.peek(&caller).is_some_and(|last| last.until > began && !last.is_repeated);
         let is_contended = is_repetition || names.is_contended(hash);
-        Lookup { caller, at, revalidated: names.by_name.find(&hash).copied(), is_contended, began }
+        Lookup { caller, at, revalidated: names.by_name.peek(&hash).copied(), is_contended, began }
     }
     /// Notes that a lookup is answered with an entry. Returns how long the kernel may use the name: at most `valid`.
     pub(crate) fn finish_lookup(&self, lookup: &Lookup<'_>, entry: &Attributes, valid: Duration) -> Duration {
@@ -194,7 +194,7 @@ impl KernelNames {
         names.record_answer(hash, entry.id, lookup.began);
         if lookup.revalidated.is_some_and(|known| known != entry.id) {
             names.by_name.remove(&hash);
-        } else if let Some(refusal) = names.refusals.find_mut(&lookup.caller) {
+        } else if let Some(refusal) = names.refusals.get(&lookup.caller) {
             refusal.names.retain(|name| *name != hash);
             refusal.is_repeated |= entry.is_file();
             if entry.is_symlink() {
@@ -226,8 +226,8 @@ impl KernelNames {
     /// Notes how a thread's `open` has ended: `refused` is the file that was gone.
     pub(crate) fn end_open(&self, caller: Caller, refused: Option<EntryId>) {
         let mut names = self.0.lock();
-        let name = refused.and_then(|id| names.by_id.find(&id)).map(GivenName::hash);
-        if let Some(last) = names.refusals.find_mut(&caller).filter(|_| caller != Caller::UNKNOWN) {
+        let name = refused.and_then(|id| names.by_id.peek(&id)).map(GivenName::hash);
+        if let Some(last) = names.refusals.get(&caller).filter(|_| caller != Caller::UNKNOWN) {
             last.opening = name;
         }
     }
@@ -268,23 +268,23 @@ impl KernelNames {
     /// Notes that the kernel has forgotten `count` answers with this entry.
     pub(crate) fn forget(&self, id: EntryId, count: u64) {
         let mut names = self.0.lock();
-        let Some(given) = names.by_id.find_mut(&id) else { return };
+        let Some(given) = names.by_id.get(&id) else { return };
         given.references = given.references.saturating_sub(count);
         let (hash, is_unused) = (given.hash(), given.references == 0);
-        if is_unused && names.by_name.find(&hash) == Some(&id) {
+        if is_unused && names.by_name.peek(&hash) == Some(&id) {
             names.by_name.remove(&hash);
         }
     }
 
     /// The directory in which the kernel last found an entry.
     pub(crate) fn directory_of(&self, id: EntryId) -> Option<EntryId> {
-        self.0.lock().by_id.find(&id).map(|given| given.directory)
+        self.0.lock().by_id.peek(&id).map(|given| given.directory)
     }
     /// Whether a call that arrived at this time may have reached the entry by a name.
     pub(crate) fn is_named(&self, id: EntryId, time: Instant) -> bool {
         let names = self.0.lock();
-        let given = names.by_id.find(&id).filter(|given| given.until > time);
-        given.is_some_and(|given| names.by_name.find(&given.hash()) == Some(&id))
+        let given = names.by_id.peek(&id).filter(|given| given.until > time);
+        given.is_some_and(|given| names.by_name.peek(&given.hash()) == Some(&id))
     }
     /// Whether a lookup may be part of a rename from a name that the found entry has lost.
     pub(crate) fn has_moved(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
@@ -294,10 +294,10 @@ impl KernelNames {
         // and could refuse a call twice. It only takes that risk if programs here rename files to this name.
         let is_unclear = names
             .contended
-            .find(&hash)
+            .peek(&hash)
             .is_some_and(|name| is_recent(name.replaced) && is_recent(name.shared));
-        let is_only_read = is_unclear && !is_recent(names.renamed_to.find(&hash).copied());
-        let is_second_attempt = names.refusals.find(&lookup.caller).is_some_and(|last| {
+        let is_only_read = is_unclear && !is_recent(names.renamed_to.peek(&hash).copied());
+        let is_second_attempt = names.refusals.peek(&lookup.caller).is_some_and(|last| {
             last.is_following_link(lookup, entry) || last.is_opening_again(lookup, entry)
         });
         !is_only_read && !is_second_attempt && names.other_name(hash, entry, lookup.began).is_some()
@@ -313,7 +313,7 @@ impl KernelNames {
     }
     /// The last name of an entry.
     pub(crate) fn name_of(&self, id: EntryId) -> Option<(EntryId, String)> {
-        self.0.lock().by_id.find(&id).map(|given| (given.directory, given.name.to_string()))
+        self.0.lock().by_id.peek(&id).map(|given| (given.directory, given.name.to_string()))
     }
     /// A directory, and those above it.
     pub(crate) fn directories_from(&self, directory: EntryId) -> Vec<EntryId> {
@@ -324,14 +324,14 @@ impl KernelNames {
     /// Notes that the last name of an entry is outdated.
     pub(crate) fn mark_outdated(&self, id: EntryId) {
         let mut names = self.0.lock();
-        if let Some(name) = names.by_id.find(&id).map(GivenName::hash) {
+        if let Some(name) = names.by_id.peek(&id).map(GivenName::hash) {
             names.mark_outdated(name);
         }
     }
     /// Whether the last name of an entry was outdated a moment ago.
     pub(crate) fn is_contended(&self, id: EntryId) -> bool {
         let names = self.0.lock();
-        names.by_id.find(&id).is_some_and(|given| names.is_contended(given.hash()))
+        names.by_id.peek(&id).is_some_and(|given| names.is_contended(given.hash()))
     }
     /// Notes that a call is to be refused because the name `at` is outdated. Returns false if the call is the repetition
     /// of such a call, and must not be refused again.
@@ -341,7 +341,7 @@ impl KernelNames {
         let until = now + REPEATED_WITHIN;
         names.mark_outdated(hash);
         let earlier =
-            names.refusals.find(&caller).filter(|last| last.until > now && last.names.contains(&hash));
+            names.refusals.peek(&caller).filter(|last| last.until > now && last.names.contains(&hash));
         if earlier.is_some_and(|earlier| !earlier.is_ignored) {
             return false;
         }
@@ -366,18 +366,18 @@ impl Names {
     }
     /// The names of an entry and of the directories above it.
     fn upwards(&self, id: EntryId) -> impl Iterator<Item = &GivenName> {
-        std::iter::successors(self.by_id.find(&id), |given| self.by_id.find(&given.directory)).take(DEPTH_MAX)
+        std::iter::successors(self.by_id.peek(&id), |given| self.by_id.peek(&given.directory)).take(DEPTH_MAX)
     }
     /// Whether a name was outdated a moment ago.
     fn is_contended(&self, name: NameHash) -> bool {
-        self.contended.find(&name).is_some_and(|name| is_recent(name.outdated))
+        self.contended.peek(&name).is_some_and(|name| is_recent(name.outdated))
     }
     fn mark_outdated(&mut self, name: NameHash) {
-        let before = self.contended.find(&name).copied().unwrap_or_default();
+        let before = self.contended.peek(&name).copied().unwrap_or_default();
         self.contended.insert(name, Contention { outdated: Some(Instant::now()), ..before });
     }
     fn record_answer(&mut self, name: NameHash, id: EntryId, began: Instant) {
-        let Some(name) = self.contended.find_mut(&name) else { return };
+        let Some(name) = self.contended.get(&name) else { return };
         let now = Instant::now();
         let Some((last, answered)) = name.answered.replace((id, now)) else { return };
         if last != id {
@@ -389,12 +389,12 @@ impl Names {
     }
     /// A name besides `found` that the kernel has for an entry, although the entry may have lost it.
     fn other_name(&self, found: NameHash, entry: &Attributes, time: Instant) -> Option<(NameHash, Instant)> {
-        let given = self.by_id.find(&entry.id)?;
+        let given = self.by_id.peek(&entry.id)?;
         // A file with hard links that has not changed at all has lost no name.
         let is_other_link = !entry.is_directory() && entry.links > 1 && entry.change == given.change;
         let last = (!is_other_link).then(|| (given.hash(), given.until));
         let is_in_use = |(name, until): &(NameHash, Instant)| {
-            *name != found && *until > time && self.by_name.find(name) == Some(&entry.id)
+            *name != found && *until > time && self.by_name.peek(name) == Some(&entry.id)
         };
         given.former.into_iter().chain(last).find(is_in_use)
     }
@@ -410,10 +410,10 @@ impl Names {
         former: Option<(NameHash, Instant)>,
         new_references: u64,
     ) {
-        let before = self.by_id.find(&entry.id);
+        let before = self.by_id.peek(&entry.id);
         let references = before.map_or(0, |before| before.references) + new_references;
         let moved_from = before.filter(|_| entry.is_directory()).map(GivenName::hash);
-        if let Some(old) = moved_from.filter(|old| self.by_name.find(old) == Some(&entry.id)) {
+        if let Some(old) = moved_from.filter(|old| self.by_name.peek(old) == Some(&entry.id)) {
             self.by_name.remove(&old);
         }
         let given = GivenName {

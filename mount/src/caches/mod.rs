@@ -7,6 +7,5 @@ pub(crate) mod entry_paths;
 pub(crate) mod kernel_invalidation;
 pub(crate) mod kernel_names;
 pub(crate) mod pinned_files;
-pub(crate) mod recent_map;
 mod sent_names;
 pub(crate) mod timeouts;

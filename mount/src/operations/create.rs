@@ -128,7 +128,7 @@ impl Tree {
         directory: EntryId,
         wanted: &NewEntry,
     ) -> KernelResult<AttributeUpdate> {
-        let known = self.directories.lock().find(&directory).copied();
+        let known = self.directories.lock().peek(&directory).copied();
         let parent = match known {
             Some(known) => known,
             None => self.remember_directory(&self.attributes(directory, false).await?.entry),

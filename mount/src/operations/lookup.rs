@@ -109,7 +109,7 @@ impl Tree {
     }
 
     pub(crate) async fn read_link(&self, id: EntryId) -> KernelResult<String> {
-        if let Some(target) = self.targets.lock().find(&id) {
+        if let Some(target) = self.targets.lock().peek(&id) {
             return Ok(target.clone());
         }
         let link = self.fs.attributes(id).await.map_err(into_errno)?;

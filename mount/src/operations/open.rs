@@ -127,7 +127,7 @@ impl Tree {
         let (mut trash, mut above) = (file.trash, self.kernel_names.directory_of(file.id));
         for _ in 0..DEPTH_MAX {
             let Some(id) = above.filter(|_| trash.is_none()) else { break };
-            let known = self.directories.lock().find(&id).copied();
+            let known = self.directories.lock().peek(&id).copied();
             let known = match known.filter(|known| known.seen.elapsed() < TRASH_KNOWN) {
                 Some(known) => known,
                 None => match self.fs.attributes(id).await {

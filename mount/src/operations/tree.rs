@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use fuser::FileAttr;
 use gfs_client::fs::{Attributes, Door, EntryId, Gfs};
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::volume::Group;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -15,7 +16,7 @@ use crate::attributes::token_rights::Rights;
 use crate::caches::directory_cache::DirectoryCache;
 use crate::caches::kernel_names::KernelNames;
 use crate::caches::pinned_files::Pins;
-use crate::caches::recent_map::RecentMap;
+
 use crate::errno::KernelResult;
 use crate::groups::{Groups, PerGroup};
 use crate::killed::KillableCalls;
@@ -51,10 +52,10 @@ pub(crate) struct Tree {
     pub(super) kernel_names: KernelNames,
     pub(crate) pins: Pins,
     /// Locked briefly, never across `.await`.
-    pub(super) directories: Mutex<RecentMap<EntryId, DirectorySettings>>,
+    pub(super) directories: Mutex<BoundedCache<EntryId, DirectorySettings, DIRECTORIES_MAX>>,
     /// The targets of symbolic links, which never change. A link can be replaced between its lookup and `readlink`.
     /// Locked briefly, never across `.await`.
-    pub(super) targets: Mutex<RecentMap<EntryId, String>>,
+    pub(super) targets: Mutex<BoundedCache<EntryId, String, TARGETS_MAX>>,
     /// Locked briefly, never across `.await`.
     pub(super) distrusted_names: Mutex<DistrustedNames>,
     /// Held while the kernel's caches of a group are emptied.
@@ -114,8 +115,8 @@ impl Tree {
             delegations: Delegations::default(),
             kernel_names: KernelNames::default(),
             pins: Pins::default(),
-            directories: Mutex::new(RecentMap::new(DIRECTORIES_MAX)),
-            targets: Mutex::new(RecentMap::new(TARGETS_MAX)),
+            directories: Mutex::default(),
+            targets: Mutex::default(),
             distrusted_names: Mutex::default(),
             distrusting: PerGroup::default(),
             closes_fast: options.closes_fast,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gfs_types::error::{Error, RETRY_PAUSE_MIN, Result};
+use gfs_types::pacing::ExponentialBackoff;
 use gfs_types::time::Moment;
 
 use crate::Environment;
@@ -21,7 +22,7 @@ pub struct Backoff {
     /// Time that the caller had waited before the start.
     waited: Duration,
     timeout: Duration,
-    pause: Duration,
+    pauses: ExponentialBackoff,
 }
 
 impl Backoff {
@@ -32,7 +33,7 @@ impl Backoff {
             started: environment.clock.moment(),
             waited: Duration::ZERO,
             timeout,
-            pause: RETRY_PAUSE_MIN,
+            pauses: ExponentialBackoff::new(RETRY_PAUSE_MIN, PAUSE_MAX),
         }
     }
 
@@ -64,7 +65,8 @@ impl Backoff {
     /// Pauses before the next attempt: twice as long each time, with jitter. Fails with [`Error::DeadlineExceeded`],
     /// which quotes `last`, if the time would run out during the pause.
     pub async fn pause(&mut self, last: &Error) -> Result<()> {
-        let pause = self.pause / 2 + self.pause.mul_f64(jitter(&self.environment)) / 2;
+        let pause = self.pauses.next_pause();
+        let pause = pause / 2 + pause.mul_f64(jitter(&self.environment)) / 2;
         // Whatever the server asks for, keep time for another attempt.
         let pause = pause.max(last.retry_after().unwrap_or_default().min(self.remaining() / 2));
         if pause >= self.remaining() {
@@ -72,7 +74,7 @@ impl Backoff {
         }
         let _waiting = trace::waiting(Place::Retries);
         tokio::time::sleep(pause).await;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+
         Ok(())
     }
 

@@ -1,6 +1,5 @@
 //! A bounded cache of open chunk files. The least recently used ones are closed first.
 
-use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -8,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use gfs_proto::cache::BoundedCache;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Resource, getrlimit};
 
@@ -56,12 +56,11 @@ pub(crate) struct OpenFiles {
     open: Mutex<OpenFileCache>,
 }
 
-/// Paths are stored as `OsString`: comparing two `Path`s is slower, because it goes component by component.
+/// Paths are stored as `OsString`: hashing a `Path` is slower, because it goes component by component.
 #[derive(Default)]
 struct OpenFileCache {
-    by_path: BTreeMap<OsString, (Arc<TrackedFile>, u64)>,
-    by_use: BTreeMap<u64, OsString>,
-    uses: u64,
+    /// Bounded by [`OpenFiles::open`], because a file may need a sync before it is closed.
+    by_path: BoundedCache<OsString, Arc<TrackedFile>, { usize::MAX }>,
 }
 
 /// A file that records what was written since its last sync.
@@ -83,9 +82,8 @@ impl OpenFiles {
     /// opened.
     pub(crate) fn wants_sync(&self) -> bool {
         let open = self.open.lock();
-        let unsynced = |(file, _): &&(Arc<TrackedFile>, u64)| file.unsynced.load(Ordering::SeqCst);
-        open.by_path.len() * 4 > self.limits.all * 3
-            && open.by_path.values().filter(unsynced).count() * 4 > self.limits.all * 3
+        let unsynced = open.by_path.iter().filter(|(_, file)| file.unsynced.load(Ordering::SeqCst));
+        open.by_path.len() * 4 > self.limits.all * 3 && unsynced.count() * 4 > self.limits.all * 3
     }
 
     /// The file with this path, opened if needed. Another file may have to be synced and closed first. If
@@ -99,8 +97,8 @@ impl OpenFiles {
         let mut open = self.open.lock();
         let mut tries = CANDIDATES;
         loop {
-            if let Some(file) = open.find_and_touch(path) {
-                return Ok(file);
+            if let Some(file) = open.by_path.get(path.as_os_str()) {
+                return Ok(file.clone());
             }
             open.close_clean_files(self.limits.synced);
             tries -= 1;
@@ -130,12 +128,12 @@ impl OpenFiles {
 
     /// The file with this path if it is open. Also `None` while another thread opens a file, which may take long.
     pub(crate) fn try_find(&self, path: &Path) -> Option<Arc<dyn File>> {
-        Some(self.open.try_lock()?.by_path.get(path.as_os_str())?.0.file.clone())
+        Some(self.open.try_lock()?.by_path.peek(path.as_os_str())?.file.clone())
     }
 
     /// The file with this path if it is open and has unsynced bytes.
     pub(crate) fn file_if_unsynced(&self, path: &Path) -> Option<Arc<dyn File>> {
-        let file = self.open.lock().by_path.get(path.as_os_str())?.0.clone();
+        let file = self.open.lock().by_path.peek(path.as_os_str())?.clone();
         file.unsynced.load(Ordering::SeqCst).then_some(file as Arc<dyn File>)
     }
 
@@ -144,7 +142,7 @@ impl OpenFiles {
         let mut open = self.open.lock();
         let is_idle =
             |file: &Arc<TrackedFile>| Arc::strong_count(file) == 1 && !file.unsynced.load(Ordering::SeqCst);
-        if open.by_path.get(path.as_os_str()).is_some_and(|(file, _)| is_idle(file)) {
+        if open.by_path.peek(path.as_os_str()).is_some_and(is_idle) {
             open.forget(path.as_os_str());
         }
     }
@@ -172,35 +170,17 @@ impl OpenFiles {
 }
 
 impl OpenFileCache {
-    /// The file, if it is open. Marks the file as the most recently used one.
-    fn find_and_touch(&mut self, path: &Path) -> Option<Arc<TrackedFile>> {
-        let (file, used) = self.by_path.get_mut(path.as_os_str())?;
-        self.uses += 1;
-        let file = file.clone();
-        let before = std::mem::replace(used, self.uses);
-        self.by_use.remove(&before);
-        self.by_use.insert(self.uses, path.into());
-        Some(file)
-    }
-
     fn add(&mut self, path: &Path, file: Arc<dyn File>) -> Arc<TrackedFile> {
-        self.uses += 1;
-        let file = Arc::new(TrackedFile::new(file));
-        self.by_path.insert(path.into(), (file.clone(), self.uses));
-        self.by_use.insert(self.uses, path.into());
-        file
+        self.by_path.get_or_insert_with(path.into(), || Arc::new(TrackedFile::new(file))).clone()
     }
 
     fn forget(&mut self, path: &OsStr) {
-        if let Some((_, used)) = self.by_path.remove(path) {
-            self.by_use.remove(&used);
-        }
+        self.by_path.remove(path);
     }
 
     /// The files that can be closed, least recently used first. Files in use can't: they may still be written.
     fn closable_files(&self) -> impl Iterator<Item = (&OsString, &Arc<TrackedFile>)> {
-        let files = self.by_use.values().filter_map(|path| Some((path, &self.by_path.get(path)?.0)));
-        files.filter(|(_, file)| Arc::strong_count(file) == 1)
+        self.by_path.iter().filter(|(_, file)| Arc::strong_count(file) == 1)
     }
 
     /// Closes files without unsynced bytes until there are fewer than `limit`.

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use gfs_proto::pacing::slow_limit;
 use tokio::time::Instant;
 
 /// A healthy spinning disk syncs faster than this.
 const SLOW_SYNC: Duration = Duration::from_millis(50);
 /// A disk is slow only if its slow syncs outnumber the quick ones by this many. Every disk has a few.
 const SURPLUS_MIN: u32 = 16;
-/// A disk is slow only if its syncs take this many times as long as those of the fastest disk.
-const SLOW_TIMES: u32 = 5;
+
 /// A disk gets replicas again after this long without a slow sync. Only work shows whether it has recovered.
 const REMEMBERED: Duration = Duration::from_secs(30);
 
@@ -35,8 +35,7 @@ impl SlowSyncs {
     pub(crate) fn is_slow(&self, fastest: Duration, now: Instant) -> bool {
         self.surplus >= SURPLUS_MIN
             && self.last.is_some_and(|(ended, took)| {
-                now.saturating_duration_since(ended) < REMEMBERED
-                    && took >= fastest.saturating_mul(SLOW_TIMES)
+                now.saturating_duration_since(ended) < REMEMBERED && took >= slow_limit(fastest, SLOW_SYNC)
             })
     }
 }

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use gfs_client::fs::{TrailNote, TrailNotes};
+use gfs_proto::cache::BoundedCache;
+use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::trail::TRAILS_ASKED_MAX;
 
 use super::collector::{Collector, Outcome, SPANS_MAX};
@@ -27,39 +29,23 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 const REMEMBERED_MAX: usize = 200_000;
 /// The backoff doubles up to this, so that a collector that is back gets its spans soon.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: ExponentialBackoff = ExponentialBackoff::new(PERIOD, BACKOFF_MAX);
 /// A longer `Retry-After` is cut to the time for which servers keep their spans.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
-
-#[derive(Default)]
-struct Remembered {
-    all: BTreeSet<u64>,
-    by_age: VecDeque<u64>,
-}
-
-impl Remembered {
-    /// Returns whether the id is new.
-    fn add(&mut self, id: u64) -> bool {
-        if self.by_age.len() == REMEMBERED_MAX
-            && let Some(oldest) = self.by_age.pop_front()
-        {
-            self.all.remove(&oldest);
-        }
-        self.all.insert(id).then(|| self.by_age.push_back(id)).is_some()
-    }
-}
 
 /// Which spans need no further post, and when the next post may be made.
 #[derive(Default)]
 struct Export {
-    done: Remembered,
-    backoff: Duration,
+    done: BoundedCache<u64, (), REMEMBERED_MAX>,
+    /// Failed posts in a row.
+    failures: u32,
     /// Set if the last post has to be repeated.
     retry_at: Option<Instant>,
 }
 
 impl Export {
     fn is_done(&self, span: &TrailNote) -> bool {
-        self.done.all.contains(&span_id(span))
+        self.done.peek(&span_id(span)).is_some()
     }
 
     fn is_paused(&self, now: Instant) -> bool {
@@ -77,16 +63,15 @@ impl Export {
                 Some(format!("{error}; dropping {} of the spans: {}", batch.len(), error.step))
             }
             Outcome::Retryable { error, retry_after } => {
-                self.backoff = (self.backoff * 2).clamp(PERIOD, BACKOFF_MAX);
+                let pause = BACKOFF.pause_after(self.failures);
+                self.failures = self.failures.saturating_add(1);
                 let requested = retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
-                self.retry_at = Some(now + with_jitter(self.backoff).max(requested));
+                self.retry_at = Some(now + with_jitter(pause).max(requested));
                 return (!was_failing).then(|| format!("{error}; trying again"));
             }
         };
-        self.backoff = Duration::ZERO;
-        for span in batch {
-            self.done.add(span_id(span));
-        }
+        self.failures = 0;
+        self.done.extend(batch.iter().map(|span| (span_id(span), ())));
         message
     }
 }
@@ -100,7 +85,7 @@ fn with_jitter(pause: Duration) -> Duration {
 struct Follower<'a> {
     session: &'a Session,
     collector: Option<&'a Collector>,
-    printed: Remembered,
+    printed: BoundedCache<u64, (), REMEMBERED_MAX>,
     /// The lines that wait for [`CLIENT_TIMEOUT`], by trace: at most those of three rounds.
     held: BTreeMap<u64, (Instant, String)>,
     export: Export,
@@ -143,7 +128,7 @@ impl Follower<'_> {
     fn print_each_trace_once(&mut self, all: &[Operation], found: &TrailNotes) -> Result<()> {
         for operation in all {
             let trace_id = operation.trace_id.raw();
-            if self.printed.all.contains(&trace_id) {
+            if self.printed.peek(&trace_id).is_some() {
                 continue;
             }
             let line = if self.session.json {
@@ -153,7 +138,7 @@ impl Follower<'_> {
             };
             let since = self.held.remove(&trace_id).map_or_else(Instant::now, |(since, _)| since);
             if operation.main.is_operation {
-                self.printed.add(trace_id);
+                self.printed.insert(trace_id, ());
                 print_line(&line)?;
             } else {
                 self.held.insert(trace_id, (since, line));
@@ -162,7 +147,7 @@ impl Follower<'_> {
         for (trace_id, (_, line)) in
             self.held.extract_if(.., |_, (since, _)| since.elapsed() >= CLIENT_TIMEOUT)
         {
-            self.printed.add(trace_id);
+            self.printed.insert(trace_id, ());
             print_line(&line)?;
         }
         Ok(())

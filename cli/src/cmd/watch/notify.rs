@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{ClusterOverview, Color, Finding};
 use gfs_gateway::http_post::HttpTarget;
 use gfs_proto::Environment;
+use gfs_proto::pacing::ExponentialBackoff;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
@@ -85,7 +86,7 @@ async fn watch(
     let mut changes = LastingChanges::new(args.after, args.mute.clone(), reported);
     let mut next_heartbeat = clock.moment();
     let mut waiting = VecDeque::new();
-    let (mut pause, mut not_before) = (PERIOD, clock.moment());
+    let (mut backoff, mut not_before) = (ExponentialBackoff::new(PERIOD, RETRY_PAUSE_MAX), clock.moment());
     loop {
         let overview = source.next().await?;
         let due = changes.update(&overview.findings, clock.moment());
@@ -107,19 +108,20 @@ async fn watch(
             match receiver.deliver(report).await {
                 Ok(()) => {
                     known.iter().for_each(|known| known.save(reported));
-                    (_, pause) = (waiting.pop_front(), PERIOD);
+                    waiting.pop_front();
+                    backoff.reset();
                 }
                 Err(error) if exit::is_closed_pipe(&error) && matches!(receiver, Receiver::Output { .. }) => {
                     return Err(error);
                 }
                 Err(error) => {
+                    let pause = backoff.next_pause();
                     print_to_stderr(&format!(
                         "gfs: {}; trying again in {} s",
                         exit::message_of(&error),
                         pause.as_secs()
                     ));
                     not_before = clock.moment().plus(pause);
-                    pause = RETRY_PAUSE_MAX.min(2 * pause);
                 }
             }
         }

@@ -7,6 +7,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use gfs_types::Error as Cause;
 use gfs_types::id::{ClusterId, EntryId};
 use gfs_types::limits::COMMIT_WAIT;
+use gfs_types::pacing::ExponentialBackoff;
 use gfs_types::time::Moment;
 
 use super::LOOK_AGAIN;
@@ -113,14 +114,13 @@ impl Records {
     /// # Errors
     /// As [`Records::next`].
     pub async fn wait(&mut self) -> Result<()> {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = ExponentialBackoff::new(PAUSE_MIN, PAUSE_MAX);
         while self.ready.is_none() {
             self.ready = self.find_new_record().await?;
             if self.ready.is_some() || self.try_wait_at_replica().await {
-                pause = PAUSE_MIN;
+                backoff.reset();
             } else {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                tokio::time::sleep(backoff.next_pause()).await;
             }
         }
         Ok(())

@@ -5,7 +5,6 @@
 //! After that, a return to an older release is impossible. So during an upgrade an operator can make a master
 //! *hold* the version, which keeps it from rising.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,8 +15,8 @@ use gfs_proto::{Error, Result};
 use gfs_state::schema::command::LEVEL;
 use parking_lot::Mutex;
 
-use super::clock::MASTERS_MAX;
 use crate::Member;
+use crate::reports::peer_reports::PeerReports;
 use crate::storage::store::sync_dir;
 
 /// Cluster version 1, the last one before files got attributes. The oldest release (git commit 5ff9131) knows
@@ -92,27 +91,21 @@ impl OwnReleaseAndVersionLimit {
 
 /// The latest reports of the other masters about themselves.
 #[derive(Debug, Default)]
-pub(crate) struct VersionReports(Mutex<BTreeMap<MasterId, VersionReport>>);
+pub(crate) struct VersionReports(PeerReports<VersionReport>);
 
 impl VersionReports {
     pub(crate) fn record(&self, master: MasterId, mut report: VersionReport) {
-        let mut known = self.0.lock();
-        if known.len() >= MASTERS_MAX && !known.contains_key(&master) {
-            // Dropping all reports is harmless: each master sends a new one within a second.
-            known.clear();
-        }
         report.release.truncate(report.release.floor_char_boundary(RELEASE_BYTES_MAX));
-        known.insert(master, report);
+        self.0.record(master, report);
     }
 
     pub(crate) fn report_of(&self, master: MasterId) -> Option<VersionReport> {
-        self.0.lock().get(&master).cloned()
+        self.0.of(master)
     }
 
     /// The newest version that this master and all of `others` allow; 0 if one of them has not reported its version.
     pub(crate) fn common_level(&self, others: impl Iterator<Item = MasterId>, own: u32) -> u32 {
-        let known = self.0.lock();
-        others.map(|master| known.get(&master).map_or(0, |report| report.level)).fold(own, u32::min)
+        others.map(|master| self.0.of(master).map_or(0, |report| report.level)).fold(own, u32::min)
     }
 }
 

@@ -1,13 +1,10 @@
 //! How many reported replicas each master has examined. Raft may elect one that has just restarted, and under it nothing is served.
 
-use std::collections::BTreeMap;
+use crate::reports::peer_reports::PeerReports;
 use std::time::Duration;
 
 use gfs_proto::id::MasterId;
 use gfs_proto::time::Moment;
-use parking_lot::Mutex;
-
-use super::clock::MASTERS_MAX;
 
 /// Masters report five times a second.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
@@ -15,24 +12,16 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 const BEHIND_MIN: u64 = 200_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct ExaminedCounts(Mutex<BTreeMap<MasterId, (Moment, u64)>>);
+pub(crate) struct ExaminedCounts(PeerReports<(Moment, u64)>);
 
 impl ExaminedCounts {
     pub(crate) fn record(&self, master: MasterId, count: u64, now: Moment) {
-        let mut counts = self.0.lock();
-        if counts.len() >= MASTERS_MAX && !counts.contains_key(&master) {
-            counts.clear();
-        }
-        counts.insert(master, (now, count));
+        self.0.record(master, (now, count));
     }
 
     /// 0 without a recent report, and for an older release.
     pub(crate) fn count_of(&self, master: MasterId, now: Moment) -> u64 {
-        self.0
-            .lock()
-            .get(&master)
-            .filter(|(at, _)| now.since(*at) <= REPORT_AGE_MAX)
-            .map_or(0, |(_, count)| *count)
+        self.0.recent(master, REPORT_AGE_MAX, now)
     }
 
     /// Whether a master has examined less than half as many replicas as another master that can lead.
@@ -43,8 +32,7 @@ impl ExaminedCounts {
         now: Moment,
     ) -> bool {
         let enough = self.count_of(master, now).saturating_mul(2).saturating_add(BEHIND_MIN);
-        let masters: Vec<MasterId> = self.0.lock().keys().copied().collect();
-        masters.into_iter().any(|other| self.count_of(other, now) > enough && can_lead(other))
+        self.0.masters().into_iter().any(|other| self.count_of(other, now) > enough && can_lead(other))
     }
 }
 

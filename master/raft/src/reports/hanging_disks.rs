@@ -1,6 +1,5 @@
 //! Which masters' disks hang. Each master watches its own disk (`raft/disk_watch.rs`), and reports to the leader.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::MasterId;
@@ -8,7 +7,7 @@ use gfs_proto::time::Moment;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::clock::MASTERS_MAX;
+use crate::reports::peer_reports::PeerReports;
 use crate::storage::types::Vote;
 
 /// A disk hangs if one operation has waited this many seconds, as on a chunkserver. A slow disk completes each sooner.
@@ -34,7 +33,7 @@ impl DiskCondition {
 pub(crate) struct HangingDisks {
     own: Mutex<DiskCondition>,
     /// The reports of the other masters, and when they arrived.
-    reports: Mutex<BTreeMap<MasterId, (Moment, DiskCondition)>>,
+    reports: PeerReports<(Moment, DiskCondition)>,
     /// The newest leader that has sent a message while this master's disk hung. openraft learns nothing more once it waits
     /// for the sync of a vote.
     pub(crate) leader_during_hang: watch::Sender<Option<Vote>>,
@@ -50,18 +49,12 @@ impl HangingDisks {
     }
 
     pub(crate) fn record_report(&self, master: MasterId, condition: DiskCondition, now: Moment) {
-        let mut reports = self.reports.lock();
-        if reports.len() >= MASTERS_MAX && !reports.contains_key(&master) {
-            // Dropping all reports is harmless: each master soon sends a new one.
-            reports.clear();
-        }
-        reports.insert(master, (now, condition));
+        self.reports.record(master, (now, condition));
     }
 
     /// The disk of another master. Without a recent report, as from an older release, it counts as working.
     pub(crate) fn reported(&self, master: MasterId, now: Moment) -> DiskCondition {
-        let report = self.reports.lock().get(&master).copied();
-        report.filter(|(at, _)| now.since(*at) <= REPORT_AGE_MAX).map(|(_, disk)| disk).unwrap_or_default()
+        self.reports.recent(master, REPORT_AGE_MAX, now)
     }
 
     /// Notes a message of the leader with this vote.

@@ -8,4 +8,5 @@ pub mod cluster_version;
 pub(crate) mod disk_space;
 pub mod examined_replicas;
 pub(crate) mod hanging_disks;
+mod peer_reports;
 pub(crate) mod safe_ids;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::leader::shared::chunkserver_calls::has_content;
 use futures::{StreamExt, TryStreamExt};
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::{Error, Result, fault, pb};
 use gfs_state::chunks::write_tracking::{self, WRITES_MAX};
@@ -38,7 +39,7 @@ struct WriteReports {
     /// The reports of primaries since the last tick.
     waiting: BTreeMap<ChunkHandle, WriteReport>,
     /// For each chunk: the version and mutation count that this leader has recorded last.
-    recorded: BTreeMap<ChunkHandle, Point>,
+    recorded: BoundedCache<ChunkHandle, Point, WRITTEN_MAX>,
     /// Where the next search for ended leases starts.
     searched: ChunkHandle,
     /// The same for idle leases.
@@ -288,7 +289,7 @@ impl Lengths {
     /// report.
     pub(crate) fn add_write_report(&self, written: WriteReport) {
         let mut reports = self.reports.lock();
-        let is_news = reports.recorded.get(&written.handle) != Some(&written.point);
+        let is_news = reports.recorded.peek(&written.handle) != Some(&written.point);
         if is_news && (reports.waiting.len() < WRITTEN_MAX || reports.waiting.contains_key(&written.handle)) {
             reports.waiting.insert(written.handle, written);
         }
@@ -311,11 +312,7 @@ impl Lengths {
                 .log
                 .propose(Command::NoteWrites { writes: writes.to_vec(), is_final: false })
                 .await??;
-            let mut known = self.reports.lock();
-            if known.recorded.len() >= WRITTEN_MAX {
-                known.recorded.clear();
-            }
-            known.recorded.extend(writes.iter().map(|written| (written.handle, written.point)));
+            self.reports.lock().recorded.extend(writes.iter().map(|written| (written.handle, written.point)));
         }
         Ok(())
     }

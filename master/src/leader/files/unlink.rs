@@ -1,10 +1,11 @@
 //! Ends the leases of a file before it is deleted or replaced, so that no write to it is acknowledged
 //! afterwards (GFS §3.1, §4.4; docs/develop/decisions/0015; traps T14, T17).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
@@ -33,7 +34,7 @@ pub(crate) struct Unlinks {
     grants: Arc<Grants>,
     writers: Arc<Writers>,
     /// Files whose deletion waits for unreachable servers, and since when.
-    waited: Mutex<BTreeMap<EntryId, Moment>>,
+    waited: Mutex<BoundedCache<EntryId, Moment, WAITED_MAX>>,
 }
 
 impl Unlinks {
@@ -134,11 +135,7 @@ impl Unlinks {
     fn start_or_check_lease_wait(&self, file: EntryId, in_use: &BTreeSet<ChunkHandle>) -> bool {
         let now = self.context.clock.moment();
         let leased_at = self.writers.last_lease_time(in_use);
-        let mut waited = self.waited.lock();
-        if waited.len() >= WAITED_MAX {
-            waited.clear();
-        }
-        let begun = *waited.entry(file).or_insert(now);
+        let begun = *self.waited.lock().get_or_insert_with(file, || now);
         now.since(begun.max(leased_at)) >= LEASE + LEASE_GRACE
     }
 

@@ -1,13 +1,14 @@
 //! The grant driver: takes one chunk through the steps of a grant (GFS §3.1, §4.5; docs/develop/protocol.md, Grant;
 //! docs/develop/decisions/0008). `start.rs` makes sure that only one grant of a chunk is under way.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_plan::grant_members::ChosenMembers;
 use gfs_plan::health::ReplicaState;
 use gfs_proto::blocks::BlockSet;
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
@@ -118,7 +119,7 @@ pub(crate) struct GrantDriver {
     undecided: UndecidedWrites,
     /// For each chunk: the version and primary of its last grant without writes. The driver makes no further grant
     /// without writes while that primary is active.
-    read_only_grants: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, ServerId)>>,
+    read_only_grants: Mutex<BoundedCache<ChunkHandle, (ChunkVersion, ServerId), READ_ONLY_GRANTS_MAX>>,
 }
 
 impl GrantDriver {
@@ -632,11 +633,7 @@ impl GrantDriver {
         }
         fault::try_reach("grant::activated").await?;
         if !pending.writer {
-            let mut grants = self.read_only_grants.lock();
-            if grants.len() >= READ_ONLY_GRANTS_MAX {
-                grants.clear();
-            }
-            grants.insert(handle, (pending.version, primary));
+            self.read_only_grants.lock().insert(handle, (pending.version, primary));
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use gfs_proto::fault;
 use gfs_proto::id::ServerId;
+use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::time::Moment;
 use gfs_state::{Chunk, PendingGrant};
 
@@ -31,7 +32,7 @@ pub(crate) async fn wait_for_exclusions(
     let Context { servers, soft, clock, .. } = context;
     let handle = chunk.handle;
     let exclude = |server: ServerId| async move {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = ExponentialBackoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             // Compute the end of the fence in each round: it can move earlier if the server's end is reported.
             let end = soft.with(|cluster, _, _| fence_end(cluster.server(server), reign, denied_since));
@@ -50,8 +51,7 @@ pub(crate) async fn wait_for_exclusions(
                 tracing::debug!(%handle, %server, "exclusion acknowledged");
                 return;
             }
-            tokio::time::sleep(pause.min(end.since(clock.moment()))).await;
-            pause = (2 * pause).min(PAUSE_MAX);
+            tokio::time::sleep(backoff.next_pause().min(end.since(clock.moment()))).await;
         }
     };
     let left_out = chunk.members.iter().filter(|server| !pending.members.contains(server));

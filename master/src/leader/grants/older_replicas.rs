@@ -2,10 +2,11 @@
 //! grant, and no client has got a lease since. Such replicas can be in the base of the next grant. So can those on a
 //! disk that has moved from a member to another server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gfs_plan::grant_members::WantedMembers;
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Result, pb};
@@ -31,10 +32,10 @@ pub(crate) struct OlderReplicas {
     context: Arc<Context>,
     /// By chunk: the version of the last grant, and the points (version and mutation count) at which
     /// older replicas have the same content. If that version is never confirmed, the next grant reuses the points.
-    origins: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, Vec<Point>)>>,
+    origins: Mutex<BoundedCache<ChunkHandle, (ChunkVersion, Vec<Point>), ORIGINS_MAX>>,
     /// For chunks whose grant has not reached its members yet: the confirmed version, if that had no writer. The state can't tell, because
     /// a prepared grant removes the lease.
-    unwritten: Mutex<BTreeMap<ChunkHandle, ChunkVersion>>,
+    unwritten: Mutex<BoundedCache<ChunkHandle, ChunkVersion, ORIGINS_MAX>>,
 }
 
 impl OlderReplicas {
@@ -87,9 +88,6 @@ impl OlderReplicas {
             sources.truncate(SOURCES_MAX - 1);
             sources.push(source);
         }
-        if origins.len() >= ORIGINS_MAX {
-            origins.clear();
-        }
         origins.insert(handle, (version, sources.clone()));
         sources
     }
@@ -98,12 +96,9 @@ impl OlderReplicas {
     fn note_whether_unwritten(&self, chunk: &Chunk) -> bool {
         let mut unwritten = self.unwritten.lock();
         if chunk.pending.is_none() && chunk.lease.is_none() {
-            if unwritten.len() >= ORIGINS_MAX {
-                unwritten.pop_first();
-            }
             unwritten.insert(chunk.handle, chunk.confirmed);
         }
-        unwritten.get(&chunk.handle) == Some(&chunk.confirmed)
+        unwritten.peek(&chunk.handle) == Some(&chunk.confirmed)
     }
 
     /// Finds the servers that are not confirmed members but report a replica with all data; returns each with its

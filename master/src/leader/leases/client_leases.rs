@@ -1,9 +1,10 @@
 //! Gives leases to clients, and renews them (GFS §3.1).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result};
@@ -49,7 +50,7 @@ pub(crate) struct FailureHint {
 /// members. A single report is no reason to act (trap T2), because the client's own network may be at fault.
 /// So another member becomes the primary, at most once in [`COMPLAINT_MIN`], and no server is excluded.
 #[derive(Debug, Default)]
-struct PrimaryComplaints(BTreeMap<ChunkHandle, Complaint>);
+struct PrimaryComplaints(BoundedCache<ChunkHandle, Complaint, COMPLAINTS_MAX>);
 
 #[derive(Debug)]
 struct Complaint {
@@ -61,10 +62,7 @@ struct Complaint {
 impl PrimaryComplaints {
     /// Returns whether clients have been unable to reach the primary of this version for [`COMPLAINT_MIN`].
     fn add_and_check_due(&mut self, handle: ChunkHandle, version: ChunkVersion, now: Moment) -> bool {
-        if self.0.len() >= COMPLAINTS_MAX && !self.0.contains_key(&handle) {
-            self.0.clear();
-        }
-        let known = self.0.entry(handle).or_insert(Complaint { version, first: now, last: now });
+        let known = self.0.get_or_insert_with(handle, || Complaint { version, first: now, last: now });
         if known.version != version || now.since(known.last) > COMPLAINT_GAP {
             *known = Complaint { version, first: now, last: now };
         }

@@ -206,8 +206,7 @@ impl Repairs {
             }
         }
         if let Some(error) = failure {
-            self.backoffs.record_failure(handle, now);
-            self.backoffs.note_error(handle, error.to_string());
+            self.backoffs.record_error(handle, error.to_string(), now);
         }
     }
 }

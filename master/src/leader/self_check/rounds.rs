@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::MasterId;
+use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::{Result, fault, pb};
 use gfs_raft::Node;
@@ -43,8 +44,9 @@ pub(crate) struct Rounds {
 
 #[derive(Default)]
 struct Schedule {
-    /// The pause after the last comparison, and its end. `None` before this leader's first tick.
-    pause: Option<(Duration, Moment)>,
+    /// When the next comparison is due. `None` before this leader's first tick.
+    due_at: Option<Moment>,
+    comparisons: u32,
     /// Number of rows that the present comparison has yet to cover.
     rows_due: u64,
     /// While a member is silent, the stored round waits for it, and the others go on from here.
@@ -136,11 +138,11 @@ impl Rounds {
     fn rows_due(&self, node: &Node) -> Result<u64> {
         let now = self.clock.moment();
         let mut schedule = self.schedule.lock();
-        let (pause, end) = *schedule.pause.get_or_insert((PAUSE_MIN, now.plus(PAUSE_MIN)));
-        if now >= end {
-            let pause =
-                (2 * pause).min(Duration::from_millis(fault::tunable_value("compare_ms", PAUSE_MAX_MS)));
-            schedule.pause = Some((pause, now.plus(pause)));
+        if now >= *schedule.due_at.get_or_insert(now.plus(PAUSE_MIN)) {
+            let longest = Duration::from_millis(fault::tunable_value("compare_ms", PAUSE_MAX_MS));
+            schedule.comparisons = schedule.comparisons.saturating_add(1);
+            let pause = ExponentialBackoff::new(PAUSE_MIN, longest).pause_after(schedule.comparisons);
+            schedule.due_at = Some(now.plus(pause));
             let counters = read::counters(&node.view())?;
             let things = counters.files.saturating_add(counters.directories).saturating_add(counters.chunks);
             // Each has a row of its own, and one that leads to it.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use gfs_proto::Result;
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ClientId, EntryId};
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_state::lookup::holders::open_holders;
@@ -53,7 +54,7 @@ struct State {
 struct Pass {
     next: FileChunk,
     totals: SpaceTotals,
-    directories: BTreeMap<EntryId, Kind>,
+    directories: BoundedCache<EntryId, Kind, DIRECTORIES_MAX>,
     /// The shared chunks of which only versions and deleted files were seen so far: how many, and their first kind.
     shared: BTreeMap<ChunkHandle, (u32, Kind)>,
 }
@@ -169,9 +170,6 @@ impl Pass {
                 _ => break kind_of_top(&entry, wall),
             }
         };
-        if self.directories.len() >= DIRECTORIES_MAX {
-            self.directories.clear();
-        }
         self.directories.extend(below.into_iter().map(|directory| (directory, kind)));
         Ok(kind)
     }

@@ -1,9 +1,8 @@
 //! Tells the state's permission checks who is calling (docs/use/permissions.md). Lookups get the caller from their view,
 //! commands from their session.
 
-use std::collections::HashMap;
-
 use gfs_proto::access::{Caller, current_call};
+use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::{ClientId, EntryId, LogIndex};
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
@@ -19,25 +18,21 @@ use crate::leader::Truncation;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{CommittedCommand, Service, parse_request_id};
 
-/// Maximum number of entries in `SearchedDirectories`: about 3 MiB.
+/// Maximum number of entries in `SearchedDirectories`: about 7 MiB.
 const SEARCHED_MAX: usize = 100_000;
 
 /// Caches that a token may search a directory (the `x` bit). Each entry stores the state's directory epoch, a
 /// counter that rises when the mode, owner, group or place of any directory changes. An entry with another epoch
 /// than the current one is ignored.
 #[derive(Debug, Default)]
-pub(crate) struct SearchedDirectories(RwLock<HashMap<(u64, EntryId), u64>>);
+pub(crate) struct SearchedDirectories(RwLock<BoundedCache<(u64, EntryId), u64, SEARCHED_MAX>>);
 
 impl SearchCache for SearchedDirectories {
     fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool {
-        self.0.read().get(&(token, directory)) == Some(&epoch)
+        self.0.read().peek(&(token, directory)) == Some(&epoch)
     }
     fn insert(&self, token: u64, directory: EntryId, epoch: u64) {
-        let mut searched = self.0.write();
-        if searched.len() >= SEARCHED_MAX {
-            searched.clear();
-        }
-        searched.insert((token, directory), epoch);
+        self.0.write().insert((token, directory), epoch);
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fuser::Errno;
 use gfs_client::fs::{Cause, Error, Result};
+use gfs_proto::pacing::ExponentialBackoff;
 use tokio::time::Instant;
 
 use super::{Inode, SaveScope};
@@ -23,14 +24,18 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SaveRetry {
     at: Instant,
-    pause: Duration,
+    backoff: ExponentialBackoff,
     /// The version of the file's content before the first attempt.
     version: ContentVersion,
 }
 
 impl SaveRetry {
     fn first(version: ContentVersion) -> Self {
-        Self { at: Instant::now() + PAUSE_MIN, pause: PAUSE_MIN, version }
+        Self {
+            at: Instant::now() + PAUSE_MIN,
+            backoff: ExponentialBackoff::new(PAUSE_MIN, PAUSE_MAX),
+            version,
+        }
     }
 }
 
@@ -262,12 +267,11 @@ impl Inode {
         let mut usage = self.usage.lock();
         let version = self.state.lock().content_version();
         let retry = usage.retry.get_or_insert(SaveRetry::first(version));
-        retry.at = Instant::now() + retry.pause;
-        if retry.pause == PAUSE_MIN {
+        retry.at = Instant::now() + retry.backoff.next_pause();
+        if retry.backoff.failures() == 1 {
             let file = self.shared.names.path(self.id, self.shared.view.root);
             tracing::warn!(file, %error, "can't save a file now: trying again");
         }
-        retry.pause = (2 * retry.pause).min(PAUSE_MAX);
     }
     /// Counts the first loss of this file's writes for the operators. Nobody misses those to a deleted file.
     fn count_loss(&self, error: &Error) {

@@ -12,6 +12,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use gfs_proto::pacing::ExponentialBackoff;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader as AsyncBufReader, Split};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
@@ -94,7 +95,7 @@ pub(super) async fn keep_mounted(point: &Path, are_paths_absolute: bool) -> Resu
     }
     let mut log = if logs_to_journal() { None } else { Some(SystemLog::open()) };
     let mut was_mounted = false;
-    let mut pause = PAUSE_MIN;
+    let mut backoff = ExponentialBackoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         let mut command = Command::new(&program);
         command.args(&arguments).stdin(Stdio::null()).stdout(Stdio::piped());
@@ -129,13 +130,12 @@ pub(super) async fn keep_mounted(point: &Path, are_paths_absolute: bool) -> Resu
             None => exit::print_to_stderr(&line),
         }
         if began.elapsed() > PAUSE_MAX {
-            pause = PAUSE_MIN;
+            backoff.reset();
         }
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(backoff.next_pause()) => {}
             () = stop.wait() => return Ok(()),
         }
-        pause = (2 * pause).min(PAUSE_MAX);
     }
 }
 

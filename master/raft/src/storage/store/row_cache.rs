@@ -3,17 +3,16 @@
 //!
 //! The cache lies below the state machine and holds the database's bytes, so `apply` stays a pure function.
 
-use std::collections::HashMap;
-
+use gfs_proto::cache::BoundedCache;
 use gfs_state::{Table, View, Writes};
 
-/// Maximum number of rows of one table. A full cache is emptied: the rows that matter are back with the next command.
+/// Maximum number of rows of one table.
 const ROWS_MAX: usize = 2048;
 /// Larger rows are not kept.
 const ROW_BYTES_MAX: usize = 1024;
 
 /// The values of one table by their keys; `None` for a row that doesn't exist.
-type CachedRows = HashMap<Box<[u8]>, Option<Vec<u8>>>;
+type CachedRows = BoundedCache<Box<[u8]>, Option<Vec<u8>>, ROWS_MAX>;
 
 #[derive(Debug, Default)]
 pub(super) struct RowCache([CachedRows; Table::ALL.len()]);
@@ -32,9 +31,6 @@ impl RowCache {
         }
         let value = read();
         if key.len() + value.as_ref().map_or(0, Vec::len) <= ROW_BYTES_MAX {
-            if rows.len() >= ROWS_MAX {
-                rows.clear();
-            }
             rows.insert(key.into(), value.clone());
         }
         value
@@ -58,7 +54,7 @@ impl RowCache {
             let rows = &mut self.0[table as usize];
             if key.len() + value.map_or(0, <[u8]>::len) > ROW_BYTES_MAX {
                 rows.remove(key);
-            } else if let Some(cached) = rows.get_mut(key) {
+            } else if let Some(cached) = rows.get(key) {
                 *cached = value.map(<[u8]>::to_vec);
             }
         }

@@ -1,7 +1,6 @@
 //! Who may send which kind of frame to a chunkserver of a secured cluster, and the check of chunk access tokens.
 
-use std::collections::HashSet;
-
+use crate::cache::BoundedCache;
 use ring::hmac;
 
 use super::{
@@ -10,7 +9,7 @@ use super::{
 use crate::frame::{Frame, Kind};
 use crate::pb;
 
-/// Maximum number of verified chunk tokens that a connection caches. When the cache is full, it is cleared.
+/// Maximum number of verified chunk tokens that a connection caches.
 pub(super) const REMEMBERED_MAX: usize = 256;
 
 /// Who may send a kind of frame to a chunkserver.
@@ -54,7 +53,7 @@ pub struct ChunkTokenChecker {
     challenge: Challenge,
     /// The server's key, under which the chunk tokens in `genuine` were checked.
     key: [u8; 32],
-    pub(super) genuine: HashSet<[u8; TERMS_BYTES + PROOF_BYTES]>,
+    pub(super) genuine: BoundedCache<[u8; TERMS_BYTES + PROOF_BYTES], (), REMEMBERED_MAX>,
 }
 
 impl std::fmt::Debug for ChunkTokenChecker {
@@ -65,7 +64,7 @@ impl std::fmt::Debug for ChunkTokenChecker {
 
 impl ChunkTokenChecker {
     pub fn new(challenge: Challenge) -> Self {
-        Self { challenge, key: [0; 32], genuine: HashSet::new() }
+        Self { challenge, key: [0; 32], genuine: BoundedCache::default() }
     }
 
     /// Whether the frame carries a chunk token, valid or not.
@@ -83,16 +82,17 @@ impl ChunkTokenChecker {
     }
 
     fn verify_and_remember(&mut self, shown: [u8; TERMS_BYTES + PROOF_BYTES], key: &[u8; 32]) -> bool {
-        if self.key != *key || self.genuine.len() >= REMEMBERED_MAX {
+        if self.key != *key {
             self.genuine.clear();
             self.key = *key;
         }
-        if self.genuine.contains(&shown) {
+        if self.genuine.get(&shown).is_some() {
             return true;
         }
         let (terms, proof) = shown.split_at(TERMS_BYTES);
         let pass_key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), terms);
-        is_same_secret(&prove(pass_key.as_ref(), self.challenge), proof) && self.genuine.insert(shown)
+        is_same_secret(&prove(pass_key.as_ref(), self.challenge), proof)
+            && self.genuine.insert(shown, ()).is_none()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Makes chunk access tokens, and receipts: signatures that prove that the masters gave a draft's handle to this user.
 
-use std::collections::BTreeMap;
-
+use crate::cache::BoundedCache;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ring::hmac;
@@ -11,7 +10,7 @@ use crate::access::server_chunk_token_key;
 use crate::id::{ChunkHandle, ServerId};
 use crate::pb;
 
-/// Maximum number of cached chunkserver keys. When the cache is full, it is cleared.
+/// Maximum number of cached chunkserver keys.
 const KEYS_MAX: usize = 4096;
 
 /// Makes chunk tokens with the cluster's root key, from which the key of each chunkserver is derived.
@@ -19,7 +18,7 @@ pub struct ChunkTokenIssuer {
     root: Vec<u8>,
     receipts: hmac::Key,
     /// Cached chunkserver keys, which halve the work of making a chunk token. The lock is held only briefly.
-    server_keys: Mutex<BTreeMap<u64, hmac::Key>>,
+    server_keys: Mutex<BoundedCache<u64, hmac::Key, KEYS_MAX>>,
 }
 
 impl std::fmt::Debug for ChunkTokenIssuer {
@@ -62,11 +61,8 @@ impl ChunkTokenIssuer {
 
     fn key_of(&self, server: u64) -> hmac::Key {
         let mut keys = self.server_keys.lock();
-        if keys.len() >= KEYS_MAX {
-            keys.clear();
-        }
         let derive = || server_chunk_token_key(&self.root, ServerId::from_raw(server));
-        keys.entry(server).or_insert_with(|| hmac::Key::new(hmac::HMAC_SHA256, &derive())).clone()
+        keys.get_or_insert_with(server, || hmac::Key::new(hmac::HMAC_SHA256, &derive())).clone()
     }
 
     /// The receipt for a draft on these servers that is given to the user with this id.
