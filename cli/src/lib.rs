@@ -18,7 +18,7 @@ mod values;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use gfs_proto::trail::{self, Timing};
+use gfs_proto::trace::{self, Timing};
 
 use crate::args::{Cli, Command};
 use crate::connection::command_trace::CommandTrace;
@@ -79,12 +79,12 @@ fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
     let runtime = runtime.enable_all().build()?;
     if !matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchLockedJob | Command::Dev(_)) {
         gfs_proto::task::start_common_beat();
-        trail::watch_for_stalls(runtime.handle());
+        trace::watch_for_stalls(runtime.handle());
     }
     if verbosity == Verbosity::Server {
         runtime.spawn(process::memory::release_unused_buffers());
     }
-    let outcome = runtime.block_on(trail::scope(timing, cmd::run(cli)));
+    let outcome = runtime.block_on(trace::scope(timing, cmd::run(cli)));
     // The threads end with the process. To join them would wait for a blocked read of the standard input, and to detach them
     // while they end can crash (bug 19951 of glibc).
     std::mem::forget(runtime);

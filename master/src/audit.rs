@@ -13,7 +13,7 @@ use gfs_proto::method::{Audited, Method};
 use gfs_proto::path::FilePath;
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::time::{Clock, Moment, UnixMs};
-use gfs_proto::trail::{self, TrailId};
+use gfs_proto::trace::{self, TraceId};
 use gfs_raft::AuditConfig;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -66,7 +66,7 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     volume: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    trail: Option<TrailId>,
+    trail: Option<TraceId>,
     /// How many lines of unauthenticated callers the rate limit dropped before this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<u64>,
@@ -194,7 +194,7 @@ impl AuditLog {
             error: error.as_deref().map(|error| cut(error, limit)),
             index: notes.map(|notes| notes.index.load(Ordering::Relaxed)).filter(|index| *index > 0),
             volume: self.volume.get().map(FilePath::as_str),
-            trail: notes.and_then(|notes| notes.trail).or_else(trail::current),
+            trail: notes.and_then(|notes| notes.trail).or_else(trace::current),
             skipped: Some(skipped).filter(|skipped| *skipped > 0),
         });
     }

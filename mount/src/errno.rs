@@ -3,7 +3,7 @@
 use fuser::Errno;
 use gfs_client::fs::{Cause, Error, VersionRule};
 use gfs_proto::path::PathError;
-use gfs_proto::trail::{self, Failure};
+use gfs_proto::trace::{self, Failure};
 
 /// The result of a call from the kernel.
 pub(crate) type KernelResult<T> = Result<T, Errno>;
@@ -39,7 +39,7 @@ pub(crate) fn is_conflict(error: &Error) -> bool {
 
 pub(crate) fn to_errno(error: &Error) -> Errno {
     if matches!(error.cause(), Some(Cause::DiskFull { .. } | Cause::MastersFull { .. })) {
-        trail::fail(Failure::fault("ENOSPC"));
+        trace::fail(Failure::fault("ENOSPC"));
         return Errno::ENOSPC;
     }
     match cause_of_refusal(error) {
@@ -67,7 +67,7 @@ pub(crate) fn to_errno(error: &Error) -> Errno {
         Some(Cause::NotUpgraded { .. }) => Errno::EOPNOTSUPP,
         Some(_) | None => {
             tracing::warn!(%error, "a program's call fails with EIO");
-            trail::fail(Failure::fault("EIO"));
+            trace::fail(Failure::fault("EIO"));
             Errno::EIO
         }
     }

@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Component, Path};
 use std::time::Duration;
 
-use gfs_client::fs::{Door, TrailId};
-use gfs_proto::trail::keep_worst;
+use gfs_client::fs::{Door, TraceId};
+use gfs_proto::trace::keep_worst;
 use serde::{Deserialize, Serialize};
 
 use crate::mount_table;
@@ -86,7 +86,7 @@ impl MountStatistics {
         let mut notes = door.worst(SLOW_WITHIN);
         keep_worst(&mut notes, SLOW_MAX);
         let slow = notes.into_iter().map(|note| SlowRequest {
-            trail: TrailId::from_raw(note.trail).map(|trail| trail.to_string()).unwrap_or_default(),
+            trail: TraceId::from_raw(note.trail).map(|trail| trail.to_string()).unwrap_or_default(),
             request: note.call,
             began_us: note.began_us,
             took_us: note.took_us,

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-use gfs_proto::access::pass::{Challenge, PassChecker, Sender, sender_of};
-use gfs_proto::access::{Caller, Credential, Gate, Mode, Role, closed_error};
+use gfs_proto::access::chunk_token::{Challenge, ChunkTokenChecker, Sender, sender_of};
+use gfs_proto::access::{Caller, Credential, Gate, Mode, Role, secured_error};
 use gfs_proto::frame::{Frame, Head, Kind};
 use gfs_proto::id::Uuid;
 use gfs_proto::net::Connection;
@@ -100,7 +100,7 @@ pub(super) struct Guard<'a, H> {
     credential: Credential,
     is_encrypted: bool,
     challenge: Challenge,
-    passes: PassChecker,
+    passes: ChunkTokenChecker,
     /// Whether the peer's greeting says that it is a chunkserver. The claim is not verified.
     claims_to_be_server: bool,
     /// Whether the peer's greeting was meant for another server or cluster. The peer got no error for that,
@@ -124,7 +124,7 @@ impl<'a, H: Handler> Guard<'a, H> {
             credential: connection.credential().clone(),
             is_encrypted: connection.is_encrypted(),
             challenge,
-            passes: PassChecker::new(challenge),
+            passes: ChunkTokenChecker::new(challenge),
             claims_to_be_server: false,
             is_misdirected: false,
         }
@@ -150,7 +150,7 @@ impl<'a, H: Handler> Guard<'a, H> {
             self.is_misdirected = introduction.is_err();
             return match hello.passes && !self.claims_to_be_server {
                 true => Ok(pb::HelloMeta { challenge, ..Default::default() }),
-                false => Err(closed_error()),
+                false => Err(secured_error()),
             };
         }
         Ok(pb::HelloMeta { challenge, ..introduction? })
@@ -233,7 +233,7 @@ impl<'a, H: Handler> Guard<'a, H> {
     fn note_credentials(&mut self, frame: &Frame) {
         if self.has_valid_chunk_token(frame) {
             self.mark_proved();
-        } else if !self.claims_to_be_server && !PassChecker::is_pass_shown(frame) {
+        } else if !self.claims_to_be_server && !ChunkTokenChecker::is_pass_shown(frame) {
             let is_read = frame.head.kind == Kind::Read;
             self.handler.gate().note_stranger(self.address, if is_read { "Data/Read" } else { "Data/Write" });
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gfs_proto::access::Mode;
-use gfs_proto::access::pass::Challenge;
+use gfs_proto::access::chunk_token::Challenge;
 use gfs_proto::call_log::{self, LoggedFrames};
 use gfs_proto::frame::{self, Frame, Head, Kind, Payload};
 use gfs_proto::id::{ChunkHandle, DataId};
@@ -19,7 +19,7 @@ use gfs_proto::link::{GREETING_TIMEOUT, IDLE_CLOSE, Links};
 use gfs_proto::net::{Connection, ReadHalf};
 use gfs_proto::random::Random;
 use gfs_proto::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
-use gfs_proto::trail::{self, Backlog, Place, Timing};
+use gfs_proto::trace::{self, Backlog, Place, Timing};
 use gfs_proto::{Environment, Error, Result, fault, pb};
 use tokio::io::BufReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -228,7 +228,7 @@ impl<H: Handler> DataPlane<H> {
                 frame.head.deadline_ms = frame.head.deadline_ms.max(TIMEOUT_MS);
             }
             let timing = self.begin_timing(&frame).inspect(|timing| backlog.hand_to(timing));
-            trail::scope(timing.clone(), self.start_request(frame, &mut reader, peer, slot)).await?;
+            trace::scope(timing.clone(), self.start_request(frame, &mut reader, peer, slot)).await?;
             timing.inspect(|timing| backlog.learn_from(timing));
         }
     }
@@ -262,7 +262,7 @@ impl<H: Handler> DataPlane<H> {
                 peer.signs.begin_request(&frame.head, slot, None);
                 let data = self.clone();
                 let peer = peer.clone();
-                tokio::spawn(trail::inherit(async move {
+                tokio::spawn(trace::inherit(async move {
                     let answer = data.answer_query(&frame, &peer).await;
                     peer.end_request_and_answer(frame.head.request, answer).await;
                 }));
@@ -354,7 +354,7 @@ impl<H: Handler> DataPlane<H> {
             let all = if peer.is_member { &self.member_answers } else { &self.client_answers };
             Ok([own, reserve_memory(all, bytes).await?])
         };
-        let _waiting = trail::waiting(Place::Queue);
+        let _waiting = trace::waiting(Place::Queue);
         let in_time = tokio::time::timeout(timeout, room).await;
         in_time.unwrap_or_else(|_| Err(Error::Busy { what: "the memory for answers".into() }))
     }
@@ -370,10 +370,10 @@ impl<H: Handler> DataPlane<H> {
         let request = frame.head.request;
         let budget = if peer.is_member { &self.member_payloads } else { &self.client_payloads };
         let waiting = (budget.available_permits() * PAGE_BYTES < frame.head.length as usize)
-            .then(|| trail::waiting(Place::Queue));
+            .then(|| trace::waiting(Place::Queue));
         let room = reserve_memory(budget, frame.head.length as usize).await.map_err(io::Error::other)?;
         drop(waiting);
-        let receiving = (reader.buffer().len() < frame.head.length as usize).then(trail::receiving);
+        let receiving = (reader.buffer().len() < frame.head.length as usize).then(trace::receiving);
         let payload =
             match frame::read_and_verify_payload(&mut StallTimeoutReader::new(reader), &frame).await? {
                 Ok(payload) => payload,
@@ -402,7 +402,7 @@ impl<H: Handler> DataPlane<H> {
                 return Ok(());
             }
         }
-        tokio::spawn(trail::inherit(work));
+        tokio::spawn(trace::inherit(work));
         Ok(())
     }
 
@@ -484,7 +484,7 @@ impl<H: Handler> DataPlane<H> {
         };
         let accepted = async {
             let push = Push::parse(&frame)?;
-            let _waiting = trail::waiting(Place::Queue);
+            let _waiting = trace::waiting(Place::Queue);
             // The data stays unread in the socket until the push is admitted. If that takes longer than `wait`,
             // the push is received anyway.
             let place = match tokio::time::timeout(wait, self.admission.admit(length, peer.is_member)).await {
@@ -496,7 +496,7 @@ impl<H: Handler> DataPlane<H> {
         let reader = &mut StallTimeoutReader::new(reader);
         let received = match accepted.await {
             Ok((push, place, reservation)) => {
-                let _receiving = trail::receiving();
+                let _receiving = trace::receiving();
                 let received = push.receive(&self.links, reservation, reader).await?;
                 place.into_iter().for_each(PushPermit::finish);
                 received
@@ -515,7 +515,7 @@ impl<H: Handler> DataPlane<H> {
         };
         let data = self.clone();
         let peer = peer.clone();
-        tokio::spawn(trail::inherit(async move {
+        tokio::spawn(trace::inherit(async move {
             let answer = match received.await_chain_and_buffer(&data.links).await {
                 Ok(()) => Answer::new(Kind::Done, request, &()),
                 Err(error) => Answer::failed(request, &error),
@@ -557,7 +557,7 @@ impl PeerState {
 
     /// Queues an answer for the writer; dropped if the connection has closed.
     async fn queue_answer(&self, mut answer: Answer) {
-        trail::with_timing(|timing| answer.end_timing(timing));
+        trace::with_timing(|timing| answer.end_timing(timing));
         if let Some(logged) = &self.logged {
             logged.note_answer(answer.frame());
         }

@@ -12,7 +12,7 @@ use gfs_proto::id::ChunkHandle;
 use gfs_proto::net::{WriteHalf, blocking};
 use gfs_proto::page_cache::is_probably_cached;
 use gfs_proto::size::block_pieces;
-use gfs_proto::trail::{self, Timing};
+use gfs_proto::trace::{self, Timing};
 use gfs_proto::{Error, pb};
 use rustix::fs::Advice;
 use tokio::io::AsyncWriteExt;
@@ -58,7 +58,7 @@ impl Answer {
         }
     }
     pub(super) fn failed(request: u64, error: &Error) -> Self {
-        trail::fail(error.into());
+        trace::fail(error.into());
         Self { frame: Frame::failed(request, error), parts: Vec::new(), permits: Vec::new(), sending: None }
     }
     pub(super) fn for_read(request: u64, read: &ReadRequest, plan: ReadPlan) -> Self {
@@ -79,7 +79,7 @@ impl Answer {
     /// Ends the timing of the request, and tells the peer where the time went.
     pub(super) fn end_timing(&mut self, timing: &Timing) {
         if self.parts.iter().any(|part| matches!(part, ReadPart::File(_))) {
-            self.sending = Some(timing.sequel(trail::SENDING));
+            self.sending = Some(timing.sequel(trace::SENDING));
         }
         timing.end().into_iter().for_each(|served| self.frame.add_served(served));
     }
@@ -168,7 +168,7 @@ impl AnswerWriter {
                 ReadPart::Bytes(bytes, _) => self.write_buffered(&bytes).await?,
                 ReadPart::File(range) => {
                     self.write_gathered().await?;
-                    let sent = trail::scope(sending.clone(), self.send_file(frame.head.handle, &range)).await;
+                    let sent = trace::scope(sending.clone(), self.send_file(frame.head.handle, &range)).await;
                     if let Err(error) = &sent
                         && is_file_error(error)
                     {

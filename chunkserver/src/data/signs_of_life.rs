@@ -13,7 +13,7 @@ use std::time::Duration;
 use gfs_proto::frame::Head;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::link::{CALLS_MAX, SIGN_OF_LIFE_PERIOD};
-use gfs_proto::trail::{self, Place, Timing};
+use gfs_proto::trace::{self, Place, Timing};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -84,7 +84,7 @@ impl RequestTracker {
         slot: OwnedSemaphorePermit,
         room: Option<OwnedSemaphorePermit>,
     ) {
-        let timing = trail::with_timing(Timing::clone);
+        let timing = trace::with_timing(Timing::clone);
         self.waiting.lock().insert(head.request, PendingRequest { handle: head.handle, slot, room, timing });
     }
 

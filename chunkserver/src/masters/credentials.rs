@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gfs_proto::access::{
-    self, Applicant, Authenticator, Fingerprint, Gate, InvitationSource, Mode, PassCheck, Role,
+    self, Applicant, Authenticator, ChunkTokenCheck, Fingerprint, Gate, InvitationSource, Mode, Role,
 };
 use gfs_proto::time::Moment;
-use gfs_proto::trail::Notebook;
+use gfs_proto::trace::SpanStore;
 use gfs_proto::{Environment, Error, Result, pb};
 
 use crate::masters::registration::RegistrationStatus;
@@ -31,8 +31,8 @@ impl Authenticator for Chunkserver {
     fn gate(&self) -> &Gate {
         &self.gate
     }
-    fn notebook(&self) -> Option<&Arc<Notebook>> {
-        Some(&self.notebook)
+    fn span_store(&self) -> Option<&Arc<SpanStore>> {
+        Some(&self.span_store)
     }
 }
 
@@ -50,7 +50,9 @@ impl Chunkserver {
     pub(crate) fn take_access_update(&self, update: pb::AccessUpdate, masters: &[String]) {
         *self.policy_inbox.accepted_at.lock() = Some(self.now());
         match update.pass_key[..].try_into() {
-            Ok(key) => self.gate.set_pass_check(PassCheck { key, oldest_epoch: update.oldest_pass_epoch }),
+            Ok(key) => {
+                self.gate.set_pass_check(ChunkTokenCheck { key, oldest_epoch: update.oldest_pass_epoch })
+            }
             Err(_) => self.reconnect_to_show_certificate(&update),
         }
         if let Some(policy) = update.policy {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gfs_proto::pb;
 use gfs_proto::pb::bulk_grants_server::BulkGrants;
 use gfs_proto::pb::chunkserver_server::Chunkserver as Service;
-use gfs_proto::trail::{self, Place, keep_worst};
+use gfs_proto::trace::{self, Place, keep_worst};
 use tonic::{Request, Response, Status};
 
 use crate::data::PushBuffer;
@@ -55,7 +55,7 @@ impl Service for ControlService {
         let server = self.0.for_order(request.get_ref().handle)?.clone();
         let (copier, pushed) = (server.clone(), self.1.clone());
         let copy = move || copier.copy_replica(&request.into_inner(), &pushed);
-        let _waiting = trail::waiting(Place::Disk);
+        let _waiting = trace::waiting(Place::Disk);
         let made = self.0.root.environment.workers.run(copy).await??;
         if let Some(appending) = made.appending {
             appending.await.map_err(|error| server.to_wire_error(&error))?;
@@ -96,7 +96,7 @@ impl Service for ControlService {
 
     async fn calls(&self, request: Request<pb::CallsRequest>) -> Reply<pb::CallsReply> {
         let name = self.0.root.identity()?.1.to_string();
-        let mut notes = self.0.root.notebook.find(request.get_ref(), &name);
+        let mut notes = self.0.root.span_store.find(request.get_ref(), &name);
         let left_out = keep_worst(&mut notes, NOTES_MAX) as u64;
         Ok(Response::new(pb::CallsReply { notes, name, left_out, ..Default::default() }))
     }

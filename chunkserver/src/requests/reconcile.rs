@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use futures::stream::{StreamExt, TryStreamExt};
-use gfs_proto::access::{Caller, Mode, closed_error, current_call};
+use gfs_proto::access::{Caller, Mode, current_call, secured_error};
 use gfs_proto::batches::GrantStep;
 use gfs_proto::blocks::{BadBlocks, BlockSet};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, ServerId};
@@ -126,7 +126,7 @@ impl Chunkserver {
                 }
                 done.send_replace(Some(result));
             };
-            tokio::spawn(gfs_proto::trail::inherit(work.instrument(span)));
+            tokio::spawn(gfs_proto::trace::inherit(work.instrument(span)));
             Ok::<_, Error>(Ok(running))
         })?;
         let mut running = match running {
@@ -362,7 +362,7 @@ impl Chunkserver {
             Caller::Server(server) => chunk.check_member(server.uuid, version),
             // The call was admitted while the cluster was still unsecured, and the cluster has been secured since.
             Caller::Stranger | Caller::Invited(_) | Caller::User(_) | Caller::Link(_) => {
-                Err(Error::unavailable(closed_error()))
+                Err(Error::unavailable(secured_error()))
             }
         }
     }
@@ -423,7 +423,7 @@ impl Chunkserver {
             }
             Ok(())
         };
-        let work = tokio::spawn(gfs_proto::trail::inherit(work.in_current_span()));
+        let work = tokio::spawn(gfs_proto::trace::inherit(work.in_current_span()));
         let done = async {
             work.await
                 .unwrap_or_else(|_| Err(Error::unavailable("the task that adopts the content was aborted")))

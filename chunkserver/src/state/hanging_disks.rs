@@ -12,7 +12,7 @@ use std::time::Duration;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::net::blocking;
 use gfs_proto::time::Moment;
-use gfs_proto::trail::{self, Place};
+use gfs_proto::trace::{self, Place};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -115,7 +115,7 @@ impl Chunkserver {
     /// Runs a call of the store, and counts it as waiting for this chunk's disk, so that a hanging disk is detected.
     pub(crate) fn run_watching_for_disk_hang<T>(&self, handle: ChunkHandle, call: impl FnOnce() -> T) -> T {
         let _wait = self.shared.disk_waits.begin(handle, self.now());
-        let _waiting = trail::waiting(Place::Disk);
+        let _waiting = trace::waiting(Place::Disk);
         call()
     }
 
@@ -189,7 +189,7 @@ impl Chunkserver {
         done: impl Future<Output = T> + Send,
     ) -> Result<T> {
         tokio::pin!(done);
-        let _waiting = trail::waiting(Place::Disk);
+        let _waiting = trace::waiting(Place::Disk);
         if let Ok(done) = tokio::time::timeout(CHECK_PERIOD, &mut done).await {
             return Ok(done);
         }

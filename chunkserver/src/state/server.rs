@@ -18,8 +18,8 @@ use gfs_proto::net::{self, blocking};
 use gfs_proto::pb;
 use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::time::Moment;
+use gfs_proto::trace::SpanStore;
 use gfs_proto::trace::{Callee, TracedChannel};
-use gfs_proto::trail::Notebook;
 use gfs_proto::volume::{Group, Volume};
 use gfs_proto::{Environment, Error, Result};
 use parking_lot::{Mutex, RwLock};
@@ -92,7 +92,7 @@ impl Shared {
 struct ProcessParts {
     store: Store,
     links: Links,
-    notebook: Arc<Notebook>,
+    span_store: Arc<SpanStore>,
     environment: Environment,
     gate: Arc<Gate>,
     shared: Arc<Shared>,
@@ -103,7 +103,7 @@ pub(crate) struct Chunkserver {
     pub(crate) shared: Arc<Shared>,
     pub(crate) store: Store,
     pub(crate) links: Links,
-    pub(crate) notebook: Arc<Notebook>,
+    pub(crate) span_store: Arc<SpanStore>,
     pub(crate) environment: Environment,
     pub(crate) gate: Arc<Gate>,
     pub(crate) policy_inbox: crate::state::policy_inbox::PolicyInbox,
@@ -156,15 +156,19 @@ impl Chunkserver {
     /// A server with the root group's replicas in this store. It is not the primary of any chunk yet, and must not serve reads yet.
     pub(crate) fn new(store: Store, environment: &Environment, gate: Arc<Gate>) -> Arc<Self> {
         let environment = Environment { net: gate.net(environment.net.clone()), ..environment.clone() };
-        let (links, notebook) = (Links::new(&environment), Notebook::new(&environment));
-        links.set_notebook(notebook.clone());
+        let (links, span_store) = (Links::new(&environment), SpanStore::new(&environment));
+        links.set_notebook(span_store.clone());
         let identity = store.identity().registered;
         if let Some((cluster, server)) = identity {
             links.set_identity(cluster, Some(server));
         }
         let has_volumes = AtomicBool::new(!store.volumes().is_empty());
         let shared = Arc::new(Shared { has_volumes, ..Shared::default() });
-        Self::load(Group::ROOT, identity, ProcessParts { store, links, notebook, environment, gate, shared })
+        Self::load(
+            Group::ROOT,
+            identity,
+            ProcessParts { store, links, span_store, environment, gate, shared },
+        )
     }
 
     /// The same process as a member of a stored volume. `self` is the root group's.
@@ -175,7 +179,7 @@ impl Chunkserver {
         let parts = ProcessParts {
             store: self.store.clone(),
             links: self.links.clone(),
-            notebook: self.notebook.clone(),
+            span_store: self.span_store.clone(),
             environment: self.environment.clone(),
             gate: self.gate.clone(),
             shared: self.shared.clone(),
@@ -184,13 +188,13 @@ impl Chunkserver {
     }
 
     fn load(group: Group, identity: Option<(ClusterId, ServerId)>, parts: ProcessParts) -> Arc<Self> {
-        let ProcessParts { store, links, notebook, environment, gate, shared } = parts;
+        let ProcessParts { store, links, span_store, environment, gate, shared } = parts;
         let epoch = Epoch::from_raw(environment.clock.wall().raw().max(1));
         Arc::new(Self {
             group,
             shared,
             links,
-            notebook,
+            span_store,
             gate,
             policy_inbox: Default::default(),
             identity: RwLock::new(identity),

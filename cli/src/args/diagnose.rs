@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use gfs_proto::process::{LOG_CHANGE_MAX, LogFilter};
-use gfs_proto::trail::TrailId;
+use gfs_proto::trace::TraceId;
 
 use crate::args::ClientSettings;
 use crate::values::date::parse_date;
@@ -86,7 +86,7 @@ pub(crate) struct Calls {
     pub(crate) paths: Vec<PathBuf>,
     /// Only the calls of this operation
     #[arg(long, visible_alias = "trace", value_name = "TRACE_ID")]
-    pub(crate) trail: Option<TrailId>,
+    pub(crate) trail: Option<TraceId>,
     /// Only calls that name this chunk, such as c17
     #[arg(long, value_name = "HANDLE", value_parser = parse_handle)]
     pub(crate) chunk: Option<u64>,

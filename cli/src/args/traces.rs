@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use gfs_proto::trail::TrailId;
+use gfs_proto::trace::TraceId;
 
 use crate::args::ClientSettings;
 use crate::values::units::{parse_duration, parse_number};
@@ -25,7 +25,7 @@ Examples:
 pub(crate) struct Slow {
     /// Show this operation
     #[arg(conflicts_with_all = ["follow", "since", "limit"])]
-    pub(crate) trace_id: Option<TrailId>,
+    pub(crate) trace_id: Option<TraceId>,
     /// How far to look back, at most 1h
     #[arg(long, value_name = "TIME", default_value = "15min", value_parser = parse_duration)]
     pub(crate) since: Duration,

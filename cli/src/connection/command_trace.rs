@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use gfs_client::fs;
 use gfs_proto::text::show_precise_duration;
-use gfs_proto::trail::{self, Failure, Timing};
+use gfs_proto::trace::{self, Failure, Timing};
 
 use crate::exit::{self, PartialFailure, print_to_stderr};
 
@@ -51,8 +51,8 @@ impl CommandTrace {
 
 /// Records the span of the current command, so that closing its connection tells the masters.
 pub(crate) fn end(error: Option<&anyhow::Error>) {
-    error.and_then(fault_of).into_iter().for_each(trail::fail);
-    trail::with_timing(Timing::end);
+    error.and_then(fault_of).into_iter().for_each(trace::fail);
+    trace::with_timing(Timing::end);
 }
 
 /// `None` unless the cluster is at fault.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use anyhow::{Context, Result, ensure};
 use futures::future::BoxFuture;
 use gfs_proto::path::PATH_DEPTH_MAX;
-use gfs_proto::trail;
+use gfs_proto::trace;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
@@ -114,9 +114,9 @@ pub(super) async fn start_below<T: Send + 'static>(
 ) -> Result<Option<T>> {
     let Ok(turn) = turns.clone().try_acquire_owned() else {
         // Waiting for a turn could deadlock: the directories above may have them all. A task keeps the stack flat.
-        return Ok(Some(AbortOnDropHandle::new(tokio::spawn(trail::inherit(work))).await?));
+        return Ok(Some(AbortOnDropHandle::new(tokio::spawn(trace::inherit(work))).await?));
     };
-    running.spawn(trail::inherit(async move {
+    running.spawn(trace::inherit(async move {
         let _turn = turn;
         work.await
     }));
@@ -265,7 +265,7 @@ impl Run {
             return Ok(());
         }
         let turn = self.unless_stopped(async { Ok(self.files.clone().acquire_owned().await?) }).await?;
-        running.spawn(trail::inherit(async move {
+        running.spawn(trace::inherit(async move {
             run.copy_entry(pair).await;
             drop(turn);
         }));

@@ -169,7 +169,7 @@ fn start(
         root,
         runtime,
         environment: environment.clone(),
-        notebook: masters.notebook(),
+        span_store: masters.notebook(),
         masters,
         links,
         door: Default::default(),

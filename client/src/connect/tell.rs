@@ -22,11 +22,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 /// Ends with the client.
-pub(crate) async fn keep_telling(core: Weak<Core>, notebook: Arc<SpanStore>) {
+pub(crate) async fn keep_telling(core: Weak<Core>, span_store: Arc<SpanStore>) {
     let mut period = IDLE_PERIOD;
     loop {
         let began = Instant::now();
-        timeout(period, notebook.until_news()).await.ok();
+        timeout(period, span_store.until_news()).await.ok();
         // A command that is about to end tells its own span, and waits for the answer.
         sleep(PAUSE.saturating_sub(began.elapsed()).max(PAUSE / 10)).await;
         let Some(core) = core.upgrade() else { return };
@@ -45,7 +45,7 @@ pub(crate) fn host_name() -> String {
 impl Core {
     pub(crate) fn door_report(&self) -> Option<pb::DoorReport> {
         let door = self.door.lock().clone()?;
-        let counts = self.notebook.request_counts();
+        let counts = self.span_store.request_counts();
         Some(pb::DoorReport {
             calls: counts.totals.iter().map(|totals| totals.count).sum(),
             errors: counts.totals.iter().map(|totals| totals.errors).sum(),
@@ -65,7 +65,7 @@ impl Core {
     /// Sends the untold spans and this report, if there is anything to send. False if that is worth another try.
     #[gfs_transport::boxed]
     pub(crate) async fn tell(&self, door: Option<pb::DoorReport>) -> bool {
-        let request = pb::TellRequest { notes: self.notebook.take_untold(&self.name_in_notes()), door };
+        let request = pb::TellRequest { notes: self.span_store.take_untold(&self.name_in_notes()), door };
         if request == pb::TellRequest::default() {
             return true;
         }

@@ -87,7 +87,7 @@ impl OpenFile {
             answer_callers(callers, appended).await;
             groups.end_turn_after_expected_calls(turn).await;
         };
-        trace::with_timing(|timing| timing.begin_trail(&self.core.notebook));
+        trace::with_timing(|timing| timing.begin_trail(&self.core.span_store));
         let joined = self.state.append_groups.join_up_to(self.joined_bytes_max(), record, record.len(), send);
         joined.outcome_of_change().await
     }

@@ -53,7 +53,7 @@ impl Core {
             };
             answer_callers(callers, published).await;
         };
-        trace::with_timing(|timing| timing.begin_trail(&self.notebook));
+        trace::with_timing(|timing| timing.begin_trail(&self.span_store));
         self.publish_groups.join(file, file.encoded_len(), send).outcome_of_change().await
     }
 
@@ -88,7 +88,7 @@ impl Core {
             };
             answer_callers(callers, changed).await;
         };
-        trace::with_timing(|timing| timing.begin_trail(&self.notebook));
+        trace::with_timing(|timing| timing.begin_trail(&self.span_store));
         self.change_groups.join(change, change.encoded_len(), send).outcome_of_change().await
     }
 
@@ -127,7 +127,7 @@ impl Core {
                 };
                 answer_callers(callers, looked).await;
             };
-        trace::with_timing(|timing| timing.begin_trail(&self.notebook));
+        trace::with_timing(|timing| timing.begin_trail(&self.span_store));
         self.look_groups.join(lookup, lookup.encoded_len(), send).outcome_of_lookup().await
     }
 }

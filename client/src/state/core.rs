@@ -51,7 +51,7 @@ pub(crate) struct Core {
     pub(crate) environment: Environment,
     pub(crate) masters: MasterChannel,
     pub(crate) links: Links,
-    pub(crate) notebook: Arc<SpanStore>,
+    pub(crate) span_store: Arc<SpanStore>,
     /// Set if this client is a gateway or a mount, and reports as one.
     pub(crate) door: Mutex<Option<pb::DoorReport>>,
     pub(crate) sessions: Arc<Sessions>,

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use gfs_client::fs::Door;
-use gfs_proto::trail::{Failure, Timing, Traceparent};
+use gfs_proto::trace::{Failure, Timing, Traceparent};
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::CONTENT_LENGTH;
 use hyper::{HeaderMap, StatusCode};

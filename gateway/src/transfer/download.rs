@@ -167,7 +167,7 @@ impl StartedReads {
             }
             read.await
         };
-        self.tasks.push_back(AbortOnDropHandle::new(tokio::spawn(gfs_proto::trail::inherit(task))));
+        self.tasks.push_back(AbortOnDropHandle::new(tokio::spawn(gfs_proto::trace::inherit(task))));
     }
 
     fn take_next(&mut self) -> Option<AbortOnDropHandle<PieceResult>> {

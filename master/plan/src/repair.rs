@@ -74,6 +74,9 @@ pub fn is_move_due(misplaced: Duration, is_leased: bool) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use gfs_proto::id::ChunkHandle;
+    use gfs_proto::time::Moment;
+
     use super::*;
 
     #[test]

@@ -8,7 +8,7 @@ use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
 use gfs_proto::leader::Master;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::{Clock, UnixMs};
-use gfs_proto::trail::{self, Place, Waiting};
+use gfs_proto::trace::{self, Place, Waiting};
 use gfs_proto::{Environment, Error, Result, fault, pb};
 use gfs_state::lookup::read;
 use gfs_state::{Applied, Command, Master as MasterRow, Proposal, Rejected};
@@ -253,7 +253,7 @@ impl Node {
         self.check_ids_are_safe()?;
         // Guard level: a master stops at a command that it doesn't know, so none may enter the log too early.
         self.require_level(proposal.command.required_level()).await?;
-        let waiting = trail::waiting(Place::Commit);
+        let waiting = trace::waiting(Place::Commit);
         let term = bound_term().map(|term| self.inner.network.restart.raft_term_of(term));
         let decided = propose_in(term, &self.inner.raft, &proposal).await;
         self.end_wait_for_masters(waiting);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gfs_proto::id::{LogIndex, MasterId};
 use gfs_proto::time::UnixMs;
-use gfs_proto::trail::{self, Place};
+use gfs_proto::trace::{self, Place};
 use gfs_proto::{Error, Result, fault, pb};
 use gfs_state::lookup::read;
 use gfs_state::schema::command::CONFIRMATIONS_LEVEL;
@@ -47,7 +47,7 @@ impl Node {
 
     async fn catch_up(&self, recency: Recency) -> Result<LogIndex> {
         let leadership = self.inner.leadership.borrow().clone();
-        let waiting = trail::waiting(Place::Commit);
+        let waiting = trace::waiting(Place::Commit);
         let confirmed = match leadership.leader {
             _ if leadership.leading => self.own_read_index(recency).await?,
             Some(_) => self.ask_leader_for_read_index(recency).await?,
@@ -66,7 +66,7 @@ impl Node {
         let confirmed = network.confirmation.lock().index_for_lookup(now);
         match confirmed.filter(|_| self.inner.leadership.borrow().leading) {
             Some(index) if read::cluster_level(&self.view())? >= CONFIRMATIONS_LEVEL => {
-                let _waiting = trail::waiting(Place::Commit);
+                let _waiting = trace::waiting(Place::Commit);
                 self.until_applied(index).await
             }
             Some(_) | None => self.read_index().await,

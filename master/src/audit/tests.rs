@@ -1,7 +1,7 @@
 //! Tests of which calls get lines, and of what the lines say.
 
 use expect_test::expect;
-use gfs_proto::access::{Subject, User, UserKind, closed_error};
+use gfs_proto::access::{Subject, User, UserKind, secured_error};
 use gfs_proto::time::ManualClock;
 use serde_json::Value;
 
@@ -110,7 +110,7 @@ fn strangers_get_few_lines_and_are_counted() {
             Method::FilesLook,
             Audited::AsLookup,
             None,
-            Some(&closed_error()),
+            Some(&secured_error()),
         )
     };
     (0..1000).for_each(|_| knock());

@@ -8,7 +8,7 @@ use gfs_proto::Error;
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{Call, CallNotes, Lookup, Subject, current_call, with_call_notes};
 use gfs_proto::id::{EntryId, LogIndex};
-use gfs_proto::trail::{self, TrailId};
+use gfs_proto::trace::{self, TraceId};
 use gfs_proto::volume::Group;
 use gfs_state::lookup::path_walk;
 use gfs_state::lookup::volumes::own_volume;
@@ -70,7 +70,7 @@ fn named_entries(command: &Command) -> NamedEntries {
 
 /// Notes, for the audit log and the trace, the index of the log entry that decided the call.
 pub(super) fn note_index(index: LogIndex) {
-    trail::with_timing(|timing| timing.set_index(index));
+    trace::with_timing(|timing| timing.set_index(index));
     with_call_notes(|notes| notes.index.store(index.raw(), Ordering::Relaxed));
 }
 
@@ -121,7 +121,7 @@ impl Service {
     pub(super) fn record_publication(
         &self,
         file: &SmallFile,
-        trail: Option<TrailId>,
+        trail: Option<TraceId>,
         result: Result<u64, &Error>,
     ) {
         with_call_notes(|_| {
@@ -144,7 +144,7 @@ impl Service {
     pub(super) fn record_attribute_change(
         &self,
         part: &AttributeChange,
-        trail: Option<TrailId>,
+        trail: Option<TraceId>,
         result: Result<u64, &Error>,
     ) {
         with_call_notes(|_| {

@@ -55,7 +55,7 @@ use gfs_proto::pb::volumes_server::VolumesServer;
 use gfs_proto::process::ProcessService;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::Moment;
-use gfs_proto::trail::{self, Notebook, Place};
+use gfs_proto::trace::{self, Place, SpanStore};
 use gfs_proto::{Environment, Error, Result, pb};
 use gfs_raft::{Node, ReadView};
 use gfs_state::lookup::read;
@@ -129,7 +129,7 @@ pub(crate) struct Service {
     is_restored: Arc<AtomicBool>,
     report_admission: Arc<members::report_admission::ReportAdmission>,
     searched: Arc<SearchedDirectories>,
-    notebook: Arc<Notebook>,
+    span_store: Arc<SpanStore>,
     told: Arc<Mutex<traces::Told>>,
     overview: Arc<OverviewState>,
     volumes: Arc<volumes::VolumeMemory>,
@@ -150,7 +150,7 @@ impl Service {
             soft: leader.soft.clone(),
             parts: leader.parts.clone(),
             leader,
-            notebook: Notebook::new(&environment),
+            span_store: SpanStore::new(&environment),
             told: Arc::default(),
             environment,
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
@@ -351,7 +351,7 @@ impl Service {
         lookup: impl FnOnce(&ReadView) -> Result<T, Rejected>,
     ) -> Result<(T, u64), Refusal> {
         // A lookup takes long only if its rows are not in memory.
-        let _waiting = trail::waiting(Place::Disk);
+        let _waiting = trace::waiting(Place::Disk);
         let view = self.caller_view();
         let applied = view.applied();
         audit::note_index(applied);

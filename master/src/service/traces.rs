@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use gfs_proto::access::{Caller, current_call};
 use gfs_proto::id::ServerId;
-use gfs_proto::trail::{TRAILS_ASKED_MAX, keep_worst};
+use gfs_proto::trace::{TRACES_ASKED_MAX, keep_worst};
 use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
@@ -29,15 +29,15 @@ impl pb::trails_server::Trails for Service {
 
     async fn calls(&self, request: Request<pb::CallsRequest>) -> Answer<pb::CallsReply> {
         let request = request.into_inner();
-        if request.trails.len() > TRAILS_ASKED_MAX {
-            let (size, limit) = (request.trails.len() as u64, TRAILS_ASKED_MAX as u64);
+        if request.trails.len() > TRACES_ASKED_MAX {
+            let (size, limit) = (request.trails.len() as u64, TRACES_ASKED_MAX as u64);
             return Err(Error::TooLarge { what: "the list of traces".into(), size, limit }.into());
         }
         let mut reply = pb::CallsReply { name: self.node.id().name().to_string(), ..Default::default() };
         if request.relay {
             self.add_notes_of_chunkservers(&request, &mut reply).await?;
         }
-        reply.notes.extend(self.notebook.find(&request, &reply.name));
+        reply.notes.extend(self.span_store.find(&request, &reply.name));
         reply.notes.extend(self.told.lock().notes(&request.trails, Duration::from_millis(request.age_ms)));
         reply.left_out += keep_worst(&mut reply.notes, NOTES_MAX) as u64;
         Ok(Response::new(reply))

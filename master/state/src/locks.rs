@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use gfs_proto::id::ClientId;
-use gfs_proto::lock_ranges::MAX_RANGES_PER_OWNER;
+use gfs_proto::locks::ranges::MAX_RANGES_PER_OWNER;
 use gfs_proto::locks::{Coverage, LockRange, LockTarget, UNLOCKED_FILES_MAX};
 
 use crate::change::Change;

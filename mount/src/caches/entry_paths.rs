@@ -10,14 +10,8 @@ const PLACES_MAX: usize = 20_000;
 const DEPTH_MAX: usize = gfs_proto::path::PATH_DEPTH_MAX;
 
 /// The directories and names of the entries that programs have looked up or made.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct EntryNames(Mutex<BoundedCache<EntryId, (EntryId, String), PLACES_MAX>>);
-
-impl Default for EntryNames {
-    fn default() -> Self {
-        Self(Mutex::default())
-    }
-}
 
 impl EntryNames {
     pub(crate) fn insert(&self, id: EntryId, (directory, name): (EntryId, &str)) {

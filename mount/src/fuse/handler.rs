@@ -16,9 +16,9 @@ use fuser::{
     WriteFlags,
 };
 use gfs_client::fs::Remove;
-use gfs_proto::lock_ranges::Span;
 use gfs_proto::locks::LockKind;
-use gfs_proto::trail;
+use gfs_proto::locks::ranges::Span;
+use gfs_proto::trace;
 use rustix::fs::{FallocateFlags, OFlags};
 use tokio::time::Instant;
 
@@ -407,7 +407,7 @@ impl Filesystem for FuseHandler {
         let synced = sync_scope(opened);
         let unprivileged = how.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         self.answer("write", caller, move |tree| async move {
-            trail::with_timing(|timing| timing.add_bytes(length));
+            trace::with_timing(|timing| timing.add_bytes(length));
             let write = async {
                 let handle = tree.files.handle(handle.0)?;
                 if unprivileged {

@@ -1,7 +1,7 @@
 //! Converts the kernel's calls on locks, and decides what ends them early.
 
 use fuser::{Errno, INodeNo, ReplyEmpty, ReplyLock, Request};
-use gfs_proto::lock_ranges::{LockMode, Span};
+use gfs_proto::locks::ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use rustix::process::FlockType;
 

@@ -4,7 +4,7 @@ use std::io::IoSlice;
 
 use bytes::Bytes;
 use fuser::{Errno, Generation, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry, ReplyXattr};
-use gfs_proto::trail;
+use gfs_proto::trace;
 
 use crate::errno::KernelResult;
 use crate::operations::tree::{KernelEntry, Tree};
@@ -41,7 +41,7 @@ pub(super) fn reply_data(reply: ReplyData, pieces: KernelResult<Vec<Bytes>>) {
     match pieces {
         Ok(pieces) => {
             let bytes: usize = pieces.iter().map(Bytes::len).sum();
-            trail::with_timing(|timing| timing.add_bytes(bytes));
+            trace::with_timing(|timing| timing.add_bytes(bytes));
             let slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
             reply.data_vectored(&slices);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fuser::Errno;
 use gfs_client::fs::{EntryId, LockAnswer};
-use gfs_proto::lock_ranges::{LockMode, Span};
+use gfs_proto::locks::ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gfs_client::fs::HostRecall;
-use gfs_proto::lock_ranges::{LockMode, MAX_RANGES_PER_OWNER};
+use gfs_proto::locks::ranges::{LockMode, MAX_RANGES_PER_OWNER};
 use gfs_proto::locks::{Coverage, LockRange};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -156,7 +156,7 @@ impl FileLocks {
 #[cfg(test)]
 mod tests {
     use gfs_client::EntryId;
-    use gfs_proto::lock_ranges::Span;
+    use gfs_proto::locks::ranges::Span;
     use gfs_proto::locks::{LockKind, LockTarget};
 
     use super::*;

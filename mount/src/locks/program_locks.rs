@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use fuser::Errno;
-use gfs_proto::lock_ranges::{LockRanges, RangeLock, Span};
+use gfs_proto::locks::ranges::{LockRanges, RangeLock, Span};
 use gfs_proto::locks::{Coverage, LockRange};
 use tokio::time::Instant;
 
@@ -128,7 +128,7 @@ impl ProgramLocks {
 
 #[cfg(test)]
 mod tests {
-    use gfs_proto::lock_ranges::{LockMode, MAX_RANGES_PER_OWNER};
+    use gfs_proto::locks::ranges::{LockMode, MAX_RANGES_PER_OWNER};
 
     use super::*;
 

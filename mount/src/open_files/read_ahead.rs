@@ -222,7 +222,7 @@ impl ReadAhead {
             let Ok(room) = self.memory.clone().try_acquire_owned() else { break };
             let file = file.clone();
             let size = until - start;
-            let fetch = AbortOnDropHandle::new(tokio::spawn(gfs_proto::trail::inherit(async move {
+            let fetch = AbortOnDropHandle::new(tokio::spawn(gfs_proto::trace::inherit(async move {
                 file.read_at(start, size).await
             })));
             let data = async { fetch.await.unwrap_or_else(|failed| Err(Cause::internal(failed).into())) };

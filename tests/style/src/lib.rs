@@ -3,6 +3,8 @@
 
 #![cfg(test)]
 
+mod aliases;
+
 #[allow(unreachable_pub, reason = "the file is public in its own crate")]
 #[path = "../../../proto/transport/src/fault/list.rs"]
 mod fail_points;

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use gfs_proto::trail::Timing;
+use gfs_proto::trace::Timing;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};

@@ -9,7 +9,7 @@ use gfs_client::fs::{Admin, Span};
 use gfs_proto::disk::ServerDisks;
 use gfs_proto::front_page::Viewed;
 use gfs_proto::overview::{ClusterOverview, FindingChange, Light, TrafficCurve};
-use gfs_proto::trail::Timing;
+use gfs_proto::trace::Timing;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;

@@ -1,10 +1,10 @@
 //! The data plane of a cluster that has keys: each kind of frame from each kind of caller.
 
-use gfs_proto::access::certificate::{Authority, PrivateKey, sign_chain};
-use gfs_proto::access::pass::{Challenge, PassIssuer, Passes, Right, Terms};
+use gfs_proto::access::certificate::{CertificateAuthority, PrivateKey, sign_chain};
+use gfs_proto::access::chunk_token::{Challenge, ChunkTokenIssuer, ChunkTokens, Right, Terms};
 use gfs_proto::access::{
-    Credential, Fingerprint, Mode, PassCheck, Role, ServerIdentity, Token, closed_error, server_pass_key,
-    token_net,
+    ChunkTokenCheck, Credential, Fingerprint, Mode, Role, ServerIdentity, Token, secured_error,
+    server_chunk_token_key, token_net,
 };
 use gfs_proto::net::TcpNet;
 
@@ -33,8 +33,8 @@ async fn guarded(policy: pb::AccessPolicy) -> (Arc<Fake>, Arc<DataPlane<Fake>>) 
 }
 
 fn refuse_epochs_before(handler: &Fake, oldest_epoch: u64) {
-    let key = server_pass_key(&ROOT, ServerId::from_raw(handler.server));
-    handler.gate.set_pass_check(PassCheck { key, oldest_epoch });
+    let key = server_chunk_token_key(&ROOT, ServerId::from_raw(handler.server));
+    handler.gate.set_pass_check(ChunkTokenCheck { key, oldest_epoch });
 }
 
 fn terms(right: Right) -> Terms {
@@ -43,13 +43,13 @@ fn terms(right: Right) -> Terms {
 
 /// A chunk access token that the cluster with this root key has made for this server, whose holder takes it for one of
 /// server 1.
-fn chunk_token_of(root: &[u8], server: u64, terms: Terms) -> Passes {
+fn chunk_token_of(root: &[u8], server: u64, terms: Terms) -> ChunkTokens {
     let servers = [pb::Replica { server, ..Default::default() }];
-    let pass = PassIssuer::new(root).issue(terms, &servers, pb::Transport::Tls).remove(0);
+    let pass = ChunkTokenIssuer::new(root).issue(terms, &servers, pb::Transport::Tls).remove(0);
     vec![pb::Pass { server: 1, ..pass }].into()
 }
 
-fn pass(right: Right) -> Passes {
+fn pass(right: Right) -> ChunkTokens {
     chunk_token_of(&ROOT, 1, terms(right))
 }
 
@@ -97,7 +97,7 @@ impl Caller {
     }
 
     /// A valid frame of this kind, for a payload of one byte.
-    fn frame(&self, kind: Kind, passes: &Passes) -> Frame {
+    fn frame(&self, kind: Kind, passes: &ChunkTokens) -> Frame {
         let head = Head::new(kind, 1).of_chunk(CHUNK, FIRST);
         let mut frame = if kind == Kind::Push {
             Frame::with_payload(head, &pb::PushMeta { data_id: vec![1; 16].into(), chain: Vec::new() }, b"x")
@@ -140,7 +140,7 @@ impl Caller {
         }
     }
 
-    async fn send(&mut self, kind: Kind, passes: &Passes) -> Verdict {
+    async fn send(&mut self, kind: Kind, passes: &ChunkTokens) -> Verdict {
         self.send_frame(&self.frame(kind, passes)).await
     }
 }
@@ -150,7 +150,7 @@ async fn served(
     data: &Arc<DataPlane<Fake>>,
     shown: Option<Credential>,
     hello: pb::HelloMeta,
-    passes: &Passes,
+    passes: &ChunkTokens,
 ) -> Vec<Kind> {
     let mut served = Vec::new();
     for kind in Kind::ALL {
@@ -168,7 +168,7 @@ async fn each_caller_is_served_only_its_kinds_of_frames() {
     let revoked = Uuid::from_bytes([4; 16]);
     let list = vec![Fingerprint::of(&revoked.bytes()).to_bytes()];
     let (_, data) = guarded(pb::AccessPolicy { revoked: list, ..policy(Mode::Closed) }).await;
-    let none = Passes::default;
+    let none = ChunkTokens::default;
     let server = |uuid| certificate(Role::Chunkserver, uuid);
     let token = Some(Credential::Secret { hash: Fingerprint::of(b"token"), acting_for: None });
     let callers: [(_, _, _, _, &[Kind]); 14] = [
@@ -224,7 +224,7 @@ async fn recorded_frame_is_worthless_on_another_connection() {
 #[tokio::test(start_paused = true)]
 async fn changes_of_the_rules_reach_open_connections() {
     let (handler, data) = guarded(pb::AccessPolicy { plain_data: true, ..policy(Mode::Closed) }).await;
-    let (reader, none) = (pass(Right::Read), Passes::default());
+    let (reader, none) = (pass(Right::Read), ChunkTokens::default());
     let mut plain = Caller::connect(&data, None, hello()).await;
     let mut encrypted = Caller::connect(&data, TLS, hello()).await;
     let mut member =
@@ -254,26 +254,26 @@ async fn secured_server_greets_with_a_number_only() {
         assert_eq!(pb::HelloMeta { challenge: Bytes::new(), ..greeting }, pb::HelloMeta::default());
     }
     let old = pb::HelloMeta { server: 9, ..Default::default() };
-    assert_eq!(Caller::connect(&data, None, old).await.greeting, Err(closed_error()));
+    assert_eq!(Caller::connect(&data, None, old).await.greeting, Err(secured_error()));
 
     // A client that was not told that this is the wrong server is not served when the cluster becomes unsecured.
     let mut misdirected = Caller::connect(&data, TLS, pb::HelloMeta { server: 9, ..hello() }).await;
     handler.gate.set_policy(policy(Mode::Prepared)).await.unwrap();
-    assert_eq!(misdirected.send(Kind::Read, &Passes::default()).await, Verdict::Ended);
+    assert_eq!(misdirected.send(Kind::Read, &ChunkTokens::default()).await, Verdict::Ended);
 }
 
 #[tokio::test(start_paused = true)]
 async fn prepared_server_serves_all_and_counts_strangers() {
     let (handler, data) = guarded(policy(Mode::Prepared)).await;
     let expired = chunk_token_of(&ROOT, 1, Terms { epoch: 0, ..terms(Right::Read) });
-    assert_eq!(served(&data, None, hello_of_a_server(), &Passes::default()).await, REQUESTS);
+    assert_eq!(served(&data, None, hello_of_a_server(), &ChunkTokens::default()).await, REQUESTS);
     assert_eq!(served(&data, TLS, hello(), &expired).await, REQUESTS);
     assert_eq!(handler.gate.report().strangers, []);
     let mut old = Caller::connect(&data, None, pb::HelloMeta::default()).await;
-    assert_eq!(old.send(Kind::Read, &Passes::default()).await, Verdict::Served);
+    assert_eq!(old.send(Kind::Read, &ChunkTokens::default()).await, Verdict::Served);
     let strangers = handler.gate.report().strangers;
     assert_eq!((&*strangers[0].address, strangers[0].calls), ("127.0.0.1", 1));
-    assert_eq!(served(&data, None, pb::HelloMeta::default(), &Passes::default()).await, REQUESTS);
+    assert_eq!(served(&data, None, pb::HelloMeta::default(), &ChunkTokens::default()).await, REQUESTS);
 }
 
 #[tokio::test(start_paused = true)]
@@ -317,7 +317,7 @@ async fn strangers_do_not_take_the_places_of_clients() {
 }
 
 /// A server on a free port, with a certificate for this role if one is given.
-async fn listening(authority: &Authority, role: Option<Role>, policy: pb::AccessPolicy) -> Server {
+async fn listening(authority: &CertificateAuthority, role: Option<Role>, policy: pb::AccessPolicy) -> Server {
     let policy = pb::AccessPolicy { authorities: vec![authority.fingerprint().to_bytes()], ..policy };
     let (handler, data) = guarded(policy.clone()).await;
     if let Some(role) = role {
@@ -343,7 +343,7 @@ async fn listening(authority: &Authority, role: Option<Role>, policy: pb::Access
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_takes_the_way_that_its_chunk_token_names() {
     use pb::Transport::{Either, Plain, Tls};
-    let authority = Authority::generate().unwrap();
+    let authority = CertificateAuthority::generate().unwrap();
     let contact =
         pb::ClusterContact { masters: Vec::new(), authorities: vec![authority.certificate.clone().into()] };
     let net = token_net(Arc::new(TcpNet), vec![Token::generate().unwrap().with_contact(&contact)], None);
@@ -359,7 +359,7 @@ async fn client_takes_the_way_that_its_chunk_token_names() {
         let mut ways = Vec::new();
         for transport in [Tls, Plain, Either] {
             let passes =
-                PassIssuer::new(&ROOT).issue(terms(Right::Read), &[(&server.peer).into()], transport);
+                ChunkTokenIssuer::new(&ROOT).issue(terms(Right::Read), &[(&server.peer).into()], transport);
             // More than the buffers of TLS and of the socket hold.
             let range = Range { handle: CHUNK, version: FIRST, offset: 0, length: CONTENT_BYTES as u32 };
             let links = links.showing(&passes.into());

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::net::blocking;
 use gfs_proto::pb::shards_server::{Shards, ShardsServer};
-use gfs_proto::{Error, pb, trail};
+use gfs_proto::{Error, pb, trace};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
@@ -37,7 +37,7 @@ impl ShardService {
     ) -> Reply<T> {
         let server = &self.groups.root;
         let responsive = server.store.responsive_disk_count();
-        let mut task = AbortOnDropHandle::new(tokio::spawn(trail::inherit(work)));
+        let mut task = AbortOnDropHandle::new(tokio::spawn(trace::inherit(work)));
         while server.store.responsive_disk_count() >= responsive {
             if let Ok(done) = tokio::time::timeout(HANG_CHECK_PERIOD, &mut task).await {
                 return Ok(Response::new(done.map_err(Error::unavailable)??));

@@ -6,7 +6,7 @@ use anyhow::Result;
 use gfs_proto::call_log::{CallRecord, MergedRecords, messages_as_json};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::text::escape_controls;
-use gfs_proto::trail::TrailId;
+use gfs_proto::trace::TraceId;
 use serde_json::{Value, json};
 
 use crate::args::{Calls, TopSettings};
@@ -42,7 +42,7 @@ pub(crate) fn run(top: &TopSettings, args: &Calls) -> Result<()> {
 fn is_wanted(args: &Calls, record: &CallRecord, messages: &[Value; 2]) -> bool {
     let names = |name, value: Value| messages.iter().any(|message| has_field(message, name, &value));
     // The parts of a group have traces of their own.
-    let has_trace = |trail: TrailId| record.trail == trail.raw() || names("trails", trail.to_string().into());
+    let has_trace = |trail: TraceId| record.trail == trail.raw() || names("trails", trail.to_string().into());
     let chunk = ChunkHandle::from_raw(record.handle).chunk();
     let has_chunk = |handle: u64| {
         ([record.handle, chunk.raw()].contains(&handle) && handle > 0)
@@ -79,7 +79,7 @@ fn to_json(record: &CallRecord, [request, reply]: &[Value; 2]) -> Value {
         "server": record.server,
         "peer": record.peer,
         "user": unless_empty(&record.user),
-        "trail": TrailId::from_raw(record.trail),
+        "trail": TraceId::from_raw(record.trail),
         "call": record.call,
         "head": head,
         "request": request,
@@ -94,7 +94,7 @@ fn to_json(record: &CallRecord, [request, reply]: &[Value; 2]) -> Value {
 fn to_text(record: &CallRecord, [request, reply]: &[Value; 2]) -> String {
     let CallRecord { server, call, handle, version, offset, request_bytes, .. } = record;
     let time = format!("{}.{:06}", show_date_from_ms(record.began_us / 1000), record.began_us % 1_000_000);
-    let trail = TrailId::from_raw(record.trail).map_or_else(|| "-".to_owned(), |trail| trail.to_string());
+    let trail = TraceId::from_raw(record.trail).map_or_else(|| "-".to_owned(), |trail| trail.to_string());
     let caller = if record.user.is_empty() { &record.peer } else { &record.user };
     let head = if *handle > 0 {
         format!(" {} v{version} {offset}+{request_bytes}", ChunkHandle::from_raw(*handle))

@@ -90,7 +90,7 @@ impl PendingDirectory {
             let first = entries.next().await;
             stream::iter(first).chain(entries).boxed()
         };
-        self.entries = Some(AbortOnDropHandle::new(tokio::spawn(gfs_proto::trail::inherit(fetched))));
+        self.entries = Some(AbortOnDropHandle::new(tokio::spawn(gfs_proto::trace::inherit(fetched))));
     }
 }
 

@@ -1,6 +1,6 @@
 //! `gfs slow --follow`. What can't be posted now stays with the servers and is fetched again, so this process queues nothing.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use anyhow::Result;
 use gfs_client::fs::{TrailNote, TrailNotes};
 use gfs_proto::cache::BoundedCache;
 use gfs_proto::pacing::ExponentialBackoff;
-use gfs_proto::trail::TRAILS_ASKED_MAX;
+use gfs_proto::trace::TRACES_ASKED_MAX;
 
 use super::collector::{Collector, Outcome, SPANS_MAX};
 use super::hanging_disks::find_hanging_disks;
@@ -166,8 +166,8 @@ impl Follower<'_> {
             return Ok(false);
         }
         all.retain(|operation| operation.spans.iter().any(|span| !self.export.is_done(span)));
-        let is_done = all.len() <= TRAILS_ASKED_MAX;
-        all.truncate(TRAILS_ASKED_MAX);
+        let is_done = all.len() <= TRACES_ASKED_MAX;
+        all.truncate(TRACES_ASKED_MAX);
         let trace_ids: Vec<_> = all.iter().map(|operation| operation.trace_id).collect();
         let mut spans = admin.calls_of_trails(&trace_ids).await?.notes;
         spans.extend(all.into_iter().flat_map(|operation| operation.spans));

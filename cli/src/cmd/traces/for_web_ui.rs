@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use gfs_client::fs::{Gfs, TrailId};
+use gfs_client::fs::{Gfs, TraceId};
 use gfs_page::{Failure, SlowRequest};
 
 use super::hanging_disks::find_hanging_disks;
@@ -25,7 +25,7 @@ pub(crate) async fn list(fs: &Gfs) -> Result<Vec<SlowRequest>, Failure> {
 
 pub(crate) async fn explain(fs: &Gfs, trace_id: &str) -> Result<String, Failure> {
     let unknown = || Failure::new("No server has this trace. Servers keep spans for at most an hour.");
-    let (admin, trace_ids) = (fs.admin(), [trace_id.parse::<TrailId>().map_err(|_| unknown())?]);
+    let (admin, trace_ids) = (fs.admin(), [trace_id.parse::<TraceId>().map_err(|_| unknown())?]);
     let (found, hanging) =
         tokio::join!(admin.calls_of_trails(&trace_ids), find_hanging_disks(&admin).boxed());
     let found = found?;

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gfs_client::fs::{Place, TrailId, TrailNote};
-use gfs_proto::trail::{SENDING, SLOW};
+use gfs_client::fs::{Place, TraceId, TrailNote};
+use gfs_proto::trace::{SENDING, SLOW};
 
 pub(super) const SLOW_US: u64 = SLOW.subsec_micros() as u64;
 /// A caller gives up no sooner than this.
@@ -96,7 +96,7 @@ fn correct_guess(shares: &mut Vec<Share>, span: &TrailNote) -> bool {
 
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
-    pub(super) trace_id: TrailId,
+    pub(super) trace_id: TraceId,
     /// The client's span of the whole operation. If it has told none: the worst span of a server.
     pub(super) main: TrailNote,
     /// All spans, in the order of their beginnings.
@@ -113,7 +113,7 @@ impl Operation {
         let operation = |(trace_id, spans): (u64, Vec<TrailNote>)| {
             let main =
                 spans.iter().max_by_key(|span| (span.is_operation, span.is_fault, span.took_us))?.clone();
-            Some(Self { trace_id: TrailId::from_raw(trace_id)?, main, spans, hanging: hanging.clone() })
+            Some(Self { trace_id: TraceId::from_raw(trace_id)?, main, spans, hanging: hanging.clone() })
         };
         let mut all: Vec<Self> = traces.into_iter().filter_map(operation).collect();
         all.sort_by_key(|operation| Reverse(operation.main.slowness_us()));

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use gfs_client::fs::TrailNote;
 use gfs_proto::id::ClusterId;
-use gfs_proto::trail::Traceparent;
+use gfs_proto::trace::Traceparent;
 use serde_json::{Value, json};
 
 use super::operation::shares_of;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use gfs_client::fs::TrailId;
+use gfs_client::fs::TraceId;
 use gfs_proto::text::show_rough_duration;
-use gfs_proto::trail::TRAILS_ASKED_MAX;
+use gfs_proto::trace::TRACES_ASKED_MAX;
 
 use super::collector::Collector;
 use super::follow::follow;
@@ -35,7 +35,7 @@ pub(crate) async fn run(top: &TopSettings, args: &args::Slow) -> Result<()> {
     run_connected(top, &args.settings, show, args).await
 }
 
-async fn explain(session: &Session, trace_id: TrailId, collector: Option<&Collector>) -> Result<()> {
+async fn explain(session: &Session, trace_id: TraceId, collector: Option<&Collector>) -> Result<()> {
     let (admin, trace_ids) = (session.fs.admin(), [trace_id]);
     let (found, hanging) = tokio::join!(admin.calls_of_trails(&trace_ids), find_hanging_disks(&admin));
     let found = found?;
@@ -81,7 +81,7 @@ async fn list(session: &Session, args: &args::Slow, collector: Option<&Collector
         ))?;
     }
     let Some(collector) = collector else { return Ok(()) };
-    for some in shown.chunks(TRAILS_ASKED_MAX) {
+    for some in shown.chunks(TRACES_ASKED_MAX) {
         let trace_ids: Vec<_> = some.iter().map(|operation| operation.trace_id).collect();
         collector.post(session.fs.cluster_id(), &admin.calls_of_trails(&trace_ids).await?.notes).await?;
     }

@@ -28,7 +28,7 @@ impl Fields {
         let mut fields = Self::default();
         event.record(&mut fields);
         if let Some(trail) =
-            gfs_proto::trail::current().filter(|_| fields.values.iter().all(|(name, _)| *name != "trail"))
+            gfs_proto::trace::current().filter(|_| fields.values.iter().all(|(name, _)| *name != "trail"))
         {
             fields.values.push(("trail", FieldValue::Formatted(trail.to_string())));
         }

@@ -61,7 +61,7 @@ impl Gateway {
         context: Arc<RequestContext>,
     ) -> S3Result<CompleteMultipartUploadOutput> {
         let mut completing =
-            tokio::spawn(gfs_proto::trail::inherit(
+            tokio::spawn(gfs_proto::trace::inherit(
                 async move { self.complete_upload(input, &context).await },
             ));
         let joined =

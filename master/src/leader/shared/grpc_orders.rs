@@ -11,7 +11,7 @@ use gfs_proto::net::{self, Net};
 use gfs_proto::pb::chunkserver_client::ChunkserverClient;
 use gfs_proto::pb::shards_client::ShardsClient;
 use gfs_proto::time::RECONCILE_TIMEOUT;
-use gfs_proto::trail::{Callee, TrailedChannel};
+use gfs_proto::trace::{Callee, TracedChannel};
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 
@@ -33,8 +33,8 @@ const NOTES_TIMEOUT: Duration = Duration::from_millis(1200);
 /// How long the leader waits for a server to take an operator's order about a disk. The client waits only a little longer.
 const DISK_ORDER_TIMEOUT: Duration = Duration::from_millis(1200);
 
-type Client = ChunkserverClient<TrailedChannel>;
-type Shards = ShardsClient<TrailedChannel>;
+type Client = ChunkserverClient<TracedChannel>;
+type Shards = ShardsClient<TracedChannel>;
 
 /// Keeps one connection per server, made at the first order.
 pub(crate) struct GrpcOrders {
@@ -61,7 +61,7 @@ impl GrpcOrders {
             &to.address,
             TRANSFER_TIMEOUT,
         )?;
-        let client = BatchingClient::new(TrailedChannel::new(channel, Callee::Chunkserver(to.server), None));
+        let client = BatchingClient::new(TracedChannel::new(channel, Callee::Chunkserver(to.server), None));
         clients.insert(to.server, (to.address.clone(), client.clone()));
         Ok(client)
     }

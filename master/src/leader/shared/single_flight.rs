@@ -64,7 +64,7 @@ impl<K: Ord + Copy + Send + 'static, T: Send + Sync + 'static> SharedTasks<K, T>
         running.insert(key, receiver.clone());
         let all = self.running.clone();
         let over = reign.over.clone();
-        let work = gfs_proto::trail::inherit(work);
+        let work = gfs_proto::trace::inherit(work);
         self.tracker.spawn(async move {
             let outcome = tokio::select! {
                 biased;

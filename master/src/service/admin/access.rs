@@ -5,7 +5,8 @@ use gfs_proto::access::certificate::{self, PublicKey};
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{
     Authenticator, Call, CallNotes, Caller, Credential, Fingerprint, Gate, Mode, Monitors, Role,
-    ServerIdentity, Subject, User, UserKind, current_call, parse_https_names, proof_path, server_pass_key,
+    ServerIdentity, Subject, User, UserKind, current_call, parse_https_names, proof_path,
+    server_chunk_token_key,
 };
 use gfs_proto::id::{EntryId, ServerId, Uuid};
 use gfs_proto::net::Origin;
@@ -34,8 +35,8 @@ impl Authenticator for Service {
     fn gate(&self) -> &Gate {
         &self.access.gate
     }
-    fn notebook(&self) -> Option<&Arc<gfs_proto::trail::Notebook>> {
-        Some(&self.notebook)
+    fn span_store(&self) -> Option<&Arc<gfs_proto::trace::SpanStore>> {
+        Some(&self.span_store)
     }
     fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
         Box::pin(async move {
@@ -463,7 +464,7 @@ impl Service {
             view.check()?;
         }
         if has_certificate {
-            update.pass_key = server_pass_key(&settings.pass_root.0, server).to_vec().into();
+            update.pass_key = server_chunk_token_key(&settings.pass_root.0, server).to_vec().into();
             update.oldest_pass_epoch = settings.oldest_pass_epoch();
         }
         Ok(Some(update))

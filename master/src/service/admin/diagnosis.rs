@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use gfs_proto::access::Role;
 use gfs_proto::id::{ClusterId, ServerId};
+use gfs_proto::limits::RELAY_TIMEOUT;
 use gfs_proto::pb::process_client::ProcessClient;
-use gfs_proto::process::{Described, RELAY_PATIENCE, answer_question, parse_log_change};
+use gfs_proto::process::{Described, answer_question, parse_log_change};
 use gfs_proto::size::MESSAGE_BYTES_MAX;
-use gfs_proto::trail::{Callee, OutgoingCall};
+use gfs_proto::trace::{Callee, OutgoingCall};
 use gfs_proto::{Error, Result, net, pb};
 use gfs_state::lookup::read;
 use tonic::{Code, Request, Response};
@@ -83,16 +84,16 @@ impl Service {
         address: &str,
         question: pb::ProcessQuestion,
     ) -> Result<pb::ProcessReport, String> {
-        let channel = net::channel_to(role, self.environment.net.clone(), address, 2 * RELAY_PATIENCE);
+        let channel = net::channel_to(role, self.environment.net.clone(), address, 2 * RELAY_TIMEOUT);
         let mut client = ProcessClient::new(channel.map_err(|error| error.to_string())?)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
-        match tokio::time::timeout(RELAY_PATIENCE, client.ask(question)).await {
+        match tokio::time::timeout(RELAY_TIMEOUT, client.ask(question)).await {
             Ok(Ok(report)) => Ok(report.into_inner()),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 Err("it runs an older release: upgrade it".to_owned())
             }
             Ok(Err(status)) => Err(Error::from(status).to_string()),
-            Err(_) => Err(format!("it did not answer within {RELAY_PATIENCE:?}")),
+            Err(_) => Err(format!("it did not answer within {RELAY_TIMEOUT:?}")),
         }
     }
 }

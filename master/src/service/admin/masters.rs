@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use gfs_proto::id::MasterId;
-use gfs_proto::leader::NEXT_LEADER_PATIENCE;
+use gfs_proto::leader::NEXT_LEADER_TIMEOUT;
 use gfs_proto::{Error, pb};
 use gfs_raft::Leadership;
 use tokio::sync::mpsc;
@@ -34,7 +34,7 @@ impl pb::masters_server::Masters for Service {
             self.node.read_index().await?;
             Ok::<_, Error>(other_leader(&leadership.borrow()))
         };
-        let leader = tokio::time::timeout(NEXT_LEADER_PATIENCE, confirmed).await.unwrap_or(Ok(None))?;
+        let leader = tokio::time::timeout(NEXT_LEADER_TIMEOUT, confirmed).await.unwrap_or(Ok(None))?;
         Ok(Response::new(pb::NextLeaderReply { leader: leader.unwrap_or_default() }))
     }
 

@@ -11,7 +11,7 @@ use gfs_proto::leader::Master;
 use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, Light, TrafficCurve};
 use gfs_proto::task::every;
 use gfs_proto::time::{Moment, UnixMs};
-use gfs_proto::trail::{self, Place};
+use gfs_proto::trace::{self, Place};
 use gfs_proto::{Error, Result, pb};
 use gfs_state::Rejected;
 use gfs_state::lookup::volumes::own_volume;
@@ -161,7 +161,7 @@ impl Service {
         measure: impl Future<Output = Result<Measured>>,
     ) -> Result<Arc<Measured>> {
         // The caller ahead holds the lock for long only while it waits for a majority.
-        let waiting = trail::waiting(Place::Commit);
+        let waiting = trace::waiting(Place::Commit);
         let mut latest = latest.lock().await;
         drop(waiting);
         match latest.clone().filter(|latest| self.moment().since(latest.at) < SHARED_FOR) {

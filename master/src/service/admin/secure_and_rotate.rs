@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gfs_proto::access::certificate::{Authority, LIFETIME};
+use gfs_proto::access::certificate::{CertificateAuthority, LIFETIME};
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{Credential, Fingerprint, Mode, current_call, proof_path};
 use gfs_proto::id::{ServerId, shorten_server_id};
@@ -102,7 +102,9 @@ impl Service {
 
     /// Takes the next step of the rotation that replaces the temporary CA, if all masters are ready for it.
     async fn replace_temporary_ca(&self, settings: &AccessSettings) -> Result<()> {
-        let Some(newest) = settings.authorities.last().map(Authority::fingerprint) else { return Ok(()) };
+        let Some(newest) = settings.authorities.last().map(CertificateAuthority::fingerprint) else {
+            return Ok(());
+        };
         let is_ready = |report: &pb::AccessReport| report.certified_by.contains(&newest.to_bytes());
         if !self
             .reports_of_other_masters()
@@ -116,7 +118,7 @@ impl Service {
             Some(_) => AccessChange::DropOldAuthority { pass_root: new_chunk_token_root()? },
             // Guard keys_in_plain: end the plain connections a tick before the lasting key enters the log.
             None if self.access.gate.note_masters_certified() => {
-                AccessChange::AddAuthority { authority: Authority::generate()? }
+                AccessChange::AddAuthority { authority: CertificateAuthority::generate()? }
             }
             None => return Ok(()),
         };
@@ -145,7 +147,7 @@ impl Service {
                 Err(_) => {}
             }
         }
-        let told = settings.authorities.last().map(Authority::fingerprint);
+        let told = settings.authorities.last().map(CertificateAuthority::fingerprint);
         self.access.programs.lock().record(origin, request, told, self.environment.clock.moment());
         Ok(())
     }
@@ -166,7 +168,8 @@ impl Service {
     }
 
     async fn collect_access_status(&self, settings: Option<&AccessSettings>) -> Result<Status> {
-        let newest = settings.and_then(|settings| settings.authorities.last()).map(Authority::fingerprint);
+        let newest =
+            settings.and_then(|settings| settings.authorities.last()).map(CertificateAuthority::fingerprint);
         let mut status = StatusBuilder { newest, ..StatusBuilder::default() };
         let mut masters = self.reports_of_other_masters().await?;
         let own = self.node.membership().into_iter().find(|member| member.id == self.node.id());
@@ -301,7 +304,7 @@ impl Service {
             Some(Change::ShareLinks(is_on)) => AccessChange::SetShareLinks { is_on },
             Some(Change::RenewPasses(_)) => AccessChange::RaisePassEpoch { by: PASS_EPOCHS },
             Some(Change::RenewAuthority(_)) => {
-                AccessChange::AddAuthority { authority: Authority::generate()? }
+                AccessChange::AddAuthority { authority: CertificateAuthority::generate()? }
             }
             Some(Change::FinishRenewal(_)) => {
                 let users = |status: &pb::AccessStatusReply| {

@@ -1,6 +1,6 @@
 //! Proposes and audits the commands that have many independent parts: `PublishAll` and `ChangeAll`.
 
-use gfs_proto::trail::TrailId;
+use gfs_proto::trace::TraceId;
 use gfs_proto::{Error, Result, pb};
 use gfs_state::{Applied, Command, Entry, Framed};
 use tonic::Status;
@@ -9,7 +9,7 @@ use crate::service::messages::convert::{self, trace_of_part};
 use crate::service::{CommittedCommand, Service};
 
 /// Writes the audit line of one part. The result has the index of the log entry.
-type AuditPart<Part> = fn(&Service, &Part, Option<TrailId>, Result<u64, &Error>);
+type AuditPart<Part> = fn(&Service, &Part, Option<TraceId>, Result<u64, &Error>);
 
 pub(super) struct CommittedBatch {
     rev: u64,

@@ -1,6 +1,6 @@
 //! `Files.ChangeAll` changes the attributes of many entries with one commit (docs/develop/decisions/0040).
 
-use gfs_proto::{Error, Result, pb, trail};
+use gfs_proto::{Error, Result, pb, trace};
 use gfs_state::schema::command::CHANGE_ALL_LEVEL;
 use gfs_state::{AttributeChange, Command, Framed};
 use tonic::Response;
@@ -14,7 +14,7 @@ impl Service {
     pub(super) async fn change_entries(&self, request: pb::ChangeAllRequest) -> Answer<pb::ChangeAllReply> {
         check_group_size(request.parts.len())?;
         let trails = &request.trails;
-        trail::with_timing(|timing| timing.set_group(trails));
+        trace::with_timing(|timing| timing.set_group(trails));
         self.require_leader_at_version(CHANGE_ALL_LEVEL).await?;
         let parts = request.parts.into_iter().map(parse_part).collect::<Result<Vec<_>>>()?;
         let command = Command::ChangeAll { parts: parts.iter().cloned().map(Framed).collect() };

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gfs_proto::access::pass::{PassIssuer, Right, Terms};
+use gfs_proto::access::chunk_token::{ChunkTokenIssuer, Right, Terms};
 use gfs_proto::access::{Caller, current_call};
 use gfs_proto::coding::ShardHandle;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
@@ -17,12 +17,12 @@ use crate::service::Service;
 /// A handle that no draft can have: ranges of draft handles exclude their end, so none contains `u64::MAX`.
 const NO_DRAFT: ChunkHandle = ChunkHandle::from_raw(u64::MAX);
 
-/// Caches the `PassIssuer` until the root secret that chunk access tokens derive from changes. Locked only briefly.
-pub(crate) type LastIssuer = Mutex<Option<Arc<PassIssuer>>>;
+/// Caches the `ChunkTokenIssuer` until the root secret that chunk access tokens derive from changes. Locked only briefly.
+pub(crate) type LastIssuer = Mutex<Option<Arc<ChunkTokenIssuer>>>;
 
 /// Makes the chunk access tokens of one call.
 struct CallersChunkTokens {
-    issuer: Arc<PassIssuer>,
+    issuer: Arc<ChunkTokenIssuer>,
     epoch: u64,
     transport: pb::Transport,
     /// The id of the caller's token; 0 for a master.
@@ -56,7 +56,7 @@ impl Service {
         let issuer = {
             let mut last = self.last_issuer.lock();
             last.take_if(|issuer| !issuer.has_root(root));
-            last.get_or_insert_with(|| Arc::new(PassIssuer::new(root))).clone()
+            last.get_or_insert_with(|| Arc::new(ChunkTokenIssuer::new(root))).clone()
         };
         let transport = match (settings.plain_data, settings.is_closed) {
             (true, _) => pb::Transport::Plain,

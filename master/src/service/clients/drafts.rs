@@ -2,7 +2,7 @@
 
 use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
 use gfs_proto::limits::LATE_SERVERS_MAX;
-use gfs_proto::{Error, Result, pb, trail};
+use gfs_proto::{Error, Result, pb, trace};
 use gfs_state::namespace::small_files;
 use gfs_state::schema::command::ATTRIBUTES_LEVEL;
 use gfs_state::{Command, Condition, Framed, SmallFile};
@@ -50,7 +50,7 @@ impl pb::drafts_server::Drafts for Service {
         let request = request.into_inner();
         check_group_size(request.files.len())?;
         let trails = &request.trails;
-        trail::with_timing(|timing| timing.set_group(trails));
+        trace::with_timing(|timing| timing.set_group(trails));
         self.leader.require_leadership()?;
         let files =
             request.files.into_iter().map(|file| self.parse_small_file(file)).collect::<Result<Vec<_>>>()?;

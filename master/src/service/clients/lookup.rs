@@ -4,7 +4,7 @@ use gfs_proto::access::table::Method;
 use gfs_proto::access::{current_call, with_own_notes};
 use gfs_proto::id::ChunkIndex;
 use gfs_proto::size::{GROUP_MAX, MESSAGE_BYTES_MAX};
-use gfs_proto::{Result, Retry, pb, trail};
+use gfs_proto::{Result, Retry, pb, trace};
 use gfs_raft::ReadView;
 use gfs_state::lookup::permissions::{self, DataUse};
 use gfs_state::lookup::{confinement, path_walk, read};
@@ -78,7 +78,7 @@ impl Service {
 
     pub(crate) async fn look_up_all(&self, request: pb::LookAllRequest) -> Result<pb::LookAllReply> {
         convert::check_group_size(request.lookups.len())?;
-        trail::with_timing(|timing| timing.set_group(&request.trails));
+        trace::with_timing(|timing| timing.set_group(&request.trails));
         let _permit = self.acquire_call_permit()?;
         self.wait_until_fresh(pb::Freshness::default()).await?;
         let mut results = Vec::new();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use gfs_proto::id::{ClientId, EntryId};
-use gfs_proto::lock_ranges::{LockMode, Span};
+use gfs_proto::locks::ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use gfs_proto::{Result, pb};
 use gfs_state::lookup::{confinement, locks, path_permissions, read};

@@ -305,8 +305,8 @@ impl Drop for QueuedWait<'_> {
 mod tests {
     use futures::FutureExt;
     use gfs_proto::id::EntryId;
-    use gfs_proto::lock_ranges::LockMode::{self, Exclusive, Shared};
     use gfs_proto::locks::LockKind;
+    use gfs_proto::locks::ranges::LockMode::{self, Exclusive, Shared};
     use tokio_util::sync::CancellationToken;
 
     use super::*;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClusterId, EntryId, Epoch, ServerId, Uuid};
 use gfs_proto::path::FilePath;
 use gfs_proto::size::{GROUP_MAX, TIMED_SERVERS_MAX};
-use gfs_proto::trail::TrailId;
+use gfs_proto::trace::TraceId;
 use gfs_proto::{Error, Result, pb};
 use gfs_state::lookup::read::RestorablePage;
 use gfs_state::{Applied, Entry};
@@ -41,8 +41,8 @@ pub(crate) fn check_group_size(files: usize) -> Result<()> {
 }
 
 /// The trace of one part of a group. Older clients send none.
-pub(crate) fn trace_of_part(trails: &[u64], at: usize) -> Option<TrailId> {
-    trails.get(at).copied().and_then(TrailId::from_raw)
+pub(crate) fn trace_of_part(trails: &[u64], at: usize) -> Option<TraceId> {
+    trails.get(at).copied().and_then(TraceId::from_raw)
 }
 
 /// The serial of the list of volumes that the sender of a call with this metadata knows; 0 if it knows none.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::text::escape_controls;
-use gfs_proto::trail::{NOTES_TOLD_MAX, SPENT_MAX, TrailNote, Worst};
+use gfs_proto::trace::{SPANS_TOLD_MAX, SPENT_MAX, TrailNote, Worst};
 use gfs_proto::{Error, Result, pb};
 use tokio::time::Instant;
 
@@ -38,7 +38,7 @@ pub(crate) struct Told {
 
 impl Told {
     pub(super) fn add(&mut self, token: u64, request: pb::TellRequest) -> Result<()> {
-        for mut note in request.notes.into_iter().take(NOTES_TOLD_MAX) {
+        for mut note in request.notes.into_iter().take(SPANS_TOLD_MAX) {
             note.is_operation = true;
             note.spent = note.spent.into_iter().take(SPENT_MAX).collect::<Box<[_]>>().into();
             let names = note.spent.iter_mut().flat_map(|spent| [&mut spent.at, &mut spent.peer]);
@@ -165,7 +165,7 @@ mod tests {
         let kept = told.notes(&[], Duration::ZERO);
         assert_eq!(
             (kept.len(), kept[0].by.len(), kept[0].spent.len()),
-            (NOTES_TOLD_MAX, TEXT_BYTES_MAX, SPENT_MAX)
+            (SPANS_TOLD_MAX, TEXT_BYTES_MAX, SPENT_MAX)
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Which sessions have which locks. `state/locks.rs` adds and removes them.
 
 use gfs_proto::id::ClientId;
-use gfs_proto::lock_ranges::LockMode;
+use gfs_proto::locks::ranges::LockMode;
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 
 use crate::lookup::permissions::{self, DataUse};

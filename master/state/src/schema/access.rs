@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gfs_proto::access::certificate::{Authority, PrivateKey};
+use gfs_proto::access::certificate::{CertificateAuthority, PrivateKey};
 use gfs_proto::access::{Confinement, Fingerprint, Mode, User, UserKind};
 use gfs_proto::id::{LogIndex, Uuid};
 use gfs_proto::time::UnixMs;
@@ -46,7 +46,7 @@ impl Encodable for Fingerprint {
         Some(Self(*hash))
     }
 }
-impl Encodable for Authority {
+impl Encodable for CertificateAuthority {
     fn encode_into(&self, out: &mut Vec<u8>) {
         self.certificate.encode_into(out);
         self.key.0.encode_into(out);
@@ -138,7 +138,7 @@ record! {
         open_metrics: bool,
         plain_data: bool,
         /// The CAs, the newest last.
-        authorities: Vec<Authority>,
+        authorities: Vec<CertificateAuthority>,
         newest_authority_at: UnixMs,
         /// The root secret from which the chunkservers' keys for checking chunk access tokens are derived. Empty while
         /// the oldest CA is temporary.
@@ -157,7 +157,7 @@ impl AccessSettings {
     }
     /// During a rotation: the new CA.
     pub fn coming_authority(&self) -> Option<Fingerprint> {
-        self.authorities.get(1).map(Authority::fingerprint)
+        self.authorities.get(1).map(CertificateAuthority::fingerprint)
     }
     pub fn oldest_pass_epoch(&self) -> u64 {
         self.pass_epoch.saturating_sub(PASS_EPOCHS - 1)
@@ -182,7 +182,7 @@ versioned! {
     pub enum AccessChange {
         /// Gives the cluster its keys, unless it has some. `servers` need no invitation for their first certificate.
         1 Prepare since 7 {
-            authority: Authority,
+            authority: CertificateAuthority,
             pass_root: SecretBytes,
             is_closed: bool,
             servers: Vec<Uuid>,
@@ -199,7 +199,7 @@ versioned! {
         }
         /// Begins a CA rotation. Does nothing while an earlier rotation is unfinished.
         5 AddAuthority since 7 {
-            authority: Authority,
+            authority: CertificateAuthority,
         }
         /// Finishes a CA rotation. Does nothing if there is only one CA.
         6 DropOldAuthority since 7 {

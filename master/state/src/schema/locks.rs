@@ -1,7 +1,7 @@
 //! The rows of locks between hosts, and their keys (docs/develop/protocol.md, Locks).
 
 use gfs_proto::id::{ClientId, EntryId};
-use gfs_proto::lock_ranges::{LockMode, Span};
+use gfs_proto::locks::ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use gfs_proto::time::UnixMs;
 

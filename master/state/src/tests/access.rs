@@ -2,7 +2,7 @@
 
 use expect_test::expect;
 use gfs_fuzz::hex;
-use gfs_proto::access::certificate::{Authority, PrivateKey};
+use gfs_proto::access::certificate::{CertificateAuthority, PrivateKey};
 use gfs_proto::access::{Fingerprint, User, UserKind};
 use gfs_proto::id::Uuid;
 use gfs_proto::time::UnixMs;
@@ -21,8 +21,8 @@ const OTHER: Uuid = Uuid::from_bytes([2; 16]);
 fn hash(number: u8) -> Fingerprint {
     Fingerprint([number; 32])
 }
-fn authority(number: u8) -> Authority {
-    Authority { certificate: vec![number], key: PrivateKey(vec![0x77]) }
+fn authority(number: u8) -> CertificateAuthority {
+    CertificateAuthority { certificate: vec![number], key: PrivateKey(vec![0x77]) }
 }
 fn prepare() -> AccessChange {
     let pass_root = SecretBytes(vec![0x78]);

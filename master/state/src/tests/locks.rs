@@ -1,8 +1,8 @@
 //! The locks of sessions on files.
 
 use gfs_proto::id::{ClientId, EntryId, LogIndex};
-use gfs_proto::lock_ranges::LockMode::{self, Exclusive, Shared};
-use gfs_proto::lock_ranges::Span;
+use gfs_proto::locks::ranges::LockMode::{self, Exclusive, Shared};
+use gfs_proto::locks::ranges::Span;
 use gfs_proto::locks::{LockKind, LockRange, LockTarget, UNLOCKED_FILES_MAX};
 use gfs_proto::time::UnixMs;
 

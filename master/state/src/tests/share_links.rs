@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use expect_test::expect;
 use gfs_fuzz::{Dice, hex};
-use gfs_proto::access::certificate::{Authority, PrivateKey};
+use gfs_proto::access::certificate::{CertificateAuthority, PrivateKey};
 use gfs_proto::access::{Fingerprint, User, UserKind};
 use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::time::UnixMs;
@@ -37,8 +37,8 @@ fn ann() -> User {
         is_disabled: false,
     }
 }
-fn authority(number: u8) -> Authority {
-    Authority { certificate: vec![number], key: PrivateKey(vec![number]) }
+fn authority(number: u8) -> CertificateAuthority {
+    CertificateAuthority { certificate: vec![number], key: PrivateKey(vec![number]) }
 }
 fn link() -> ShareLink {
     ShareLink {

@@ -67,7 +67,7 @@ pub struct ChunkTokenCheck {
 
 impl std::fmt::Debug for ChunkTokenCheck {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "PassCheck(from epoch {})", self.oldest_epoch)
+        write!(f, "ChunkTokenCheck(from epoch {})", self.oldest_epoch)
     }
 }
 

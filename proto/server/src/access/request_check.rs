@@ -119,7 +119,7 @@ pub trait Authenticator: Send + Sync + 'static {
     fn gate(&self) -> &Gate;
 
     /// Where calls with a trace id leave their spans.
-    fn notebook(&self) -> Option<&Arc<SpanStore>> {
+    fn span_store(&self) -> Option<&Arc<SpanStore>> {
         None
     }
 
@@ -228,7 +228,7 @@ impl CheckedRoutes {
     }
 
     fn answer(&self, method: Method, request: Request<Body>) -> Answer {
-        let (front, span_store) = (self.0.clone(), self.0.server.notebook());
+        let (front, span_store) = (self.0.clone(), self.0.server.span_store());
         match front.server.gate().mode() {
             Mode::Open => {
                 if let Err(error) = front.server.admit(method, request.headers()) {

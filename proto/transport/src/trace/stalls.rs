@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::to_micros;
 use crate::task::{BEAT, end_of_period};
 
-const LOG_TARGET: &str = "gfs_proto::trail::stalls";
+const LOG_TARGET: &str = "gfs_proto::trace::stalls";
 
 /// The tickers' period. A stall is measured up to this much too short.
 const PERIOD: Duration = Duration::from_millis(50);

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::ensure;
-use gfs_client::fs::TrailId;
+use gfs_client::fs::TraceId;
 use gfs_tests::{Cluster, Mounted, Need, Shape, TIMEOUT, eventually, free_address, require};
 use serde_json::Value;
 
@@ -33,7 +33,7 @@ async fn files_that_are_sent_in_groups_keep_their_trace_ids() {
         let lines = audit_lines(&cluster)?;
         let made =
             lines.iter().filter(|line| line["path"].as_str().is_some_and(|path| path.starts_with("/f")));
-        let trace_ids: BTreeSet<TrailId> =
+        let trace_ids: BTreeSet<TraceId> =
             made.map(|line| line["trail"].as_str().unwrap().parse().unwrap()).collect();
         ensure!(trace_ids.len() == 64, "{trace_ids:?}");
         Ok(Vec::from_iter(trace_ids))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use gfs_proto::access::certificate::{Authority, PrivateKey, sign_chain};
+use gfs_proto::access::certificate::{CertificateAuthority, PrivateKey, sign_chain};
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{self, Applicant, Gate, Invitation, Mode, Token, token_net};
 use gfs_proto::id::Uuid;
@@ -71,7 +71,7 @@ async fn add_user(admin: &mut Access, name: &str, kind: pb::UserKind) -> Token {
 async fn net_of_foreign_master(ours: &Token) -> Arc<dyn Net> {
     let environment = Environment::real();
     let key = PrivateKey::generate().unwrap();
-    let authorities = [Authority::generate().unwrap()];
+    let authorities = [CertificateAuthority::generate().unwrap()];
     let uuid = Uuid::from_bytes([0; 16]);
     let chain = sign_chain(
         &authorities,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use anyhow::ensure;
 use bytes::Bytes;
 use gfs_client::fs::Gfs;
-use gfs_proto::access::pass::Passes;
+use gfs_proto::access::chunk_token::ChunkTokens;
 use gfs_proto::access::{Token, token_net};
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use gfs_proto::link::{CALL_TIMEOUT, Links, Peer, Range, ReadOptions};
@@ -197,13 +197,13 @@ async fn draft_is_published_only_by_its_holder() {
     let servers: Vec<Peer> = draft.servers.iter().map(Peer::from).collect();
     let (handle, payload) = (ChunkHandle::from_raw(draft.handle), Payload::new(0, "secret".into()));
     let links = Links::new(&Environment { net: administrator(&cluster), ..Environment::real() });
-    let store = async |chunk_tokens: Passes| {
+    let store = async |chunk_tokens: ChunkTokens| {
         links
             .showing(&chunk_tokens)
             .store_draft(&servers[0], &servers[1..], handle, &payload, CALL_TIMEOUT)
             .await
     };
-    assert_eq!(store(Passes::default()).await, Err(Error::PassRefused { handle }));
+    assert_eq!(store(ChunkTokens::default()).await, Err(Error::PassRefused { handle }));
     store(draft.passes.into()).await.unwrap();
 
     let publish = |client, sequence, receipt: &Bytes| pb::PublishRequest {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use gfs_plan::tie_break_hash;
-use gfs_proto::access::pass::{PassIssuer, Right, Terms};
+use gfs_proto::access::chunk_token::{ChunkTokenIssuer, Right, Terms};
 use gfs_proto::coding::{Code, DescriptionHash, ShardHandle};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::{Error, Result, pb};
@@ -161,7 +161,7 @@ impl PieceOrders<'_> {
     /// Adds addresses and chunk access tokens to pieces, which are given by their stored handles.
     fn sources(self, pieces: &[(ChunkHandle, ServerId)]) -> Result<Vec<pb::PieceSource>> {
         let settings = access::settings(&*self.context.log.view())?;
-        let access = settings.map(|settings| (PassIssuer::new(&settings.pass_root.0), settings));
+        let access = settings.map(|settings| (ChunkTokenIssuer::new(&settings.pass_root.0), settings));
         let servers = self.context.soft.describe_servers(pieces.iter().map(|(_, server)| *server));
         let sources = pieces.iter().zip(servers).map(|(&(handle, _), server)| {
             let pass = access.as_ref().and_then(|(issuer, settings)| {

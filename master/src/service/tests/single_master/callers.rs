@@ -1,9 +1,9 @@
 //! What the handlers of a cluster with keys allow each kind of caller.
 
 use gfs_proto::access::certificate::PrivateKey;
-use gfs_proto::access::pass::{PassIssuer, Right, Terms};
+use gfs_proto::access::chunk_token::{ChunkTokenIssuer, Right, Terms};
 use gfs_proto::access::{
-    Call, Caller, Credential, Fingerprint, Role, ServerIdentity, User, UserKind, server_pass_key,
+    Call, Caller, Credential, Fingerprint, Role, ServerIdentity, User, UserKind, server_chunk_token_key,
 };
 use gfs_proto::coding::{Code, DescriptionHash};
 use gfs_proto::id::{ClientId, RequestId, Uuid};
@@ -175,11 +175,11 @@ async fn chunk_tokens_have_the_callers_right_and_the_newest_key() {
         let settings = access::settings(&alone.node.view()).unwrap().unwrap();
         let (handle, version) = (ChunkHandle::from_raw(5), ChunkVersion::from_raw(1));
         let terms = Terms { epoch: settings.pass_epoch, handle, version, right };
-        PassIssuer::new(&settings.pass_root.0).issue(terms, &replicas, pb::Transport::Tls)
+        ChunkTokenIssuer::new(&settings.pass_root.0).issue(terms, &replicas, pb::Transport::Tls)
     };
     assert_eq!(given(Caller::Stranger).await.unwrap().passes, []);
     assert_eq!(given(user(BOB)).await.unwrap().passes, expected(Right::Write));
-    let authority = gfs_proto::access::certificate::Authority::generate().unwrap();
+    let authority = gfs_proto::access::certificate::CertificateAuthority::generate().unwrap();
     alone.change(AccessChange::AddAuthority { authority }).await;
     alone.change(AccessChange::DropOldAuthority { pass_root: new_chunk_token_root().unwrap() }).await;
     assert_eq!(given(user(ALICE)).await.unwrap().passes, expected(Right::ReadAndWrite));
@@ -305,7 +305,7 @@ async fn chunkserver_gets_only_its_own_key_for_chunk_tokens() {
     let report = pb::AccessReport { serial: first.policy.unwrap().serial, ..Default::default() };
     alone.change(AccessChange::RaisePassEpoch { by: 10 }).await;
     let settings = access::settings(&alone.node.view()).unwrap().unwrap();
-    let pass_key = server_pass_key(&settings.pass_root.0, server).to_vec().into();
+    let pass_key = server_chunk_token_key(&settings.pass_root.0, server).to_vec().into();
     assert_eq!(update(&report, true), pb::AccessUpdate { policy: None, pass_key, oldest_pass_epoch: 11 });
     alone.change(AccessChange::SetClosed { is_closed: true, open_metrics: false }).await;
     assert!(update(&report, true).policy.is_some(), "the server learns that the cluster is secured");

@@ -1,7 +1,7 @@
 //! The CA rotation: its two steps, and which users have confirmed the new one.
 
 use gfs_proto::access::Fingerprint;
-use gfs_proto::access::certificate::Authority;
+use gfs_proto::access::certificate::CertificateAuthority;
 
 use super::{invitations, revoked_keys, user_with_token, users};
 use crate::change::Change;
@@ -15,7 +15,7 @@ use crate::schema::table::{Table, View};
 pub(super) fn begin(
     change: &mut Change<'_>,
     settings: &mut AccessSettings,
-    authority: &Authority,
+    authority: &CertificateAuthority,
 ) -> Result<(), Rejected> {
     settings.authorities.push(authority.clone());
     settings.newest_authority_at = change.now();

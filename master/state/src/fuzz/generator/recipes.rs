@@ -1,7 +1,7 @@
 //! How to make each command of the log from random values.
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClusterId, EntryId, MasterId};
-use gfs_proto::lock_ranges::{LockMode, Span};
+use gfs_proto::locks::ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use gfs_proto::size::{CHUNK_BYTES_MIN, ChunkBytes};
 use gfs_proto::time::UnixMs;
@@ -466,13 +466,13 @@ fn publish_draft(pick: &mut Pick<'_, '_>) -> Command {
 
 fn access_change(pick: &mut Pick<'_, '_>) -> gfs_state::schema::access::AccessChange {
     use gfs_proto::access::Fingerprint;
-    use gfs_proto::access::certificate::{Authority, PrivateKey};
+    use gfs_proto::access::certificate::{CertificateAuthority, PrivateKey};
 
     use gfs_state::schema::access::{AccessChange, KeyProof, SecretBytes};
 
     let few = pick.number(4).to_le_bytes()[0];
     let hash = Fingerprint([few; 32]);
-    let authority = Authority { certificate: vec![few], key: PrivateKey(vec![few]) };
+    let authority = CertificateAuthority { certificate: vec![few], key: PrivateKey(vec![few]) };
     let pass_root = SecretBytes(vec![few]);
     let name = format!("user-{}", pick.number(3));
     match pick.number(19) {

@@ -1,6 +1,6 @@
 //! Makes and ends share links.
 
-use gfs_proto::access::certificate::{Authority, PrivateKey};
+use gfs_proto::access::certificate::{CertificateAuthority, PrivateKey};
 use gfs_proto::access::{Fingerprint, User, UserKind};
 use gfs_state::Command;
 use gfs_state::admin::access;
@@ -36,7 +36,7 @@ fn first_user(pick: &mut Pick<'_, '_>) -> AccessChange {
     if access::settings(pick.view).is_ok_and(|settings| settings.is_some()) {
         return AccessChange::PutUser { user: any_user(pick), token: Fingerprint([9; 32]), replace: false };
     }
-    let authority = Authority { certificate: vec![1], key: PrivateKey(vec![1]) };
+    let authority = CertificateAuthority { certificate: vec![1], key: PrivateKey(vec![1]) };
     AccessChange::Prepare { authority, pass_root: SecretBytes(vec![1]), is_closed: true, servers: Vec::new() }
 }
 

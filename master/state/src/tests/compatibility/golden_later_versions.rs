@@ -6,7 +6,7 @@ use gfs_fuzz::hex;
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, ClientId, EntryId, LogIndex, MasterId, ServerId, Uuid,
 };
-use gfs_proto::lock_ranges::{LockMode, Span};
+use gfs_proto::locks::ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::VersionId;

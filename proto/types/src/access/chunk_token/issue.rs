@@ -23,7 +23,7 @@ pub struct ChunkTokenIssuer {
 
 impl std::fmt::Debug for ChunkTokenIssuer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("PassIssuer")
+        f.write_str("ChunkTokenIssuer")
     }
 }
 
