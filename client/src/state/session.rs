@@ -462,6 +462,8 @@ fn proves_no_effect(error: &Error) -> bool {
             | Error::Internal { .. }
             | Error::Busy { .. }
             | Error::SnapshotRuns { .. }
+            | Error::Overloaded { .. }
+            | Error::TruncationRuns { .. }
             | Error::GrantPending { .. }
             | Error::Newer { .. }
     )

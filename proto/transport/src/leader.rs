@@ -330,7 +330,10 @@ impl MasterChannel {
             | Error::SnapshotRuns { .. }
             | Error::MastersFull { .. } => false,
             // A deposed leader may also say this: after a few attempts, ask the other masters for the leader.
-            Error::Busy { .. } | Error::VolumeUnavailable { .. }
+            Error::Overloaded { .. }
+            | Error::TruncationRuns { .. }
+            | Error::Busy { .. }
+            | Error::VolumeUnavailable { .. }
                 if shared.leader.as_deref() == Some(address) && shared.busy < BUSY_MAX =>
             {
                 shared.busy += 1;

@@ -284,6 +284,12 @@ pub enum Error {
     /// A queue or buffer is full, or a long operation blocks changes to this file or tree.
     #[error("{what} is busy: try again later")]
     Busy { what: String },
+    /// A master has no time for the call.
+    #[error("the master gets more calls than it can answer: try again in {retry_after_ms} ms")]
+    Overloaded { retry_after_ms: u64 },
+    /// A truncation of this file goes on. A caller may wait for as long as the number of chunks falls.
+    #[error("the file is being truncated, and {chunks_left} chunks are left to remove: try again later")]
+    TruncationRuns { chunks_left: u32 },
     /// A snapshot of this tree is being made. Until it is finished, the names in the tree can't change.
     #[error("a snapshot of {tree} is being made, {copied} names and chunks are copied: try again later")]
     SnapshotRuns {
@@ -346,26 +352,19 @@ pub enum Retry {
     Later,
 }
 
-/// Clients recognise the progress of a truncation by this text, so it must not change.
-const TRUNCATION_RUNS: &str = "a truncation is under way, chunks left: ";
-/// The same holds for the pause that an overloaded master asks for.
-const OVERLOADED: &str = "it gets more calls than it can answer, with a backlog of ";
-
 impl Error {
-    /// The answer while a truncation goes on. It is an [`Error::Busy`], which clients of all releases retry.
     pub fn truncation_runs(chunks_left: u32) -> Self {
-        Self::Busy { what: format!("{TRUNCATION_RUNS}{chunks_left}, so the file") }
+        Self::TruncationRuns { chunks_left }
     }
 
-    /// The answer of a master that has no time for a call. It is an [`Error::Busy`], too.
     pub fn overloaded(retry_after: Duration) -> Self {
-        Self::Busy { what: format!("{OVERLOADED}{} ms, so the master", retry_after.as_millis()) }
+        Self::Overloaded { retry_after_ms: u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX) }
     }
 
     /// The pause that the server has asked for before the next attempt.
     pub fn retry_after(&self) -> Option<Duration> {
-        let Self::Busy { what } = self else { return None };
-        what.strip_prefix(OVERLOADED)?.split_once(' ')?.0.parse().ok().map(Duration::from_millis)
+        let Self::Overloaded { retry_after_ms } = self else { return None };
+        Some(Duration::from_millis(*retry_after_ms))
     }
 
     /// A count from the snapshot or truncation that holds up a call. The caller may wait for as long as it changes.
@@ -373,8 +372,8 @@ impl Error {
         if let Self::SnapshotRuns { copied, .. } = self {
             return Some(*copied);
         }
-        let Self::Busy { what } = self else { return None };
-        what.strip_prefix(TRUNCATION_RUNS)?.split_once(',')?.0.parse().ok()
+        let Self::TruncationRuns { chunks_left } = self else { return None };
+        Some((*chunks_left).into())
     }
 
     /// What the caller should do next. All retry decisions start here.
@@ -426,6 +425,8 @@ impl Error {
             | Self::TooFewShards { .. }
             | Self::GrantPending { .. }
             | Self::Busy { .. }
+            | Self::Overloaded { .. }
+            | Self::TruncationRuns { .. }
             | Self::SnapshotRuns { .. }
             | Self::Unavailable { .. }
             | Self::VolumeUnavailable { .. }

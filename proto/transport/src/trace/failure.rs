@@ -30,7 +30,9 @@ impl From<&Error> for Failure {
             Error::NoReplica { .. } => Self::fault("no replica"),
             Error::TooFewShards { .. } => Self::fault("too few shards"),
             Error::MemberFailed { .. } | Error::CutOff { .. } => Self::fault("replica failed"),
-            Error::Busy { .. } => Self::fault("busy"),
+            Error::Overloaded { .. } | Error::TruncationRuns { .. } | Error::Busy { .. } => {
+                Self::fault("busy")
+            }
             Error::Unavailable { .. } => Self::fault("unavailable"),
             Error::DiskFull { .. } | Error::MastersFull { .. } => Self::fault("disk full"),
             Error::DeadlineExceeded { .. } => Self::fault("timeout"),

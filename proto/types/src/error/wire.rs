@@ -9,6 +9,9 @@
 //! ```
 //! A release that knows the real error uses it. Other releases show its `text` and retry as `retry` says
 //! ([`Error::Newer`]).
+//!
+//! Releases up to 0.17 know [`Error::Overloaded`] and [`Error::TruncationRuns`] only as a `Busy` with a fixed text. These two
+//! are sent as that `Busy`, with the real error in the field `typed`, which those releases ignore.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +33,9 @@ struct NewerError {
 impl Error {
     /// The bytes that carry this error over the wire.
     pub fn to_wire(&self) -> Vec<u8> {
+        if let Some(what) = self.text_as_busy() {
+            return serde_json::json!({"Busy": {"what": what, "typed": self}}).to_string().into_bytes();
+        }
         if self.is_in_5ff9131() {
             return serde_json::to_vec(self).unwrap_or_default();
         }
@@ -52,9 +58,29 @@ impl Error {
         }
         match serde_json::from_slice(bytes) {
             Ok(Self::Newer { text, retry }) => Self::Newer { text: truncate_text(&text), retry },
+            Ok(Self::Busy { what }) => Self::behind_busy(&what, bytes).unwrap_or(Self::Busy { what }),
             Ok(error) => error,
             Err(_) => Self::internal("an error that this version can't read"),
         }
+    }
+
+    fn text_as_busy(&self) -> Option<String> {
+        if let Self::Overloaded { retry_after_ms } = self {
+            return Some(format!("{OVERLOADED}{retry_after_ms} ms, so the master"));
+        }
+        let Self::TruncationRuns { chunks_left } = self else { return None };
+        Some(format!("{TRUNCATION_RUNS}{chunks_left}, so the file"))
+    }
+
+    /// The error that was sent as this `Busy`. A master of release 0.17 or earlier sends only the text.
+    fn behind_busy(what: &str, bytes: &[u8]) -> Option<Self> {
+        let mut sent: Value = serde_json::from_slice(bytes).ok()?;
+        if let Some(typed) = sent.pointer_mut("/Busy/typed") {
+            return serde_json::from_value(typed.take()).ok();
+        }
+        let number_after = |prefix| what.strip_prefix(prefix)?.split([' ', ',']).next()?.parse::<u32>().ok();
+        let overloaded = number_after(OVERLOADED).map(|ms| Self::Overloaded { retry_after_ms: ms.into() });
+        overloaded.or_else(|| number_after(TRUNCATION_RUNS).map(Self::truncation_runs))
     }
 
     fn wrap_for_old_peers(&self) -> serde_json::Result<Value> {
@@ -109,6 +135,8 @@ impl Error {
             | Self::VolumeUnavailable { .. }
             | Self::Unreadable { .. }
             | Self::TooFewShards { .. }
+            | Self::Overloaded { .. }
+            | Self::TruncationRuns { .. }
             | Self::SnapshotRuns { .. } => false,
             Self::BadPath { .. }
             | Self::BadArgument { .. }
@@ -150,6 +178,9 @@ impl Error {
 
 /// Name of the field that contains an error that release 0.1 lacks.
 const NEWER: &str = "newer";
+/// These two texts are a wire format of older releases, and must not change.
+const TRUNCATION_RUNS: &str = "a truncation is under way, chunks left: ";
+const OVERLOADED: &str = "it gets more calls than it can answer, with a backlog of ";
 
 /// An error that release 0.1 knows, and that has the same [`Retry`].
 fn nearest_old_error(retry: Retry, text: String) -> Error {
@@ -200,6 +231,26 @@ mod tests {
             let nearest: Error = serde_json::from_slice(&newer.to_wire()).unwrap();
             assert!(nearest.is_in_5ff9131());
             assert_eq!(nearest.retry(), retry);
+        }
+    }
+
+    #[test]
+    fn numbers_of_a_busy_master_reach_old_and_new_clients() {
+        let overloaded = "it gets more calls than it can answer, with a backlog of 250 ms, so the master";
+        let truncating = "a truncation is under way, chunks left: 7, so the file";
+        for (error, text) in
+            [(Error::Overloaded { retry_after_ms: 250 }, overloaded), (Error::truncation_runs(7), truncating)]
+        {
+            let mut sent: Value = serde_json::from_slice(&error.to_wire()).unwrap();
+            assert_eq!(
+                (sent["Busy"]["what"].as_str(), sent["Busy"].get(NEWER)),
+                (Some(text), None),
+                "for an old client"
+            );
+            sent["Busy"]["what"] = "any words".into();
+            assert_eq!(Error::from_wire(sent.to_string().as_bytes()), error, "from a new master");
+            let of_old_master = serde_json::to_vec(&Error::Busy { what: text.to_owned() }).unwrap();
+            assert_eq!(Error::from_wire(&of_old_master), error);
         }
     }
 }

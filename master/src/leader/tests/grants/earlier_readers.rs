@@ -76,7 +76,7 @@ async fn truncation_waits_for_a_repair_then_refuses_readers() {
     let request = ClientRequest { id: RequestId { client, sequence: 1 }, first_unacked: 0 };
     let truncation = Truncation { request, file: stage.file, length: 0 };
     let truncate = || stage.during(stage.parts.truncations.truncate_file(&stage.reign, truncation));
-    assert!(matches!(truncate().await.0, Err(Error::Busy { .. })));
+    assert!(matches!(truncate().await.0, Err(Error::TruncationRuns { .. })));
     assert_eq!(refusals(&stage, other, 1), [false; 4], "no chunk is frozen while the copy lasts");
     finish_copies(&stage);
     truncate().await.0.unwrap().1.unwrap();
