@@ -78,14 +78,14 @@ fn change_soft_state(dice: &mut Dice<'_>, cluster: &mut Cluster, view: &dyn View
         }
         4 => {
             let [total_bytes, free_bytes, used_bytes] = [(); 3].map(|()| dice.number());
-            cluster.record_heartbeat(
+            cluster.servers.record_heartbeat(
                 server,
                 epoch,
                 DiskSpace { total_bytes, free_bytes, used_bytes, disks: Vec::new() },
                 now,
             );
         }
-        5 => drop(cluster.record_answer_and_list_denied(
+        5 => drop(cluster.servers.record_answer_and_list_denied(
             server,
             crate::cluster::HeartbeatHead { epoch, reported: dice.number(), takes_ranges: false },
             Term::from_raw(dice.number()),
@@ -96,7 +96,7 @@ fn change_soft_state(dice: &mut Dice<'_>, cluster: &mut Cluster, view: &dyn View
             match dice.below(4) {
                 0 => cluster.record_adoption(handle, version, &[server], now),
                 1 => cluster.record_deleted_replica(server, handle, ChunkVersion::from_raw(dice.number())),
-                2 => cluster.mark_suspect(server),
+                2 => cluster.servers.mark_suspect(server),
                 _ => cluster.refresh_all_chunks(view, now),
             }
         }
@@ -148,15 +148,18 @@ fn check_decisions(dice: &mut Dice<'_>, cluster: &Cluster, now: Moment) {
     assert!(picked.iter().all(|server| candidates.iter().any(|candidate| candidate.server == *server)));
     let lost_after = Duration::from_secs(dice.below(60));
     let ranks = cluster.chunks_due_for_repair(lost_after, now).map(|(rank, handle)| {
-        assert_eq!(Some(rank.stage.live), cluster.weak_chunks().get(handle).map(|weakness| weakness.live));
+        assert_eq!(
+            Some(rank.stage.live),
+            cluster.counted.weak_chunks().get(handle).map(|weakness| weakness.live)
+        );
         rank
     });
     assert!(ranks.is_sorted_by_key(|rank| rank));
     for (server, _) in cluster.servers().iter() {
         let _standing = cluster.membership_of(*server, ChunkHandle::default(), None, now);
     }
-    assert!(cluster.count_alive_servers(now) <= cluster.servers().len());
-    assert!(cluster.weak_chunks().iter().all(|(_, weak)| weak.live < weak.goal));
+    assert!(cluster.servers.count_alive_servers(now) <= cluster.servers().len());
+    assert!(cluster.counted.weak_chunks().iter().all(|(_, weak)| weak.live < weak.goal));
 }
 
 #[cfg(test)]

@@ -13,13 +13,14 @@ use gfs_state::Chunk;
 use gfs_state::schema::table::View;
 
 use super::replica_health::{KnownReplica, corrupt_in_all};
+use super::server_table::ServerTable;
 use super::{Cluster, Server};
 
 /// Unreadable blocks are repaired after this time. Until then their disk may recover.
 const UNREADABLE_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(super) struct ChunksOnBadDisks {
+pub(crate) struct ChunksOnBadDisks {
     /// Chunks of which one live member lacks a block that another one has, and since when. Also coded chunks with a
     /// shard that can be replaced where it is, or taken back.
     repairable: BTreeMap<ChunkHandle, Moment>,
@@ -77,10 +78,10 @@ impl Server {
     }
 }
 
-impl Cluster {
+impl ServerTable {
     /// `None` for a replica without bad blocks.
     pub(crate) fn bad_blocks(&self, server: ServerId, handle: ChunkHandle) -> Option<&BadBlocks> {
-        self.servers.get(&server)?.bad_blocks.get(&handle)
+        self.get(&server)?.bad_blocks.get(&handle)
     }
 
     fn bad_blocks_of(&self, servers: &[ServerId], handle: ChunkHandle) -> Vec<Option<&BadBlocks>> {
@@ -95,39 +96,6 @@ impl Cluster {
     /// How many blocks none of these servers can supply.
     pub(crate) fn count_gaps(&self, servers: &[ServerId], handle: ChunkHandle) -> usize {
         lost_blocks(&self.bad_blocks_of(servers, handle)).count()
-    }
-
-    /// The fewest copies that any block has on the usable members other than those in `avoid`. For a coded chunk, its
-    /// margin plus one.
-    pub(crate) fn usable_copies(&self, chunk: &Chunk, avoid: &BTreeSet<ServerId>, now: Moment) -> u32 {
-        if chunk.coded().is_some() {
-            return self.copies_in_shards(chunk, &self.usable_shards(chunk, avoid, now));
-        }
-        let members = self.usable_current_members(chunk, avoid, now);
-        self.fewest_copies(&members.into_iter().map(|(server, _)| server).collect::<Vec<_>>(), chunk.handle)
-    }
-
-    /// `live` has the chunk's live members with a current replica if one of them is damaged, and is empty otherwise.
-    pub(super) fn update_bad_disks(
-        &mut self,
-        handle: ChunkHandle,
-        live: &[ServerId],
-        is_leaving: bool,
-        now: Moment,
-    ) {
-        let gaps = self.count_gaps(live, handle);
-        let lacks_more = |bad: &BadBlocks| bad.iter().count() > gaps;
-        let is_repairable = self.bad_blocks_of(live, handle).into_iter().flatten().any(lacks_more);
-        self.on_bad_disks.set(handle, DiskTrouble { is_repairable, is_leaving, has_gaps: gaps > 0 }, now);
-    }
-
-    pub(crate) fn has_repairable_blocks(&self, handle: ChunkHandle) -> bool {
-        self.on_bad_disks.repairable.contains_key(&handle)
-    }
-
-    /// The chunks whose members can repair each other, and since when.
-    pub(crate) fn chunks_with_repairable_blocks(&self) -> &BTreeMap<ChunkHandle, Moment> {
-        &self.on_bad_disks.repairable
     }
 
     /// The members with bad blocks, once it is time to repair them.
@@ -155,28 +123,8 @@ impl Cluster {
     }
 
     pub(crate) fn has_hanging_shard(&self, server: ServerId, handle: ChunkHandle) -> bool {
-        let server = self.servers.get(&server).filter(|server| server.has_hanging_disk());
+        let server = self.get(&server).filter(|server| server.has_hanging_disk());
         server.is_some_and(|it| it.replicas.shards_of(handle).any(|(_, shard)| shard.hangs))
-    }
-
-    pub(crate) fn chunks_with_gaps(&self) -> &BTreeSet<ChunkHandle> {
-        &self.on_bad_disks.with_gaps
-    }
-
-    /// Whether the other blocks of a chunk with gaps lack a replica, or have to leave a disk. They wait while a gap may close.
-    pub(crate) fn has_to_copy_around_gaps(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> bool {
-        if let Some(form) = chunk.coded() {
-            let live = self.shard_census(chunk, form, now).live;
-            return live.iter().any(|shard| !shard.report.damaged && self.has_to_leave(shard));
-        }
-        let mut replicas = self.known_replicas(chunk, view, now);
-        replicas.retain(KnownReplica::may_have_blocks);
-        let servers: Vec<ServerId> = replicas.iter().map(|replica| replica.server).collect();
-        let lost = corrupt_in_all(replicas.iter()).count() as usize;
-        let leaves = |server: &ServerId| self.is_draining(*server) || self.is_leaving(*server, chunk.handle);
-        lost > 0
-            && lost == self.count_gaps(&servers, chunk.handle)
-            && (servers.len() < chunk.goal as usize || servers.iter().any(leaves))
     }
 
     /// Whether an operator drains the disk of a replica, and all bad blocks of `other` are corrupt there, too. Without an operator
@@ -187,7 +135,7 @@ impl Cluster {
         other: ServerId,
         handle: ChunkHandle,
     ) -> bool {
-        let is_drained = self.servers.get(&id).is_some_and(|server| {
+        let is_drained = self.get(&id).is_some_and(|server| {
             server.replicas.get(handle).is_some_and(|replica| replica.leaving)
                 && server.space.disks.iter().any(|disk| disk.health.as_ref().is_some_and(|it| it.draining))
         });
@@ -195,26 +143,85 @@ impl Cluster {
         is_drained && both.is_some_and(|(own, others)| others.iter().all(|block| own.corrupt.contains(block)))
     }
 
-    /// The chunks that have to move off a disk, and since when.
-    pub(crate) fn leaving_chunks(&self) -> &BTreeMap<ChunkHandle, Moment> {
-        &self.on_bad_disks.leaving
-    }
-
-    pub(crate) fn is_leaving(&self, server: ServerId, handle: ChunkHandle) -> bool {
-        self.on_bad_disks.leaving.contains_key(&handle)
-            && self.servers.get(&server).and_then(|it| it.replicas.get(handle)).is_some_and(|it| it.leaving)
-    }
-
     /// Whether a server should not join a grant of a chunk, because that would empty its replica. It can't if its disk
     /// hangs. And while the chunk `has_gaps`, even a stale replica may be worth a lot.
     pub(crate) fn keeps_its_replica(&self, server: ServerId, handle: ChunkHandle, has_gaps: bool) -> bool {
-        let server = self.servers.get(&server).filter(|server| has_gaps || server.has_hanging_disk());
+        let server = self.get(&server).filter(|server| has_gaps || server.has_hanging_disk());
         server
             .and_then(|it| it.replicas.get(handle))
             .is_some_and(|it| it.hangs || (has_gaps && it.length > 0))
     }
 
     pub(crate) fn has_only_bad_disks(&self, server: ServerId) -> bool {
-        self.servers.get(&server).is_some_and(Server::has_only_bad_disks)
+        self.get(&server).is_some_and(Server::has_only_bad_disks)
+    }
+}
+
+impl ChunksOnBadDisks {
+    pub(crate) fn has_repairable_blocks(&self, handle: ChunkHandle) -> bool {
+        self.repairable.contains_key(&handle)
+    }
+
+    /// The chunks whose members can repair each other, and since when.
+    pub(crate) fn chunks_with_repairable_blocks(&self) -> &BTreeMap<ChunkHandle, Moment> {
+        &self.repairable
+    }
+
+    pub(crate) fn chunks_with_gaps(&self) -> &BTreeSet<ChunkHandle> {
+        &self.with_gaps
+    }
+
+    /// The chunks that have to move off a disk, and since when.
+    pub(crate) fn leaving_chunks(&self) -> &BTreeMap<ChunkHandle, Moment> {
+        &self.leaving
+    }
+}
+
+impl Cluster {
+    /// The fewest copies that any block has on the usable members other than those in `avoid`. For a coded chunk, its
+    /// margin plus one.
+    pub(crate) fn usable_copies(&self, chunk: &Chunk, avoid: &BTreeSet<ServerId>, now: Moment) -> u32 {
+        if chunk.coded().is_some() {
+            return self.servers.copies_in_shards(chunk, &self.servers.usable_shards(chunk, avoid, now));
+        }
+        let members = self.usable_current_members(chunk, avoid, now);
+        self.servers
+            .fewest_copies(&members.into_iter().map(|(server, _)| server).collect::<Vec<_>>(), chunk.handle)
+    }
+
+    /// `live` has the chunk's live members with a current replica if one of them is damaged, and is empty otherwise.
+    pub(super) fn update_bad_disks(
+        &mut self,
+        handle: ChunkHandle,
+        live: &[ServerId],
+        is_leaving: bool,
+        now: Moment,
+    ) {
+        let gaps = self.servers.count_gaps(live, handle);
+        let lacks_more = |bad: &BadBlocks| bad.iter().count() > gaps;
+        let is_repairable = self.servers.bad_blocks_of(live, handle).into_iter().flatten().any(lacks_more);
+        self.on_bad_disks.set(handle, DiskTrouble { is_repairable, is_leaving, has_gaps: gaps > 0 }, now);
+    }
+
+    /// Whether the other blocks of a chunk with gaps lack a replica, or have to leave a disk. They wait while a gap may close.
+    pub(crate) fn has_to_copy_around_gaps(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> bool {
+        if let Some(form) = chunk.coded() {
+            let live = self.shard_census(chunk, form, now).live;
+            return live.iter().any(|shard| !shard.report.damaged && self.plans.has_to_leave(shard));
+        }
+        let mut replicas = self.known_replicas(chunk, view, now);
+        replicas.retain(KnownReplica::may_have_blocks);
+        let servers: Vec<ServerId> = replicas.iter().map(|replica| replica.server).collect();
+        let lost = corrupt_in_all(replicas.iter()).count() as usize;
+        let leaves =
+            |server: &ServerId| self.plans.is_draining(*server) || self.is_leaving(*server, chunk.handle);
+        lost > 0
+            && lost == self.servers.count_gaps(&servers, chunk.handle)
+            && (servers.len() < chunk.goal as usize || servers.iter().any(leaves))
+    }
+
+    pub(crate) fn is_leaving(&self, server: ServerId, handle: ChunkHandle) -> bool {
+        self.on_bad_disks.leaving.contains_key(&handle)
+            && self.servers.get(&server).and_then(|it| it.replicas.get(handle)).is_some_and(|it| it.leaving)
     }
 }

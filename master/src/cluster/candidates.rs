@@ -75,7 +75,7 @@ impl Cluster {
                 Obstacle::Silent(now.since(server.last_heard))
             });
         }
-        if self.is_draining(id) {
+        if self.plans.is_draining(id) {
             return Err(Obstacle::Draining);
         }
         if server.has_only_drained_disks() {
@@ -91,7 +91,7 @@ impl Cluster {
             return Err(Obstacle::Suspect);
         }
         let candidate = Candidate {
-            slow: self.is_avoided(id),
+            slow: self.paces.is_avoided(id),
             failing: server.has_only_bad_disks(),
             ..server.to_candidate(id)
         };

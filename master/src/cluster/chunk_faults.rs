@@ -9,13 +9,14 @@ use gfs_proto::time::Moment;
 use gfs_state::View;
 use gfs_state::lookup::{deleted_chunks, read};
 
+use super::server_table::ServerTable;
 use super::{Cluster, KnownReplica, chunk_health};
 
 /// While all chunkservers are alive, a lack of replicas counts after this long. A new chunk lacks them until they are
 /// reported.
-const LASTING: Duration = Duration::from_secs(4);
+pub(super) const LASTING: Duration = Duration::from_secs(4);
 /// Maximum number of weak chunks whose age and replicas are looked at. Further ones just count.
-const WEAK_MAX: usize = 20_000;
+pub(super) const WEAK_MAX: usize = 20_000;
 /// Maximum number of unreadable chunks whose cause is looked for.
 const UNREADABLE_MAX: u64 = 128;
 
@@ -39,23 +40,23 @@ impl LowestGoal {
     }
 }
 
-impl Cluster {
-    /// Whether the first count has found chunks without replicas, which may still be new ones. They may as well be long lost.
-    pub(crate) fn has_doubtful_chunks(&self, first_count: Moment, now: Moment) -> bool {
-        let is_doubtful = |handle| {
-            let weak = self.weak_chunks().get(handle);
-            weak.is_some_and(|weak| weak.since <= first_count && now.since(weak.since) < LASTING)
-        };
-        self.unreadable_chunks().handles().take(WEAK_MAX).any(is_doubtful)
+impl ServerTable {
+    /// The live servers that hold garbage and fail to delete it, and for how long they have.
+    pub(crate) fn failing_deletions(&self, now: Moment) -> impl Iterator<Item = (ServerId, Duration)> {
+        let with_garbage =
+            self.iter().filter(move |(_, server)| server.is_alive(now) && server.denied.len() > server.kept);
+        with_garbage.filter_map(move |(id, server)| Some((*id, now.since(server.deletions_failing_since?))))
     }
+}
 
+impl Cluster {
     /// `silent` is the number of silent chunkservers, including those that this master has never heard.
     pub(crate) fn chunk_faults(&self, silent: u32, view: &dyn View, now: Moment) -> ChunkFaults {
         let mut faults = ChunkFaults { may_be_coded: self.has_seen_shards(), ..ChunkFaults::default() };
         let mut fewest = self.lowest_goal.lowest();
         let (mut young_weak, mut young_unreadable) = (0, 0);
         let is_young = |since| silent == 0 && now.since(since) < LASTING;
-        for (_, weak) in self.weak_chunks().iter().take(WEAK_MAX) {
+        for (_, weak) in self.counted.weak_chunks().iter().take(WEAK_MAX) {
             if is_young(weak.since) {
                 young_weak += 1;
                 young_unreadable += usize::from(weak.live == 0);
@@ -63,8 +64,8 @@ impl Cluster {
                 fewest = fewest.map(|fewest| fewest.min(weak.live));
             }
         }
-        let weak = self.weak_chunks().len();
-        let unreadable = self.unreadable_chunks().len().saturating_sub(young_unreadable) as u64;
+        let weak = self.counted.weak_chunks().len();
+        let unreadable = self.counted.unreadable_chunks().len().saturating_sub(young_unreadable) as u64;
         if weak > WEAK_MAX {
             // Assume the worst of the chunks that were not looked at.
             let worst = self.lowest_goal.lowest().map(|goal| goal.saturating_sub(silent.max(1)));
@@ -73,9 +74,10 @@ impl Cluster {
         faults.fewest_replicas = fewest;
         faults.below_goal = ((weak - young_weak) as u64).saturating_sub(unreadable);
         faults.away = unreadable;
-        let is_lasting =
-            |handle: &ChunkHandle| self.weak_chunks().get(*handle).is_some_and(|weak| !is_young(weak.since));
-        let lasting = self.unreadable_chunks().handles().take(WEAK_MAX).filter(is_lasting);
+        let is_lasting = |handle: &ChunkHandle| {
+            self.counted.weak_chunks().get(*handle).is_some_and(|weak| !is_young(weak.since))
+        };
+        let lasting = self.counted.unreadable_chunks().handles().take(WEAK_MAX).filter(is_lasting);
         let examined = (0..UNREADABLE_MAX.min(unreadable)).zip(lasting);
         let chunks: Vec<_> = examined.filter_map(|(_, handle)| read::chunk(view, handle).ok()).collect();
         let in_trash = deleted_chunks::only_in_trash(view, &chunks);
@@ -101,14 +103,5 @@ impl Cluster {
             faults.on_bad_disks += std::mem::take(&mut faults.away);
         }
         faults
-    }
-
-    /// The live servers that hold garbage and fail to delete it, and for how long they have.
-    pub(crate) fn failing_deletions(&self, now: Moment) -> impl Iterator<Item = (ServerId, Duration)> {
-        let with_garbage = self
-            .servers
-            .iter()
-            .filter(move |(_, server)| server.is_alive(now) && server.denied.len() > server.kept);
-        with_garbage.filter_map(move |(id, server)| Some((*id, now.since(server.deletions_failing_since?))))
     }
 }

@@ -9,6 +9,7 @@ use gfs_proto::time::Moment;
 use gfs_state::lookup::read;
 use gfs_state::{Chunk, Server, View};
 
+use super::server_table::ServerTable;
 use super::{Cluster, ReportedShard};
 
 /// Maximum number of chunks of a drained server that are examined to learn what the drain waits for.
@@ -22,7 +23,9 @@ const SHARDS_LOST_AFTER: Duration = Duration::from_secs(15 * 60);
 
 /// The chunkservers that are being drained or are in maintenance.
 #[derive(Debug, Default)]
-pub(super) struct PlannedServers {
+pub(crate) struct PlannedServers {
+    /// When the servers' rows were last read.
+    pub(super) loaded_at: Option<Moment>,
     drains: BTreeMap<ServerId, Drain>,
     maintained: BTreeSet<ServerId>,
     /// The servers that are drained, or were removed or replaced. Repair does not wait for their shards.
@@ -67,12 +70,64 @@ impl PlannedServers {
     pub(super) fn mark_counted(&mut self) {
         self.drains.values_mut().for_each(|drain| drain.is_counted = true);
     }
+
+    pub(crate) fn has_to_leave(&self, shard: &ReportedShard) -> bool {
+        shard.report.leaving || self.is_draining(shard.server)
+    }
+}
+
+impl ServerTable {
+    /// The silent servers at whose address another one runs, as after the replacement of a disk.
+    fn replaced_servers(&self, rows: &[Server], now: Moment) -> BTreeSet<ServerId> {
+        let (live, mut silent): (Vec<_>, Vec<_>) =
+            rows.iter().partition(|row| self.is_alive(row.server, now));
+        if silent.is_empty() {
+            return BTreeSet::new();
+        }
+        let taken: BTreeSet<&str> = live.iter().map(|row| row.address.as_str()).collect();
+        silent.retain(|row| taken.contains(row.address.as_str()));
+        silent.iter().map(|row| row.server).collect()
+    }
+}
+
+impl PlannedServers {
+    /// Notes which drained servers are members of this chunk or of its pending grant.
+    pub(super) fn update_drain_membership(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>) {
+        for (server, drain) in &mut self.drains {
+            let is_member = chunk.is_some_and(|chunk| {
+                let pending = chunk.pending.iter().flat_map(|pending| &pending.members);
+                chunk.members.iter().chain(pending).any(|member| member == server)
+            });
+            if is_member {
+                drain.chunks.insert(handle);
+            } else {
+                drain.chunks.remove(&handle);
+            }
+            drain.handed_over.remove(&handle);
+        }
+    }
+
+    pub(crate) fn servers_in_maintenance(&self) -> &BTreeSet<ServerId> {
+        &self.maintained
+    }
+
+    pub(super) fn is_expected_back(&self, server: ServerId) -> bool {
+        !self.given_up.contains(&server) || self.maintained.contains(&server)
+    }
+
+    pub(crate) fn is_draining(&self, server: ServerId) -> bool {
+        self.drains.contains_key(&server)
+    }
+
+    pub(crate) fn drains(&self) -> &BTreeMap<ServerId, Drain> {
+        &self.drains
+    }
 }
 
 impl Cluster {
     pub(crate) fn load_server_plans(&mut self, view: &dyn View, now: Moment) {
         let Ok(rows) = read::servers(view) else { return };
-        self.plans_loaded = Some(now);
+        self.plans.loaded_at = Some(now);
         self.scan.servers_in_state = rows.iter().filter(|row| !row.is_forgotten()).count();
         let drained: BTreeSet<ServerId> =
             rows.iter().filter(|row| row.plans.drains).map(|row| row.server).collect();
@@ -81,14 +136,14 @@ impl Cluster {
         if maintained != self.plans.maintained {
             // Replicas on servers in maintenance are not replaced, so check again which weak chunks need repair.
             self.plans.maintained = maintained;
-            self.recheck_weak_from = Some(ChunkHandle::default());
+            self.scan.recheck_weak_from = Some(ChunkHandle::default());
         }
         let mut given_up =
-            if self.has_seen_shards() { self.replaced_servers(&rows, now) } else { BTreeSet::new() };
+            if self.has_seen_shards() { self.servers.replaced_servers(&rows, now) } else { BTreeSet::new() };
         given_up
             .extend(rows.iter().filter(|row| row.plans.drains || row.is_forgotten()).map(|row| row.server));
         if given_up != self.plans.given_up && self.has_seen_shards() {
-            self.recheck_weak_from = Some(ChunkHandle::default());
+            self.scan.recheck_weak_from = Some(ChunkHandle::default());
         }
         self.plans.given_up = given_up;
         let chosen = read::chosen_lost_after_ms(view).ok().flatten();
@@ -107,34 +162,6 @@ impl Cluster {
         if drains.len() > known {
             self.plans.restart_count();
             self.scan.add_all_rows();
-        }
-    }
-
-    /// The silent servers at whose address another one runs, as after the replacement of a disk.
-    fn replaced_servers(&self, rows: &[Server], now: Moment) -> BTreeSet<ServerId> {
-        let (live, mut silent): (Vec<_>, Vec<_>) =
-            rows.iter().partition(|row| self.is_alive(row.server, now));
-        if silent.is_empty() {
-            return BTreeSet::new();
-        }
-        let taken: BTreeSet<&str> = live.iter().map(|row| row.address.as_str()).collect();
-        silent.retain(|row| taken.contains(row.address.as_str()));
-        silent.iter().map(|row| row.server).collect()
-    }
-
-    /// Notes which drained servers are members of this chunk or of its pending grant.
-    pub(super) fn update_drain_membership(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>) {
-        for (server, drain) in &mut self.plans.drains {
-            let is_member = chunk.is_some_and(|chunk| {
-                let pending = chunk.pending.iter().flat_map(|pending| &pending.members);
-                chunk.members.iter().chain(pending).any(|member| member == server)
-            });
-            if is_member {
-                drain.chunks.insert(handle);
-            } else {
-                drain.chunks.remove(&handle);
-            }
-            drain.handed_over.remove(&handle);
         }
     }
 
@@ -161,22 +188,6 @@ impl Cluster {
         u32::try_from(self.plans.maintained.iter().filter(is_there).count()).unwrap_or(u32::MAX)
     }
 
-    pub(crate) fn servers_in_maintenance(&self) -> &BTreeSet<ServerId> {
-        &self.plans.maintained
-    }
-
-    pub(super) fn is_expected_back(&self, server: ServerId) -> bool {
-        !self.plans.given_up.contains(&server) || self.plans.maintained.contains(&server)
-    }
-
-    pub(crate) fn is_draining(&self, server: ServerId) -> bool {
-        self.plans.drains.contains_key(&server)
-    }
-
-    pub(crate) fn drains(&self) -> &BTreeMap<ServerId, Drain> {
-        &self.plans.drains
-    }
-
     /// Progress of a server's drain; `None` if the server is not being drained.
     pub(crate) fn drain_progress(&self, server: ServerId, now: Moment) -> Option<DrainProgress> {
         let drain = self.plans.drains.get(&server)?;
@@ -184,8 +195,8 @@ impl Cluster {
             return Some(DrainProgress::Counting);
         }
         // Always walk the smaller of two sets: the count is exact as soon as either is small.
-        let (weak, unreadable) = (self.weak_chunks(), self.unreadable_chunks());
-        let members = if self.is_alive(server, now) {
+        let (weak, unreadable) = (self.counted.weak_chunks(), self.counted.unreadable_chunks());
+        let members = if self.servers.is_alive(server, now) {
             drain.chunks.len()
         } else if weak.len() < drain.chunks.len() {
             estimate_matches(weak.handles(), weak.len(), |handle| drain.chunks.contains(&handle))
@@ -221,7 +232,7 @@ impl Cluster {
         if drain.chunks.iter().take(LOOKED_AT_MAX).any(can_move) {
             return None;
         }
-        let away = self.plans.maintained.iter().filter(|server| !self.is_alive(**server, now));
+        let away = self.plans.maintained.iter().filter(|server| !self.servers.is_alive(**server, now));
         let away: Vec<String> = away.map(ToString::to_string).collect();
         Some(match away.is_empty() {
             true => "another chunkserver with room".to_owned(),
@@ -242,19 +253,22 @@ impl Cluster {
         if takers.len() > gfs_proto::size::REPLICATION_MAX as usize {
             return 0;
         }
-        let weak = self.weak_chunks().iter().take(COUNTED_MAX).filter(|(_, weak)| weak.needs_repair());
+        let weak =
+            self.counted.weak_chunks().iter().take(COUNTED_MAX).filter(|(_, weak)| weak.needs_repair());
         weak.filter(|(handle, weak)| !self.any_can_take_replica(*handle, weak.live, &takers)).count() as u64
     }
 
     /// Whether a server is slow, or it or all its disks are being emptied. Such a server is read last, and gets new replicas only if
     /// no other server can take them.
     pub(crate) fn is_slow_or_draining(&self, server: ServerId) -> bool {
-        self.is_slow(server) || self.is_draining(server) || self.has_only_bad_disks(server)
+        self.paces.is_slow(server)
+            || self.plans.is_draining(server)
+            || self.servers.has_only_bad_disks(server)
     }
 
     /// The slow and drained servers, which clients read from last.
     pub(crate) fn slow_or_draining_servers(&self) -> impl Iterator<Item = ServerId> {
-        self.slow_servers().chain(self.plans.drains.keys().copied())
+        self.paces.slow_servers().chain(self.plans.drains.keys().copied())
     }
 }
 

@@ -1,13 +1,15 @@
 //! Decides which process may run as which chunkserver. A copy of a data directory contains the same server id
 //! as the original. If two live processes use one id, the registered one stays and the other is refused.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::cache::BoundedCache;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 
-use super::{Cluster, SILENCE};
+use super::SILENCE;
+use super::server_table::ServerTable;
 
 /// Random bytes that a chunkserver draws when its process starts.
 pub(crate) type BootId = [u8; 16];
@@ -29,9 +31,12 @@ pub(crate) enum Admission {
     Refused(String),
 }
 
+#[derive(Debug, Default)]
+pub(crate) struct Processes(BTreeMap<ServerId, ServerProcesses>);
+
 /// The processes that want to run as one chunkserver.
 #[derive(Debug)]
-pub(super) struct ServerProcesses {
+struct ServerProcesses {
     /// The registered process.
     boot: BootId,
     /// Other processes that want to register, and since when.
@@ -56,21 +61,22 @@ impl ServerProcesses {
     }
 }
 
-impl Cluster {
+impl Processes {
     /// Decides whether a process may register as a server.
     pub(crate) fn admit_process(
         &mut self,
+        servers: &ServerTable,
         id: ServerId,
         boot: BootId,
         address: &str,
         now: Moment,
     ) -> Admission {
-        let registered = self.servers.get(&id).filter(|server| server.is_alive(now));
+        let registered = servers.get(&id).filter(|server| server.is_alive(now));
         let Some(server) = registered else {
-            self.processes.insert(id, ServerProcesses::new(boot));
+            self.0.insert(id, ServerProcesses::new(boot));
             return Admission::Admitted;
         };
-        let processes = self.processes.entry(id).or_insert_with(|| ServerProcesses::new(boot));
+        let processes = self.0.entry(id).or_insert_with(|| ServerProcesses::new(boot));
         if processes.boot == boot {
             return Admission::Admitted;
         }
@@ -104,13 +110,13 @@ impl Cluster {
 
     /// The process that is registered under a server's id.
     pub(crate) fn registered_boot_id(&self, id: ServerId) -> Option<BootId> {
-        self.processes.get(&id).map(|processes| processes.boot)
+        self.0.get(&id).map(|processes| processes.boot)
     }
 
     /// Restarts the wait of every process that wants to register. Called after a pause of this master, during
     /// which the registered processes could not prove that they are alive.
     pub(super) fn restart_admission_waits(&mut self) {
-        self.processes.values_mut().for_each(|processes| processes.waiting.clear());
+        self.0.values_mut().for_each(|processes| processes.waiting.clear());
     }
 }
 
@@ -119,6 +125,7 @@ mod tests {
     use gfs_proto::id::Epoch;
 
     use super::*;
+    use crate::cluster::Cluster;
     use crate::cluster::{DiskSpace, Registration};
 
     const SERVER: ServerId = ServerId::from_raw(1);
@@ -130,7 +137,7 @@ mod tests {
         /// Process `boot` tries to register as server 1. The number `boot` is also its epoch.
         fn register(&mut self, boot: u8, address: &str, millis: u64) -> Admission {
             let now = Moment::from_start(Duration::from_millis(millis));
-            let admission = self.0.admit_process(SERVER, [boot; 16], address, now);
+            let admission = self.0.processes.admit_process(&self.0.servers, SERVER, [boot; 16], address, now);
             if admission == Admission::Admitted {
                 let (address, epoch) = (address.to_owned(), Epoch::from_raw(boot.into()));
                 self.0.register(SERVER, Registration { address, rack: String::new(), epoch }, now);
@@ -140,7 +147,7 @@ mod tests {
         /// Sends a heartbeat of a process; returns whether that process is the registered one.
         fn beat(&mut self, boot: u8, millis: u64) -> bool {
             let now = Moment::from_start(Duration::from_millis(millis));
-            self.0.record_heartbeat(SERVER, Epoch::from_raw(boot.into()), DiskSpace::default(), now)
+            self.0.servers.record_heartbeat(SERVER, Epoch::from_raw(boot.into()), DiskSpace::default(), now)
         }
     }
 

@@ -14,6 +14,7 @@ use gfs_state::Chunk;
 use gfs_state::View;
 use gfs_state::lookup::read;
 
+use super::server_table::ServerTable;
 use super::{Cluster, Server};
 
 /// How many relatives are taken from each side of a chunk, and from each end of their list. They were made one after the other,
@@ -96,86 +97,18 @@ fn has_replica(server: &Server, handle: ChunkHandle) -> bool {
     server.replicas.get(handle).is_some_and(|it| it.has_content()) && !server.denied.contains(&handle)
 }
 
-impl Cluster {
+/// Chunks that share a file, and whose relatives may be on other servers.
+#[derive(Debug, Default)]
+pub(super) struct UncheckedRelatives(BTreeSet<ChunkHandle>);
+
+impl ServerTable {
     fn member_servers<'a>(&'a self, chunk: &'a Chunk) -> impl Iterator<Item = &'a Server> {
-        chunk.members.iter().filter_map(|id| self.servers.get(id))
+        chunk.members.iter().filter_map(|id| self.get(id))
     }
 
     /// Some relatives of a chunk, also by the last reports of silent members.
     pub(crate) fn relatives_of(&self, chunk: &Chunk) -> BTreeSet<ChunkHandle> {
         self.member_servers(chunk).flat_map(|server| server.footprints.relatives_of(chunk.handle)).collect()
-    }
-
-    pub(super) fn note_whether_shared(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>) {
-        let is_shared = |server: &Server| server.footprints.shared_file_of(handle).is_some();
-        if chunk.is_some_and(|chunk| self.member_servers(chunk).any(is_shared)) {
-            self.unchecked_relatives.insert(handle);
-        } else {
-            self.unchecked_relatives.remove(&handle);
-        }
-    }
-
-    /// Checks the next chunks that share a file, from `searched` on, and returns the moves that bring their relatives together. A move
-    /// can part them, because it is planned from reports, which don't have the latest snapshots.
-    pub(crate) fn next_reunions(
-        &mut self,
-        view: &dyn View,
-        searched: &mut ChunkHandle,
-        now: Moment,
-    ) -> Vec<Reunion> {
-        let mut unchecked = self.unchecked_relatives.range(*searched..).copied();
-        let next: Vec<ChunkHandle> = unchecked.by_ref().take(CHECKED_MAX).collect();
-        *searched = unchecked.next().unwrap_or_default();
-        let mut reunions = Vec::new();
-        for handle in next {
-            let found =
-                read::chunk(view, handle).ok().and_then(|chunk| self.reunion_around(view, &chunk, now));
-            // A chunk stays listed until no move is left, because the move may have to wait.
-            if found.is_none() {
-                self.unchecked_relatives.remove(&handle);
-            }
-            reunions.extend(found);
-        }
-        reunions
-    }
-
-    /// Looks for a move that brings this chunk and its relatives together. Either the chunk or one of the relatives may have to move.
-    fn reunion_around(&self, view: &dyn View, chunk: &Chunk, now: Moment) -> Option<Reunion> {
-        let mut apart = self.relatives_of(chunk);
-        apart.retain(|relative| !self.member_servers(chunk).all(|server| has_replica(server, *relative)));
-        let others = apart.iter().filter_map(|relative| read::chunk(view, *relative).ok());
-        let own = (!apart.is_empty()).then(|| chunk.clone());
-        own.into_iter().chain(others).find_map(|chunk| self.reunion_of(view, &chunk, now))
-    }
-
-    /// Looks for a server that has more of the chunk's relatives than one of its members has. In a tie the higher id wins, so that
-    /// a replica does not move back and forth.
-    fn reunion_of(&self, view: &dyn View, chunk: &Chunk, now: Moment) -> Option<Reunion> {
-        let relatives = self.relatives_of(chunk);
-        let rank = |server: &ServerId| (self.replicas_among(*server, &relatives).len(), *server);
-        let from = chunk.members.iter().copied().min_by_key(rank)?;
-        let in_rack_of = |server: ServerId| {
-            chunk
-                .members
-                .iter()
-                .filter(|member| **member != from && self.rack_of(**member) == self.rack_of(server))
-                .count()
-        };
-        let can_take = |server: &ServerId| {
-            let bytes = Candidate::chunk_bytes_for(self.bytes_to_copy(chunk, *server, &relatives));
-            self.candidate(*server, bytes, now).is_some_and(|it| !it.failing)
-                && in_rack_of(*server) <= in_rack_of(from)
-        };
-        let holders = relatives.iter().filter_map(|it| read::chunk(view, *it).ok()).flat_map(|it| it.members);
-        let others: BTreeSet<ServerId> = holders.filter(|server| !chunk.members.contains(server)).collect();
-        let to = others
-            .into_iter()
-            .filter(|to| rank(to).0 > 0 && rank(to) > rank(&from))
-            .filter(can_take)
-            .max_by_key(rank)?;
-        // A shorter replica is copied by its grant, which shares no file.
-        let can_share = chunk.coded().is_none() && self.chunk_length(chunk) >= PREFETCHED_BYTES_MIN;
-        can_share.then_some(Reunion { handle: chunk.handle, from, to })
     }
 
     /// Those of these chunks of which a server has a replica that counts.
@@ -184,7 +117,7 @@ impl Cluster {
         server: ServerId,
         chunks: &BTreeSet<ChunkHandle>,
     ) -> Vec<ChunkHandle> {
-        let Some(server) = self.servers.get(&server) else { return Vec::new() };
+        let Some(server) = self.get(&server) else { return Vec::new() };
         chunks.iter().copied().filter(|handle| has_replica(server, *handle)).collect()
     }
 
@@ -211,7 +144,7 @@ impl Cluster {
     ) -> u32 {
         let data_bytes =
             self.replica_space(chunk).map_or_else(|| self.chunk_length(chunk), |space| space.data_bytes);
-        let length = |handle| Some(self.servers.get(&server)?.replicas.get(handle)?.length);
+        let length = |handle| Some(self.get(&server)?.replicas.get(handle)?.length);
         let present = self.replicas_among(server, relatives).into_iter().filter_map(length).max();
         data_bytes.min(self.chunk_length(chunk).saturating_sub(present.unwrap_or(0)))
     }
@@ -219,8 +152,7 @@ impl Cluster {
     /// The space that the replicas or shards of a chunk take on live members.
     pub(crate) fn stored_bytes_of(&self, chunk: &Chunk, now: Moment) -> u64 {
         let of_piece = |id: &ServerId, stored| {
-            self.servers
-                .get(id)
+            self.get(id)
                 .filter(|server| server.is_alive(now))
                 .map_or(0, |it| u64::from(it.stored_bytes_of(stored)))
         };
@@ -241,9 +173,87 @@ impl Cluster {
         let holes =
             coded.shards.iter().filter(|(index, _)| coded.code.is_data(*index)).filter_map(|(index, id)| {
                 let stored = ShardHandle::new(chunk.handle, *index).stored();
-                let footprint = self.servers.get(id)?.footprints.by_handle.get(&stored)?;
+                let footprint = self.get(id)?.footprints.by_handle.get(&stored)?;
                 Some(layout.payload_length(*index).saturating_sub(footprint.data_bytes))
             });
         holes.reduce(u32::saturating_add).map(|holes| coded.length.saturating_sub(holes))
+    }
+}
+
+impl Cluster {
+    pub(super) fn note_whether_shared(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>) {
+        let is_shared = |server: &Server| server.footprints.shared_file_of(handle).is_some();
+        if chunk.is_some_and(|chunk| self.servers.member_servers(chunk).any(is_shared)) {
+            self.unchecked_relatives.0.insert(handle);
+        } else {
+            self.unchecked_relatives.0.remove(&handle);
+        }
+    }
+
+    /// Checks the next chunks that share a file, from `searched` on, and returns the moves that bring their relatives together. A move
+    /// can part them, because it is planned from reports, which don't have the latest snapshots.
+    pub(crate) fn next_reunions(
+        &mut self,
+        view: &dyn View,
+        searched: &mut ChunkHandle,
+        now: Moment,
+    ) -> Vec<Reunion> {
+        let mut unchecked = self.unchecked_relatives.0.range(*searched..).copied();
+        let next: Vec<ChunkHandle> = unchecked.by_ref().take(CHECKED_MAX).collect();
+        *searched = unchecked.next().unwrap_or_default();
+        let mut reunions = Vec::new();
+        for handle in next {
+            let found =
+                read::chunk(view, handle).ok().and_then(|chunk| self.reunion_around(view, &chunk, now));
+            // A chunk stays listed until no move is left, because the move may have to wait.
+            if found.is_none() {
+                self.unchecked_relatives.0.remove(&handle);
+            }
+            reunions.extend(found);
+        }
+        reunions
+    }
+
+    /// Looks for a move that brings this chunk and its relatives together. Either the chunk or one of the relatives may have to move.
+    fn reunion_around(&self, view: &dyn View, chunk: &Chunk, now: Moment) -> Option<Reunion> {
+        let mut apart = self.servers.relatives_of(chunk);
+        apart.retain(|relative| {
+            !self.servers.member_servers(chunk).all(|server| has_replica(server, *relative))
+        });
+        let others = apart.iter().filter_map(|relative| read::chunk(view, *relative).ok());
+        let own = (!apart.is_empty()).then(|| chunk.clone());
+        own.into_iter().chain(others).find_map(|chunk| self.reunion_of(view, &chunk, now))
+    }
+
+    /// Looks for a server that has more of the chunk's relatives than one of its members has. In a tie the higher id wins, so that
+    /// a replica does not move back and forth.
+    fn reunion_of(&self, view: &dyn View, chunk: &Chunk, now: Moment) -> Option<Reunion> {
+        let relatives = self.servers.relatives_of(chunk);
+        let rank = |server: &ServerId| (self.servers.replicas_among(*server, &relatives).len(), *server);
+        let from = chunk.members.iter().copied().min_by_key(rank)?;
+        let in_rack_of = |server: ServerId| {
+            chunk
+                .members
+                .iter()
+                .filter(|member| {
+                    **member != from && self.servers.rack_of(**member) == self.servers.rack_of(server)
+                })
+                .count()
+        };
+        let can_take = |server: &ServerId| {
+            let bytes = Candidate::chunk_bytes_for(self.servers.bytes_to_copy(chunk, *server, &relatives));
+            self.candidate(*server, bytes, now).is_some_and(|it| !it.failing)
+                && in_rack_of(*server) <= in_rack_of(from)
+        };
+        let holders = relatives.iter().filter_map(|it| read::chunk(view, *it).ok()).flat_map(|it| it.members);
+        let others: BTreeSet<ServerId> = holders.filter(|server| !chunk.members.contains(server)).collect();
+        let to = others
+            .into_iter()
+            .filter(|to| rank(to).0 > 0 && rank(to) > rank(&from))
+            .filter(can_take)
+            .max_by_key(rank)?;
+        // A shorter replica is copied by its grant, which shares no file.
+        let can_share = chunk.coded().is_none() && self.servers.chunk_length(chunk) >= PREFETCHED_BYTES_MIN;
+        can_share.then_some(Reunion { handle: chunk.handle, from, to })
     }
 }

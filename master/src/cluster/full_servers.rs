@@ -7,6 +7,7 @@ use gfs_plan::placement::Candidate;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 
+use super::server_table::ServerTable;
 use super::{Cluster, Server};
 
 /// A server that has been silent for less than this may be restarting. Clients wait as long by default.
@@ -50,9 +51,9 @@ impl Server {
     }
 }
 
-impl Cluster {
+impl ServerTable {
     pub(crate) fn count_full_servers(&self, chunk_bytes: u32, now: Moment) -> u64 {
-        self.servers.values().filter(|server| server.is_full(chunk_bytes, now)).count() as u64
+        self.values().filter(|server| server.is_full(chunk_bytes, now)).count() as u64
     }
 
     /// One of a chunk's members, if each of them runs and lacks the room to fill the chunk. A member that has refused
@@ -68,12 +69,11 @@ impl Cluster {
                 && server.space.free_bytes < u64::from(chunk_bytes)
                 && !server.may_have_room_soon(chunk_bytes, now)
         };
-        members
-            .first()
-            .copied()
-            .filter(|_| members.iter().all(|id| self.servers.get(id).is_some_and(is_stuck)))
+        members.first().copied().filter(|_| members.iter().all(|id| self.get(id).is_some_and(is_stuck)))
     }
+}
 
+impl Cluster {
     /// A full server, if a write gets only `usable` of its `wanted` replicas because of such servers, and waiting
     /// won't help. `unheard` servers may still register at this master.
     pub(crate) fn full_server_to_blame(
@@ -83,7 +83,7 @@ impl Cluster {
         now: Moment,
     ) -> Option<ServerId> {
         let (mut takers, mut coming, mut full) = (0, unheard, Vec::new());
-        for (id, server) in self.servers.iter().filter(|(id, _)| !self.is_draining(**id)) {
+        for (id, server) in self.servers.iter().filter(|(id, _)| !self.plans.is_draining(**id)) {
             if self.candidate(*id, chunk_bytes, now).is_some() {
                 takers += 1;
             } else if server.may_have_room_soon(chunk_bytes, now) {
@@ -135,7 +135,7 @@ mod tests {
         for (id, space) in (1..).map(ServerId::from_raw).zip(servers) {
             let registration = Registration { address: id.to_string(), rack: String::new(), epoch: EPOCH };
             cluster.register(id, registration, at(100));
-            assert!(space.is_none_or(|space| cluster.record_heartbeat(id, EPOCH, space, at(100))));
+            assert!(space.is_none_or(|space| cluster.servers.record_heartbeat(id, EPOCH, space, at(100))));
         }
         cluster
     }
@@ -154,9 +154,12 @@ mod tests {
             ill(DiskHealth { draining: true, ..DiskHealth::default() }),
         ];
         let unfit = cluster(disks.map(|disk| space(0, disk)).into_iter().chain([None]));
-        assert_eq!((unfit.count_full_servers(CHUNK_BYTES, at(100)), refuses(&unfit, 2, 0)), (0, false));
+        assert_eq!(
+            (unfit.servers.count_full_servers(CHUNK_BYTES, at(100)), refuses(&unfit, 2, 0)),
+            (0, false)
+        );
         let full = cluster([with_free(199), with_free(0), with_free(200)]);
-        assert_eq!((full.count_full_servers(CHUNK_BYTES, at(100)), refuses(&full, 2, 0)), (2, true));
+        assert_eq!((full.servers.count_full_servers(CHUNK_BYTES, at(100)), refuses(&full, 2, 0)), (2, true));
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod freezing_servers;
 mod full_servers;
 mod handle_map;
 pub(crate) mod lease_cursor;
+mod misplaced;
 mod neighbours;
 mod orphans;
 mod piece_map;
@@ -30,25 +31,24 @@ mod shards;
 mod silences;
 mod silent_servers;
 mod slow_servers;
+mod strays;
 mod weak_chunks;
 pub(crate) use denied::Denials;
 pub(crate) use drain::Drain;
 pub(crate) use neighbours::NewReplicas;
 pub(crate) use replica_health::corrupt_in_all;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gfs_plan::garbage::Membership;
-use gfs_plan::margin::Spread;
-use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId};
 use gfs_proto::size::REPLICATION_MAX;
-use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, UnixMs};
+use gfs_proto::time::{HEARTBEAT_PERIOD, Moment};
 use gfs_raft::ScaleThresholds;
 use gfs_state::lookup::read;
 use gfs_state::{Chunk, View};
 
-use reachability::Reachability;
 use server_table::ServerTable;
 
 pub(crate) use candidates::Obstacle;
@@ -88,57 +88,33 @@ pub(crate) const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often each server's count of recently placed replicas is halved, so that old placements fade.
 const RECENT_HALVING: Duration = Duration::from_secs(10);
 
-/// What the chunkservers have reported, and what the master concludes from these reports and the replicated state.
+/// What the chunkservers have reported, and what the master concludes from these reports and the replicated state. A question
+/// that one part can answer is a method of that part. The methods of `Cluster` combine several.
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
-    scale: ScaleThresholds,
-    servers: ServerTable,
-    /// Servers that may hold a replica or shard of a chunk that its row does not name. To find all pieces of
-    /// a chunk, ask its members and these servers.
-    strays: BTreeSet<(ChunkHandle, ServerId)>,
-    rings: neighbours::Rings,
-    processes: BTreeMap<ServerId, duplicate_servers::ServerProcesses>,
+    pub(crate) servers: ServerTable,
+    pub(crate) processes: duplicate_servers::Processes,
+    /// The chunkservers that are being drained or are in maintenance.
+    pub(crate) plans: drain::PlannedServers,
+    /// Which servers are far slower than their peers.
+    pub(crate) paces: slow_servers::PaceTracker,
+    pub(crate) silences: silences::Silences,
+    pub(crate) strays: strays::Strays,
     /// Chunks with fewer or more live current replicas than wanted.
-    counted: weak_chunks::MiscountedChunks,
+    pub(crate) counted: weak_chunks::MiscountedChunks,
+    pub(crate) on_bad_disks: bad_disks::ChunksOnBadDisks,
+    pub(crate) misplaced: misplaced::MisplacedChunks,
     /// Chunks that need a grant, because a data directory or the masters' state was restored from an older copy.
     restored: BTreeSet<ChunkHandle>,
-    on_bad_disks: bad_disks::ChunksOnBadDisks,
-    /// Chunks with enough replicas, but in fewer racks than live servers allow.
-    misplaced: BTreeMap<ChunkHandle, TooFewRacks>,
-    /// Chunks that share a file, and whose relatives may be on other servers.
-    unchecked_relatives: BTreeSet<ChunkHandle>,
-    /// The chunkservers that are being drained or are in maintenance.
-    plans: drain::PlannedServers,
-    /// Number of racks with a live server that is not being drained, up to the highest replication.
-    racks: usize,
-    /// How many shards of one chunk these racks can take.
-    rack_capacity: Spread,
+    unchecked_relatives: footprints::UncheckedRelatives,
+    scale: ScaleThresholds,
+    rings: neighbours::Rings,
+    racks: silent_servers::Racks,
     /// The highest shard index that was reported, plus one.
     shard_indexes: usize,
-    /// After a maintenance has begun or ended: the first weak chunk that was not examined again yet.
-    recheck_weak_from: Option<ChunkHandle>,
     scan: scan::Scan,
-    silences: silences::Silences,
-    /// When the servers' rows were last read.
-    plans_loaded: Option<Moment>,
-    /// Whether every chunk was examined at least once.
-    has_scanned_all: bool,
-    /// When a large rack was last heard, of which all servers are silent.
-    silent_rack_heard: Option<Moment>,
     lowest_goal: chunk_faults::LowestGoal,
-    /// Which servers are far slower than their peers.
-    paces: slow_servers::PaceTracker,
-    last_tick: Option<Moment>,
-    last_halving: Moment,
-}
-
-/// A chunk whose replicas are in fewer racks than they could be.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct TooFewRacks {
-    /// Since when the chunk is in too few racks.
-    pub(crate) since: Moment,
-    /// End of the chunk's lease, if it has one. Until then a client may be writing.
-    pub(crate) leased_until: Option<UnixMs>,
+    ticks: silent_servers::Ticks,
 }
 
 /// How many replicas wait for their deletion on the server that is furthest behind.
@@ -178,31 +154,21 @@ impl Cluster {
     pub(crate) fn servers(&self) -> &ServerTable {
         &self.servers
     }
+
     pub(crate) fn server(&self, server: ServerId) -> Option<&Server> {
         self.servers.get(&server)
     }
+
     /// The reported replicas of a chunk with these confirmed members, in the order of their servers' ids.
     fn replicas_with(
         &self,
         handle: ChunkHandle,
         members: &[ServerId],
     ) -> impl Iterator<Item = (ServerId, &Server, ReportedReplica)> + use<'_> {
-        self.possible_holders(handle, members).into_iter().filter_map(move |id| {
+        self.strays.possible_holders(handle, members).into_iter().filter_map(move |id| {
             let server = self.servers.get(&id)?;
             Some((id, server, server.replicas.get(handle)?))
         })
-    }
-
-    fn strays_of(&self, handle: ChunkHandle) -> impl Iterator<Item = ServerId> {
-        let from = self.strays.range((handle, ServerId::default())..);
-        from.take_while(move |(other, _)| *other == handle).map(|(_, id)| *id)
-    }
-
-    fn possible_holders(&self, handle: ChunkHandle, members: &[ServerId]) -> Vec<ServerId> {
-        let mut holders: Vec<ServerId> = members.iter().copied().chain(self.strays_of(handle)).collect();
-        holders.sort_unstable();
-        holders.dedup();
-        holders
     }
 
     fn replicas_of(
@@ -210,11 +176,6 @@ impl Cluster {
         chunk: &Chunk,
     ) -> impl Iterator<Item = (ServerId, &Server, ReportedReplica)> + use<'_> {
         self.replicas_with(chunk.handle, &chunk.members)
-    }
-
-    /// Makes the next look at a chunk include this server, which may not be among the members in its row.
-    pub(crate) fn note_possible_holder(&mut self, handle: ChunkHandle, server: ServerId) {
-        self.strays.insert((handle.chunk(), server));
     }
 
     /// Whether heartbeats take so much of a master's time that servers should send fewer and shorter ones.
@@ -234,7 +195,7 @@ impl Cluster {
         limit: usize,
     ) -> Vec<ChunkHandle> {
         let mut found: Vec<_> =
-            self.weak_chunks().iter_from(from).take(limit).map(|(handle, _)| handle).collect();
+            self.counted.weak_chunks().iter_from(from).take(limit).map(|(handle, _)| handle).collect();
         for run in
             servers.iter().filter_map(|id| self.servers.get(id)).flat_map(|it| it.replicas.runs_from(from))
         {
@@ -248,21 +209,6 @@ impl Cluster {
         found
     }
 
-    /// Whether a server has sent a message recently.
-    pub(crate) fn is_alive(&self, server: ServerId, now: Moment) -> bool {
-        self.servers.get(&server).is_some_and(|server| server.is_alive(now))
-    }
-    /// Since this master's start, if the server has not registered.
-    pub(crate) fn silent_for(&self, server: ServerId, now: Moment) -> Duration {
-        now.since(self.servers.get(&server).map(|server| server.last_heard).unwrap_or_default())
-    }
-    #[cfg(any(test, fuzzing))]
-    pub(crate) fn count_alive_servers(&self, now: Moment) -> usize {
-        self.servers.values().filter(|server| server.is_usable(now)).count()
-    }
-    pub(crate) fn misplaced_chunks(&self) -> &BTreeMap<ChunkHandle, TooFewRacks> {
-        &self.misplaced
-    }
     /// Records a registration. If it begins a new epoch, the server has to send a full report.
     pub(crate) fn register(&mut self, id: ServerId, registration: Registration, now: Moment) {
         self.scan_if_back_or_moved(id, &registration, now);
@@ -300,12 +246,6 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn set_release(&mut self, id: ServerId, release: String) {
-        if let Some(server) = self.servers.get_mut(&id) {
-            server.release = release;
-        }
-    }
-
     /// Adds one batch of a report. Returns false if a batch is missing and a full report is needed.
     pub(crate) fn add_report(&mut self, id: ServerId, report: &Report, view: &dyn View, now: Moment) -> bool {
         let is_crowded = self.is_crowded();
@@ -321,103 +261,10 @@ impl Cluster {
         }
         // `view` may miss a grant that was prepared just now. The next `SoftState::with` then refreshes that chunk.
         for handle in changed.into_iter().chain(gone) {
-            self.note_possible_holder(handle, id);
+            self.strays.note_possible_holder(handle, id);
             self.refresh_chunk(handle, view, now);
         }
         true
-    }
-
-    /// Records a heartbeat. Returns false if the server must register (again) first.
-    pub(crate) fn record_heartbeat(
-        &mut self,
-        id: ServerId,
-        epoch: Epoch,
-        space: DiskSpace,
-        now: Moment,
-    ) -> bool {
-        let Some(server) = self.servers.get_mut(&id).filter(|server| server.epoch == epoch) else {
-            return false;
-        };
-        server.last_heard = now;
-        server.suspect = false;
-        server.space = space;
-        true
-    }
-
-    /// Takes the disks that a server has last described, for a heartbeat that leaves them out.
-    pub(crate) fn take_disks(&mut self, id: ServerId, epoch: Epoch) -> Vec<gfs_proto::pb::DiskReport> {
-        let server = self.servers.get_mut(&id).filter(|server| server.epoch == epoch);
-        server.map(|server| std::mem::take(&mut server.space.disks)).unwrap_or_default()
-    }
-
-    /// Notes that a server is stopping and serves no reads any more. Returns false if `epoch` is no longer
-    /// the server's current epoch.
-    pub(crate) fn mark_left(&mut self, id: ServerId, epoch: Epoch) -> bool {
-        let server = self.servers.get_mut(&id).filter(|server| server.epoch == epoch);
-        server.map(|server| server.has_left = true).is_some()
-    }
-
-    /// Answers a heartbeat as the leader of a term: returns the reported chunks that the server may not
-    /// serve. Call it only after a quorum has confirmed the leadership in a round that began after the
-    /// heartbeat arrived. Also records the moment of the answer, because fences count from this moment.
-    pub(crate) fn record_answer_and_list_denied(
-        &mut self,
-        id: ServerId,
-        HeartbeatHead { epoch, reported, takes_ranges }: HeartbeatHead,
-        term: Term,
-        now: Moment,
-    ) -> Result<Denials, HeartbeatRefusal> {
-        let server = self.servers.get_mut(&id).ok_or(HeartbeatRefusal::ReportsMissing)?;
-        // Guard no_epoch: a heartbeat of another epoch gets no answer.
-        if server.epoch != epoch || reported > server.last_report_sequence() {
-            return Err(HeartbeatRefusal::ReportsMissing);
-        }
-        // Guard answered_unexamined: a stale replica that was only stored is not denied yet.
-        if server.is_unexamined {
-            return Err(HeartbeatRefusal::NotExamined);
-        }
-        let denials = server.denials(takes_ranges, DENIED_MAX).ok_or(HeartbeatRefusal::DeniesTooMany)?;
-        server.answered = Some((term, now));
-        Ok(denials)
-    }
-
-    /// The backlog of the live servers. Ignores servers whose deletions have been failing for `DELETION_TIMEOUT`.
-    pub(crate) fn deletion_backlog(&self, now: Moment) -> DeletionBacklog {
-        let refuses_deletions = |server: &Server| {
-            server.deletions_failing_since.is_some_and(|since| now.since(since) >= DELETION_TIMEOUT)
-        };
-        let servers =
-            self.servers.values().filter(|server| server.is_alive(now) && !refuses_deletions(server));
-        match servers.map(|server| server.denied.len().saturating_sub(server.kept)).max().unwrap_or_default()
-        {
-            waiting if waiting > DELETION_BACKLOG_MAX => DeletionBacklog::Full,
-            waiting if waiting > DELETION_BACKLOG_LONG => DeletionBacklog::Long,
-            _ => DeletionBacklog::Short,
-        }
-    }
-
-    /// The others keep nothing that they may not serve.
-    pub(crate) fn servers_with_denied_replicas(&mut self) -> Vec<ServerId> {
-        self.servers
-            .values_mut()
-            .filter(|server| server.denied.is_empty())
-            .for_each(|server| server.kept = 0);
-        self.servers.iter().filter(|(_, server)| !server.denied.is_empty()).map(|(id, _)| *id).collect()
-    }
-
-    /// Records how many replicas a server may not serve, but has to keep. They are no part of its backlog.
-    pub(crate) fn record_kept_count(&mut self, id: ServerId, kept: usize) {
-        if let Some(server) = self.servers.get_mut(&id) {
-            server.kept = kept;
-        }
-    }
-
-    /// Records whether a server has answered an order to delete a replica.
-    pub(crate) fn record_deletion_outcome(&mut self, id: ServerId, succeeded: bool, now: Moment) {
-        if let Some(server) = self.servers.get_mut(&id) {
-            server.deletions_failing_since =
-                if succeeded { None } else { server.deletions_failing_since.or(Some(now)) };
-        }
     }
 
     /// Reads one chunk from the replicated state, and updates its soft state. After a read error, the chunk counts as
@@ -434,24 +281,9 @@ impl Cluster {
         let held: Vec<_> =
             self.replicas_with(handle, confirmed).map(|(id, _, replica)| (id, replica)).collect();
         let shards = self.shards_by_row(handle, chunk);
-        self.strays
-            .extract_if((handle, ServerId::default())..=(handle, ServerId::from_raw(u64::MAX)), |_| true)
-            .for_each(drop);
-        self.note_strays(handle, chunk, &held, &shards);
-        self.update_chunk_with_pieces(handle, chunk, &held, &shards, now);
-    }
 
-    fn note_strays(
-        &mut self,
-        handle: ChunkHandle,
-        chunk: Option<&Chunk>,
-        held: &[(ServerId, ReportedReplica)],
-        shards: &[ReportedShard],
-    ) {
-        let members = chunk.filter(|chunk| chunk.coded().is_none()).map_or(&[][..], |chunk| &chunk.members);
-        self.strays.extend(held.iter().filter(|(id, _)| !members.contains(id)).map(|(id, _)| (handle, *id)));
-        let unnamed = shards.iter().filter(|shard| chunk.is_none_or(|chunk| !shard.is_named(chunk)));
-        self.strays.extend(unnamed.map(|shard| (handle, shard.server)));
+        self.strays.note_strays(handle, chunk, &held, &shards);
+        self.update_chunk_with_pieces(handle, chunk, &held, &shards, now);
     }
 
     fn allow_or_deny(&mut self, id: ServerId, stored: ChunkHandle, may_serve: bool, now: Moment) {
@@ -556,25 +388,18 @@ impl Cluster {
                     .filter(|server| self.live_current_replica(chunk, **server, now).is_some()),
             );
             // A chunk is as safe as its weakest block.
-            live = self.fewest_copies(&members, handle);
+            live = self.servers.fewest_copies(&members, handle);
         }
         self.update_bad_disks(handle, &members, is_leaving, now);
-        self.update_drain_membership(handle, chunk);
+        self.plans.update_drain_membership(handle, chunk);
         self.note_whether_shared(handle, chunk);
         self.update_replica_count(handle, chunk, live, &ShardCensus::default(), now);
-        let could_be = self.racks.min(live as usize);
-        self.set_misplaced(handle, chunk.filter(|chunk| live >= chunk.goal && rack_count < could_be), now);
-    }
-
-    /// `misplaced` is the chunk's row if it is in too few racks.
-    fn set_misplaced(&mut self, handle: ChunkHandle, misplaced: Option<&Chunk>, now: Moment) {
-        if let Some(chunk) = misplaced {
-            let since = self.misplaced.get(&handle).map_or(now, |known| known.since);
-            let leased_until = chunk.lease.as_ref().map(|lease| lease.expires_at);
-            self.misplaced.insert(handle, TooFewRacks { since, leased_until });
-        } else {
-            self.misplaced.remove(&handle);
-        }
+        let could_be = self.racks.usable.min(live as usize);
+        self.misplaced.set_misplaced(
+            handle,
+            chunk.filter(|chunk| live >= chunk.goal && rack_count < could_be),
+            now,
+        );
     }
 
     fn live_current_replica(&self, chunk: &Chunk, id: ServerId, now: Moment) -> Option<ReportedReplica> {
@@ -593,9 +418,9 @@ impl Cluster {
         now: Moment,
     ) -> Vec<(ServerId, String)> {
         if chunk.coded().is_some() {
-            let shards = self.usable_shards(chunk, avoid, now);
+            let shards = self.servers.usable_shards(chunk, avoid, now);
             let holders = chunk.members.iter().filter(|id| shards.iter().any(|(_, server)| server == *id));
-            return holders.map(|id| (*id, self.rack_of(*id).to_owned())).collect();
+            return holders.map(|id| (*id, self.servers.rack_of(*id).to_owned())).collect();
         }
         let newest = self.version_newer_than_state(chunk);
         let usable = |id: &ServerId| {
@@ -620,7 +445,7 @@ impl Cluster {
             return Vec::new();
         }
         let mut base = self.usable_current_members(chunk, avoid, now);
-        if base.is_empty() && !self.has_only_restored_replicas(chunk, now) {
+        if base.is_empty() && !self.servers.has_only_restored_replicas(chunk, now) {
             return base;
         }
         let restored = chunk.members.iter().filter_map(|id| {
@@ -636,55 +461,11 @@ impl Cluster {
         base
     }
 
-    /// Whether all confirmed members have reported, none is current, and some have a data directory that was restored
-    /// from an older copy. Then the longest restored replica is the best one left. All members must have reported,
-    /// because a silent one might have more mutations.
-    pub(crate) fn has_only_restored_replicas(&self, chunk: &Chunk, now: Moment) -> bool {
-        let mut copies = 0;
-        for id in &chunk.members {
-            let Some(server) = self.servers.get(id).filter(|server| server.is_alive(now)) else {
-                return false;
-            };
-            let replica = server.replicas.get(chunk.handle);
-            if !server.has_full_report() || replica.is_some_and(|replica| replica.is_current(chunk, *id)) {
-                return false;
-            }
-            copies +=
-                u32::from(replica.is_some_and(|replica| replica.is_current_but_from_older_copy(chunk, *id)));
-        }
-        copies > 0
-    }
-
     /// Chunks after `handle` that need a grant, because a live member runs on an older copy of its data
     /// directory, or because the masters lost their latest state and replicas have newer versions.
     pub(crate) fn restored_chunks_after(&self, handle: ChunkHandle) -> impl Iterator<Item = ChunkHandle> {
         let after = (std::ops::Bound::Excluded(handle), std::ops::Bound::Unbounded);
         self.restored.range(after).copied()
-    }
-
-    /// Whether a server may hold a replica of the chunk: it has reported one, or has not sent its full report yet.
-    pub(crate) fn may_have_replica(&self, id: ServerId, handle: ChunkHandle) -> bool {
-        let server = self.servers.get(&id);
-        server.is_some_and(|server| server.replicas.contains(handle) || !server.has_full_report())
-    }
-
-    /// Counts a newly placed replica on each of these servers, so that the next ones go elsewhere (GFS §4.2).
-    pub(crate) fn count_placements(&mut self, members: &[ServerId]) {
-        for id in members {
-            if let Some(server) = self.servers.get_mut(id) {
-                server.recent += 1;
-            }
-        }
-    }
-
-    /// Marks a server that did not answer an order. It gets no new replicas until its next heartbeat.
-    pub(crate) fn mark_suspect(&mut self, id: ServerId) {
-        if let Some(server) = self.servers.get_mut(&id) {
-            server.suspect = true;
-            if server.reach == Reachability::Proven {
-                server.reach = Reachability::Unproven;
-            }
-        }
     }
 
     /// Records a confirmed grant that began at `since`. All members have stored and adopted `version`, so their earlier
@@ -720,7 +501,7 @@ impl Cluster {
             }
             server.record_replica(handle, replica);
             self.shard_indexes = self.shard_indexes.max(server.replicas.index_count());
-            self.strays.insert((handle.chunk(), *id));
+            self.strays.note_possible_holder(handle, *id);
         }
     }
 
@@ -737,7 +518,7 @@ impl Cluster {
         {
             server.drop_replica(handle);
             if !server.replicas.has_piece_of(handle.chunk()) {
-                self.strays.remove(&(handle.chunk(), id));
+                self.strays.remove(handle, id);
             }
         }
     }
@@ -772,7 +553,7 @@ impl Cluster {
                 && server.is_alive(now)
                 && replica.version >= newest
                 && replica.is_current(chunk, *other)
-                && (!replica.damaged || self.is_drained_and_no_better(id, *other, chunk.handle))
+                && (!replica.damaged || self.servers.is_drained_and_no_better(id, *other, chunk.handle))
         };
         let good = self.replicas_of(chunk).filter(is_good).count();
         Membership::Outsider {

@@ -89,7 +89,7 @@ impl Cluster {
                 racks.extend(self.servers.get(&id).map(|server| server.rack.as_str()));
             }
             candidates.push(candidate);
-            if good >= goal + self.scale.spare_neighbours && racks.len() >= goal.min(self.racks) {
+            if good >= goal + self.scale.spare_neighbours && racks.len() >= goal.min(self.racks.usable) {
                 break;
             }
         }
@@ -107,15 +107,21 @@ mod tests {
 
     #[test]
     fn chunks_of_a_large_cluster_are_even_across_racks_and_in_few_sets() {
-        let (mut cluster, now, epoch) =
-            (Cluster { racks: 16, ..Cluster::default() }, Moment::default(), Epoch::from_raw(1));
+        let (mut cluster, now, epoch) = (
+            Cluster {
+                racks: super::super::silent_servers::Racks { usable: 16, ..Default::default() },
+                ..Cluster::default()
+            },
+            Moment::default(),
+            Epoch::from_raw(1),
+        );
         for id in (1..=1000).map(ServerId::from_raw) {
             cluster.register(
                 id,
                 Registration { address: id.to_string(), rack: (id.raw() / 40).to_string(), epoch },
                 now,
             );
-            cluster.record_heartbeat(
+            cluster.servers.record_heartbeat(
                 id,
                 epoch,
                 DiskSpace { total_bytes: 1 << 40, free_bytes: 1 << 40, ..DiskSpace::default() },
@@ -137,7 +143,7 @@ mod tests {
                 candidates.len() < 16
                     && members.iter().map(|id| id.raw() / 40).collect::<BTreeSet<_>>().len() == 3
             );
-            cluster.count_placements(&members);
+            cluster.servers.count_placements(&members);
             if members.contains(&ServerId::from_raw(1)) {
                 partners.extend(members.clone());
                 let for_repair = near(&cluster, &members[..2], salt);

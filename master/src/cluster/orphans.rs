@@ -9,6 +9,7 @@ use gfs_proto::time::Moment;
 use gfs_state::lookup::read;
 use gfs_state::{Chunk, Rejected, View};
 
+use super::server_table::ServerTable;
 use super::{Cluster, ReportedReplica, Server, stored_handle};
 
 /// Maximum number of denied chunks whose rows are read while the soft state is locked.
@@ -26,6 +27,32 @@ pub(crate) struct OrphanPage {
 pub(super) fn newest_beyond(chunk: &Chunk, replicas: impl Iterator<Item = ReportedReplica>) -> ChunkVersion {
     let whole = replicas.filter(|replica| replica.version > chunk.version && replica.has_content());
     whole.map(|replica| replica.version).max().unwrap_or_default()
+}
+
+impl ServerTable {
+    /// The denied pieces of all servers from a chunk on, in runs that are in the order of chunks.
+    fn denied_runs(&self, from: ChunkHandle) -> impl Iterator<Item = (&Server, Range<'_, ChunkHandle>)> {
+        self.values().flat_map(move |server| {
+            server.replicas.ranges_from(from).map(move |range| (server, server.denied.range(range)))
+        })
+    }
+
+    /// The denied chunk that follows the first [`PAGE_CHUNKS`] of all servers.
+    fn end_of_denied_page(&self, from: ChunkHandle) -> Option<ChunkHandle> {
+        let mut lowest = BTreeSet::<ChunkHandle>::new();
+        for (_, run) in self.denied_runs(from) {
+            for handle in run.map(|stored| stored.chunk()) {
+                if lowest.len() > PAGE_CHUNKS && lowest.last().is_some_and(|last| handle >= *last) {
+                    break;
+                }
+                lowest.insert(handle);
+                if lowest.len() > PAGE_CHUNKS + 1 {
+                    lowest.pop_last();
+                }
+            }
+        }
+        lowest.into_iter().nth(PAGE_CHUNKS)
+    }
 }
 
 impl Cluster {
@@ -47,8 +74,8 @@ impl Cluster {
     pub(crate) fn awaited_by_restore(&self, view: &dyn View, now: Moment) -> Result<Vec<ServerId>, Rejected> {
         let rows = read::servers(view)?.into_iter().filter(|row| !row.is_forgotten());
         let silent: Vec<ServerId> =
-            rows.map(|row| row.server).filter(|server| !self.is_alive(*server, now)).collect();
-        let lowest_goal = if self.has_scanned_all { self.lowest_goal.lowest() } else { Some(1) };
+            rows.map(|row| row.server).filter(|server| !self.servers.is_alive(*server, now)).collect();
+        let lowest_goal = if self.scan.has_scanned_all { self.lowest_goal.lowest() } else { Some(1) };
         let fewest_replicas = lowest_goal.unwrap_or(u32::MAX).min(read::min_replicas(view)?);
         Ok(if lowest_goal.is_some() && silent.len() >= fewest_replicas as usize {
             silent
@@ -57,39 +84,15 @@ impl Cluster {
         })
     }
 
-    /// The denied pieces of all servers from a chunk on, in runs that are in the order of chunks.
-    fn denied_runs(&self, from: ChunkHandle) -> impl Iterator<Item = (&Server, Range<'_, ChunkHandle>)> {
-        self.servers.values().flat_map(move |server| {
-            server.replicas.ranges_from(from).map(move |range| (server, server.denied.range(range)))
-        })
-    }
-
-    /// The denied chunk that follows the first [`PAGE_CHUNKS`] of all servers.
-    fn end_of_denied_page(&self, from: ChunkHandle) -> Option<ChunkHandle> {
-        let mut lowest = BTreeSet::<ChunkHandle>::new();
-        for (_, run) in self.denied_runs(from) {
-            for handle in run.map(|stored| stored.chunk()) {
-                if lowest.len() > PAGE_CHUNKS && lowest.last().is_some_and(|last| handle >= *last) {
-                    break;
-                }
-                lowest.insert(handle);
-                if lowest.len() > PAGE_CHUNKS + 1 {
-                    lowest.pop_last();
-                }
-            }
-        }
-        lowest.into_iter().nth(PAGE_CHUNKS)
-    }
-
     /// The orphans among the next denied chunks. An empty page need not be the last one.
     pub(crate) fn orphan_page(&self, view: &dyn View, from: ChunkHandle) -> Result<OrphanPage, Rejected> {
         // Without skipped handles, skipped versions make no orphans either.
         if read::skipped_ranges_after(view, ChunkHandle::default())?.is_empty() {
             return Ok(OrphanPage::default());
         }
-        let next = self.end_of_denied_page(from);
+        let next = self.servers.end_of_denied_page(from);
         let mut found = BTreeSet::new();
-        for (server, run) in self.denied_runs(from) {
+        for (server, run) in self.servers.denied_runs(from) {
             for handle in run.take_while(|it| next.is_none_or(|next| it.chunk() < next)) {
                 let replica = server.replicas.get(*handle).map(|replica| replica.version);
                 if read::may_be_orphaned(view, *handle, replica.unwrap_or_default())? {

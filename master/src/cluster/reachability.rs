@@ -4,7 +4,7 @@
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 
-use super::Cluster;
+use super::server_table::ServerTable;
 
 /// A server counts as unreachable after this many failed probes in a row: a single one may fail by chance.
 const TRIES: u32 = 3;
@@ -29,16 +29,16 @@ impl Reachability {
     }
 }
 
-impl Cluster {
+impl ServerTable {
     /// Live servers that have not answered at their address yet, at most `limit`.
     pub(crate) fn servers_to_probe(&self, limit: usize, now: Moment) -> Vec<ServerId> {
-        let alive = self.servers.iter().filter(|(_, server)| server.is_alive(now));
+        let alive = self.iter().filter(|(_, server)| server.is_alive(now));
         let unproven = alive.filter(|(_, server)| server.reach != Reachability::Proven);
         unproven.map(|(id, _)| *id).take(limit).collect()
     }
 
     pub(crate) fn record_probe(&mut self, id: ServerId, address: &str, answer: Result<(), String>) {
-        let Some(server) = self.servers.get_mut(&id).filter(|server| server.address == address) else {
+        let Some(server) = self.get_mut(&id).filter(|server| server.address == address) else {
             return;
         };
         let before = server.reach.unreachable_reason().is_some();

@@ -84,7 +84,7 @@ impl Cluster {
             let member = members.contains(&id);
             let is_damaged = matches!(state, ReplicaState::Corrupt | ReplicaState::Unreadable)
                 && self.live_current_replica(chunk, id, now).is_some();
-            let bad_blocks = self.bad_blocks(id, chunk.handle).filter(|_| is_damaged).cloned();
+            let bad_blocks = self.servers.bad_blocks(id, chunk.handle).filter(|_| is_damaged).cloned();
             let version = version.unwrap_or_default();
             let is_newer_than_state = version > chunk.version && self.is_restored(chunk.handle);
             KnownReplica { server: id, shard: None, is_newer_than_state, member, state, version, bad_blocks }

@@ -15,6 +15,7 @@ use gfs_state::lookup::read;
 use gfs_state::schema::table::View;
 use gfs_state::{Chunk, Rejected};
 
+use super::server_table::ServerTable;
 use super::{Cluster, ReportedReplica, ReportedShard, SILENCE, Server};
 
 /// Number of rows in one step.
@@ -52,6 +53,10 @@ struct Position {
 
 #[derive(Debug)]
 pub(super) struct Scan {
+    /// Whether every chunk was examined at least once.
+    pub(super) has_scanned_all: bool,
+    /// After a maintenance has begun or ended: the first weak chunk that was not examined again yet.
+    pub(super) recheck_weak_from: Option<ChunkHandle>,
     at: Position,
     /// Where the round of each server ends.
     servers: BTreeMap<ServerId, Position>,
@@ -75,6 +80,8 @@ impl Default for Scan {
     fn default() -> Self {
         let at = Position::default();
         Self {
+            has_scanned_all: false,
+            recheck_weak_from: None,
             at,
             servers: BTreeMap::new(),
             unexamined: BTreeMap::new(),
@@ -180,6 +187,13 @@ impl Window {
     }
 }
 
+impl ServerTable {
+    /// Number of live servers whose replicas are not all reported and examined yet.
+    pub(crate) fn count_reporting_servers(&self, now: Moment) -> usize {
+        self.values().filter(|it| it.is_alive(now) && (it.is_unexamined || !it.has_listed_all())).count()
+    }
+}
+
 impl Cluster {
     /// Examines everything again, because the state was replaced or changes were missed. No heartbeat is answered meanwhile.
     pub(crate) fn refresh_all_chunks(&mut self, view: &dyn View, now: Moment) {
@@ -188,8 +202,7 @@ impl Cluster {
             self.scan.add_unexamined(*id);
         }
         // The scan does not come to chunks that are gone and have no replica.
-        (self.counted, self.on_bad_disks, self.has_scanned_all) = Default::default();
-        self.misplaced.clear();
+        (self.counted, self.on_bad_disks, self.misplaced, self.scan.has_scanned_all) = Default::default();
         self.plans.forget_chunks();
         self.scan.add_all_rows();
         self.scan_next_chunks(view, now);
@@ -213,14 +226,6 @@ impl Cluster {
             (true, false) => step,
             (true, true) => step * 8,
         }
-    }
-
-    /// Number of live servers whose replicas are not all reported and examined yet.
-    pub(crate) fn count_reporting_servers(&self, now: Moment) -> usize {
-        self.servers
-            .values()
-            .filter(|it| it.is_alive(now) && (it.is_unexamined || !it.has_listed_all()))
-            .count()
     }
 
     /// How many replicas this master could validate at once as the leader, and whether it is about to learn of more.
@@ -272,9 +277,9 @@ impl Cluster {
     }
 
     pub(crate) fn is_counted(&self) -> bool {
-        self.has_scanned_all
+        self.scan.has_scanned_all
             && self.scan.servers.is_empty()
-            && self.recheck_weak_from.is_none()
+            && self.scan.recheck_weak_from.is_none()
             && self.silences.are_counted()
     }
 
@@ -306,7 +311,7 @@ impl Cluster {
     /// False if there was nothing to do, or the state could not be read.
     fn scan_next_chunks(&mut self, view: &dyn View, now: Moment) -> bool {
         // During a mass silence all chunks would be counted wrong, and again afterwards.
-        if self.scan.is_idle() || (self.is_mass_silence() && self.scan.unexamined.is_empty()) {
+        if self.scan.is_idle() || (self.silences.is_mass_silence() && self.scan.unexamined.is_empty()) {
             return false;
         }
         let mut buffer = std::mem::take(&mut self.scan.rows);
@@ -331,7 +336,7 @@ impl Cluster {
                 }
             }
             self.examine_pieces(handle, chunk, &mut held, &mut shards, now);
-            self.rerank_if_undeleted(handle, view);
+            self.counted.rerank_if_undeleted(handle, view);
         }
         rows.filter(|_| has_all_rows).for_each(|chunk| self.examine_row(chunk, view, now));
         self.scan.width = window.until.map_or(u64::MAX, |until| until.raw() - window.from.raw());
@@ -352,12 +357,12 @@ impl Cluster {
         shards: &mut Vec<ReportedShard>,
         now: Moment,
     ) {
-        self.note_strays(handle, chunk, held, shards);
-        if self.strays_of(handle).next().is_some() {
+        self.strays.note_strays(handle, chunk, held, shards);
+        if self.strays.strays_of(handle).next().is_some() {
             return self.update_chunk(handle, chunk, now);
         }
         if chunk.and_then(Chunk::coded).is_some_and(|form| shards.len() < form.shards.len()) {
-            self.add_named_shards(chunk, shards);
+            self.servers.add_named_shards(chunk, shards);
         }
         for member in chunk.filter(|chunk| chunk.coded().is_none()).map_or(&[][..], |chunk| &chunk.members) {
             if held.iter().all(|(id, _)| id != member) {
@@ -370,7 +375,7 @@ impl Cluster {
 
     fn examine_row(&mut self, chunk: &Chunk, view: &dyn View, now: Moment) {
         self.update_chunk(chunk.handle, Some(chunk), now);
-        self.rerank_if_undeleted(chunk.handle, view);
+        self.counted.rerank_if_undeleted(chunk.handle, view);
     }
 
     /// The next replicas. Reads at least the rows of their chunks into `buffer`, in order.
@@ -426,7 +431,7 @@ impl Cluster {
             }
         }
         if scan.all_rows.take_if(|end| *end <= scan.at).is_some() {
-            self.has_scanned_all = true;
+            self.scan.has_scanned_all = true;
             self.plans.mark_counted();
             self.lowest_goal.end_scan();
         }

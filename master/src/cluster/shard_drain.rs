@@ -31,8 +31,8 @@ impl RackCheck {
     pub(crate) fn new(cluster: &Cluster, server: ServerId, now: Moment) -> Self {
         let mut racks = BTreeMap::<&str, usize>::new();
         for (id, other) in cluster.servers.iter() {
-            let is_present = other.is_alive(now) || cluster.servers_in_maintenance().contains(id);
-            if is_present && *id != server && !cluster.is_draining(*id) && !other.has_only_bad_disks() {
+            let is_present = other.is_alive(now) || cluster.plans.servers_in_maintenance().contains(id);
+            if is_present && *id != server && !cluster.plans.is_draining(*id) && !other.has_only_bad_disks() {
                 *racks.entry(&other.rack).or_default() += 1;
             }
         }
@@ -46,8 +46,8 @@ impl RackCheck {
 
     pub(crate) fn add(&mut self, cluster: &Cluster, chunk: &Chunk) {
         let Some(form) = chunk.coded().filter(|_| chunk.members.contains(&self.server)) else { return };
-        let before =
-            Spread::of(form.shards.iter().map(|(_, id)| cluster.rack_of(*id))).survived_losses(form.code);
+        let before = Spread::of(form.shards.iter().map(|(_, id)| cluster.servers.rack_of(*id)))
+            .survived_losses(form.code);
         let best = || self.capacity_after.best_for(form.code).survived_losses(form.code);
         let after = *self.survived_after.entry(form.code).or_insert_with(best);
         // As in coding, shards need not survive more than replicas would.
@@ -90,15 +90,12 @@ impl Server {
 }
 
 impl Cluster {
-    pub(crate) fn has_to_leave(&self, shard: &ReportedShard) -> bool {
-        shard.report.leaving || self.is_draining(shard.server)
-    }
-
     /// Whether a server's shard can be neither rebuilt nor copied. A copy must match the SHA-256, and its grant needs k shards.
     pub(super) fn is_shard_stuck(&self, id: ServerId, handle: ChunkHandle) -> bool {
         let is_whole = |server: &Server| server.replicas.shards_of(handle).all(|(_, shard)| !shard.damaged);
-        self.weak_chunks().get(handle).is_some_and(|weak| weak.is_coded && weak.live == 0)
-            && !self.has_repairable_blocks(handle)
-            && !(self.chunks_with_gaps().contains(&handle) && self.servers.get(&id).is_some_and(is_whole))
+        self.counted.weak_chunks().get(handle).is_some_and(|weak| weak.is_coded && weak.live == 0)
+            && !self.on_bad_disks.has_repairable_blocks(handle)
+            && !(self.on_bad_disks.chunks_with_gaps().contains(&handle)
+                && self.servers.get(&id).is_some_and(is_whole))
     }
 }

@@ -26,7 +26,7 @@ impl Cluster {
             named.iter().copied().chain(reported.iter().map(ReportedShard::place)).collect();
         let known = |(index, server): (ShardIndex, ServerId)| {
             let shard = reported.iter().find(|shard| shard.place() == (index, server));
-            let bad = self.bad_blocks(server, stored_handle(chunk.handle, Some(index)));
+            let bad = self.servers.bad_blocks(server, stored_handle(chunk.handle, Some(index)));
             let state = match (self.servers.get(&server).filter(|it| it.is_alive(now)), shard) {
                 (None, _) if is_forgotten(server) => ReplicaState::Missing,
                 (None, _) => ReplicaState::Away,

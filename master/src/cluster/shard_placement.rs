@@ -12,6 +12,7 @@ use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 use gfs_state::Chunk;
 
+use super::server_table::ServerTable;
 use super::{Cluster, NewReplicas};
 
 /// Neighbours for each shard, in one search after the other. A search is widened if its racks are too uneven.
@@ -20,21 +21,43 @@ const NEIGHBOURS_PER_SHARD: [u32; 3] = [1, 4, 32];
 /// A server is short of space if it has less free than its size divided by this.
 const SHORT_SPACE_PARTS: u64 = 10;
 
-impl Cluster {
+impl ServerTable {
     pub(crate) fn set_knows_shards(&mut self, id: ServerId, knows_shards: bool) {
-        if let Some(server) = self.servers.get_mut(&id) {
+        if let Some(server) = self.get_mut(&id) {
             server.knows_shards = knows_shards;
         }
     }
 
     pub(crate) fn knows_shards(&self, id: ServerId) -> bool {
-        self.servers.get(&id).is_some_and(|server| server.knows_shards)
+        self.get(&id).is_some_and(|server| server.knows_shards)
     }
 
     pub(crate) fn takes_shards(&self, candidate: &Candidate) -> bool {
         !candidate.failing && self.knows_shards(candidate.server)
     }
 
+    fn coding_room_of(&self, server: ServerId) -> u64 {
+        let Some(space) = self.get(&server).map(|server| &server.space) else { return 0 };
+        let disks = space.disks.iter().filter(|disk| disks::is_in_service(disk));
+        disks.map(|disk| disk.coding_room_bytes).fold(space.free_bytes, u64::max)
+    }
+
+    /// How fast each server may write the shards of a chunk: at the whole repair rate if one of its servers is nearly full.
+    pub(crate) fn coding_rate(&self, chunk: &Chunk, repair_rate: u64, chunk_bytes: u32) -> u64 {
+        let mut spaces = chunk.members.iter().filter_map(|id| Some(&self.get(id)?.space));
+        let is_short = spaces.any(|space| {
+            space.free_bytes
+                < (space.total_bytes / SHORT_SPACE_PARTS).max(2 * Candidate::required_free_bytes(chunk_bytes))
+        });
+        if is_short { repair_rate } else { repair_rate.div_ceil(RATE_DIVISOR) }
+    }
+
+    pub(crate) fn rack_of(&self, server: ServerId) -> &str {
+        self.get(&server).map_or("", |server| server.rack.as_str())
+    }
+}
+
+impl Cluster {
     /// Servers near a chunk's members that can take shards. The members may be among them.
     pub(crate) fn shard_candidates(
         &self,
@@ -43,7 +66,7 @@ impl Cluster {
         chunk_bytes: u32,
         now: Moment,
     ) -> Vec<Candidate> {
-        let (best, mut candidates) = (self.rack_capacity.best_for(code), Vec::new());
+        let (best, mut candidates) = (self.racks.capacity.best_for(code), Vec::new());
         for neighbours in NEIGHBOURS_PER_SHARD {
             let goal = neighbours * u32::from(code.shards());
             let wanted = NewReplicas { goal, ..NewReplicas::of(chunk, chunk_bytes) };
@@ -53,7 +76,7 @@ impl Cluster {
                     candidates.extend(self.candidate(*member, chunk_bytes, now));
                 }
             }
-            candidates.retain(|candidate| self.takes_shards(candidate));
+            candidates.retain(|candidate| self.servers.takes_shards(candidate));
             let is_enough =
                 candidates.len() > usize::from(code.shards()) && best_spread(&candidates, code) <= best;
             if is_enough || goal as usize >= self.servers.len() {
@@ -74,9 +97,10 @@ impl Cluster {
         is_busy: &dyn Fn(ServerId) -> bool,
         now: Moment,
     ) -> Result<Vec<ServerId>, Unplaceable> {
-        let used: BTreeSet<&str> = chunk.members.iter().map(|server| self.rack_of(*server)).collect();
+        let used: BTreeSet<&str> = chunk.members.iter().map(|server| self.servers.rack_of(*server)).collect();
         // Replicas that are in too few racks would be moved.
-        let replica_racks = u32::try_from(used.len().max(self.racks)).unwrap_or(u32::MAX).min(chunk.goal);
+        let replica_racks =
+            u32::try_from(used.len().max(self.racks.usable)).unwrap_or(u32::MAX).min(chunk.goal);
         let wanted = replica_racks.saturating_sub(1).min(racks.unwrap_or(u32::MAX));
         let pick = |mut candidates: Vec<Candidate>| {
             candidates.iter_mut().for_each(|candidate| candidate.busy = is_busy(candidate.server));
@@ -85,33 +109,14 @@ impl Cluster {
         match pick(self.shard_candidates(chunk, code, chunk_bytes, now)) {
             // Servers that are too full for clients can still take a shard. Otherwise a full cluster would never be coded.
             Err(Unplaceable::TooFewServers { .. } | Unplaceable::FewerRacks { .. }) => {
-                let needed =
-                    u64::from(Layout::new(code, self.chunk_length(chunk)).shard_bytes() + BLOCK_BYTES);
+                let needed = u64::from(
+                    Layout::new(code, self.servers.chunk_length(chunk)).shard_bytes() + BLOCK_BYTES,
+                );
                 let mut candidates = self.shard_candidates(chunk, code, 0, now);
-                candidates.retain(|it| self.coding_room_of(it.server) >= needed);
+                candidates.retain(|it| self.servers.coding_room_of(it.server) >= needed);
                 pick(candidates)
             }
             picked => picked,
         }
-    }
-
-    fn coding_room_of(&self, server: ServerId) -> u64 {
-        let Some(space) = self.servers.get(&server).map(|server| &server.space) else { return 0 };
-        let disks = space.disks.iter().filter(|disk| disks::is_in_service(disk));
-        disks.map(|disk| disk.coding_room_bytes).fold(space.free_bytes, u64::max)
-    }
-
-    /// How fast each server may write the shards of a chunk: at the whole repair rate if one of its servers is nearly full.
-    pub(crate) fn coding_rate(&self, chunk: &Chunk, repair_rate: u64, chunk_bytes: u32) -> u64 {
-        let mut spaces = chunk.members.iter().filter_map(|id| Some(&self.servers.get(id)?.space));
-        let is_short = spaces.any(|space| {
-            space.free_bytes
-                < (space.total_bytes / SHORT_SPACE_PARTS).max(2 * Candidate::required_free_bytes(chunk_bytes))
-        });
-        if is_short { repair_rate } else { repair_rate.div_ceil(RATE_DIVISOR) }
-    }
-
-    pub(crate) fn rack_of(&self, server: ServerId) -> &str {
-        self.servers.get(&server).map_or("", |server| server.rack.as_str())
     }
 }

@@ -10,6 +10,7 @@ use gfs_proto::time::Moment;
 use gfs_state::{Chunk, CodedForm};
 
 use super::bad_disks::DiskTrouble;
+use super::server_table::ServerTable;
 use super::{Cluster, ReportedReplica, Server, stored_handle};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -85,6 +86,69 @@ pub(crate) fn servers_goal(chunk: &Chunk) -> u32 {
     chunk.coded().map_or(chunk.goal, |form| form.code.shards().into())
 }
 
+impl ServerTable {
+    /// Adds the reported shards that the row names, unless `shards` has them.
+    pub(super) fn add_named_shards(&self, chunk: Option<&Chunk>, shards: &mut Vec<ReportedShard>) {
+        let Some((chunk, form)) = chunk.zip(chunk.and_then(Chunk::coded)) else { return };
+        for &(index, server) in &form.shards {
+            if shards.iter().all(|shard| shard.place() != (index, server)) {
+                shards.extend(self.reported_shard(chunk.handle, index, server));
+            }
+        }
+    }
+
+    fn reported_shard(
+        &self,
+        handle: ChunkHandle,
+        index: ShardIndex,
+        server: ServerId,
+    ) -> Option<ReportedShard> {
+        let report = self.get(&server)?.replicas.get(stored_handle(handle, Some(index)))?;
+        Some(ReportedShard { index, server, report })
+    }
+
+    /// The current shards on usable servers other than those in `avoid`. A server that is still reporting is assumed to
+    /// have its shard.
+    pub(crate) fn usable_shards(
+        &self,
+        chunk: &Chunk,
+        avoid: &BTreeSet<ServerId>,
+        now: Moment,
+    ) -> Vec<(ShardIndex, ServerId)> {
+        let is_usable = |&(index, id): &(ShardIndex, ServerId)| {
+            let server = self.get(&id).filter(|server| server.is_usable(now) && !avoid.contains(&id));
+            server.is_some_and(|server| {
+                let shard = self.reported_shard(chunk.handle, index, id);
+                shard.map_or(!server.has_full_report(), |shard| shard.is_current(chunk))
+            })
+        };
+        chunk.coded().into_iter().flat_map(|form| &form.shards).copied().filter(is_usable).collect()
+    }
+
+    /// The margin plus one that a coded chunk has with these shards.
+    pub(crate) fn copies_in_shards(&self, chunk: &Chunk, shards: &[(ShardIndex, ServerId)]) -> u32 {
+        let live = |&(index, server): &(ShardIndex, ServerId)| LiveShard {
+            server,
+            bad_blocks: self.bad_blocks(server, stored_handle(chunk.handle, Some(index))),
+        };
+        chunk
+            .coded()
+            .map_or(0, |form| equivalent_copies(form.code, &shards.iter().map(live).collect::<Vec<_>>()))
+    }
+
+    /// The margin plus one that a coded chunk has when those of its silent servers are back for which `returns` holds.
+    pub(super) fn copies_after_return(
+        &self,
+        chunk: &Chunk,
+        census: &ShardCensus,
+        returns: &dyn Fn(ServerId) -> bool,
+    ) -> u32 {
+        let mut places = census.live_places();
+        places.extend(census.away.iter().filter(|(_, server)| returns(*server)));
+        self.copies_in_shards(chunk, &places)
+    }
+}
+
 impl Cluster {
     /// Whether any server has reported a shard since this master started.
     pub(crate) fn has_seen_shards(&self) -> bool {
@@ -97,7 +161,7 @@ impl Cluster {
         if !self.has_seen_shards() {
             return shards;
         }
-        for server in self.possible_holders(handle, members) {
+        for server in self.strays.possible_holders(handle, members) {
             let Some(known) = self.servers.get(&server) else { continue };
             shards.extend(known.replicas.shards_of(handle).map(|(index, report)| ReportedShard {
                 index,
@@ -118,46 +182,8 @@ impl Cluster {
         let members = chunk.into_iter().flat_map(|chunk| &chunk.members);
         let unexamined: Vec<ServerId> = members.copied().filter(is_unexamined).collect();
         let mut shards = self.shards_of(handle, &unexamined);
-        self.add_named_shards(chunk, &mut shards);
+        self.servers.add_named_shards(chunk, &mut shards);
         shards
-    }
-
-    /// Adds the reported shards that the row names, unless `shards` has them.
-    pub(super) fn add_named_shards(&self, chunk: Option<&Chunk>, shards: &mut Vec<ReportedShard>) {
-        let Some((chunk, form)) = chunk.zip(chunk.and_then(Chunk::coded)) else { return };
-        for &(index, server) in &form.shards {
-            if shards.iter().all(|shard| shard.place() != (index, server)) {
-                shards.extend(self.reported_shard(chunk.handle, index, server));
-            }
-        }
-    }
-
-    fn reported_shard(
-        &self,
-        handle: ChunkHandle,
-        index: ShardIndex,
-        server: ServerId,
-    ) -> Option<ReportedShard> {
-        let report = self.servers.get(&server)?.replicas.get(stored_handle(handle, Some(index)))?;
-        Some(ReportedShard { index, server, report })
-    }
-
-    /// The current shards on usable servers other than those in `avoid`. A server that is still reporting is assumed to
-    /// have its shard.
-    pub(crate) fn usable_shards(
-        &self,
-        chunk: &Chunk,
-        avoid: &BTreeSet<ServerId>,
-        now: Moment,
-    ) -> Vec<(ShardIndex, ServerId)> {
-        let is_usable = |&(index, id): &(ShardIndex, ServerId)| {
-            let server = self.servers.get(&id).filter(|server| server.is_usable(now) && !avoid.contains(&id));
-            server.is_some_and(|server| {
-                let shard = self.reported_shard(chunk.handle, index, id);
-                shard.map_or(!server.has_full_report(), |shard| shard.is_current(chunk))
-            })
-        };
-        chunk.coded().into_iter().flat_map(|form| &form.shards).copied().filter(is_usable).collect()
     }
 
     fn reports_of_pieces(&self, chunk: &Chunk) -> impl Iterator<Item = ReportedReplica> + use<'_> {
@@ -189,7 +215,7 @@ impl Cluster {
             let own = form.shards.iter().filter(|(_, server)| server == *id);
             self.servers.get(id).is_some_and(|server| server.is_alive(now) && server.has_full_report())
                 && own
-                    .filter_map(|&(index, server)| self.reported_shard(chunk.handle, index, server))
+                    .filter_map(|&(index, server)| self.servers.reported_shard(chunk.handle, index, server))
                     .any(|shard| shard.is_current(chunk) && !shard.report.damaged)
         };
         u32::try_from(chunk.members.iter().filter(has_whole).count()).unwrap_or(u32::MAX)
@@ -217,17 +243,6 @@ impl Cluster {
         }
     }
 
-    /// The margin plus one that a coded chunk has with these shards.
-    pub(crate) fn copies_in_shards(&self, chunk: &Chunk, shards: &[(ShardIndex, ServerId)]) -> u32 {
-        let live = |&(index, server): &(ShardIndex, ServerId)| LiveShard {
-            server,
-            bad_blocks: self.bad_blocks(server, stored_handle(chunk.handle, Some(index))),
-        };
-        chunk
-            .coded()
-            .map_or(0, |form| equivalent_copies(form.code, &shards.iter().map(live).collect::<Vec<_>>()))
-    }
-
     /// `chunk` must be what the state says now.
     pub(crate) fn shard_census(&self, chunk: &Chunk, form: &CodedForm, now: Moment) -> ShardCensus {
         self.sort_shards(chunk, form, &self.shards_by_row(chunk.handle, Some(chunk)), now)
@@ -244,26 +259,28 @@ impl Cluster {
         // Guard moved_shard_ignored: shards count by index, so a server may have several.
         for index in form.code.indexes() {
             let of_index = || shards.iter().filter(move |shard| shard.index == index);
-            let live = of_index().find(|shard| shard.is_current(chunk) && self.is_alive(shard.server, now));
+            let live =
+                of_index().find(|shard| shard.is_current(chunk) && self.servers.is_alive(shard.server, now));
             census.live.extend(live);
             if live.is_some_and(|shard| !shard.report.damaged) {
                 continue;
             }
             let holders = || of_index().filter(|shard| shard.may_match(form)).map(|shard| shard.server);
-            let spare = holders().filter(|server| self.is_alive(*server, now)).min_by_key(|server| {
-                (!form.names(index, *server), self.is_draining(*server), chunk.members.contains(server))
+            let spare = holders().filter(|server| self.servers.is_alive(*server, now)).min_by_key(|server| {
+                (!form.names(index, *server), self.plans.is_draining(*server), chunk.members.contains(server))
             });
             census.spare.extend(spare.map(|server| (index, server)));
             let damaged = of_index().find(|it| {
-                it.report.damaged && it.report.version >= form.source && self.is_alive(it.server, now)
+                it.report.damaged && it.report.version >= form.source && self.servers.is_alive(it.server, now)
             });
             census
                 .damaged_spare
                 .extend(damaged.filter(|_| live.is_none() && spare.is_none()).map(ReportedShard::place));
             let unreported =
                 form.holder(index).filter(|id| !self.servers.get(id).is_some_and(Server::has_full_report));
-            let away =
-                holders().chain(unreported).find(|id| !self.is_alive(*id, now) && self.is_expected_back(*id));
+            let away = holders()
+                .chain(unreported)
+                .find(|id| !self.servers.is_alive(*id, now) && self.plans.is_expected_back(*id));
             census.away.extend(away.filter(|_| live.is_none()).map(|server| (index, server)));
         }
         census
@@ -277,13 +294,14 @@ impl Cluster {
         shards: &[ReportedShard],
         now: Moment,
     ) {
-        let is_live = |shard: &&ReportedShard| shard.is_current(chunk) && self.is_alive(shard.server, now);
+        let is_live =
+            |shard: &&ReportedShard| shard.is_current(chunk) && self.servers.is_alive(shard.server, now);
         let is_leaving = shards.iter().filter(|shard| shard.report.leaving).any(|shard| is_live(&shard));
         let whole = shards.iter().filter(is_live).filter(|shard| !shard.report.damaged).count();
         let (mut is_misplaced, mut is_repairable, mut has_gaps) = (false, false, false);
-        self.update_drain_membership(chunk.handle, Some(chunk));
+        self.plans.update_drain_membership(chunk.handle, Some(chunk));
         if whole == usize::from(form.code.shards()) && whole == chunk.members.len() {
-            is_misplaced = self.racks > 1 && self.is_in_too_few_racks(chunk, form.code);
+            is_misplaced = self.racks.usable > 1 && self.is_in_too_few_racks(chunk, form.code);
             self.update_replica_count(
                 chunk.handle,
                 Some(chunk),
@@ -293,10 +311,10 @@ impl Cluster {
             );
         } else {
             let census = self.sort_shards(chunk, form, shards, now);
-            let live = self.copies_in_shards(chunk, &census.live_places());
+            let live = self.servers.copies_in_shards(chunk, &census.live_places());
             is_repairable = census.can_take_back(form)
                 || match live {
-                    0 => self.copies_in_shards(chunk, &census.sources()) > 0,
+                    0 => self.servers.copies_in_shards(chunk, &census.sources()) > 0,
                     _ => whole < census.live.len(),
                 };
             // A silent server may still close the gaps, and a grant would leave its shard out.
@@ -310,7 +328,7 @@ impl Cluster {
             self.update_replica_count(chunk.handle, Some(chunk), live, &census, now);
         }
         self.on_bad_disks.set(chunk.handle, DiskTrouble { is_repairable, is_leaving, has_gaps }, now);
-        self.set_misplaced(chunk.handle, is_misplaced.then_some(chunk), now);
+        self.misplaced.set_misplaced(chunk.handle, is_misplaced.then_some(chunk), now);
     }
 
     /// Whether a more even spread would survive more lost racks. A chunk that survives none also counts if the racks only lack
@@ -323,19 +341,7 @@ impl Cluster {
         if survived >= u32::from(code.parity()) {
             return false;
         }
-        let has_enough_racks = self.racks * usize::from(code.parity()) >= usize::from(code.shards());
-        survived < self.rack_capacity.best_for(code).survived_losses(code).max(has_enough_racks.into())
-    }
-
-    /// The margin plus one that a coded chunk has when those of its silent servers are back for which `returns` holds.
-    pub(super) fn copies_after_return(
-        &self,
-        chunk: &Chunk,
-        census: &ShardCensus,
-        returns: &dyn Fn(ServerId) -> bool,
-    ) -> u32 {
-        let mut places = census.live_places();
-        places.extend(census.away.iter().filter(|(_, server)| returns(*server)));
-        self.copies_in_shards(chunk, &places)
+        let has_enough_racks = self.racks.usable * usize::from(code.parity()) >= usize::from(code.shards());
+        survived < self.racks.capacity.best_for(code).survived_losses(code).max(has_enough_racks.into())
     }
 }

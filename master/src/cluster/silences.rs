@@ -13,7 +13,7 @@ const DOUBT: Duration = Duration::from_secs(10);
 const REMEMBERED_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
-pub(super) struct Silences {
+pub(crate) struct Silences {
     /// A follower gets fewer heartbeats, and repairs nothing.
     pub(super) is_follower: bool,
     /// Lasts until all doubted servers are back, or one is no longer doubted.
@@ -67,5 +67,14 @@ impl Silences {
 
     pub(super) fn take_chunks_to_count_again(&mut self, limit: usize) -> Vec<ChunkHandle> {
         std::iter::from_fn(|| self.to_count_again.pop_first()).take(limit).collect()
+    }
+
+    pub(crate) fn note_role(&mut self, is_leader: bool) {
+        self.is_follower = !is_leader;
+    }
+
+    /// Whether so many servers have just fallen silent that they are probably alive.
+    pub(crate) fn is_mass_silence(&self) -> bool {
+        self.is_mass_silence
     }
 }

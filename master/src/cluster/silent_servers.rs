@@ -25,25 +25,32 @@ const PLANS_PERIOD: Duration = Duration::from_secs(2);
 // Racks are counted only up to the highest replication.
 const _: () = assert!(SHARDS_MAX as u32 <= REPLICATION_MAX);
 
+#[derive(Debug, Default)]
+pub(super) struct Racks {
+    /// Number of racks with a live server that is not being drained, up to the highest replication.
+    pub(super) usable: usize,
+    /// How many shards of one chunk these racks can take.
+    pub(super) capacity: Spread,
+    /// When a large rack was last heard, of which all servers are silent.
+    pub(super) silent_one_heard: Option<Moment>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ticks {
+    last_tick: Option<Moment>,
+    last_halving: Moment,
+}
+
 impl Cluster {
-    pub(crate) fn note_role(&mut self, is_leader: bool) {
-        self.silences.is_follower = !is_leader;
-    }
-
-    /// Whether so many servers have just fallen silent that they are probably alive.
-    pub(crate) fn is_mass_silence(&self) -> bool {
-        self.silences.is_mass_silence
-    }
-
     /// One bounded step: notes which servers are silent and examines some chunks.
     pub(crate) fn tick(&mut self, view: &dyn View, now: Moment) {
         self.discount_own_pause(now);
         self.recheck_if_liveness_changed(now);
-        self.update_slow_servers(now);
-        if !self.is_crowded() || self.plans_loaded.is_none_or(|loaded| now.since(loaded) >= PLANS_PERIOD) {
+        self.paces.update_slow_servers(now);
+        if !self.is_crowded() || self.plans.loaded_at.is_none_or(|loaded| now.since(loaded) >= PLANS_PERIOD) {
             self.load_server_plans(view, now);
         }
-        if !self.is_mass_silence() {
+        if !self.silences.is_mass_silence() {
             self.update_racks(now);
         }
         // Skip this work while many reports of shards wait for the scan. Examining a coded chunk is slow then, and would delay
@@ -55,26 +62,26 @@ impl Cluster {
             self.scan_slowly(view, now);
         }
         self.counted.forget_ended_leases(read::clock(view).unwrap_or_default());
-        if now.since(self.last_halving) >= RECENT_HALVING {
-            self.last_halving = now;
+        if now.since(self.ticks.last_halving) >= RECENT_HALVING {
+            self.ticks.last_halving = now;
             self.servers.values_mut().for_each(|server| server.recent /= 2);
         }
     }
 
     fn next_chunks_to_recheck(&mut self) -> Vec<ChunkHandle> {
-        let Some(from) = self.recheck_weak_from else {
+        let Some(from) = self.scan.recheck_weak_from else {
             return self.silences.take_chunks_to_count_again(RECHECK_BATCH);
         };
         let mut handles = self.counted.weak.iter_from(from).map(|(handle, _)| handle);
         let next = handles.by_ref().take(RECHECK_BATCH).collect();
-        self.recheck_weak_from = handles.next();
+        self.scan.recheck_weak_from = handles.next();
         next
     }
 
     /// Keeps a pause of this process from counting as silence of the servers: their messages may still be unread.
     fn discount_own_pause(&mut self, now: Moment) {
-        let pause = self.last_tick.map(|last_tick| now.since(last_tick)).unwrap_or_default();
-        self.last_tick = Some(now);
+        let pause = self.ticks.last_tick.map(|last_tick| now.since(last_tick)).unwrap_or_default();
+        self.ticks.last_tick = Some(now);
         if pause > OWN_PAUSE {
             tracing::info!(
                 ?pause,
@@ -83,7 +90,7 @@ impl Cluster {
             for server in self.servers.values_mut() {
                 server.last_heard = server.last_heard.plus(pause).min(now);
             }
-            self.restart_admission_waits();
+            self.processes.restart_admission_waits();
         }
     }
 
@@ -97,8 +104,8 @@ impl Cluster {
             // A rack doesn't count if all its servers are being emptied, because no replica should move there.
             } else if usable.len() < REPLICATION_MAX as usize
                 && usable.get(server.rack.as_str()).is_none_or(|servers| *servers < usize::from(SHARDS_MAX))
-                && !self.is_draining(*id)
-                && !self.has_only_bad_disks(*id)
+                && !self.plans.is_draining(*id)
+                && !self.servers.has_only_bad_disks(*id)
             {
                 *usable.entry(&server.rack).or_default() += 1;
             }
@@ -107,13 +114,13 @@ impl Cluster {
         for server in self.servers.values().filter(|server| server.is_alive(now)) {
             silent.remove(server.rack.as_str());
         }
-        self.silent_rack_heard = silent.into_values().flatten().max();
+        self.racks.silent_one_heard = silent.into_values().flatten().max();
         let capacity = Spread::capacity(usable.values().copied().collect());
         let usable = usable.len();
-        let before = std::mem::replace(&mut self.rack_capacity, capacity);
+        let before = std::mem::replace(&mut self.racks.capacity, capacity);
         let affects_shards = usable > 1
             && before.best_for_count(self.shard_indexes) != capacity.best_for_count(self.shard_indexes);
-        if std::mem::replace(&mut self.racks, usable) != usable || affects_shards {
+        if std::mem::replace(&mut self.racks.usable, usable) != usable || affects_shards {
             self.scan.add_all_rows();
         }
     }

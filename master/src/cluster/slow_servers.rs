@@ -8,8 +8,8 @@ use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::pacing::{ExponentialBackoff, slow_limit};
 use gfs_proto::time::{MEMBER_TIMINGS_PERIOD, Moment};
 
-use super::Cluster;
 use super::freezing_servers::{FreezeTracker, Freezes};
+use super::server_table::ServerTable;
 
 /// How often the reports are evaluated.
 const PERIOD: Duration = MEMBER_TIMINGS_PERIOD;
@@ -63,7 +63,7 @@ impl Pace {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct PaceTracker {
+pub(crate) struct PaceTracker {
     /// The last period that each primary has reported.
     last_periods: BTreeMap<ServerId, u64>,
     /// For each server, the total of the mutation counts and times that were reported since the last evaluation.
@@ -116,14 +116,20 @@ impl PaceVerdict {
     }
 }
 
-impl Cluster {
+impl PaceTracker {
     /// Adds a primary's report about one period. Primaries repeat a report in several heartbeats; repeats are ignored.
-    pub(crate) fn add_pace_report(&mut self, primary: ServerId, period: u64, members: &[(ServerId, Pace)]) {
-        if self.paces.last_periods.insert(primary, period) == Some(period) {
+    pub(crate) fn add_pace_report(
+        &mut self,
+        servers: &ServerTable,
+        primary: ServerId,
+        period: u64,
+        members: &[(ServerId, Pace)],
+    ) {
+        if self.last_periods.insert(primary, period) == Some(period) {
             return;
         }
-        for (server, pace) in members.iter().filter(|(server, _)| self.servers.get(server).is_some()) {
-            let sum = self.paces.sums.entry(*server).or_default();
+        for (server, pace) in members.iter().filter(|(server, _)| servers.get(server).is_some()) {
+            let sum = self.sums.entry(*server).or_default();
             sum.mutations = sum.mutations.saturating_add(pace.mutations);
             sum.own = sum.own.saturating_add(pace.own);
             sum.others = sum.others.saturating_add(pace.others);
@@ -132,30 +138,30 @@ impl Cluster {
     }
 
     pub(crate) fn add_freeze_report(&mut self, server: ServerId, count: u32, total: Duration) {
-        self.paces.freezes.record(server, Freezes { count, total });
+        self.freezes.record(server, Freezes { count, total });
     }
 
     fn update_freezing_servers(&mut self) {
-        let freezing = self.paces.freezes.judge_period();
+        let freezing = self.freezes.judge_period();
         for (server, freezes) in &freezing {
-            if self.paces.freezing.remove(server).is_none() {
+            if self.freezing.remove(server).is_none() {
                 tracing::warn!(%server, ?freezes, "chunkserver's process often stands still: writes avoid it");
             }
         }
-        for server in std::mem::replace(&mut self.paces.freezing, freezing).into_keys() {
+        for server in std::mem::replace(&mut self.freezing, freezing).into_keys() {
             tracing::info!(%server, "chunkserver no longer reports that its process stands still");
         }
     }
 
     /// Decides once per `PERIOD` which servers are slow.
     pub(super) fn update_slow_servers(&mut self, now: Moment) {
-        if now.since(self.paces.judged) < PERIOD {
+        if now.since(self.judged) < PERIOD {
             return;
         }
-        self.paces.judged = now;
+        self.judged = now;
         self.update_freezing_servers();
-        for (server, pace) in std::mem::take(&mut self.paces.sums) {
-            let verdict = self.paces.verdicts.entry(server).or_default();
+        for (server, pace) in std::mem::take(&mut self.sums) {
+            let verdict = self.verdicts.entry(server).or_default();
             let has_enough_work = pace.mutations >= MUTATIONS_MIN || pace.own >= BUSY_MIN;
             if !has_enough_work || !verdict.judge_period(pace, now) {
                 continue;
@@ -167,31 +173,34 @@ impl Cluster {
                 tracing::info!(%server, ?own, ?others, "chunkserver keeps up with its peers again");
             }
         }
-        self.paces.verdicts.retain(|_, verdict| now.since(verdict.last_heard) < REMEMBERED);
-        let avoided = self.paces.verdicts.iter().filter(|(_, verdict)| verdict.is_avoided(now));
-        self.paces.avoided = avoided.map(|(server, _)| *server).collect();
-        self.paces.avoided.extend(self.paces.freezing.keys().copied());
+        self.verdicts.retain(|_, verdict| now.since(verdict.last_heard) < REMEMBERED);
+        let avoided = self.verdicts.iter().filter(|(_, verdict)| verdict.is_avoided(now));
+        self.avoided = avoided.map(|(server, _)| *server).collect();
+        self.avoided.extend(self.freezing.keys().copied());
     }
 
     /// Whether writes avoid a server: it is slow, and not on trial.
     pub(crate) fn is_avoided(&self, server: ServerId) -> bool {
-        self.paces.avoided.contains(&server)
+        self.avoided.contains(&server)
     }
 
     /// Takes note of the chunks whose leases a primary uses.
-    pub(crate) fn note_written_chunks(&mut self, handles: impl Iterator<Item = ChunkHandle>) {
+    pub(crate) fn note_written_chunks(
+        &mut self,
+        servers: &ServerTable,
+        handles: impl Iterator<Item = ChunkHandle>,
+    ) {
         for handle in handles {
-            let has_replica = |id: &ServerId| {
-                self.servers.get(id).is_some_and(|server| server.replicas.get(handle).is_some())
-            };
-            if self.paces.written.len() < WRITTEN_MAX && self.paces.avoided.iter().any(has_replica) {
-                self.paces.written.insert(handle);
+            let has_replica =
+                |id: &ServerId| servers.get(id).is_some_and(|server| server.replicas.get(handle).is_some());
+            if self.written.len() < WRITTEN_MAX && self.avoided.iter().any(has_replica) {
+                self.written.insert(handle);
             }
         }
     }
 
     pub(crate) fn take_slowly_written_chunks(&mut self) -> BTreeSet<ChunkHandle> {
-        std::mem::take(&mut self.paces.written)
+        std::mem::take(&mut self.written)
     }
 
     pub(crate) fn is_slow(&self, server: ServerId) -> bool {
@@ -200,16 +209,16 @@ impl Cluster {
 
     /// The last pace of a server, if it is far slower than its peers. A freeze counts as a mutation that waits for its end.
     pub(crate) fn pace_if_slow(&self, server: ServerId) -> Option<Pace> {
-        self.paces.verdicts.get(&server).and_then(|verdict| verdict.slow).or_else(|| {
-            let Freezes { count, total } = *self.paces.freezing.get(&server)?;
+        self.verdicts.get(&server).and_then(|verdict| verdict.slow).or_else(|| {
+            let Freezes { count, total } = *self.freezing.get(&server)?;
             Some(Pace { mutations: count.into(), own: total, others: Duration::ZERO, stalled: total })
         })
     }
 
     pub(crate) fn slow_servers(&self) -> impl Iterator<Item = ServerId> {
-        let slow = self.paces.verdicts.iter().filter(|(_, verdict)| verdict.slow.is_some());
+        let slow = self.verdicts.iter().filter(|(_, verdict)| verdict.slow.is_some());
         let mut servers: BTreeSet<ServerId> = slow.map(|(server, _)| *server).collect();
-        servers.extend(self.paces.freezing.keys().copied());
+        servers.extend(self.freezing.keys().copied());
         servers.into_iter()
     }
 }
@@ -219,6 +228,7 @@ mod tests {
     use gfs_proto::id::Epoch;
 
     use super::*;
+    use crate::cluster::Cluster;
     use crate::cluster::Registration;
 
     const SLOW: ServerId = ServerId::from_raw(3);
@@ -241,23 +251,25 @@ mod tests {
             let reported = [(ServerId::from_raw(1), fine), (SLOW, slow), (ServerId::from_raw(99), slow)];
             // A server repeats its last report in every heartbeat until it has a new one.
             for _ in 0..3 {
-                cluster.add_pace_report(ServerId::from_raw(1), period, &reported);
+                cluster.paces.add_pace_report(&cluster.servers, ServerId::from_raw(1), period, &reported);
             }
-            cluster.update_slow_servers(Moment::from_start(Duration::from_secs(second)));
+            cluster.paces.update_slow_servers(Moment::from_start(Duration::from_secs(second)));
         }
         (cluster, second)
     }
 
     #[test]
     fn server_is_slow_after_three_bad_periods() {
-        assert!(!after(&[(500, 10); 2]).0.is_slow(SLOW));
+        assert!(!after(&[(500, 10); 2]).0.paces.is_slow(SLOW));
         let (cluster, _) = after(&[(500, 10); 3]);
-        assert_eq!(cluster.slow_servers().collect::<Vec<_>>(), [SLOW]);
-        let averages = cluster.pace_if_slow(SLOW).unwrap().average_times();
+        assert_eq!(cluster.paces.slow_servers().collect::<Vec<_>>(), [SLOW]);
+        let averages = cluster.paces.pace_if_slow(SLOW).unwrap().average_times();
         assert_eq!(averages, (Duration::from_millis(500), Duration::from_millis(10)));
         // 500 ms is less than five times 200 ms. 20 ms is below the 50 ms from which a server can count as
         // slow.
-        assert!(!after(&[(500, 200); 9]).0.is_slow(SLOW) && !after(&[(20, 1); 9]).0.is_slow(SLOW));
+        assert!(
+            !after(&[(500, 200); 9]).0.paces.is_slow(SLOW) && !after(&[(20, 1); 9]).0.paces.is_slow(SLOW)
+        );
     }
 
     #[test]
@@ -266,10 +278,15 @@ mod tests {
             let (mut cluster, _) = after(&[]);
             let pace = Pace { mutations: 6, own: Duration::from_secs(seconds), ..Pace::default() };
             for period in 1..=SLOW_PERIODS {
-                cluster.add_pace_report(ServerId::from_raw(1), u64::from(period), &[(SLOW, pace)]);
-                cluster.update_slow_servers(Moment::from_start(PERIOD.saturating_mul(period)));
+                cluster.paces.add_pace_report(
+                    &cluster.servers,
+                    ServerId::from_raw(1),
+                    u64::from(period),
+                    &[(SLOW, pace)],
+                );
+                cluster.paces.update_slow_servers(Moment::from_start(PERIOD.saturating_mul(period)));
             }
-            assert_eq!(cluster.is_avoided(SLOW), is_slow);
+            assert_eq!(cluster.paces.is_avoided(SLOW), is_slow);
         }
     }
 
@@ -303,24 +320,28 @@ mod tests {
     fn freezing_server_is_slow_without_any_mutation() {
         let (mut cluster, _) = after(&[]);
         for (period, seconds) in (1..).zip([6, 6, 6, 0]) {
-            (1..=2).for_each(|raw| cluster.add_freeze_report(ServerId::from_raw(raw), 0, Duration::ZERO));
-            cluster.add_freeze_report(SLOW, 20, Duration::from_secs(seconds));
-            cluster.update_slow_servers(Moment::from_start(PERIOD.saturating_mul(period)));
-            let is_listed = cluster.slow_servers().any(|server| server == SLOW);
-            assert_eq!([is_listed, cluster.is_slow(SLOW), cluster.is_avoided(SLOW)], [period == 3; 3]);
+            (1..=2)
+                .for_each(|raw| cluster.paces.add_freeze_report(ServerId::from_raw(raw), 0, Duration::ZERO));
+            cluster.paces.add_freeze_report(SLOW, 20, Duration::from_secs(seconds));
+            cluster.paces.update_slow_servers(Moment::from_start(PERIOD.saturating_mul(period)));
+            let is_listed = cluster.paces.slow_servers().any(|server| server == SLOW);
+            assert_eq!(
+                [is_listed, cluster.paces.is_slow(SLOW), cluster.paces.is_avoided(SLOW)],
+                [period == 3; 3]
+            );
         }
     }
 
     #[test]
     fn idle_slow_server_is_tried_at_growing_intervals() {
         let (mut cluster, mut second) = after(&[(500, 10); 3]);
-        let pace = cluster.pace_if_slow(SLOW).unwrap();
+        let pace = cluster.paces.pace_if_slow(SLOW).unwrap();
         let mut is_avoided_after = |seconds: u64, reported: &[(ServerId, Pace)]| {
             second += seconds;
-            cluster.add_pace_report(ServerId::from_raw(1), second, reported);
-            cluster.update_slow_servers(Moment::from_start(Duration::from_secs(second)));
-            assert!(cluster.is_slow(SLOW), "the finding stays during a trial");
-            cluster.is_avoided(SLOW)
+            cluster.paces.add_pace_report(&cluster.servers, ServerId::from_raw(1), second, reported);
+            cluster.paces.update_slow_servers(Moment::from_start(Duration::from_secs(second)));
+            assert!(cluster.paces.is_slow(SLOW), "the finding stays during a trial");
+            cluster.paces.is_avoided(SLOW)
         };
         for pause in [60, 120, 240, 480, 480] {
             assert!(is_avoided_after(pause - 10, &[]));
@@ -332,10 +353,13 @@ mod tests {
     #[test]
     fn slow_server_counts_as_normal_after_a_good_period() {
         let bad = [(500, 10); 3];
-        assert!(after(&[&bad[..], &[(500, 200)]].concat()).0.is_slow(SLOW), "still more than twice as slow");
-        assert!(!after(&[&bad[..], &[(300, 200)]].concat()).0.is_slow(SLOW));
+        assert!(
+            after(&[&bad[..], &[(500, 200)]].concat()).0.paces.is_slow(SLOW),
+            "still more than twice as slow"
+        );
+        assert!(!after(&[&bad[..], &[(300, 200)]].concat()).0.paces.is_slow(SLOW));
         let (mut cluster, second) = after(&bad);
-        cluster.update_slow_servers(Moment::from_start(Duration::from_secs(second) + REMEMBERED));
-        assert!(!cluster.is_slow(SLOW), "nothing was heard of its pace for a long time");
+        cluster.paces.update_slow_servers(Moment::from_start(Duration::from_secs(second) + REMEMBERED));
+        assert!(!cluster.paces.is_slow(SLOW), "nothing was heard of its pace for a long time");
     }
 }

@@ -97,6 +97,7 @@ fn register(cluster: &mut Cluster, server: u64, epoch: u64) {
 fn denied(cluster: &mut Cluster, server: u64) -> Option<Vec<u64>> {
     let reign = (Term::from_raw(1), at(10));
     cluster
+        .servers
         .record_answer_and_list_denied(
             ServerId::from_raw(server),
             HeartbeatHead { epoch: Epoch::from_raw(EPOCH), reported: 1, takes_ranges: false },
@@ -117,7 +118,7 @@ fn heartbeat_answer_denies_chunks_to_servers_that_are_no_members() {
     assert_eq!(denied(&mut cluster, 1), Some(vec![]));
     assert_eq!(denied(&mut cluster, 3), Some(vec![7]));
     // If the state no longer has the chunk, heartbeat answers deny it to all servers.
-    chunk().members.iter().for_each(|former| cluster.note_possible_holder(handle(7), *former));
+    chunk().members.iter().for_each(|former| cluster.strays.note_possible_holder(handle(7), *former));
     cluster.update_chunk(handle(7), None, at(0));
     assert_eq!(denied(&mut cluster, 1), Some(vec![7]));
 }
@@ -202,7 +203,7 @@ fn heartbeat_answer_needs_current_epoch_and_all_reports() {
     let reign = (Term::from_raw(1), at(10));
     let missing = Err(HeartbeatRefusal::ReportsMissing);
     assert_eq!(
-        cluster.record_answer_and_list_denied(
+        cluster.servers.record_answer_and_list_denied(
             server,
             HeartbeatHead { epoch: Epoch::from_raw(2), reported: 1, takes_ranges: false },
             reign.0,
@@ -211,7 +212,7 @@ fn heartbeat_answer_needs_current_epoch_and_all_reports() {
         missing
     );
     assert_eq!(
-        cluster.record_answer_and_list_denied(
+        cluster.servers.record_answer_and_list_denied(
             server,
             HeartbeatHead { epoch: Epoch::from_raw(EPOCH), reported: 2, takes_ranges: false },
             reign.0,
@@ -223,6 +224,7 @@ fn heartbeat_answer_needs_current_epoch_and_all_reports() {
     assert_eq!(cluster.server(server).unwrap().answered, None);
     assert!(
         cluster
+            .servers
             .record_answer_and_list_denied(
                 server,
                 HeartbeatHead { epoch: Epoch::from_raw(EPOCH), reported: 1, takes_ranges: false },
@@ -239,7 +241,7 @@ fn too_much_garbage_leaves_a_heartbeat_unanswered() {
     let mut cluster = cluster();
     let server = ServerId::from_raw(1);
     let ask = |cluster: &mut Cluster| {
-        cluster.record_answer_and_list_denied(
+        cluster.servers.record_answer_and_list_denied(
             server,
             HeartbeatHead { epoch: Epoch::from_raw(EPOCH), reported: 1, takes_ranges: false },
             Term::from_raw(1),
@@ -251,14 +253,14 @@ fn too_much_garbage_leaves_a_heartbeat_unanswered() {
         *denied = (0..count as u64).map(ChunkHandle::from_raw).collect();
     };
     deny(&mut cluster, DELETION_BACKLOG_LONG);
-    assert_eq!(cluster.deletion_backlog(at(0)), DeletionBacklog::Short);
+    assert_eq!(cluster.servers.deletion_backlog(at(0)), DeletionBacklog::Short);
     deny(&mut cluster, DELETION_BACKLOG_LONG + 1);
-    assert_eq!(cluster.deletion_backlog(at(0)), DeletionBacklog::Long);
+    assert_eq!(cluster.servers.deletion_backlog(at(0)), DeletionBacklog::Long);
     deny(&mut cluster, DELETION_BACKLOG_MAX + 1);
-    assert_eq!(cluster.deletion_backlog(at(0)), DeletionBacklog::Full);
+    assert_eq!(cluster.servers.deletion_backlog(at(0)), DeletionBacklog::Full);
     assert!(ask(&mut cluster).is_ok());
     assert_eq!(
-        cluster.deletion_backlog(at(0).plus(SILENCE * 2)),
+        cluster.servers.deletion_backlog(at(0).plus(SILENCE * 2)),
         DeletionBacklog::Short,
         "a silent server does not delay others"
     );
@@ -324,7 +326,7 @@ fn old_reports_count_until_the_full_report_of_a_new_epoch() {
     let delta = Report { epoch: Epoch::from_raw(2), ..report(1, None, &[(9, held(1))], &[]) };
     assert!(!cluster.add_report(server, &delta, &MemoryState::default(), at(0)));
     assert!(
-        !cluster.record_heartbeat(server, Epoch::from_raw(EPOCH), DiskSpace::default(), at(0)),
+        !cluster.servers.record_heartbeat(server, Epoch::from_raw(EPOCH), DiskSpace::default(), at(0)),
         "reports of the old epoch no longer count"
     );
 }
@@ -333,22 +335,27 @@ fn old_reports_count_until_the_full_report_of_a_new_epoch() {
 fn replica_on_a_silent_server_counts_as_missing() {
     // Promise P9: the status counts the replicas that live servers have reported.
     let mut cluster = cluster();
-    assert!(cluster.weak_chunks().is_empty());
+    assert!(cluster.counted.weak_chunks().is_empty());
     for server in ids(&[1, 2]) {
-        cluster.record_heartbeat(server, Epoch::from_raw(EPOCH), DiskSpace::default(), at(2500));
+        cluster.servers.record_heartbeat(server, Epoch::from_raw(EPOCH), DiskSpace::default(), at(2500));
     }
     cluster.update_chunk(handle(7), Some(&chunk()), at(3500));
-    let weakness = cluster.weak_chunks().get(handle(7)).unwrap();
+    let weakness = cluster.counted.weak_chunks().get(handle(7)).unwrap();
     assert_eq!((weakness.live, weakness.goal, weakness.since), (2, 3, at(3500)));
     cluster.update_chunk(handle(7), Some(&chunk()), at(4500));
     assert_eq!(
-        cluster.weak_chunks().get(handle(7)).unwrap().since,
+        cluster.counted.weak_chunks().get(handle(7)).unwrap().since,
         at(3500),
         "the date must not change while the chunk is weak"
     );
-    cluster.record_heartbeat(ServerId::from_raw(3), Epoch::from_raw(EPOCH), DiskSpace::default(), at(4600));
+    cluster.servers.record_heartbeat(
+        ServerId::from_raw(3),
+        Epoch::from_raw(EPOCH),
+        DiskSpace::default(),
+        at(4600),
+    );
     cluster.update_chunk(handle(7), Some(&chunk()), at(4700));
-    assert!(cluster.weak_chunks().is_empty());
+    assert!(cluster.counted.weak_chunks().is_empty());
 }
 
 #[test]
@@ -357,11 +364,11 @@ fn master_pause_does_not_count_as_server_silence() {
     let mut cluster = cluster();
     cluster.tick(&MemoryState::default(), at(250));
     cluster.tick(&MemoryState::default(), at(60_000));
-    assert!(cluster.is_alive(ServerId::from_raw(1), at(60_000)));
+    assert!(cluster.servers.is_alive(ServerId::from_raw(1), at(60_000)));
     for millis in (60_250..64_000).step_by(250) {
         cluster.tick(&MemoryState::default(), at(millis));
     }
-    assert!(!cluster.is_alive(ServerId::from_raw(1), at(64_000)));
+    assert!(!cluster.servers.is_alive(ServerId::from_raw(1), at(64_000)));
 }
 
 #[test]
@@ -422,11 +429,11 @@ fn confirm_does_not_record_a_lost_replica_as_present() {
     cluster.record_adoption(handle(7), version, &ids(&[1, 2, 3]), begun);
     let confirmed = Chunk { version, confirmed: version, ..chunk() };
     cluster.update_chunk(handle(7), Some(&confirmed), at(200));
-    assert_eq!(cluster.weak_chunks().get(handle(7)).map(|weakness| weakness.live), Some(2));
+    assert_eq!(cluster.counted.weak_chunks().get(handle(7)).map(|weakness| weakness.live), Some(2));
     // A grant that began after the loss gave server 3 a new replica, which is not reported yet.
     cluster.record_adoption(handle(7), version, &ids(&[3]), at(160));
     cluster.update_chunk(handle(7), Some(&confirmed), at(200));
-    assert!(cluster.weak_chunks().is_empty());
+    assert!(cluster.counted.weak_chunks().is_empty());
 }
 
 /// Server 3 reports `held` during a grant of version 6 that began at 100 ms. Returns how many replicas of
@@ -444,7 +451,7 @@ fn live_after(held: ReportedReplica, anew: bool) -> u32 {
     cluster.record_adoption(handle(7), version, &ids(&[1, 2, 3]), at(100));
     let confirmed = Chunk { version, confirmed: version, ..chunk() };
     cluster.update_chunk(handle(7), Some(&confirmed), at(200));
-    cluster.weak_chunks().get(handle(7)).map_or(3, |weakness| weakness.live)
+    cluster.counted.weak_chunks().get(handle(7)).map_or(3, |weakness| weakness.live)
 }
 
 #[test]
@@ -517,7 +524,7 @@ fn chunk_is_misplaced_if_another_rack_could_have_a_replica() {
         }
         cluster.tick(&MemoryState::default(), at(1));
         cluster.update_chunk(handle(7), Some(&chunk()), at(1));
-        cluster.misplaced_chunks().contains_key(&handle(7))
+        cluster.misplaced.misplaced_chunks().contains_key(&handle(7))
     };
     assert!(!racks(&mut cluster, ["", "", "", ""]));
     assert!(racks(&mut cluster, ["a", "a", "a", "b"]));
@@ -530,7 +537,7 @@ fn chunk_is_misplaced_if_another_rack_could_have_a_replica() {
 fn repair_waits_for_a_server_that_has_just_ended() {
     let mut cluster = cluster();
     let only_two = Chunk { goal: 2, members: ids(&[1, 2]), ..chunk() };
-    assert!(cluster.mark_left(ServerId::from_raw(2), Epoch::from_raw(EPOCH)));
+    assert!(cluster.servers.mark_left(ServerId::from_raw(2), Epoch::from_raw(EPOCH)));
     cluster.update_chunk(handle(7), Some(&only_two), at(100));
     let due = |now| cluster.chunks_due_for_repair(Duration::ZERO, at(now)).count();
     assert_eq!([due(200), due(3000)], [0, 1]);
@@ -567,8 +574,12 @@ fn chunks_take_few_bytes_also_if_a_server_is_silent() {
         // Files that are written one after the other each have their own time.
         cluster.update_chunk(handle(raw), Some(&Chunk { handle: handle(raw), ..chunk() }), at(10_000 + raw));
     }
-    assert_eq!(cluster.weak_chunks().len(), 20_000);
-    assert!(cluster.weak_chunks().packed_bytes() < 2 * 20_000, "{}", cluster.weak_chunks().packed_bytes());
+    assert_eq!(cluster.counted.weak_chunks().len(), 20_000);
+    assert!(
+        cluster.counted.weak_chunks().packed_bytes() < 2 * 20_000,
+        "{}",
+        cluster.counted.weak_chunks().packed_bytes()
+    );
 }
 
 #[test]
@@ -696,13 +707,13 @@ fn long_reports_are_answered_only_after_the_scan_has_examined_them() {
         assert!(scan(&mut cluster, steps) < 30);
     }
     assert!((1..=40).all(|server| denied(&mut cluster, server) == Some(vec![700, 701])));
-    assert_eq!(cluster.weak_chunks().handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
+    assert_eq!(cluster.counted.weak_chunks().handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
     assert_eq!(cluster.strays.len(), 40 + 37);
 
     cluster.refresh_all_chunks(&MemoryState::default(), at(0));
     assert_eq!(denied(&mut cluster, 1), None);
     while cluster.scan_if_due(&MemoryState::default(), at(0)) {}
-    assert!(denied(&mut cluster, 1).unwrap().len() > 1900 && cluster.weak_chunks().is_empty());
+    assert!(denied(&mut cluster, 1).unwrap().len() > 1900 && cluster.counted.weak_chunks().is_empty());
 }
 
 /// Sixty servers, of which forty have chunks.
@@ -718,7 +729,7 @@ fn examined_crowd(rows: &(MemoryState, Vec<Chunk>)) -> Cluster {
 fn run_without(cluster: &mut Cluster, state: &MemoryState, silent: u64, time: std::ops::Range<u64>) -> usize {
     let tick = |now| {
         for server in (silent + 1..=60).map(ServerId::from_raw) {
-            cluster.record_heartbeat(server, Epoch::from_raw(EPOCH), DiskSpace::default(), now);
+            cluster.servers.record_heartbeat(server, Epoch::from_raw(EPOCH), DiskSpace::default(), now);
         }
         cluster.tick(state, now);
         (0..1000).take_while(|_| cluster.scan_if_due(state, now)).count()
@@ -731,10 +742,14 @@ fn many_servers_that_were_only_late_cause_no_scan() {
     let rows = many_rows();
     let mut cluster = examined_crowd(&rows);
     assert_eq!(run_without(&mut cluster, &rows.0, 30, 500..6000), 0);
-    assert!(cluster.is_mass_silence() && !cluster.is_counted() && cluster.weak_chunks().len() > 2);
+    assert!(
+        cluster.silences.is_mass_silence()
+            && !cluster.is_counted()
+            && cluster.counted.weak_chunks().len() > 2
+    );
     assert_eq!(run_without(&mut cluster, &rows.0, 0, 6000..7000), 0);
     assert!(cluster.is_counted());
-    assert_eq!(cluster.weak_chunks().handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
+    assert_eq!(cluster.counted.weak_chunks().handles().collect::<Vec<_>>(), [handle(701), handle(702)]);
 }
 
 #[test]
@@ -745,10 +760,12 @@ fn lasting_silence_in_a_crowd_is_counted_and_so_is_its_end() {
         run_without(&mut cluster, &rows.0, silent, 500..counted_at);
         let mut weak =
             rows.1.iter().filter(|chunk| chunk.members.iter().any(|server| server.raw() <= silent));
-        assert!(cluster.is_counted() && weak.all(|chunk| cluster.weak_chunks().contains(chunk.handle)));
+        assert!(
+            cluster.is_counted() && weak.all(|chunk| cluster.counted.weak_chunks().contains(chunk.handle))
+        );
         run_without(&mut cluster, &rows.0, 0, counted_at..counted_at + 4000);
         assert!(cluster.is_counted());
-        assert_eq!(cluster.weak_chunks().len(), 2);
+        assert_eq!(cluster.counted.weak_chunks().len(), 2);
     }
 }
 
@@ -772,7 +789,8 @@ fn scan_of_a_lost_server_counts_the_other_members() {
     let rows = many_rows();
     let mut cluster = examined_crowd(&rows);
     run_without(&mut cluster, &rows.0, 2, 500..4000);
-    let live = [20_037, 20_038, 20_039].map(|raw| cluster.weak_chunks().get(handle(raw)).map(|it| it.live));
+    let live =
+        [20_037, 20_038, 20_039].map(|raw| cluster.counted.weak_chunks().get(handle(raw)).map(|it| it.live));
     assert_eq!(live, [None, Some(2), Some(1)]);
 }
 
@@ -808,7 +826,7 @@ fn scan_takes_fewer_rows_only_where_they_have_shards() {
     let steps = |coded: u64| {
         let (mut cluster, state) = unexamined_crowd(7000, coded);
         let steps = (0..100).take_while(|_| cluster.scan_if_due(&state, at(0))).count();
-        assert_eq!(cluster.weak_chunks().len() as u64, 7000 - coded);
+        assert_eq!(cluster.counted.weak_chunks().len() as u64, 7000 - coded);
         steps
     };
     assert_eq!([0, 10, 7000].map(steps), [4, 4, 7]);
@@ -817,9 +835,9 @@ fn scan_takes_fewer_rows_only_where_they_have_shards() {
 #[test]
 fn tick_examines_nothing_while_many_shards_await_the_scan() {
     let (mut cluster, state) = unexamined_crowd(10, 10);
-    cluster.recheck_weak_from = Some(handle(0));
+    cluster.scan.recheck_weak_from = Some(handle(0));
     cluster.tick(&state, at(0));
-    assert!(denied(&mut cluster, 1).is_none() && cluster.recheck_weak_from.is_some());
+    assert!(denied(&mut cluster, 1).is_none() && cluster.scan.recheck_weak_from.is_some());
     run_without(&mut cluster, &state, 0, 0..500);
     assert!(denied(&mut cluster, 1) == Some(vec![]) && cluster.is_counted());
 }

@@ -10,8 +10,11 @@ use gfs_proto::time::{Moment, UnixMs};
 use gfs_state::lookup::deleted_chunks::is_only_in_trash;
 use gfs_state::{Chunk, View};
 
+use super::chunk_faults::LASTING;
+use super::chunk_faults::WEAK_MAX;
 use super::handle_map::{Packable, PackedMap, PackedSet};
 use super::lease_cursor::LeaseKey;
+use super::server_table::ServerTable;
 use super::{Cluster, SILENCE, Server, ShardCensus, copies_goal, stored_handle};
 
 /// Chunks that become weak within this time share one `since`. Each further value costs some hundred bytes.
@@ -72,7 +75,7 @@ impl Weakness {
 
 /// The chunks with the wrong number of replicas.
 #[derive(Debug, Default)]
-pub(super) struct MiscountedChunks {
+pub(crate) struct MiscountedChunks {
     pub(super) weak: PackedMap<Weakness>,
     /// The weak chunks that can be repaired, by rank. Within a rank, the chunk that has been weak for the
     /// longest time comes first. A step of the repair looks only at the first ones.
@@ -142,37 +145,91 @@ impl MiscountedChunks {
             self.queue.entry(rank).or_default().entry(since).or_default().insert(handle, ());
         }
     }
+
+    /// Whether the first count has found chunks without replicas, which may still be new ones. They may as well be long lost.
+    pub(crate) fn has_doubtful_chunks(&self, first_count: Moment, now: Moment) -> bool {
+        let is_doubtful = |handle| {
+            let weak = self.weak_chunks().get(handle);
+            weak.is_some_and(|weak| weak.since <= first_count && now.since(weak.since) < LASTING)
+        };
+        self.unreadable_chunks().handles().take(WEAK_MAX).any(is_doubtful)
+    }
 }
 
-impl Cluster {
+impl MiscountedChunks {
     pub(crate) fn weak_chunks(&self) -> &PackedMap<Weakness> {
-        &self.counted.weak
+        &self.weak
     }
 
     /// The leases of the weak chunks that have a live replica. Some may have ended.
     pub(crate) fn leases_of_weak_chunks(&self) -> &BTreeSet<LeaseKey> {
-        &self.counted.leased
+        &self.leased
     }
 
+    /// Notes whether a weak chunk belongs only to deleted files.
+    pub(crate) fn set_only_in_trash(&mut self, handle: ChunkHandle, deleted: bool) {
+        if let Some(weakness) = self.weak.get(handle) {
+            self.set_weakness(handle, Some(Weakness { deleted, ..weakness }));
+        }
+    }
+
+    /// Corrects the rank of a weak chunk if its deleted file has been undeleted.
+    pub(super) fn rerank_if_undeleted(&mut self, handle: ChunkHandle, view: &dyn View) {
+        let is_marked = self.weak.get(handle).is_some_and(|weakness| weakness.deleted);
+        if is_marked && !is_only_in_trash(view, handle) {
+            self.set_only_in_trash(handle, false);
+        }
+    }
+
+    pub(crate) fn unreadable_chunks(&self) -> &PackedSet {
+        &self.unreadable
+    }
+
+    pub(crate) fn over_replicated_chunks(&self) -> &BTreeSet<ChunkHandle> {
+        &self.surplus
+    }
+}
+
+impl ServerTable {
     /// Whether no server has restarted or fallen silent within the last `lost_after`, and no disk hangs. Then no missing
     /// replica is about to come back (a disk was lost, or a file's replication was raised), and repair can start at once.
     fn expects_no_server_back(&self, lost_after: Duration, now: Moment) -> bool {
-        self.servers.values().all(|server| {
+        self.values().all(|server| {
             let since = if server.is_alive(now) { server.registered } else { server.last_heard };
             now.since(since) >= lost_after && !server.has_hanging_disk()
         })
     }
 
+    /// Length of a chunk in bytes, to within half a percent: the greatest that a member has reported.
+    pub(crate) fn chunk_length(&self, chunk: &Chunk) -> u32 {
+        if let Some(form) = chunk.coded() {
+            return form.length;
+        }
+        let length = |id: &ServerId| Some(self.get(id)?.replicas.get(chunk.handle)?.length);
+        chunk.members.iter().filter_map(length).max().unwrap_or_default()
+    }
+
+    /// About how many bytes each member stores.
+    pub(crate) fn piece_length(&self, chunk: &Chunk) -> u32 {
+        chunk.coded().map_or_else(
+            || self.chunk_length(chunk),
+            |form| Layout::new(form.code, form.length).shard_bytes(),
+        )
+    }
+}
+
+impl Cluster {
     /// How long a chunk of each rank has to lack replicas before it is repaired.
     pub(crate) fn repair_delay(
         &self,
         lost_after: Duration,
         now: Moment,
     ) -> impl Fn(RepairRank) -> Duration + Copy + use<> {
-        let is_rack_awaited = self.silent_rack_heard.is_some_and(|heard| now.since(heard) < RACK_LOST_AFTER);
+        let is_rack_awaited =
+            self.racks.silent_one_heard.is_some_and(|heard| now.since(heard) < RACK_LOST_AFTER);
         let lost_after = if is_rack_awaited { lost_after.max(RACK_LOST_AFTER) } else { lost_after };
         let lost_after =
-            if self.expects_no_server_back(lost_after, now) { Duration::ZERO } else { lost_after };
+            if self.servers.expects_no_server_back(lost_after, now) { Duration::ZERO } else { lost_after };
         // A server that has just ended may be back in a moment. It gets as much time as one that falls silent.
         let has_just_left = |server: &Server| server.has_left && now.since(server.last_heard) < SILENCE;
         let weak_for_min = if self.servers.values().any(has_just_left) { SILENCE } else { Duration::ZERO };
@@ -197,29 +254,6 @@ impl Cluster {
         })
     }
 
-    /// Notes whether a weak chunk belongs only to deleted files.
-    pub(crate) fn set_only_in_trash(&mut self, handle: ChunkHandle, deleted: bool) {
-        if let Some(weakness) = self.counted.weak.get(handle) {
-            self.counted.set_weakness(handle, Some(Weakness { deleted, ..weakness }));
-        }
-    }
-
-    /// Corrects the rank of a weak chunk if its deleted file has been undeleted.
-    pub(super) fn rerank_if_undeleted(&mut self, handle: ChunkHandle, view: &dyn View) {
-        let is_marked = self.counted.weak.get(handle).is_some_and(|weakness| weakness.deleted);
-        if is_marked && !is_only_in_trash(view, handle) {
-            self.set_only_in_trash(handle, false);
-        }
-    }
-
-    pub(crate) fn unreadable_chunks(&self) -> &PackedSet {
-        &self.counted.unreadable
-    }
-
-    pub(crate) fn over_replicated_chunks(&self) -> &BTreeSet<ChunkHandle> {
-        &self.counted.surplus
-    }
-
     /// Whether a replica is certainly whole: its server is alive, and has listed the replica in a full report.
     pub(crate) fn has_whole_replica(&self, chunk: &Chunk, id: ServerId, now: Moment) -> bool {
         self.servers.get(&id).is_some_and(Server::has_full_report)
@@ -236,23 +270,6 @@ impl Cluster {
             || (has_all
                 && !(self.has_seen_shards() && self.is_restored(chunk.handle))
                 && chunk.members.iter().all(|server| self.has_whole_replica(chunk, *server, now)))
-    }
-
-    /// Length of a chunk in bytes, to within half a percent: the greatest that a member has reported.
-    pub(crate) fn chunk_length(&self, chunk: &Chunk) -> u32 {
-        if let Some(form) = chunk.coded() {
-            return form.length;
-        }
-        let length = |id: &ServerId| Some(self.servers.get(id)?.replicas.get(chunk.handle)?.length);
-        chunk.members.iter().filter_map(length).max().unwrap_or_default()
-    }
-
-    /// About how many bytes each member stores.
-    pub(crate) fn piece_length(&self, chunk: &Chunk) -> u32 {
-        chunk.coded().map_or_else(
-            || self.chunk_length(chunk),
-            |form| Layout::new(form.code, form.length).shard_bytes(),
-        )
     }
 
     /// Whether one of `servers`, which are alive, has no usable piece of a chunk yet, so that it could take one.
@@ -296,15 +313,16 @@ impl Cluster {
             goal: copies_goal(chunk),
             in_maintenance: match chunk.coded() {
                 None => self.count_replicas_in_maintenance(chunk, now),
-                Some(_) if self.servers_in_maintenance().is_empty() => 0,
+                Some(_) if self.plans.servers_in_maintenance().is_empty() => 0,
                 Some(_) => {
-                    let is_maintained = |server: ServerId| self.servers_in_maintenance().contains(&server);
-                    self.copies_after_return(chunk, census, &is_maintained).saturating_sub(live)
+                    let is_maintained =
+                        |server: ServerId| self.plans.servers_in_maintenance().contains(&server);
+                    self.servers.copies_after_return(chunk, census, &is_maintained).saturating_sub(live)
                 }
             },
             is_coded: chunk.coded().is_some(),
             awaits_shards: !census.away.is_empty()
-                && self.copies_after_return(chunk, census, &|_| true) >= copies_goal(chunk),
+                && self.servers.copies_after_return(chunk, census, &|_| true) >= copies_goal(chunk),
             since: self.counted.weak_since(handle, now),
             leased_until: chunk.lease.as_ref().map(|lease| lease.expires_at),
             deleted: self.counted.weak.get(handle).is_some_and(|weakness| weakness.deleted),

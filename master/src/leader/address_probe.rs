@@ -12,7 +12,7 @@ const ASKED_MAX: usize = 64;
 
 /// Asks the servers that have not answered at their address yet.
 pub(super) async fn probe_server_addresses(context: &Context, reign: &Reign) -> Result<()> {
-    let servers = context.soft.with(|cluster, _, now| cluster.servers_to_probe(ASKED_MAX, now));
+    let servers = context.soft.with(|cluster, _, now| cluster.servers.servers_to_probe(ASKED_MAX, now));
     let asked = servers.into_iter().map(|server| async move {
         let target = context.soft.address_of(server);
         let answer = context.servers.probe(reign, target.clone()).await;
@@ -26,7 +26,9 @@ pub(super) async fn probe_server_addresses(context: &Context, reign: &Reign) -> 
             // Any other error comes from the right server, so the address works.
             Ok(()) | Err(_) => Ok(()),
         };
-        context.soft.with(|cluster, _, _| cluster.record_probe(target.server, &target.address, answer));
+        context
+            .soft
+            .with(|cluster, _, _| cluster.servers.record_probe(target.server, &target.address, answer));
     }
     Ok(())
 }

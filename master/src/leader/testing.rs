@@ -267,9 +267,10 @@ impl Stage {
         let free_bytes = if self.servers.full.lock().contains(&raw) { 0 } else { 1 << 39 };
         let space = DiskSpace { total_bytes: 1 << 40, free_bytes, used_bytes: 0, disks: Vec::new() };
         self.soft.with(|cluster, _, now| {
-            cluster.record_heartbeat(server, epoch, space, now);
-            cluster.set_knows_shards(server, true);
+            cluster.servers.record_heartbeat(server, epoch, space, now);
+            cluster.servers.set_knows_shards(server, true);
             cluster
+                .servers
                 .record_answer_and_list_denied(
                     server,
                     crate::cluster::HeartbeatHead { epoch, reported: 1, takes_ranges: false },

@@ -75,8 +75,12 @@ impl<'a> Judge<'a> {
             Wanted::Shards { code, rule, known } => {
                 let known = ReplicatedChunk {
                     // The length of the file counts holes, but reports lag behind a writer.
-                    length: if known.is_leased { known.length } else { self.cluster.chunk_length(chunk) },
-                    space: self.cluster.replica_space(chunk),
+                    length: if known.is_leased {
+                        known.length
+                    } else {
+                        self.cluster.servers.chunk_length(chunk)
+                    },
+                    space: self.cluster.servers.replica_space(chunk),
                     lacks_replica: !self.cluster.is_healthy(chunk, self.now),
                     ..*known
                 };
@@ -102,8 +106,8 @@ impl<'a> Judge<'a> {
         racks: Option<u32>,
         pace: &CodingPace,
     ) -> Result<Step, Wait> {
-        let length = self.cluster.chunk_length(chunk);
-        let space = self.cluster.data_bytes_of_shards(chunk).map(ReplicaSpace::unshared);
+        let length = self.cluster.servers.chunk_length(chunk);
+        let space = self.cluster.servers.data_bytes_of_shards(chunk).map(ReplicaSpace::unshared);
         let is_unsafe = chunk.coded().is_some_and(|coded| are_replicas_safer(coded.code, chunk.goal));
         let can_be_coded = check_worth_coding(Layout::new(code, length), space, chunk.goal, self.chunk_bytes)
             .and_then(|()| self.check_placement(chunk, code, racks));
@@ -134,11 +138,11 @@ impl<'a> Judge<'a> {
         repair_rate: u64,
     ) -> Option<Load> {
         let chunk = &mismatch.chunk;
-        let bytes_per_second = self.cluster.coding_rate(chunk, repair_rate, self.chunk_bytes);
+        let bytes_per_second = self.cluster.servers.coding_rate(chunk, repair_rate, self.chunk_bytes);
         if chunk.members.iter().copied().any(is_busy) {
             return None;
         }
-        let (sources, length) = (chunk.members.clone(), self.cluster.chunk_length(chunk));
+        let (sources, length) = (chunk.members.clone(), self.cluster.servers.chunk_length(chunk));
         Some(match (step, &mismatch.wanted) {
             (
                 Step::Code(code) | Step::Recode(code),
@@ -196,7 +200,7 @@ impl<'a> Judge<'a> {
             accepted_racks,
             racks_of_replicas: racks.len(),
             goal: chunk.goal,
-            length: cluster.chunk_length(chunk).next_power_of_two(),
+            length: cluster.servers.chunk_length(chunk).next_power_of_two(),
         };
         self.placements.entry(kind).or_insert_with(place).clone()
     }

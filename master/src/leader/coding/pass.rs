@@ -43,7 +43,7 @@ impl Pass {
         soft.with(|cluster, _, _| {
             for chunk in self.buffer.as_slice() {
                 let Some(coded) = chunk.coded() else { continue };
-                let data_bytes = cluster.data_bytes_of_shards(chunk).unwrap_or(coded.length);
+                let data_bytes = cluster.servers.data_bytes_of_shards(chunk).unwrap_or(coded.length);
                 self.totals.chunks += 1;
                 self.totals.bytes += u64::from(coded.length);
                 self.totals.stored_bytes +=

@@ -118,7 +118,7 @@ impl Sweeper {
         let mut steps: Vec<ServerStep> = self.context.soft.with(|cluster, _, now| {
             let step =
                 |server: &ServerId| ServerStep { server: *server, ends: now.plus(SWEEP_PERIOD), deleted: 0 };
-            cluster.servers_with_denied_replicas().iter().map(step).collect()
+            cluster.servers.servers_with_denied_replicas().iter().map(step).collect()
         });
         let sweeping = steps.iter_mut().map(|step| self.sweep_server(reign, step, check_state, clearance));
         let swept = futures::future::try_join_all(sweeping).await.map(drop);
@@ -158,7 +158,7 @@ impl Sweeper {
                 .lock()
                 .insert(server, next.map(|next| Pass { next, kept: total }).unwrap_or_default());
             if next.is_none() {
-                self.context.soft.with(|cluster, _, _| cluster.record_kept_count(server, total));
+                self.context.soft.with(|cluster, _, _| cluster.servers.record_kept_count(server, total));
             }
             kept += page.kept;
             if next.is_none() || answered.is_none() || kept >= KEPT_MAX || self.is_over(reign, step) {
@@ -255,7 +255,7 @@ impl Sweeper {
             fault::try_reach("leader::before_delete").await?;
             let answer = self.parts.servers.delete_replicas(reign, server, rest).await;
             self.context.soft.with(|cluster, _, now| {
-                cluster.record_deletion_outcome(server, answer.is_ok(), now);
+                cluster.servers.record_deletion_outcome(server, answer.is_ok(), now);
                 let outcomes = rest.iter().zip(answer.iter().flatten());
                 for (&GarbageReplica { handle, version }, _) in outcomes.filter(|(_, deleted)| **deleted) {
                     let shard = handle.shard_index().map(u32::from);

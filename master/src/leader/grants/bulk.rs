@@ -52,15 +52,15 @@ impl BulkGrant {
         now: Moment,
     ) -> Option<Self> {
         let ([joiner], length) =
-            (<[ServerId; 1]>::try_from(choice.joiners()).ok()?, cluster.chunk_length(chunk));
+            (<[ServerId; 1]>::try_from(choice.joiners()).ok()?, cluster.servers.chunk_length(chunk));
         // Guard kept_after_writer: a lease stays in the row until the next grant, so the confirmed one had no writer.
         let is_unwritten =
             chunk.lease.is_none() && chunk.pending.is_none() && chunk.confirmed != ChunkVersion::NONE;
         let is_possible = is_unwritten
             && (1..=BLOCK_BYTES).contains(&length)
-            && !cluster.may_have_replica(joiner, chunk.handle)
+            && !cluster.servers.may_have_replica(joiner, chunk.handle)
             && !cluster.has_version_newer_than_state(chunk)
-            && cluster.count_gaps(&choice.base, chunk.handle) == 0
+            && cluster.servers.count_gaps(&choice.base, chunk.handle) == 0
             // An ordinary grant may take such a replica back, and copy nothing.
             && cluster.non_members_with_whole_replica(chunk, &BTreeSet::new(), now).is_empty()
             && read::copy_origin(view, chunk.handle) == Ok(None)
@@ -160,7 +160,7 @@ impl Grants {
                     .pending
                     .as_ref()
                     .filter(|it| !it.writer && it.members == servers.members && it.base == servers.base)?;
-                cluster.count_placements(&[servers.joiner]);
+                cluster.servers.count_placements(&[servers.joiner]);
                 let readers = EarlierReaders::decide(view, &self.driver.gates, &chunk, pending).ok()?;
                 (readers == EarlierReaders::Kept).then(|| pb::BulkGrant {
                     handle: chunk.handle.raw(),

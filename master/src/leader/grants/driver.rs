@@ -237,7 +237,7 @@ impl GrantDriver {
                 pending
                     .members
                     .iter()
-                    .all(|server| !past.avoid.contains(server) && cluster.is_alive(*server, now))
+                    .all(|server| !past.avoid.contains(server) && cluster.servers.is_alive(*server, now))
             })
     }
 
@@ -281,7 +281,7 @@ impl GrantDriver {
             };
             let servers = AvailableServers { avoid, older, candidates: &candidates };
             let choice = plan_grant(cluster, chunk, options, &servers, read::min_replicas(view)?, now)?;
-            cluster.count_placements(&choice.joiners());
+            cluster.servers.count_placements(&choice.joiners());
             Ok::<_, Error>(choice)
         })?;
         let ChosenMembers { members, base, primary } = choice;
@@ -444,7 +444,10 @@ impl GrantDriver {
         let is_partial = |reply: &pb::StoreVersionReply| reply.partial && !reply.only_damaged;
         let has_whole = replies.iter().any(|reply| reply.as_ref().is_ok_and(|reply| !is_partial(reply)));
         let may_compare = has_whole
-            || self.context.soft.with(|cluster, _, now| cluster.has_only_restored_replicas(chunk, now));
+            || self
+                .context
+                .soft
+                .with(|cluster, _, now| cluster.servers.has_only_restored_replicas(chunk, now));
         if let ([server], [Ok(reply)]) = (servers, &replies[..])
             && pending.base == [*server]
             && accepted.is_none()
@@ -645,7 +648,7 @@ impl GrantDriver {
         match error {
             Error::StaleTerm { .. } => Err(Setback::End(Error::NotLeader { leader: None })),
             error @ (Error::Unavailable { .. } | Error::WrongServer { .. } | Error::DiskFull { .. }) => {
-                self.context.soft.with(|cluster, _, _| cluster.mark_suspect(server));
+                self.context.soft.with(|cluster, _, _| cluster.servers.mark_suspect(server));
                 Ok(error)
             }
             error => Ok(error),

@@ -77,7 +77,9 @@ impl UndecidedWrites {
 fn is_other_member_expected(context: &Context, chunk: &Chunk, member: ServerId) -> bool {
     context.soft.with(|cluster, view, now| {
         cluster.known_replicas(chunk, view, now).iter().any(|it| {
-            it.server != member && it.may_have_blocks() && cluster.silent_for(it.server, now) < RETURN_TIMEOUT
+            it.server != member
+                && it.may_have_blocks()
+                && cluster.servers.silent_for(it.server, now) < RETURN_TIMEOUT
         })
     })
 }

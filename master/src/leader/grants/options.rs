@@ -83,10 +83,12 @@ pub(crate) fn plan_grant(
 ) -> Result<ChosenMembers> {
     let mut choice = choose_wanted_members(cluster, chunk, options, servers, min_replicas, now)?;
     // Guard gap_left_out: a member stays while the others need its blocks, even if it has failed or is to leave.
-    if cluster.count_gaps(&choice.base, chunk.handle) > 0 {
+    if cluster.servers.count_gaps(&choice.base, chunk.handle) > 0 {
         for (server, _) in cluster.usable_current_members(chunk, &BTreeSet::new(), now) {
             let with_it: Vec<ServerId> = choice.base.iter().copied().chain([server]).collect();
-            if cluster.count_gaps(&with_it, chunk.handle) < cluster.count_gaps(&choice.base, chunk.handle) {
+            if cluster.servers.count_gaps(&with_it, chunk.handle)
+                < cluster.servers.count_gaps(&choice.base, chunk.handle)
+            {
                 choice.keep(server);
             }
         }
@@ -107,17 +109,21 @@ fn choose_wanted_members(
     if options.wanted_members != WantedMembers::Survivors {
         // Drop members whose full report lacks the replica: a live server may have lost it with one disk. Without this
         // check, only a write would notice the loss.
-        current.retain(|(server, _)| cluster.may_have_replica(*server, chunk.handle));
+        current.retain(|(server, _)| cluster.servers.may_have_replica(*server, chunk.handle));
     }
     // Without a current member the chunk is unreadable until this grant ends, so don't spend time on clones.
     let wanted_members = if current.is_empty() { WantedMembers::Survivors } else { options.wanted_members };
     let handle = chunk.handle;
     let has_gaps =
-        cluster.count_gaps(&current.iter().map(|(server, _)| *server).collect::<Vec<_>>(), handle) > 0;
-    let may_join = |candidate: &&Candidate| !cluster.keeps_its_replica(candidate.server, handle, has_gaps);
+        cluster.servers.count_gaps(&current.iter().map(|(server, _)| *server).collect::<Vec<_>>(), handle)
+            > 0;
+    let may_join =
+        |candidate: &&Candidate| !cluster.servers.keeps_its_replica(candidate.server, handle, has_gaps);
     let candidates: Vec<Candidate> = candidates.iter().filter(may_join).cloned().collect();
     let leaves = |server: ServerId| {
-        cluster.is_draining(server) || cluster.is_leaving(server, handle) || options.leaves.contains(&server)
+        cluster.plans.is_draining(server)
+            || cluster.is_leaving(server, handle)
+            || options.leaves.contains(&server)
     };
     // Take only as many older replicas (of former members) as the chunk lacks. Any of them may fill a gap.
     let staying = current.iter().filter(|(server, _)| !leaves(*server)).count();

@@ -122,7 +122,7 @@ async fn inspect_piece(
     id: PieceId,
 ) -> Result<Option<Piece>> {
     let unknown = Error::NoReplica { handle };
-    if !context.soft.with(|cluster, _, now| cluster.is_alive(id.server, now)) {
+    if !context.soft.with(|cluster, _, now| cluster.servers.is_alive(id.server, now)) {
         return Err(unknown);
     }
     let Some(index) = id.index else {

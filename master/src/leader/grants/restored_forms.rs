@@ -88,7 +88,7 @@ fn is_decision_under_way(context: &Context, chunk: &Chunk, avoid: &BTreeSet<Serv
     let mut members = chunk.pending.iter().flat_map(|pending| &pending.members);
     Ok(is_accepted
         && context.soft.with(|cluster, _, now| {
-            members.all(|server| !avoid.contains(server) && cluster.is_alive(*server, now))
+            members.all(|server| !avoid.contains(server) && cluster.servers.is_alive(*server, now))
         }))
 }
 

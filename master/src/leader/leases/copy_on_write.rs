@@ -164,7 +164,10 @@ impl Copies {
         // would show the new writes after a restore. A chunk with a lost block is the exception, because it can't be copied.
         let has_gaps = || {
             chunk.coded().is_none()
-                && self.context.soft.with(|cluster, _, _| cluster.chunks_with_gaps().contains(&chunk.handle))
+                && self
+                    .context
+                    .soft
+                    .with(|cluster, _, _| cluster.on_bad_disks.chunks_with_gaps().contains(&chunk.handle))
         };
         Ok(is_shared(&*self.context.log.view(), chunk, file)? || (chunk.history.was_shared && !has_gaps()))
     }

@@ -143,12 +143,16 @@ impl Inquiry<'_> {
         if health != Health::Healthy {
             return Some(Problem::Unhealthy(health));
         }
-        if cluster.over_replicated_chunks().contains(&chunk.handle) {
+        if cluster.counted.over_replicated_chunks().contains(&chunk.handle) {
             return Some(Problem::Surplus);
         }
-        let drain = cluster.drains().values().find(|drain| drain.chunks.contains(&chunk.handle));
-        let misplaced = cluster.misplaced_chunks().get(&chunk.handle);
-        let leaving = drain.map(|drain| drain.since).or(cluster.leaving_chunks().get(&chunk.handle).copied());
+        let drain = cluster.plans.drains().values().find(|drain| drain.chunks.contains(&chunk.handle));
+        let misplaced = cluster.misplaced.misplaced_chunks().get(&chunk.handle);
+        let leaving = drain.map(|drain| drain.since).or(cluster
+            .on_bad_disks
+            .leaving_chunks()
+            .get(&chunk.handle)
+            .copied());
         leaving.map(Problem::Draining).or(misplaced.map(|known| Problem::Misplaced(known.since)))
     }
 
@@ -169,7 +173,7 @@ impl Inquiry<'_> {
             return RepairStep::DeletionsStopped;
         }
         match problem {
-            Problem::Unhealthy(_) if cluster.has_repairable_blocks(handle) => {
+            Problem::Unhealthy(_) if cluster.on_bad_disks.has_repairable_blocks(handle) => {
                 self.last_failure(handle).unwrap_or(RepairStep::Next)
             }
             Problem::Unhealthy(Health::BelowGoal) => self.step_of_weak_chunk(handle),
@@ -188,7 +192,8 @@ impl Inquiry<'_> {
     fn step_of_weak_chunk(&mut self, handle: ChunkHandle) -> RepairStep {
         let RepairPlanner { cluster, now, .. } = self.planner;
         // The replicas of a server that has just come or gone are still being counted.
-        let Some(weakness) = cluster.weak_chunks().get(handle).filter(|weakness| weakness.live > 0) else {
+        let Some(weakness) = cluster.counted.weak_chunks().get(handle).filter(|weakness| weakness.live > 0)
+        else {
             return RepairStep::Counting;
         };
         let Some(rank) = weakness.repair_rank() else { return RepairStep::Maintenance };

@@ -30,10 +30,10 @@ async fn offer_and_fetch(
     }
     let chunk = context.chunk(handle)?;
     let (length, relatives) = context.soft.with(|cluster, _, _| {
-        let relatives = cluster.relatives_of(&chunk);
+        let relatives = cluster.servers.relatives_of(&chunk);
         let on_receivers: Vec<_> =
-            copy.to.iter().map(|server| cluster.replicas_among(*server, &relatives)).collect();
-        (cluster.chunk_length(&chunk), on_receivers)
+            copy.to.iter().map(|server| cluster.servers.replicas_among(*server, &relatives)).collect();
+        (cluster.servers.chunk_length(&chunk), on_receivers)
     });
     // The leader doesn't know the length of a chunk that is being written.
     let is_small = length < PREFETCHED_BYTES_MIN && chunk.lease.is_none();

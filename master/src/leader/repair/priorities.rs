@@ -157,7 +157,7 @@ impl<'a> RepairPlanner<'a> {
         }
         let RepairRequest { purpose, leaves, joins, keeps_sharing } = wanted;
         let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > self.wall);
-        let relatives = self.cluster.relatives_of(&chunk);
+        let relatives = self.cluster.servers.relatives_of(&chunk);
         let mut candidates = self.candidates_for(&chunk, is_leased);
         if keeps_sharing && joins.is_none() && !relatives.is_empty() {
             let with_relatives = self.candidates_with_relatives(&chunk, &relatives, &candidates);
@@ -195,8 +195,9 @@ impl<'a> RepairPlanner<'a> {
             return Err(PlanOutcome::Later);
         }
         let to = choice.joiners();
-        let bytes = to.iter().map(|server| self.cluster.bytes_to_copy(&chunk, *server, &relatives)).max();
-        let bytes = bytes.unwrap_or_else(|| self.cluster.chunk_length(&chunk)).into();
+        let bytes =
+            to.iter().map(|server| self.cluster.servers.bytes_to_copy(&chunk, *server, &relatives)).max();
+        let bytes = bytes.unwrap_or_else(|| self.cluster.servers.chunk_length(&chunk)).into();
         let copy = PlannedCopy { from: choice.primary, also_from: Vec::new(), to, bytes };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
         let mut job = RepairJob { leaves, avoid_as_primary, ..RepairJob::new(purpose, copy, self.now) };
@@ -216,8 +217,8 @@ impl<'a> RepairPlanner<'a> {
         if is_leased || candidates.iter().any(|candidate| !chunk.members.contains(&candidate.server)) {
             return candidates;
         }
-        let space = self.cluster.replica_space(chunk);
-        let bytes = space.map_or_else(|| self.cluster.chunk_length(chunk), |space| space.data_bytes);
+        let space = self.cluster.servers.replica_space(chunk);
+        let bytes = space.map_or_else(|| self.cluster.servers.chunk_length(chunk), |space| space.data_bytes);
         with_room(Candidate::chunk_bytes_for(bytes).min(self.chunk_bytes))
     }
 
@@ -272,7 +273,7 @@ fn next_weak_chunks_marking_trash(
     }
     // Guard unrepairable_first: if none of these chunks can be repaired, the next step skips them.
     *passed = if looked_at == SEARCHED_MAX && fresh.is_empty() { *passed + looked_at } else { 0 };
-    deleted.into_iter().for_each(|handle| cluster.set_only_in_trash(handle, true));
+    deleted.into_iter().for_each(|handle| cluster.counted.set_only_in_trash(handle, true));
     // Of chunks with equal rank, those whose repair has failed come last.
     fresh.append(&mut failed);
     fresh.sort_by_key(|(rank, _)| *rank);
@@ -282,7 +283,7 @@ fn next_weak_chunks_marking_trash(
 /// The next chunks without a current replica, starting at the handle `searched`. Moves `searched` past them for
 /// the next call, or back to the start after the last chunk.
 fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<ChunkHandle> {
-    let unreadable = cluster.unreadable_chunks().iter_from(*searched).map(|(handle, ())| handle);
+    let unreadable = cluster.counted.unreadable_chunks().iter_from(*searched).map(|(handle, ())| handle);
     let unreadable: Vec<ChunkHandle> = unreadable.take(repair::LOOKED_AT_MAX).collect();
     let last = unreadable.last().filter(|_| unreadable.len() == repair::LOOKED_AT_MAX);
     *searched = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));
@@ -298,7 +299,7 @@ fn next_chunks_to_drain(
     wall: UnixMs,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let drains = cluster.drains().values().filter(|drain| !drain.chunks.is_empty());
+    let drains = cluster.plans.drains().values().filter(|drain| !drain.chunks.is_empty());
     let count = drains.clone().count().max(1);
     // All drains go on at the same time.
     let next_of = |drain: &Drain| {
@@ -320,7 +321,7 @@ fn next_movable_chunks(
     chunks: impl Iterator<Item = (ChunkHandle, Moment)>,
 ) -> Vec<ChunkHandle> {
     let is_movable = |(handle, _): &(ChunkHandle, Moment)| {
-        cluster.weak_chunks().get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
+        cluster.counted.weak_chunks().get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
     };
     let is_due = |(handle, since): &(ChunkHandle, Moment)| {
         let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
@@ -338,7 +339,12 @@ fn next_leaving_chunks(
     wall: UnixMs,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let leaving = cluster.leaving_chunks().iter().take(SEARCHED_MAX).map(|(handle, since)| (*handle, *since));
+    let leaving = cluster
+        .on_bad_disks
+        .leaving_chunks()
+        .iter()
+        .take(SEARCHED_MAX)
+        .map(|(handle, since)| (*handle, *since));
     next_movable_chunks(cluster, view, now, wall, leaving.filter(|(handle, _)| is_eligible(*handle)))
 }
 
@@ -350,12 +356,12 @@ fn next_chunks_with_gaps(
     searched: &mut ChunkHandle,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let mut all = cluster.chunks_with_gaps().range(*searched..).copied();
+    let mut all = cluster.on_bad_disks.chunks_with_gaps().range(*searched..).copied();
     let mut next: Vec<ChunkHandle> = all.by_ref().take(repair::LOOKED_AT_MAX).collect();
     *searched = all.next().unwrap_or_default();
     next.retain(|handle| {
         is_eligible(*handle)
-            && !cluster.has_repairable_blocks(*handle)
+            && !cluster.on_bad_disks.has_repairable_blocks(*handle)
             && read::chunk(view, *handle)
                 .is_ok_and(|chunk| cluster.has_to_copy_around_gaps(&chunk, view, now))
     });
@@ -368,10 +374,11 @@ fn next_misplaced_chunks(
     wall: UnixMs,
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
-    let misplaced = cluster.misplaced_chunks().iter().take(SEARCHED_MAX).filter(|(handle, known)| {
-        let is_leased = known.leased_until.is_some_and(|end| end > wall);
-        repair::is_move_due(now.since(known.since), is_leased) && is_eligible(**handle)
-    });
+    let misplaced =
+        cluster.misplaced.misplaced_chunks().iter().take(SEARCHED_MAX).filter(|(handle, known)| {
+            let is_leased = known.leased_until.is_some_and(|end| end > wall);
+            repair::is_move_due(now.since(known.since), is_leased) && is_eligible(**handle)
+        });
     misplaced.map(|(handle, _)| *handle).take(repair::LOOKED_AT_MAX).collect()
 }
 
@@ -412,7 +419,8 @@ fn surplus_members(
     let candidates: Vec<Candidate> =
         stays.filter_map(|server| cluster.candidate(*server, chunk_bytes, now)).collect();
     // Relatives leave the same servers. Otherwise each server would keep their shared file.
-    let salt = cluster.relatives_of(chunk).first().map_or(chunk.handle, |first| chunk.handle.min(*first));
+    let salt =
+        cluster.servers.relatives_of(chunk).first().map_or(chunk.handle, |first| chunk.handle.min(*first));
     placement::choose_surplus_members(&current, &candidates, chunk.goal, primary, salt.raw())
 }
 
@@ -433,7 +441,7 @@ impl RepairPlanner<'_> {
     /// Plans up to `count` grants in which the members of a chunk repair each other.
     fn plan_block_repairs(&mut self, count: usize, failures: impl Fn(ChunkHandle) -> Option<u32>) {
         let (cluster, limit) = (self.cluster, self.jobs.len() + count);
-        let chunks = cluster.chunks_with_repairable_blocks().iter().take(SEARCHED_MAX);
+        let chunks = cluster.on_bad_disks.chunks_with_repairable_blocks().iter().take(SEARCHED_MAX);
         for (handle, since) in
             chunks.filter(|(handle, _)| failures(**handle).is_some()).take(repair::LOOKED_AT_MAX)
         {
@@ -449,13 +457,13 @@ impl RepairPlanner<'_> {
                 chosen.into_iter().for_each(|job| self.add_job(*handle, job));
                 continue;
             }
-            let to = cluster.members_due_for_block_repair(&chunk, *since, self.now);
+            let to = cluster.servers.members_due_for_block_repair(&chunk, *since, self.now);
             let from = chunk.members.iter().find(|server| !to.contains(server)).or(to.first()).copied();
             let can_receive = |server: &ServerId| self.can_start_copy(*server, Direction::In);
             let Some(from) = from.filter(|_| !to.is_empty() && to.iter().all(can_receive)) else { continue };
             let blocks = to
                 .iter()
-                .filter_map(|server| Some(cluster.bad_blocks(*server, *handle)?.iter().count()))
+                .filter_map(|server| Some(cluster.servers.bad_blocks(*server, *handle)?.iter().count()))
                 .max();
             let copy = PlannedCopy {
                 from,
@@ -511,16 +519,16 @@ impl Repairer {
             return Ok(Vec::new());
         }
         let jobs = self.context.soft.with(|cluster, view, now| {
-            if cluster.is_taking_many_reports(now) || cluster.is_mass_silence() {
+            if cluster.is_taking_many_reports(now) || cluster.silences.is_mass_silence() {
                 return Ok(Vec::new());
             }
             repairs.backoffs.retain(|handle| {
-                cluster.weak_chunks().contains(handle)
-                    || cluster.has_repairable_blocks(handle)
-                    || cluster.leaving_chunks().contains_key(&handle)
-                    || cluster.misplaced_chunks().contains_key(&handle)
-                    || cluster.over_replicated_chunks().contains(&handle)
-                    || cluster.drains().values().any(|drain| drain.chunks.contains(&handle))
+                cluster.counted.weak_chunks().contains(handle)
+                    || cluster.on_bad_disks.has_repairable_blocks(handle)
+                    || cluster.on_bad_disks.leaving_chunks().contains_key(&handle)
+                    || cluster.misplaced.misplaced_chunks().contains_key(&handle)
+                    || cluster.counted.over_replicated_chunks().contains(&handle)
+                    || cluster.plans.drains().values().any(|drain| drain.chunks.contains(&handle))
             });
             self.plan_repairs(&mut repairs, cluster, view, now)
         })?;
@@ -563,7 +571,7 @@ impl Repairer {
             // Bad blocks are repaired first: a new replica would need them.
             failures(backoffs, handle).filter(|_| {
                 can_be_joined
-                    && !cluster.has_repairable_blocks(handle)
+                    && !cluster.on_bad_disks.has_repairable_blocks(handle)
                     && !busy_files.has_relative_of(cluster, handle)
             })
         };
@@ -576,7 +584,7 @@ impl Repairer {
         let limit = starts_max.saturating_mul(LOOKED_AT_PER_START).min(repair::LOOKED_AT_MAX);
         let weak =
             next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, limit, repair_failures);
-        let mut slowly_written = cluster.take_slowly_written_chunks();
+        let mut slowly_written = cluster.paces.take_slowly_written_chunks();
         // Like rebalancing, these moves wait until nothing else is under way.
         let is_quiet = weak.is_empty() && under_way.values().all(|job| job.purpose == RepairPurpose::Balance);
         let reunions =
@@ -601,7 +609,7 @@ impl Repairer {
         };
         slowly_written.retain(|handle| is_eligible(*handle));
         planner.plan_replacements(slowly_written, replacements);
-        let surplus = cluster.over_replicated_chunks().iter().copied().take(SEARCHED_MAX);
+        let surplus = cluster.counted.over_replicated_chunks().iter().copied().take(SEARCHED_MAX);
         let surplus: Vec<_> =
             surplus.filter(|handle| is_eligible(*handle)).take(repair::LOOKED_AT_MAX).collect();
         let mut moved = next_chunks_to_drain(cluster, view, now, wall, is_eligible);

@@ -58,15 +58,17 @@ impl RepairPlanner<'_> {
             .filter_map(|relative| read::chunk(view, *relative).ok())
             .flat_map(|it| it.members);
         let holders: BTreeSet<ServerId> = members.filter(|server| !chunk.members.contains(server)).collect();
-        let staying =
-            chunk.members.iter().filter(|it| cluster.is_alive(**it, now) && !cluster.is_draining(**it));
-        let racks: Vec<&str> = staying.map(|member| cluster.rack_of(*member)).collect();
+        let staying = chunk
+            .members
+            .iter()
+            .filter(|it| cluster.servers.is_alive(**it, now) && !cluster.plans.is_draining(**it));
+        let racks: Vec<&str> = staying.map(|member| cluster.servers.rack_of(*member)).collect();
         let in_rack = |candidate: &Candidate| racks.iter().filter(|rack| **rack == candidate.rack).count();
         let fewest = others.iter().filter(|it| !chunk.members.contains(&it.server)).map(in_rack).min();
         let with_room = holders.into_iter().filter_map(|server| {
             cluster.candidate(
                 server,
-                Candidate::chunk_bytes_for(cluster.bytes_to_copy(chunk, server, relatives)),
+                Candidate::chunk_bytes_for(cluster.servers.bytes_to_copy(chunk, server, relatives)),
                 now,
             )
         });

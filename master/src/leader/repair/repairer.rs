@@ -341,7 +341,7 @@ impl Repairer {
             tracing::debug!(%handle, ?change, "shards repaired or moved");
             let is_damaged = |cluster: &Cluster| {
                 change.make.iter().any(|&(index, server)| {
-                    cluster.bad_blocks(server, stored_handle(handle, Some(index))).is_some()
+                    cluster.servers.bad_blocks(server, stored_handle(handle, Some(index))).is_some()
                 })
             };
             return self.wait_for_repaired_blocks(&is_damaged).await;
@@ -358,7 +358,10 @@ impl Repairer {
             return Err(Error::unavailable("no new replica was made, or an old one was not removed"));
         }
         if job.purpose == RepairPurpose::Blocks {
-            self.wait_for_repaired_blocks(&|cluster: &Cluster| cluster.has_repairable_blocks(handle)).await?;
+            self.wait_for_repaired_blocks(&|cluster: &Cluster| {
+                cluster.on_bad_disks.has_repairable_blocks(handle)
+            })
+            .await?;
         }
         // A lost server causes many repairs, so each gets only a debug line. `FinishedCounts` logs their number.
         match job.purpose {

@@ -39,19 +39,21 @@ impl<'a> ShardPlanner<'a> {
     pub(super) fn choose_job(&self, wanted: &RepairRequest) -> Result<RepairJob, PlanOutcome> {
         let cluster = self.planner.cluster;
         let live = || self.census.live.iter();
-        let in_rack = |rack: &str| live().filter(|shard| cluster.rack_of(shard.server) == rack).count();
+        let in_rack =
+            |rack: &str| live().filter(|shard| cluster.servers.rack_of(shard.server) == rack).count();
         let mut in_fullest_rack = None;
         let index = if wanted.purpose.stage().is_some() {
             let shares_server =
                 |shard: &&ReportedShard| live().filter(|it| it.server == shard.server).count() > 1;
             self.missing_index().or(live().find(shares_server).map(|shard| shard.index))
         } else if let Some(shard) = live()
-            .filter(|it| wanted.leaves.contains(&it.server) || cluster.has_to_leave(it))
+            .filter(|it| wanted.leaves.contains(&it.server) || cluster.plans.has_to_leave(it))
             .min_by_key(|it| it.report.damaged)
         {
             Some(shard.index)
         } else {
-            let crowded = live().map(|shard| (in_rack(cluster.rack_of(shard.server)), shard.index)).max();
+            let crowded =
+                live().map(|shard| (in_rack(cluster.servers.rack_of(shard.server)), shard.index)).max();
             in_fullest_rack = crowded.map(|(most, _)| most);
             crowded.map(|(_, index)| index)
         };
@@ -69,7 +71,7 @@ impl<'a> ShardPlanner<'a> {
     /// server or shard does not keep the chunk weak.
     pub(super) fn choose_job_in_place(&self, since: Moment, failures: u32) -> Result<RepairJob, PlanOutcome> {
         let RepairPlanner { cluster, now, .. } = *self.planner;
-        let is_readable = cluster.copies_in_shards(self.chunk, &self.census.live_places()) > 0;
+        let is_readable = cluster.servers.copies_in_shards(self.chunk, &self.census.live_places()) > 0;
         let tries_another_way = failures % 2 == 1 && is_readable;
         if self.census.can_take_back(self.form) && !tries_another_way {
             if now.since(since) < TAKE_BACK_GRACE {
@@ -87,7 +89,7 @@ impl<'a> ShardPlanner<'a> {
             return Ok(RepairJob { shards, ..job });
         }
         let is_due = |shard: &&ReportedShard| {
-            cluster.is_block_repair_due(
+            cluster.servers.is_block_repair_due(
                 shard.server,
                 stored_handle(self.chunk.handle, Some(shard.index)),
                 since,
@@ -99,7 +101,8 @@ impl<'a> ShardPlanner<'a> {
         let turn = (failures as usize / 2).checked_rem(places.len()).ok_or(PlanOutcome::Later)?;
         let (index, holder) = places[turn];
         let senders = self.free_senders(index)?;
-        let leaves = self.census.live.iter().any(|shard| shard.index == index && cluster.has_to_leave(shard));
+        let leaves =
+            self.census.live.iter().any(|shard| shard.index == index && cluster.plans.has_to_leave(shard));
         let other = (tries_another_way || leaves).then(|| {
             let mut others = self.free_servers(None);
             others.retain(|other| other.server != holder);
@@ -110,7 +113,7 @@ impl<'a> ShardPlanner<'a> {
 
     /// The missing shard that is least likely to come back. Those on servers in maintenance are not replaced.
     fn missing_index(&self) -> Option<ShardIndex> {
-        let maintained = self.planner.cluster.servers_in_maintenance();
+        let maintained = self.planner.cluster.plans.servers_in_maintenance();
         let away = |index: &ShardIndex| {
             self.census.away.iter().find(|(it, _)| it == index).map(|(_, server)| *server)
         };
@@ -126,7 +129,7 @@ impl<'a> ShardPlanner<'a> {
         let RepairPlanner { cluster, chunk_bytes, now, .. } = *self.planner;
         let mut candidates = match only {
             Some(only) => Vec::from_iter(
-                cluster.candidate(only, chunk_bytes, now).filter(|it| cluster.takes_shards(it)),
+                cluster.candidate(only, chunk_bytes, now).filter(|it| cluster.servers.takes_shards(it)),
             ),
             None => {
                 let with_room =
@@ -143,7 +146,7 @@ impl<'a> ShardPlanner<'a> {
         candidates.retain(|&Candidate { server, .. }| {
             cluster.server(server).is_some_and(Server::has_full_report)
                 && self.census.live.iter().all(|shard| shard.server != server)
-                && !cluster.has_hanging_shard(server, self.chunk.handle)
+                && !cluster.servers.has_hanging_shard(server, self.chunk.handle)
         });
         candidates.iter_mut().for_each(|it| it.busy = !self.planner.can_start_copy(it.server, Direction::In));
         candidates
@@ -154,7 +157,7 @@ impl<'a> ShardPlanner<'a> {
             self.census.live.iter().map(ReportedShard::place).chain(self.census.away.iter().copied());
         let racks: Vec<&str> = others
             .filter(|(other, _)| *other != index)
-            .map(|(_, server)| self.planner.cluster.rack_of(server))
+            .map(|(_, server)| self.planner.cluster.servers.rack_of(server))
             .collect();
         let best = in_emptiest_racks(candidates, &racks);
         let picked = pick_servers(&best, &[], 1, Urgency::Now, self.chunk.handle.raw()).pop();

@@ -39,11 +39,11 @@ impl RepairPlanner<'_> {
     fn choose_replacement(&mut self, handle: ChunkHandle) -> Option<RepairJob> {
         let cluster = self.cluster;
         let chunk = read::chunk(self.view, handle).ok()?;
-        let slow = chunk.members.iter().copied().find(|server| cluster.is_avoided(*server))?;
+        let slow = chunk.members.iter().copied().find(|server| cluster.paces.is_avoided(*server))?;
         let current = cluster.usable_current_members(&chunk, &BTreeSet::new(), self.now);
         let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > self.wall);
         let has_to_leave = |server: &ServerId| {
-            *server != slow && (cluster.is_draining(*server) || cluster.is_leaving(*server, handle))
+            *server != slow && (cluster.plans.is_draining(*server) || cluster.is_leaving(*server, handle))
         };
         let has_other_work = chunk.pending.is_some()
             || current.len() != chunk.members.len()
@@ -55,7 +55,7 @@ impl RepairPlanner<'_> {
         }
         let wanted = RepairRequest { leaves: BTreeSet::from([slow]), ..RepairPurpose::Move.into() };
         let job = self.choose_job(handle, wanted).ok()?;
-        let joins = job.copy.to.first().copied().filter(|server| !cluster.is_avoided(*server))?;
+        let joins = job.copy.to.first().copied().filter(|server| !cluster.paces.is_avoided(*server))?;
         let racks_before: BTreeSet<&str> = current.iter().map(|(_, rack)| rack.as_str()).collect();
         let mut racks: BTreeSet<&str> =
             current.iter().filter(|(server, _)| *server != slow).map(|(_, rack)| rack.as_str()).collect();

@@ -241,7 +241,7 @@ impl Chunkservers {
 
     /// Waits until a server has sent no heartbeat for so long that it counts as dead.
     pub(crate) async fn wait_until_silent(&self, server: ServerId) {
-        while self.soft.with(|cluster, _, now| cluster.is_alive(server, now)) {
+        while self.soft.with(|cluster, _, now| cluster.servers.is_alive(server, now)) {
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }

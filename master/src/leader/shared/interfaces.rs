@@ -195,7 +195,8 @@ impl SoftState {
         if self.servers_had_time_to_report() {
             return true;
         }
-        let has_drain = !cluster.drains().is_empty() || !cluster.leaving_chunks().is_empty();
+        let has_drain =
+            !cluster.plans.drains().is_empty() || !cluster.on_bad_disks.leaving_chunks().is_empty();
         let has_reported = |row: &Server| {
             cluster.server(row.server).is_some_and(|known| known.is_alive(now) && known.has_full_report())
         };
@@ -219,7 +220,7 @@ impl SoftState {
         self.with(|cluster, _, now| {
             Ok(servers.iter().filter(|row| !row.is_forgotten()).all(|row| match cluster.server(row.server) {
                 Some(known) if known.is_alive(now) => known.has_full_report(),
-                Some(_) | None => had_time && !cluster.is_mass_silence(),
+                Some(_) | None => had_time && !cluster.silences.is_mass_silence(),
             }))
         })
     }
@@ -284,7 +285,7 @@ fn take_changed_chunks(
                     // Guard former_member_unseen: the new row no longer leads to their replicas, which may have to be denied.
                     former_members
                         .into_iter()
-                        .for_each(|(handle, server)| cluster.note_possible_holder(handle, server));
+                        .for_each(|(handle, server)| cluster.strays.note_possible_holder(handle, server));
                 }
             }
             Ok(ChangedChunks::Everything(_)) | Err(TryRecvError::Lagged(_)) => changed = None,

@@ -121,7 +121,7 @@ impl Pass {
         }
         context.soft.with(|cluster, _, now| {
             for (chunk, kind, holder) in found {
-                self.totals.add(kind, holder, cluster.stored_bytes_of(&chunk, now));
+                self.totals.add(kind, holder, cluster.servers.stored_bytes_of(&chunk, now));
             }
         });
         let last = rows.get(STEP_CHUNKS - 1);

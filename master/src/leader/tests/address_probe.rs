@@ -28,6 +28,6 @@ async fn server_at_a_wrong_address_gets_no_chunks() {
     stage.during(probe_server_addresses(&stage.parts.context, &stage.reign)).await.0.unwrap();
     assert_eq!(state_of(&stage, 2), (None, true));
     // Servers that have answered are not asked again.
-    let asked = stage.soft.with(|cluster, _, now| cluster.servers_to_probe(9, now));
+    let asked = stage.soft.with(|cluster, _, now| cluster.servers.servers_to_probe(9, now));
     assert_eq!(asked, []);
 }

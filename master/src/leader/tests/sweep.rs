@@ -50,7 +50,7 @@ async fn unresponsive_server_does_not_stop_the_sweep() {
     sweep(&stage, &duties).await;
     assert_eq!([1, 2, 3].map(|raw| garbage_of(&stage, raw)), [DELETIONS_MAX + 10, 0, 0]);
     assert!(stage.now().since(begun) <= Duration::from_secs(2), "the step waits for one order only");
-    stage.soft.with(|cluster, _, _| cluster.mark_suspect(server(1)));
+    stage.soft.with(|cluster, _, _| cluster.servers.mark_suspect(server(1)));
     assert_eq!(garbage_on(&duties, 1), [], "a suspected server gets no orders");
 }
 
@@ -215,7 +215,7 @@ async fn trash_expires_slowly_while_a_server_has_much_to_delete() {
 }
 
 fn backlog(stage: &Stage) -> DeletionBacklog {
-    stage.soft.with(|cluster, _, now| cluster.deletion_backlog(now))
+    stage.soft.with(|cluster, _, now| cluster.servers.deletion_backlog(now))
 }
 
 #[tokio::test(start_paused = true)]
@@ -276,7 +276,7 @@ async fn published_draft_counts_as_healthy_before_any_report() {
     assert_eq!(health(), Health::Lost, "the servers have not reported their replicas");
     stage.parts.drafts.record_published([(handle, &members[..])]);
     assert_eq!(health(), Health::Healthy);
-    assert!(stage.soft.with(|cluster, _, _| cluster.weak_chunks().is_empty()));
+    assert!(stage.soft.with(|cluster, _, _| cluster.counted.weak_chunks().is_empty()));
 }
 
 #[tokio::test(start_paused = true)]

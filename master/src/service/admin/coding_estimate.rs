@@ -69,11 +69,11 @@ impl Service {
                     let length = if is_leased {
                         *length_in_file
                     } else {
-                        cluster.chunk_length(chunk).min(*length_in_file)
+                        cluster.servers.chunk_length(chunk).min(*length_in_file)
                     };
-                    let space = match cluster.data_bytes_of_shards(chunk) {
+                    let space = match cluster.servers.data_bytes_of_shards(chunk) {
                         Some(data_bytes) => Some(ReplicaSpace::unshared(data_bytes)),
-                        None => cluster.replica_space(chunk),
+                        None => cluster.servers.replica_space(chunk),
                     };
                     estimator.add(chunk, length, space, chunk_bytes);
                 }

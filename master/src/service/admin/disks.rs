@@ -24,7 +24,7 @@ impl Service {
     pub(crate) fn disks_of(&self, server: ServerId) -> ServerDisks {
         self.soft.with(|cluster, _, now| {
             let reports = cluster.server(server).into_iter().flat_map(|known| known.space.disks.clone());
-            ServerDisks::new(server, cluster.is_alive(server, now), reports.map(Disk::from).collect())
+            ServerDisks::new(server, cluster.servers.is_alive(server, now), reports.map(Disk::from).collect())
         })
     }
 

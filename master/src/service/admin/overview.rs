@@ -19,12 +19,12 @@ use gfs_state::lookup::{events, locks, read};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response};
 
-use crate::leader::FAILING_AFTER;
 use crate::overview::Measured;
 use crate::overview::crashes::{self, Crashes};
 use crate::overview::health_check_history::{FILE_NAME, HealthCheckHistory};
 use crate::overview::traffic_meter::Source;
 use crate::service::{Answer, Service, to_millis};
+use gfs_proto::tasks::FAILING_AFTER;
 
 /// Until the other masters have answered a new leader, their whole log counts as lag.
 const LAG_KNOWN_AFTER: Duration = Duration::from_secs(5);
@@ -229,11 +229,11 @@ impl Service {
         self.soft.with(|cluster, view, now| {
             let is_known = overview.chunks_unreadable.is_some() && {
                 let first_count = *self.overview.first_count.get_or_init(|| now);
-                silent > 0 || !cluster.has_doubtful_chunks(first_count, now)
+                silent > 0 || !cluster.counted.has_doubtful_chunks(first_count, now)
             };
             facts.chunks = is_known.then(|| cluster.chunk_faults(silent, view, now));
             facts.failing_deletions =
-                cluster.failing_deletions(now).filter(|(_, time)| *time >= FAILING_AFTER).collect();
+                cluster.servers.failing_deletions(now).filter(|(_, time)| *time >= FAILING_AFTER).collect();
             let servers = alive.iter().filter_map(|id| cluster.server(*id));
             overview.replica_bytes =
                 servers.map(|server| server.replica_bytes()).fold(0, u64::saturating_add);

@@ -324,7 +324,7 @@ impl Service {
         })?;
         let (mut wanted, mut pieces) = (0, "replicas");
         let mut drained: BTreeSet<_> =
-            self.soft.with(|cluster, _, _| cluster.drains().keys().copied().collect());
+            self.soft.with(|cluster, _, _| cluster.plans.drains().keys().copied().collect());
         drained.insert(server);
         let mut racks = self.soft.with(|cluster, _, now| RackCheck::new(cluster, server, now));
         // Chunks that there is no time for count only in the totals. The drain tells if one of them finds no room.
@@ -336,8 +336,9 @@ impl Service {
                 }
                 racks.add(cluster, chunk);
                 // Replicas on other servers that are being drained also need room.
-                let leaving = chunk.members.iter().filter(|at| **at == server || cluster.is_draining(**at));
-                let bytes = leaving.clone().next().map_or(0, |_| cluster.piece_length(chunk));
+                let leaving =
+                    chunk.members.iter().filter(|at| **at == server || cluster.plans.is_draining(**at));
+                let bytes = leaving.clone().next().map_or(0, |_| cluster.servers.piece_length(chunk));
                 leaving.for_each(|_| free_space.place_replica(&chunk.members, bytes.into()));
             })
             .await?;

@@ -48,8 +48,9 @@ impl Service {
             tokio::task::yield_now().await;
         }
         let counted = counted && self.soft.has_all_reports()?;
-        let (below, without) =
-            self.soft.with(|cluster, _, _| (cluster.weak_chunks().len(), cluster.unreadable_chunks().len()));
+        let (below, without) = self.soft.with(|cluster, _, _| {
+            (cluster.counted.weak_chunks().len(), cluster.counted.unreadable_chunks().len())
+        });
         Ok(pb::ClusterStatusReply {
             cluster: self.node.cluster().to_string(),
             term: leadership.term.raw(),
@@ -95,7 +96,7 @@ impl Service {
                 let known = cluster.server(id);
                 let disks = known.map(|known| known.space.disks.clone());
                 let release = known.map(|known| known.release.clone()).unwrap_or_default();
-                let pace = cluster.pace_if_slow(id).map(|pace| pace.average_times());
+                let pace = cluster.paces.pace_if_slow(id).map(|pace| pace.average_times());
                 let (own, others) = pace.unwrap_or_default();
                 let unreachable = known.and_then(|known| known.reach.unreachable_reason());
                 pb::ServerDetails {
@@ -114,9 +115,9 @@ impl Service {
                 }
             };
             let servers = status.servers.iter().map(details).collect();
-            let misplaced = cluster.misplaced_chunks().len() as u64;
+            let misplaced = cluster.misplaced.misplaced_chunks().len() as u64;
             let unplaceable = cluster.count_unplaceable_chunks(chunk_bytes, now);
-            (servers, misplaced, unplaceable, cluster.count_full_servers(chunk_bytes, now))
+            (servers, misplaced, unplaceable, cluster.servers.count_full_servers(chunk_bytes, now))
         });
         Ok(pb::ClusterDetailsReply {
             status: Some(status),
@@ -222,7 +223,7 @@ impl Service {
         let found = |view: &ReadView| read_chunk_page(view, file, first, count);
         let ((chunk_count, chunks), rev) = self.read_state(None, found).await?;
         let is_misplaced = |(_, chunk): &&(ChunkIndex, Chunk)| {
-            self.soft.with(|cluster, _, _| cluster.misplaced_chunks().contains_key(&chunk.handle))
+            self.soft.with(|cluster, _, _| cluster.misplaced.misplaced_chunks().contains_key(&chunk.handle))
         };
         let misplaced = |(index, chunk): &(ChunkIndex, Chunk)| pb::MisplacedChunk {
             index: index.raw(),
@@ -243,7 +244,7 @@ impl Service {
         let reign = self.leader.require_leadership()?;
         let id = ServerId::from_raw(request.server);
         let row = self.require_server(id).await?;
-        let check_is_away = || match self.soft.with(|cluster, _, now| cluster.is_alive(id, now)) {
+        let check_is_away = || match self.soft.with(|cluster, _, now| cluster.servers.is_alive(id, now)) {
             true => Err(Error::bad_argument(format!("{id} is alive: stop it first"))),
             false => Ok(()),
         };
@@ -271,6 +272,7 @@ impl Service {
         let unreadable_from = |from: ChunkHandle| -> Vec<ChunkHandle> {
             self.soft.with(|cluster, _, _| {
                 cluster
+                    .counted
                     .unreadable_chunks()
                     .iter_from(from)
                     .take(SEARCH_PAGE)

@@ -516,7 +516,7 @@ impl Service {
             let members = plan::placement::pick_for_new_chunk(&candidates, wanted, salt);
             match members.first().copied() {
                 Some(primary) if members.len() >= enough as usize => {
-                    cluster.count_placements(&members);
+                    cluster.servers.count_placements(&members);
                     Ok((members, primary))
                 }
                 Some(_) | None => {
@@ -534,7 +534,7 @@ impl Service {
         let full = self.soft.with(|cluster, view, now| {
             let chunk_bytes = read::settings(view).ok()?.chunk_bytes.raw();
             if let Error::NoReplica { handle } = error {
-                return cluster.full_member_to_blame(
+                return cluster.servers.full_member_to_blame(
                     &read::chunk(view, handle).ok()?.members,
                     chunk_bytes,
                     now,
@@ -553,7 +553,7 @@ impl Service {
     pub(crate) fn locate_chunk(&self, index: ChunkIndex, chunk: &Chunk) -> pb::ChunkLocation {
         let salt = self.environment.random.bits64();
         let mut alive: Vec<(bool, u64, ServerId)> = self.soft.with(|cluster, _, now| {
-            let alive = chunk.members.iter().copied().filter(|server| cluster.is_alive(*server, now));
+            let alive = chunk.members.iter().copied().filter(|server| cluster.servers.is_alive(*server, now));
             alive
                 .map(|server| {
                     (cluster.is_slow_or_draining(server), plan::tie_break_hash(salt, server.raw()), server)

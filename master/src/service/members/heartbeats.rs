@@ -50,7 +50,13 @@ impl pb::registry_server::Registry for Service {
             let (term, date) = (self.current_term(), self.environment.clock.wall());
             // Check again: another process with the same identity may have registered since the first check.
             let admission = self.soft.with(|cluster, _, now| {
-                let admission = cluster.admit_process(server, boot, &registration.address, now);
+                let admission = cluster.processes.admit_process(
+                    &cluster.servers,
+                    server,
+                    boot,
+                    &registration.address,
+                    now,
+                );
                 if admission == Admission::Admitted {
                     let answered = cluster.server(server).and_then(|known| known.answered);
                     let knew_leader = answered.is_some_and(|(answered_in, _)| answered_in.raw() == term);
@@ -62,7 +68,7 @@ impl pb::registry_server::Registry for Service {
                         }
                         None => cluster.register(server, registration, now),
                     }
-                    cluster.set_release(server, convert::truncate_text(&request.release));
+                    cluster.servers.set_release(server, convert::truncate_text(&request.release));
                 }
                 admission
             });
@@ -109,17 +115,29 @@ impl pb::registry_server::Registry for Service {
         self.note_reported_volumes(&request.volumes);
         let (known, is_crowded, is_very_crowded) = self.soft.with(|cluster, _, now| {
             if request.omits_disks {
-                space.disks = cluster.take_disks(server, epoch);
+                space.disks = cluster.servers.take_disks(server, epoch);
             }
-            let known = cluster.record_heartbeat(server, epoch, space, now);
+            let known = cluster.servers.record_heartbeat(server, epoch, space, now);
             if known {
-                cluster.set_knows_shards(server, request.knows_shards);
-                cluster.add_pace_report(server, request.pace_period, &convert::parse_paces(&request));
+                cluster.servers.set_knows_shards(server, request.knows_shards);
+                cluster.paces.add_pace_report(
+                    &cluster.servers,
+                    server,
+                    request.pace_period,
+                    &convert::parse_paces(&request),
+                );
                 if let Some(freezes) = &request.freezes {
-                    cluster.add_freeze_report(server, freezes.count, Duration::from_micros(freezes.total_us));
+                    cluster.paces.add_freeze_report(
+                        server,
+                        freezes.count,
+                        Duration::from_micros(freezes.total_us),
+                    );
                 }
                 let in_use = request.extend.iter().take(HEARTBEAT_ENTRIES_MAX);
-                cluster.note_written_chunks(in_use.map(|lease| ChunkHandle::from_raw(lease.handle)));
+                cluster.paces.note_written_chunks(
+                    &cluster.servers,
+                    in_use.map(|lease| ChunkHandle::from_raw(lease.handle)),
+                );
             }
             (known, cluster.is_crowded(), cluster.is_very_crowded())
         });
@@ -160,7 +178,7 @@ impl pb::registry_server::Registry for Service {
         let epoch = Epoch::from_raw(request.epoch);
         self.check_caller_is_server(server)?;
         crate::service::audit::note_change(format_args!("{server} stops"));
-        if self.soft.with(|cluster, _, _| cluster.mark_left(server, epoch)) && !request.crashed {
+        if self.soft.with(|cluster, _, _| cluster.servers.mark_left(server, epoch)) && !request.crashed {
             self.overview.crashes.lock().note_clean_stop(server);
         }
         tracing::info!(%server, "a chunkserver is stopping or has ended");
@@ -346,7 +364,7 @@ impl Service {
         for (other, known, _) in &former {
             // Guard moved_while_used: a copy lacks the mutations that the original takes later.
             if let Some(path) = reported.find_used_by(known)
-                && (!had_time || self.soft.with(|cluster, _, now| cluster.is_alive(*other, now)))
+                && (!had_time || self.soft.with(|cluster, _, now| cluster.servers.is_alive(*other, now)))
             {
                 return Err(Error::unavailable(format!(
                     "{other} may still run with {path}, or with the directory of which it is a copy: waiting until \
@@ -374,7 +392,7 @@ impl Service {
             return Ok(true);
         }
         let known = read::server_directories(&view, server)?;
-        let boot = self.soft.with(|cluster, _, _| cluster.registered_boot_id(server));
+        let boot = self.soft.with(|cluster, _, _| cluster.processes.registered_boot_id(server));
         Ok(boot.is_none_or(|boot| known.is_some_and(|known| known.boot == boot)))
     }
 
@@ -388,7 +406,13 @@ impl Service {
             if cluster.server(server).is_none() && row.address != *address && !had_time {
                 return Admission::Wait(row.address.clone());
             }
-            cluster.admit_process(server, convert::parse_boot_id(request), address, now)
+            cluster.processes.admit_process(
+                &cluster.servers,
+                server,
+                convert::parse_boot_id(request),
+                address,
+                now,
+            )
         });
         admission_to_result(server, admission, address)
     }
@@ -423,9 +447,9 @@ impl Service {
             reported: request.reported,
             takes_ranges: request.takes_short_answers,
         };
-        let denied = self
-            .soft
-            .with(|cluster, _, now| cluster.record_answer_and_list_denied(server, head, reign.term, now));
+        let denied = self.soft.with(|cluster, _, now| {
+            cluster.servers.record_answer_and_list_denied(server, head, reign.term, now)
+        });
         // If the state could not be read, `denied` is not valid.
         self.node.view().check()?;
         let denied = match denied {

@@ -152,7 +152,9 @@ impl GrantDriver {
         let current = if chunk.changes_form() {
             Vec::new()
         } else {
-            self.context.soft.with(|cluster, _, now| cluster.usable_shards(chunk, &BTreeSet::new(), now))
+            self.context
+                .soft
+                .with(|cluster, _, now| cluster.servers.usable_shards(chunk, &BTreeSet::new(), now))
         };
         let servers = coded.servers();
         let shards_on =

@@ -104,14 +104,14 @@ impl Targets<'_> {
     fn pick_next(&mut self, cluster: &mut Cluster, now: Moment) -> Result<Vec<ServerId>> {
         let missing = (self.wanted.goal as usize).saturating_sub(self.decoded.len());
         let mut candidates = cluster.nearby_candidates(self.wanted, &self.tried, now);
-        candidates.retain(|candidate| cluster.knows_shards(candidate.server));
+        candidates.retain(|candidate| cluster.servers.knows_shards(candidate.server));
         let racks: Vec<&str> =
             self.decoded.iter().filter_map(|id| Some(cluster.server(*id)?.rack.as_str())).collect();
         let mut picked = pick_servers(&candidates, &racks, missing, Urgency::Now, self.wanted.salt);
         let lacking = (self.least as usize).saturating_sub(self.decoded.len() + picked.len());
         picked.extend(pick_failing_servers(&candidates, lacking, self.wanted.salt));
         self.check_is_enough(self.decoded.len() + picked.len())?;
-        cluster.count_placements(&picked);
+        cluster.servers.count_placements(&picked);
         self.tried.extend(&picked);
         Ok(picked)
     }

@@ -22,7 +22,7 @@ fn available_shards(cluster: &Cluster, chunk: &Chunk, coded: &CodedForm, now: Mo
             && cluster.server(shard.server).is_some_and(|server| server.is_usable(now))
     });
     reported.sort_by_key(|shard| (!coded.names(shard.index, shard.server), shard.report.damaged));
-    let mut shards = cluster.usable_shards(chunk, &BTreeSet::new(), now);
+    let mut shards = cluster.servers.usable_shards(chunk, &BTreeSet::new(), now);
     shards.extend(reported.iter().map(|shard| (shard.index, shard.server)));
     shards
 }

@@ -52,7 +52,8 @@ impl PieceOrders<'_> {
     /// Lets one member describe the shards of its replica. Returns their form, and the whole description.
     pub(super) async fn describe(self, code: Code) -> Result<(CodedForm, Bytes)> {
         let Chunk { handle, confirmed, .. } = *self.chunk;
-        let knows_shards = |id: &ServerId| self.context.soft.with(|cluster, _, _| cluster.knows_shards(*id));
+        let knows_shards =
+            |id: &ServerId| self.context.soft.with(|cluster, _, _| cluster.servers.knows_shards(*id));
         let members = self.chunk.members.iter().copied().filter(knows_shards);
         // The version is part of the choice, so that a later attempt may ask another member.
         let server =
@@ -106,7 +107,11 @@ impl PieceOrders<'_> {
         let copy_bytes_per_second = self.context.soft.with(|cluster, view, _| {
             let (rate, chunk_bytes) = (read::repair_rate(view)?, read::settings(view)?.chunk_bytes.raw());
             let is_repair = self.chunk.coded().is_some();
-            Ok::<_, Error>(if is_repair { rate } else { cluster.coding_rate(self.chunk, rate, chunk_bytes) })
+            Ok::<_, Error>(if is_repair {
+                rate
+            } else {
+                cluster.servers.coding_rate(self.chunk, rate, chunk_bytes)
+            })
         })?;
         let request = pb::MakeShardRequest {
             head: None,
@@ -118,7 +123,7 @@ impl PieceOrders<'_> {
             sources,
             copy_bytes_per_second,
         };
-        self.context.soft.with(|cluster, _, _| cluster.count_placements(&[server]));
+        self.context.soft.with(|cluster, _, _| cluster.servers.count_placements(&[server]));
         self.context.servers.make_shard(self.reign, server, request).await.map(drop)
     }
 

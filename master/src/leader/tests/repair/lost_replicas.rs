@@ -74,7 +74,7 @@ async fn replicas_return_to_a_rack_that_was_away() {
         handles.iter().all(|handle| is_on(&stage, *handle, 3)),
         "all replicas are in r1 while r2 is away"
     );
-    let misplaced = || stage.soft.with(|cluster, _, _| cluster.misplaced_chunks().len());
+    let misplaced = || stage.soft.with(|cluster, _, _| cluster.misplaced.misplaced_chunks().len());
     assert_eq!(misplaced(), 0, "no chunk is misplaced while r2 is away");
     stage.servers.set(4, Mood::Well);
     work(&stage, &duties, 2).await;
@@ -122,7 +122,7 @@ async fn chunks_that_no_server_can_take_are_counted() {
     stage.leased_chunk().await;
     let without_place = |stage: &Stage| {
         stage.soft.with(|cluster, _, now| {
-            (cluster.count_unplaceable_chunks(1, now), cluster.count_full_servers(1, now))
+            (cluster.count_unplaceable_chunks(1, now), cluster.servers.count_full_servers(1, now))
         })
     };
     assert_eq!(without_place(&stage), (0, 0));

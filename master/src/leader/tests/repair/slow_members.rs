@@ -14,8 +14,8 @@ async fn members_after(stage: &Stage, slow: &[u64], is_written: bool) -> Vec<u64
     let paces: Vec<_> = slow.iter().map(|raw| (server(*raw), pace)).collect();
     for period in 0..500 {
         stage.soft.with(|cluster, _, _| {
-            cluster.add_pace_report(server(1), period, &paces);
-            cluster.note_written_chunks(is_written.then_some(handle).into_iter());
+            cluster.paces.add_pace_report(&cluster.servers, server(1), period, &paces);
+            cluster.paces.note_written_chunks(&cluster.servers, is_written.then_some(handle).into_iter());
         });
         step(stage, &duties).await;
         assert_eq!(stage.chunk(handle).members.len(), 3);
