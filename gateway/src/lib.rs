@@ -38,10 +38,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_client::fs::{Cause, Door, DoorKind, Result, UserKind};
+use gfs_proto::tasks::{Task, TaskRunner};
+use gfs_proto::time::SystemClock;
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -113,7 +116,7 @@ pub async fn run(
         None => (None, None),
     };
     let metrics = Arc::new(Metrics::new()?);
-    let _upkeep = AbortOnDropHandle::new(tokio::spawn(metrics.clone().run_upkeep()));
+
     let memory = MemoryPool::new(config.memory);
     let store = ObjectStore::new(root.clone(), fs.clone(), long_timeout_fs, memory);
     let settings = SettingsCache::new(&fs, &root);
@@ -130,8 +133,8 @@ pub async fn run(
         disks_encrypted: config.disks_encrypted,
         scheme: config.scheme(),
     });
-    let _sending =
-        AbortOnDropHandle::new(tokio::spawn(webhooks::duties::send_events(fs.clone(), metrics.clone())));
+    let runner = TaskRunner::new(Arc::new(SystemClock::new()));
+    let tasks = spawn_tasks(&runner, &config, &gateway, &users);
     let interface = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
     let forward = |problems| AbortOnDropHandle::new(tokio::spawn(interface.clone().report_drives(problems)));
     let _reporting = config.drive_problems.clone().map(|problems| forward(problems.0));
@@ -156,25 +159,37 @@ pub async fn run(
         sandbox,
     });
 
-    let expiring = tokio::spawn(
-        Schedule::new(gateway.clone(), users.clone(), config.expiry_rate, config.expiry_follows_backlog)
-            .run(),
-    );
-    let sweeping = tokio::spawn(sweep_abandoned_uploads(gateway, config.abandoned));
-    let closing = tokio::spawn(close_idle_connections(users.clone()));
     server.run(listener, stop).await;
-    expiring.abort();
-    sweeping.abort();
-    closing.abort();
+    drop(tasks);
     tokio::join!(users.close_all(), interface.close());
     Ok(())
 }
 
-async fn close_idle_connections(users: Arc<UserConnections>) {
-    loop {
-        tokio::time::sleep(IDLE_MAX / 4).await;
+/// The background tasks. They end when the result is dropped, so they go on while the last requests are answered.
+fn spawn_tasks(
+    runner: &TaskRunner,
+    config: &Config,
+    gateway: &Arc<Gateway>,
+    users: &Arc<UserConnections>,
+) -> JoinSet<()> {
+    let (mut tasks, metrics, users) = (JoinSet::new(), gateway.metrics.clone(), users.clone());
+    let task = |name, purpose| runner.task(name, purpose, &CancellationToken::new());
+    let schedule =
+        Schedule::new(gateway.clone(), users.clone(), config.expiry_rate, config.expiry_follows_backlog);
+    tasks.spawn(schedule.run(task("lifecycles", "starts the lifecycle rules that are due")));
+    tasks.spawn(sweep_abandoned_uploads(
+        gateway.clone(),
+        config.abandoned,
+        task("uploads", "removes abandoned uploads"),
+    ));
+    let events = task("events", "finds events to send to webhooks");
+    tasks.spawn(webhooks::duties::send_events(gateway.store.fs.clone(), metrics.clone(), events));
+    tasks.spawn(metrics.run_upkeep(task("metrics", "trims the histograms")));
+    tasks.spawn(task("users", "closes the connections of idle users").every(IDLE_MAX / 4, move || {
         users.close_idle(IDLE_MAX);
-    }
+        std::future::ready(Ok(()))
+    }));
+    tasks
 }
 
 /// Builds two chained s3s services: the first verifies a request's signature, the second executes the request.
@@ -205,16 +220,14 @@ fn service_builder(config: &Config, keys: KeyCache) -> S3ServiceBuilder {
     builder
 }
 
-async fn sweep_abandoned_uploads(gateway: Arc<Gateway>, after: Duration) {
+async fn sweep_abandoned_uploads(gateway: Arc<Gateway>, after: Duration, task: Task) {
     let mut pause = SWEEP_FIRST;
-    loop {
-        tokio::time::sleep(pause).await;
-        if let Err(error) = gateway.store.remove_abandoned_uploads(after, &gateway.metrics).await {
-            tracing::debug!(%error, "can't look for abandoned uploads");
-        }
-        if let Err(error) = settings::files::remove_orphans(&gateway.store.fs).await {
-            tracing::debug!(%error, "can't look for the settings of deleted buckets");
-        }
+    while task.pause(pause).await {
+        let sweep = async {
+            let uploads = gateway.store.remove_abandoned_uploads(after, &gateway.metrics).await;
+            Ok(uploads.and(settings::files::remove_orphans(&gateway.store.fs).await)?)
+        };
+        task.step(sweep).await;
         pause = SWEEP_EVERY;
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_client::fs::{Cause, ReadCounts};
+use gfs_proto::tasks::Task;
 use hyper::StatusCode;
 use metrics::{
     Counter, Gauge, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
@@ -127,11 +128,12 @@ impl Metrics {
     }
 
     /// Never ends. Without it, measured durations pile up in memory until somebody reads `/metrics`.
-    pub(crate) async fn run_upkeep(self: Arc<Self>) {
-        loop {
-            tokio::time::sleep(UPKEEP_PERIOD).await;
+    pub(crate) async fn run_upkeep(self: Arc<Self>, task: Task) {
+        let step = || async {
             self.recorder.handle().run_upkeep();
-        }
+            Ok(())
+        };
+        task.every(UPKEEP_PERIOD, step).await;
     }
 }
 

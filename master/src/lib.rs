@@ -28,7 +28,7 @@ use futures::future::BoxFuture;
 use gfs_proto::access::InvitationSource;
 use gfs_proto::id::ClusterId;
 use gfs_proto::net::Listener;
-use gfs_proto::task::every;
+
 use gfs_proto::volume::Group;
 use gfs_proto::{Environment, Error, Result, fault};
 use tokio_util::sync::CancellationToken;
@@ -290,10 +290,14 @@ async fn serve_until(
     let work = async {
         tokio::join!(
             leader.run(ending.clone()),
-            every("refresh", REFRESH_PERIOD, ending.clone(), refresh),
+            node.tasks()
+                .task("refresh", "checks that this master's state is current", &ending)
+                .every(REFRESH_PERIOD, refresh),
             service.keep_overview(ending.clone()),
             service.keep_volumes_updated(ending.clone()),
-            every("access", ACCESS_PERIOD, ending.clone(), tick_access),
+            node.tasks()
+                .task("access", "applies changed access settings", &ending)
+                .every(ACCESS_PERIOD, tick_access),
         );
     };
     let serving = async {

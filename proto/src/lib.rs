@@ -9,7 +9,7 @@
 
 #[cfg(fuzzing)]
 pub use gfs_server_support::fuzz;
-pub use gfs_server_support::{batches, call_log, front_page, heartbeat_link, monitor, rotating_files};
+pub use gfs_server_support::{batches, call_log, front_page, heartbeat_link, monitor, rotating_files, tasks};
 pub use gfs_transport::{
     Environment, boxed, fault, files, link, memory, net, outcome, page_cache, random, retry, task, trace,
     work,

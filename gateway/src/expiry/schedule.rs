@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use futures::TryStreamExt;
 use gfs_client::fs::{EntryId, Error, Gfs, Version};
+use gfs_proto::tasks::Task;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -60,17 +61,15 @@ impl Schedule {
     }
 
     /// Never ends.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, task: Task) {
         loop {
-            if let Err(error) = self.look_for_changes().await {
-                tracing::debug!(%error, "can't look for lifecycles");
-            }
+            task.step(async { Ok(self.look_for_changes().await?) }).await;
             let next_look = Instant::now() + self.shared.pace.tick();
             let mut names = None;
             // Short turns follow each other at once, so that thousands of buckets don't take hours.
             loop {
                 if let Err(error) = self.begin_turns(&mut names).await {
-                    tracing::debug!(%error, "can't list the buckets for their lifecycles");
+                    task.step::<()>(async { Err(error.into()) }).await;
                 }
                 let ended = tokio::time::timeout_at(next_look, self.shared.has_ended.notified()).await;
                 if ended.is_err() || Instant::now() >= next_look {

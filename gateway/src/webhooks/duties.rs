@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use gfs_client::fs::{Gfs, WebhookQueues};
 use gfs_proto::random::{Random, SystemRandom};
+use gfs_proto::tasks::Task;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::metrics::Metrics;
@@ -19,18 +20,13 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 const SENDERS_MAX: usize = 512;
 
 /// Never ends. Dropping it ends the senders.
-pub(crate) async fn send_events(fs: Gfs, metrics: Arc<Metrics>) {
+pub(crate) async fn send_events(fs: Gfs, metrics: Arc<Metrics>, task: Task) {
     let (queues, id) = (WebhookQueues(fs), SystemRandom.bits64() | 1);
     let mut senders: BTreeMap<(u64, String), AbortOnDropHandle<()>> = BTreeMap::new();
-    loop {
-        tokio::time::sleep(PERIOD).await;
-        let unattended = match queues.unattended().await {
-            Ok(unattended) => unattended,
-            Err(error) => {
-                tracing::debug!(%error, "can't look for events to send");
-                tokio::time::sleep(FAILURE_PAUSE).await;
-                continue;
-            }
+    while task.pause(PERIOD).await {
+        let Some(unattended) = task.step(async { Ok(queues.unattended().await?) }).await else {
+            task.pause(FAILURE_PAUSE).await;
+            continue;
         };
         senders.retain(|_, sender| !sender.is_finished());
         for queue in unattended.into_iter().take(SENDERS_MAX - senders.len()) {

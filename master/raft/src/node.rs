@@ -7,6 +7,7 @@ use futures::future::join_all;
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
 use gfs_proto::leader::Master;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::tasks::TaskRunner;
 use gfs_proto::time::{Clock, UnixMs};
 use gfs_proto::trace::{self, Place, Waiting};
 use gfs_proto::{Environment, Error, Result, fault, pb};
@@ -72,6 +73,7 @@ pub(super) struct NodeInner {
     pub(super) network: Arc<Network>,
     pub(super) clock: Arc<GroupClock>,
     pub(super) room: Arc<FreeSpace>,
+    pub(super) tasks: TaskRunner,
     pub(super) levels: Arc<VersionReports>,
     pub(super) members: Arc<Members>,
     pub(super) succession: Arc<Succession>,
@@ -351,6 +353,11 @@ impl Node {
     /// On the leader: how far a master's clock is ahead of the masters' common time, if it is far off.
     pub fn wrong_clock_ms(&self, master: MasterId) -> Option<i64> {
         self.inner.clock.wrong_clock_ms(master)
+    }
+
+    /// The background tasks that run whether this master leads or not.
+    pub fn tasks(&self) -> &TaskRunner {
+        &self.inner.tasks
     }
 
     /// A clock with the masters' common wall time (decision 0023) and this machine's monotonic time.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use gfs_proto::id::{ClusterId, MasterId, Uuid};
 use gfs_proto::retry::Backoff;
+use gfs_proto::tasks::TaskRunner;
 use gfs_proto::volume::Group;
 use gfs_proto::work::Workers;
 use gfs_proto::{Environment, Error, Result, Retry};
@@ -305,8 +306,16 @@ async fn start_raft(
         knows,
         stop.clone(),
     ));
-    tokio::spawn(tasks::check_membership_regularly(members.clone(), stop.clone()));
-    tokio::spawn(tasks::drop_compared_states(Arc::downgrade(&state), stop.clone()));
+    let runner = TaskRunner::new(environment.clock.clone());
+    let task = |name, purpose| runner.task(name, purpose, &stop);
+    tokio::spawn(tasks::check_membership_regularly(
+        members.clone(),
+        task("members", "corrects the list of masters"),
+    ));
+    tokio::spawn(tasks::drop_compared_states(
+        Arc::downgrade(&state),
+        task("compared", "frees compared states"),
+    ));
     tokio::spawn(tasks::limit_log_size(
         raft.clone(),
         log_shared.clone(),
@@ -314,9 +323,9 @@ async fn start_raft(
         room.clone(),
         catch_up,
         config.log_bytes_max,
-        stop.clone(),
+        task("shorten", "shortens the log"),
     ));
-    tokio::spawn(disk_space::watch_own_disk(Arc::new(disk), stop.clone()));
+    tokio::spawn(disk_space::watch_own_disk(Arc::new(disk), task("room", "measures the free disk space")));
     let watch = DiskWatch {
         members: members.clone(),
         leadership: leadership.clone(),
@@ -328,7 +337,12 @@ async fn start_raft(
     let succession = Succession::new(raft.clone(), clients, log_shared.clone(), config.timers);
     tokio::spawn(stop.clone().run_until_cancelled_owned(succession.clone().watch_leader()));
     let leader_contact = Arc::new(LeaderContact::default());
-    tokio::spawn(drive_timers(raft.clone(), leader_contact.clone(), config.timers, stop.clone()));
+    tokio::spawn(drive_timers(
+        raft.clone(),
+        leader_contact.clone(),
+        config.timers,
+        task("timers", "drives Raft's timers"),
+    ));
     Ok(NodeInner {
         raft,
         cluster,
@@ -342,6 +356,7 @@ async fn start_raft(
         network,
         clock,
         room,
+        tasks: runner,
         levels,
         members,
         succession,

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gfs_proto::id::MasterId;
-use gfs_proto::task::{Ticker, every};
+use gfs_proto::tasks::Task;
 use gfs_state::lookup::read;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
@@ -133,7 +133,7 @@ pub(super) async fn limit_log_size(
     room: Arc<FreeSpace>,
     catch_up: CatchUp,
     bytes_max: u64,
-    stop: CancellationToken,
+    task: Task,
 ) {
     let (raft, log, network, room, catch_up) = (&raft, &log, &network, &room, &catch_up);
     let tick = move || async move {
@@ -152,31 +152,25 @@ pub(super) async fn limit_log_size(
             trigger_checkpoint(raft).await
         }
     };
-    every("shorten", SHORTEN_PERIOD, stop, tick).await;
+    task.every(SHORTEN_PERIOD, tick).await;
 }
 
 /// Drops the states that were kept for comparisons when the leader has had time to ask about them.
-pub(super) async fn drop_compared_states(state: Weak<StateStore>, stop: CancellationToken) {
+pub(super) async fn drop_compared_states(state: Weak<StateStore>, task: Task) {
     let tick = || {
         if let Some(state) = state.upgrade() {
             state.comparisons.drop_old_states();
         }
-        std::future::ready(Ok::<_, gfs_proto::Error>(()))
+        std::future::ready(Ok(()))
     };
-    every("compared", KEPT_STATES_PERIOD, stop, tick).await;
+    task.every(KEPT_STATES_PERIOD, tick).await;
 }
 
 /// Runs [`Members::check_and_repair_membership`] regularly until `stop`.
-pub(super) async fn check_membership_regularly(members: Arc<Members>, stop: CancellationToken) {
-    let mut observations = MembershipObservations::default();
-    let mut ticker = Ticker::new(CHECK_PERIOD);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = ticker.tick() => {}
-        }
-        if let Err(error) = members.check_and_repair_membership(&mut observations).await {
-            tracing::debug!(target: LOG_TARGET, %error, "could not check or correct the membership of the masters: trying again soon");
-        }
-    }
+pub(super) async fn check_membership_regularly(members: Arc<Members>, task: Task) {
+    let (members, observations) = (&members, &tokio::sync::Mutex::new(MembershipObservations::default()));
+    task.every(CHECK_PERIOD, move || async move {
+        members.check_and_repair_membership(&mut *observations.lock().await).await
+    })
+    .await;
 }

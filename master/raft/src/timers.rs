@@ -6,11 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::task::every;
+use gfs_proto::tasks::Task;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::Timers;
 use super::cancel_safe::cancel_safe;
@@ -37,23 +36,20 @@ fn may_have_to_elect(silence: Duration, timers: Timers) -> bool {
 
 /// Once per heartbeat period: a leader sends its heartbeats, and any other master turns openraft's timer on if the leader
 /// is silent, or else off. The role is polled, so there is no notification that could be missed.
-pub(super) async fn drive_timers(
-    raft: Raft,
-    contact: Arc<LeaderContact>,
-    timers: Timers,
-    stop: CancellationToken,
-) {
+pub(super) async fn drive_timers(raft: Raft, contact: Arc<LeaderContact>, timers: Timers, task: Task) {
     let (raft, contact) = (&raft, &contact);
     let check = move || async move {
         let leads = is_leader(&raft.metrics().borrow_watched());
         raft.runtime_config().tick(!leads && may_have_to_elect(contact.silence(), timers));
         if leads {
-            cancel_safe(raft, |raft| async move { raft.trigger().heartbeat().await }).await
+            cancel_safe(raft, |raft| async move { raft.trigger().heartbeat().await })
+                .await
+                .map_err(gfs_proto::Error::unavailable)
         } else {
             Ok(())
         }
     };
-    every("timers", timers.heartbeat, stop, check).await;
+    task.every(timers.heartbeat, check).await;
 }
 
 #[cfg(test)]

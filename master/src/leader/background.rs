@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
-use gfs_proto::task::every;
+use gfs_proto::tasks::TaskRunner;
 use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::{Error, Result, fault};
 use gfs_raft::{Node, within_term};
@@ -37,7 +37,7 @@ use super::self_check::rounds::{Rounds, SELF_CHECK_PERIOD};
 use super::shared::interfaces::{Log, SoftState};
 use super::surveys::machines::MachineSurvey;
 use super::surveys::space::SpaceSurvey;
-use super::task_health::TaskHealth;
+
 use crate::cluster::lease_cursor::{LeaseCursor, LeaseKey};
 use crate::cluster::{DeletionBacklog, Reign};
 
@@ -112,7 +112,7 @@ pub(crate) struct Duties {
     pub(super) trash: TrashSize,
     pub(crate) space: SpaceSurvey,
     pub(crate) machines: MachineSurvey,
-    pub(crate) health: TaskHealth,
+    pub(crate) health: TaskRunner,
     pub(crate) rounds: Rounds,
 }
 
@@ -137,7 +137,7 @@ impl Duties {
             log: parts.context.log.clone(),
             soft: parts.context.soft.clone(),
             clock: parts.context.clock.clone(),
-            health: TaskHealth::new(parts.context.clock.clone()),
+            health: TaskRunner::new(parts.context.clock.clone()),
             sweeper: Sweeper::new(parts.clone()),
             rounds: Rounds::new(parts.context.clock.clone()),
             coder: Coder::new(repairer.clone()),
@@ -198,17 +198,17 @@ impl Duties {
         self.begin_reign();
         let (duties, parts, node, reign) = (&*self, &*self.parts, &node, &reign);
         macro_rules! ticking {
-            ($name:literal, $period:expr, $tick:expr) => {
-                every($name, $period, reign.over.clone(), move || {
-                    duties.health.watch($name, within_term(reign.term, async move { $tick }))
-                })
+            ($name:literal: $purpose:literal, $period:expr, $tick:expr) => {
+                duties
+                    .health
+                    .task($name, $purpose, &reign.over)
+                    .every($period, move || within_term(reign.term, async move { $tick }))
             };
         }
         tokio::join!(
-            ticking!("leases", LEASES_PERIOD, duties.handle_heartbeat_requests(reign).await),
-            ticking!("care", STALLED_PERIOD, duties.resume_grants_and_fix_primaries(reign)),
-            ticking!(
-                "compare",
+            ticking!("leases": "extends leases", LEASES_PERIOD, duties.handle_heartbeat_requests(reign).await),
+            ticking!("care": "resumes grants and replaces silent primaries", STALLED_PERIOD, duties.resume_grants_and_fix_primaries(reign)),
+            ticking!("compare": "compares replicas from older copies of disks",
                 STALLED_PERIOD,
                 start_grants_for_restored(
                     &parts.context,
@@ -219,37 +219,37 @@ impl Duties {
                 )
                 .await
             ),
-            ticking!("reach", REACH_PERIOD, probe_server_addresses(&parts.context, reign).await),
-            ticking!("repair", REPAIR_PERIOD, duties.repairer.start_repairs_as_others_end(reign).await),
-            ticking!("coding", CODING_PERIOD, duties.coder.search_and_start_conversions(reign).await),
-            ticking!("sweep", SWEEP_PERIOD, duties.sweeper.sweep_garbage(node, reign).await),
+            ticking!("reach": "checks the addresses of chunkservers", REACH_PERIOD, probe_server_addresses(&parts.context, reign).await),
+            ticking!("repair": "replaces and moves replicas", REPAIR_PERIOD, duties.repairer.start_repairs_as_others_end(reign).await),
+            ticking!("coding": "erasure codes cold chunks", CODING_PERIOD, duties.coder.search_and_start_conversions(reign).await),
+            ticking!("sweep": "deletes garbage on chunkservers", SWEEP_PERIOD, duties.sweeper.sweep_garbage(node, reign).await),
             duties.sweeper.sweep_on_request(node, reign),
-            ticking!("self-check", SELF_CHECK_PERIOD, duties.rounds.compare_if_due(node, reign).await),
-            ticking!("build", BUILD_PERIOD, parts.snapshots.continue_large_snapshot(reign).await),
-            ticking!("expiry", EXPIRY_PERIOD, duties.expire_trash_sessions_and_plans().await),
-            ticking!("writes", WRITES_PERIOD, parts.lengths.record_reported_writes().await),
-            ticking!("lengths", WRITES_PERIOD, {
+            ticking!("self-check": "compares the states of the masters", SELF_CHECK_PERIOD, duties.rounds.compare_if_due(node, reign).await),
+            ticking!("build": "continues large snapshots", BUILD_PERIOD, parts.snapshots.continue_large_snapshot(reign).await),
+            ticking!("expiry": "ends old sessions and empties old trash", EXPIRY_PERIOD, duties.expire_trash_sessions_and_plans().await),
+            ticking!("writes": "records what clients have written", WRITES_PERIOD, parts.lengths.record_reported_writes().await),
+            ticking!("lengths": "records the final lengths of chunks", WRITES_PERIOD, {
                 parts.lengths.record_final_lengths_or_revoke(reign).await?;
                 parts.lengths.revoke_idle_leases_of_single_replicas(reign)
             }),
-            ticking!("lost", LOST_PERIOD, replace_lost_chunks(&parts.context, reign).await),
-            ticking!("restore", FILES_PERIOD, finish_restore(&parts.context, reign).await),
-            ticking!("former", FORMER_MASTERS_PERIOD, stop_former_masters(&parts.context, node).await),
-            ticking!("trash", TRASH_PERIOD, duties.trash.add_up_next_page(&parts.context)),
-            ticking!("surveys", SURVEY_PERIOD, {
+            ticking!("lost": "replaces chunks that a restore has lost", LOST_PERIOD, replace_lost_chunks(&parts.context, reign).await),
+            ticking!("restore": "completes the files after a restore", FILES_PERIOD, finish_restore(&parts.context, reign).await),
+            ticking!("former": "stops the masters from before a restore", FORMER_MASTERS_PERIOD, stop_former_masters(&parts.context, node).await),
+            ticking!("trash": "adds up the size of the trash", TRASH_PERIOD, duties.trash.add_up_next_page(&parts.context)),
+            ticking!("surveys": "adds up the used space, and finds the machines that files depend on", SURVEY_PERIOD, {
                 duties.advance_space_survey()?;
                 duties.machines.advance(&parts.context)
             }),
-            ticking!("files", FILES_PERIOD, duties.advance_file_updates().await),
-            ticking!("drafts", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
-            ticking!("abandoned", ABANDONED_PERIOD, duties.abandoned.remove_next(parts, reign).await),
-            ticking!("copies", COPIES_PERIOD, {
+            ticking!("files": "applies changes of replication", FILES_PERIOD, duties.advance_file_updates().await),
+            ticking!("drafts": "gives up small files that were not finished", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
+            ticking!("abandoned": "removes abandoned uploads", ABANDONED_PERIOD, duties.abandoned.remove_next(parts, reign).await),
+            ticking!("copies": "finishes copies of shared chunks", COPIES_PERIOD, {
                 parts.copies.detach_remaining_copies(reign)?;
                 parts.copies.release_undecided_handles().await
             }),
-            ticking!("locks", ENDED_HOLDERS_PERIOD, duties.ended_holders.free_fenced(&parts.context).await),
-            ticking!("events", OLD_EVENTS_PERIOD, duties.old_events.trim(&parts.context).await),
-            ticking!("level", EXPIRY_PERIOD, node.raise_to_common_cluster_version().await.map(drop)),
+            ticking!("locks": "frees the locks of ended sessions", ENDED_HOLDERS_PERIOD, duties.ended_holders.free_fenced(&parts.context).await),
+            ticking!("events": "removes old events", OLD_EVENTS_PERIOD, duties.old_events.trim(&parts.context).await),
+            ticking!("level": "raises the cluster version", EXPIRY_PERIOD, node.raise_to_common_cluster_version().await.map(drop)),
         );
     }
 
@@ -259,7 +259,7 @@ impl Duties {
         self.repairer.repairs.lock().forget_failures();
         self.coder.begin_reign();
         self.abandoned.forget();
-        self.health.begin_reign();
+
         self.parts.snapshots.begin_reign();
         self.trash.forget();
         self.space.forget();
@@ -357,10 +357,11 @@ impl Duties {
         let wall = self.clock.wall();
         let mut positions = self.positions.lock();
         self.soft.with(|cluster, view, now| {
-            let mut leases = positions.weak.take_batch(cluster.leases_of_weak_chunks(), wall, SEARCH_BATCH);
+            let mut leases =
+                positions.weak.take_batch(cluster.counted.leases_of_weak_chunks(), wall, SEARCH_BATCH);
             leases.retain(|(_, handle): &LeaseKey| {
                 let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
-                lease.is_some_and(|lease| !cluster.is_alive(lease.primary, now))
+                lease.is_some_and(|lease| !cluster.servers.is_alive(lease.primary, now))
             });
             if let Some(left) = leases.get(limit) {
                 positions.weak.rewind_to(*left);
@@ -417,7 +418,7 @@ impl Duties {
 
     async fn end_expired_maintenance(&self, now: UnixMs) -> Result<()> {
         let is_over = |row: &Server| row.plans.maintenance_until.is_some_and(|until| until <= now);
-        let maintained = self.soft.with(|cluster, _, _| cluster.servers_in_maintenance().clone());
+        let maintained = self.soft.with(|cluster, _, _| cluster.plans.servers_in_maintenance().clone());
         for server in maintained {
             let _turn = self.parts.server_plans.lock().await;
             let row = read::server(&*self.log.view(), server)?;
@@ -451,7 +452,7 @@ impl Duties {
     async fn collect_trash(&self) -> Result<()> {
         let begun = self.clock.moment();
         for round in 0..EXPIRY_ROUNDS_MAX {
-            match self.soft.with(|cluster, _, now| cluster.deletion_backlog(now)) {
+            match self.soft.with(|cluster, _, now| cluster.servers.deletion_backlog(now)) {
                 DeletionBacklog::Short => {}
                 DeletionBacklog::Long if round == 0 => {}
                 DeletionBacklog::Long | DeletionBacklog::Full => break,

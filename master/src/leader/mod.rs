@@ -16,12 +16,10 @@ pub(crate) mod repair;
 pub(crate) mod self_check;
 pub(crate) mod shared;
 pub(crate) mod surveys;
-mod task_health;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::task::every;
 use gfs_proto::time::Moment;
 use gfs_proto::{Environment, Error, Result};
 use gfs_raft::{Leadership, Node};
@@ -42,7 +40,6 @@ pub(crate) use leases::writers::LeaseBlock;
 pub(crate) use parts::LeaderParts;
 pub(crate) use shared::errors::{busy_error, explain_if_frozen, old_chunkserver_error};
 pub(crate) use shared::interfaces::{ClientRequest, SoftState};
-pub(crate) use task_health::FAILING_AFTER;
 
 /// How often silent servers are looked for in the soft state.
 const WATCH_PERIOD: Duration = Duration::from_millis(250);
@@ -99,8 +96,10 @@ impl Leader {
     /// Starts the leader's work whenever this master becomes the leader, and ends the work with the term.
     /// Keeps the soft state up to date all the time. Returns after `stop`.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let watching = every("watch", WATCH_PERIOD, stop.clone(), || self.watch_servers());
-        let yielding = every("reports", WATCH_PERIOD, stop.clone(), || self.hand_over_if_reports_lack());
+        let watching = self.node.tasks().task("watch", "notices chunkservers that are down", &stop);
+        let watching = watching.every(WATCH_PERIOD, || self.watch_servers());
+        let yielding = self.node.tasks().task("reports", "lets a master with more reports lead", &stop);
+        let yielding = yielding.every(WATCH_PERIOD, || self.hand_over_if_reports_lack());
         tokio::join!(watching, yielding, self.follow_leadership(&stop));
         self.parts.wait_for_tasks().await;
     }
@@ -108,7 +107,7 @@ impl Leader {
     async fn watch_servers(&self) -> Result<()> {
         let is_leader = self.reign.borrow().is_some();
         let began = self.soft.with(|cluster, view, now| {
-            cluster.note_role(is_leader);
+            cluster.silences.note_role(is_leader);
             cluster.tick(view, now);
             now
         });

@@ -13,3 +13,4 @@ pub mod heartbeat_link;
 pub mod monitor;
 pub mod process;
 pub mod rotating_files;
+pub mod tasks;

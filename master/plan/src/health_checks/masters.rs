@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light, MasterOverview};
+use gfs_proto::tasks::FailingTask;
 use gfs_proto::text::{count_of, show_bytes, show_rough_duration};
 
 use super::{Facts, Found, show_millis};
@@ -23,16 +24,6 @@ pub struct MasterFaults {
     pub disk_hangs_for: Option<Duration>,
     /// Whether it is the only voter that is left of several.
     pub is_last_voter: bool,
-}
-
-/// A background task that has failed for a while, or does not end.
-#[derive(Clone, Debug)]
-pub struct FailingTask {
-    pub name: &'static str,
-    pub purpose: &'static str,
-    pub time: Duration,
-    /// The kind of its last error; `None` if it does not end.
-    pub error: Option<String>,
 }
 
 pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut Found) {

@@ -32,7 +32,8 @@ use gfs_proto::volume::Volume;
 
 pub use chunks::ChunkFaults;
 pub use expiry::{ExpiryCounts, ExpiryFacts};
-pub use masters::{FailingTask, MasterFaults};
+pub use gfs_proto::tasks::FailingTask;
+pub use masters::MasterFaults;
 pub use volumes::figures::calls_at_masters;
 pub use volumes::{HeardVolume, ServedVolume};
 pub use webhooks::WebhookFacts;

@@ -11,12 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use gfs_proto::id::MasterId;
-use gfs_proto::task::every;
+use gfs_proto::tasks::Task;
 use gfs_proto::time::{Clock, Moment};
 use gfs_proto::work::Workers;
 use gfs_proto::{Error, Result, fault};
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 
 use super::clock::{VoterSource, store_bounded_report};
 use crate::identity::DataDir;
@@ -118,9 +117,8 @@ pub(crate) struct OwnDisk {
 }
 
 /// Checks this master's disk until `stop`. Logs when it becomes nearly full, and when it has space again.
-pub(crate) async fn watch_own_disk(disk: Arc<OwnDisk>, stop: CancellationToken) {
-    let disk = &*disk;
-    every("room", MEASURE_PERIOD, stop, move || disk.measure_and_record()).await;
+pub(crate) async fn watch_own_disk(disk: Arc<OwnDisk>, task: Task) {
+    task.every(MEASURE_PERIOD, || disk.measure_and_record()).await;
 }
 
 impl OwnDisk {
