@@ -20,9 +20,7 @@ use crate::state::groups::Groups;
 pub use crate::state::inventory::{Inventory, ReplicaPage};
 use crate::state::server::Chunkserver;
 use crate::store::Store;
-use crate::{
-    ChunkserverConfig, Gate, MasterChannel, ReplicaHandler, accept_connections, sleep_unless_stopped,
-};
+use crate::{ChunkserverConfig, Gate, MasterChannel, ReplicaHandler, accept_connections};
 
 /// How often reported changes are forgotten.
 const TIDY_PERIOD: Duration = Duration::from_secs(5);
@@ -83,11 +81,13 @@ impl EmulatedServer {
                 invitation: config.invitation,
                 registration: registration.clone(),
             };
-            let tidy = async {
-                while sleep_unless_stopped(TIDY_PERIOD, &stop).await {
+            let tidy = server.shared.tasks.task("cleanup", "drops expired reports", &stop).every(
+                TIDY_PERIOD,
+                || async {
                     server.prune_lists_and_lost_chunks();
-                }
-            };
+                    Ok(())
+                },
+            );
             join4(
                 stop.run_until_cancelled(Box::pin(keeper.keep_credentials())),
                 run_root_connections(info, config.masters, stop.clone()),
@@ -106,12 +106,12 @@ impl EmulatedServer {
 
     /// It changes with each lapse.
     pub fn epoch(&self) -> Epoch {
-        self.0.fence.lock().epoch()
+        self.0.epoch()
     }
 
     /// Whether a leader has validated its replicas.
     pub fn is_serving(&self) -> bool {
-        self.0.fence.lock().is_valid(self.0.now())
+        self.0.is_validated()
     }
 
     /// Checks that an order is meant for this server, and comes from the newest leader.
@@ -127,6 +127,6 @@ impl EmulatedServer {
 
     /// Call this when the server has become a primary.
     pub fn note_activation(&self, has_writer: bool) {
-        self.0.note_activation(has_writer);
+        self.0.leader.note_activation(has_writer);
     }
 }

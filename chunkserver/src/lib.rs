@@ -41,6 +41,7 @@ use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Connection, Listener};
 use gfs_proto::pb::bulk_grants_server::BulkGrantsServer;
 use gfs_proto::process::ProcessService;
+use gfs_proto::tasks::Task;
 use gfs_proto::{Environment, Error, Result, frame};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -163,17 +164,8 @@ async fn serve(
     let volumes = masters::volumes::run_volumes(info.clone(), stop.clone());
     let root_group = masters::heartbeat::run_root_connections(info, config.masters, stop.clone());
     tasks.spawn(async move { _ = join(root_group, volumes).await });
-    tasks.spawn(run_cleanup(groups.clone(), data.clone(), stop.clone()));
-    tasks.spawn(run_unloading(groups.clone(), stop.clone()));
-    tasks.spawn(run_commit_tracking(groups.clone(), stop.clone()));
-    tasks.spawn(state::hanging_disks::watch_disks(server.clone(), stop.clone()));
-    tasks.spawn(run_format_upgrade(server.clone(), stop.clone()));
-    if let Some(crash_reporter) = &crash_reporter {
-        tasks.spawn(masters::crash_reporter::keep_running(crash_reporter.clone(), stop.clone()));
-    }
+    spawn_upkeep(&mut tasks, &groups, &data, crash_reporter.clone(), &stop);
     disk_tasks::spawn_all(&mut tasks, &groups, &stop);
-    tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
-    tasks.spawn(masters::stamp_renewal::run_stamp_renewal(server.clone(), stop.clone()));
     let shards = ShardService::for_server(groups.clone(), data.buffer().clone());
     let control = ControlService(groups.clone(), data.buffer().clone());
     let orders =
@@ -282,46 +274,73 @@ async fn dispatch_connection(
     }
 }
 
+fn spawn_upkeep(
+    tasks: &mut JoinSet<()>,
+    groups: &Arc<Groups>,
+    data: &Arc<DataPlane<ReplicaHandler>>,
+    crash_reporter: Option<Arc<CrashReporter>>,
+    stop: &CancellationToken,
+) {
+    let server = &groups.root;
+    let task = |name, purpose| server.shared.tasks.task(name, purpose, stop);
+    tasks.spawn(run_cleanup(
+        groups.clone(),
+        data.clone(),
+        task("cleanup", "drops expired buffers and reports"),
+    ));
+    tasks.spawn(run_unloading(groups.clone(), task("unload", "frees the memory of idle chunks")));
+    tasks.spawn(run_commit_tracking(groups.clone(), task("commits", "stores which writes are committed")));
+    tasks.spawn(state::hanging_disks::watch_disks(server.clone(), task("hangs", "finds disks that hang")));
+    tasks.spawn(run_format_upgrade(server.clone(), stop.clone()));
+    if let Some(crash_reporter) = crash_reporter {
+        tasks.spawn(masters::crash_reporter::keep_running(
+            crash_reporter,
+            task("crashes", "keeps the crash reporter running"),
+        ));
+    }
+    tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
+    tasks.spawn(masters::stamp_renewal::run_stamp_renewal(
+        server.clone(),
+        task("stamps", "stamps the data directories"),
+    ));
+}
+
 /// Periodically drops old pushed data, and lease uses and failures that need no report. Never waits for a disk.
-async fn run_cleanup(groups: Arc<Groups>, data: Arc<DataPlane<ReplicaHandler>>, stop: CancellationToken) {
+async fn run_cleanup(groups: Arc<Groups>, data: Arc<DataPlane<ReplicaHandler>>, task: Task) {
     let mut rounds = 0;
-    while sleep_unless_stopped(TIDY_PERIOD, &stop).await {
+    let step = || {
         data.buffer().drop_expired();
         groups.all().for_each(|server| server.prune_lists_and_lost_chunks());
         groups.report_changed_conditions();
         rounds += 1;
         if rounds % LOG_ROUNDS == 0 {
-            groups.all().for_each(|server| server.log_deleted_count());
+            groups.all().for_each(|server| server.reports.log_deleted_count());
         }
-    }
+        std::future::ready(Ok(()))
+    };
+    task.every(TIDY_PERIOD, step).await;
 }
 
-async fn run_unloading(groups: Arc<Groups>, stop: CancellationToken) {
-    while sleep_unless_stopped(state::loaded_chunks::UNLOAD_PERIOD, &stop).await {
+async fn run_unloading(groups: Arc<Groups>, task: Task) {
+    while task.pause(state::loaded_chunks::UNLOAD_PERIOD).await {
         let unloading = groups.clone();
-        drop(
-            groups
-                .root
-                .environment
-                .workers
-                .run(move || {
-                    unloading.all().for_each(|server| server.unload_idle_chunks());
-                    unloading.root.drop_unused_prefetches();
-                })
-                .await,
-        );
+        let unload = move || {
+            unloading.all().for_each(|server| server.unload_idle_chunks());
+            unloading.root.drop_unused_prefetches();
+        };
+        task.step(groups.root.environment.workers.run(unload)).await;
     }
 }
 
-async fn run_commit_tracking(groups: Arc<Groups>, stop: CancellationToken) {
+async fn run_commit_tracking(groups: Arc<Groups>, task: Task) {
     let mut round = 0;
-    while sleep_unless_stopped(TIDY_PERIOD, &stop).await {
+    while task.pause(TIDY_PERIOD).await {
         round += 1;
         let mut questions = Vec::new();
         for server in groups.served() {
             questions.push(server.ask_what_is_committed(server.mark_commits_and_list_unknown(), round));
         }
-        join_all(questions).await;
+        task.step(async { Ok(join_all(questions).await) }).await;
     }
 }
 
@@ -332,13 +351,5 @@ async fn run_format_upgrade(server: Arc<Chunkserver>, stop: CancellationToken) {
         if let Ok(Err(error)) = server.environment.workers.run(move || store.allow_packs()).await {
             tracing::debug!(%error, "could not change the format of a disk: trying again soon");
         }
-    }
-}
-
-/// Sleeps for a period. Returns false if `stop` came first.
-async fn sleep_unless_stopped(period: Duration, stop: &CancellationToken) -> bool {
-    tokio::select! {
-        () = stop.cancelled() => false,
-        () = tokio::time::sleep_until(gfs_proto::task::end_of_period(period)) => true,
     }
 }

@@ -28,7 +28,7 @@ impl Chunkserver {
         result
     }
     fn reason_not_ready(&self) -> Option<String> {
-        if !self.fence.lock().is_valid(self.now()) {
+        if !self.is_validated() {
             let text = "no leading master has answered within 3 s: is one running, and is --masters right?";
             return Some(text.to_owned());
         }
@@ -99,7 +99,7 @@ impl Monitored for Groups {
             // Of several volumes that have had the same path, the last one counts.
             for volume in self.volumes() {
                 let path = volume.listed.borrow().path.to_string();
-                let is_ready = volume.server.fence.lock().is_valid(root.now());
+                let is_ready = volume.server.is_validated();
                 gauge!("gfs_chunkserver_volume_ready", "volume" => path.clone())
                     .set(gauge_value(is_ready.into()));
                 gauge!("gfs_chunkserver_volume_chunks", "volume" => path)

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::store::files::RealFiles;
 use crate::store::{self, Options, Store};
-use crate::{ChunkserverConfig, run_with_store, sleep_unless_stopped};
+use crate::{ChunkserverConfig, run_with_store};
 
 /// How often such a disk is tried. The pause doubles with each new start, so that a disk that only seems to work can't
 /// keep its server restarting.
@@ -65,7 +65,7 @@ pub(crate) async fn run_until_stopped(
                 Err(error) if attempts.next().is_none() => return Err(error.into()),
                 Err(error) => tracing::warn!(%error, "opening the disks failed: trying again"),
             }
-            if !sleep_unless_stopped(Duration::from_secs(1), &stop).await {
+            if stop.run_until_cancelled(tokio::time::sleep(Duration::from_secs(1))).await.is_none() {
                 return Ok(());
             }
         };

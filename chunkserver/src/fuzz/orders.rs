@@ -54,14 +54,14 @@ pub(super) fn orders(data: &[u8]) {
             if dice.is_empty() {
                 break;
             }
-            let terms = stage.server.fence.lock().term();
+            let terms = stage.server.fence().term();
             stage.clock.advance(Duration::from_millis(dice.below(256)));
             let step = match dice.below(4) {
                 0 => timeout(TIMEOUT, stage.masters(&mut dice)).await,
                 _ => timeout(TIMEOUT, stage.order(&mut dice)).await,
             };
             assert!(step.is_ok(), "no answer for an hour");
-            assert!(stage.server.fence.lock().term() >= terms, "the server obeys an older leader again");
+            assert!(stage.server.fence().term() >= terms, "the server obeys an older leader again");
             stage.check();
         }
     });
@@ -123,7 +123,7 @@ impl Stage {
 
     /// The head of an order, in most cases a valid one.
     fn head(&self, dice: &mut Dice<'_>) -> Option<pb::OrderHead> {
-        let term = self.server.fence.lock().term().raw();
+        let term = self.server.fence().term().raw();
         let right = pb::OrderHead { cluster: CLUSTER.to_string(), term, server: US };
         match dice.below(32) {
             0 => None,
@@ -141,7 +141,7 @@ impl Stage {
         let (handle, version) = (number(dice, 3), number(dice, 8));
         let head = self.head(dice);
         let is_meant = head.as_ref().is_some_and(|head| {
-            let term = self.server.fence.lock().term().raw();
+            let term = self.server.fence().term().raw();
             (head.cluster.as_str(), head.server) == (&CLUSTER.to_string(), US) && head.term >= term
         });
         let before = self.server.store.list();
@@ -323,7 +323,7 @@ impl Stage {
             }
             2 => {
                 let (epoch, term) = {
-                    let fence = self.server.fence.lock();
+                    let fence = self.server.fence();
                     (fence.epoch().raw(), fence.term().raw())
                 };
                 let reply = pb::HeartbeatReply {
@@ -369,7 +369,7 @@ impl Stage {
             held.eq(stored.iter().map(|state| (state.handle, crate::state::chunk::summary_of(state)))),
             "{stored:?}"
         );
-        let epoch = self.server.fence.lock().epoch();
+        let epoch = self.server.epoch();
         assert!(self.server.build_heartbeat(epoch, 1, 0).is_ok());
     }
 }

@@ -18,11 +18,11 @@ use futures::future::join_all;
 use gfs_proto::access::Gate;
 use gfs_proto::pacing::ExponentialBackoff;
 use gfs_proto::pb::registry_client::RegistryClient;
+use gfs_proto::tasks::Task;
 use gfs_proto::volume::VOLUMES_MAX;
 use gfs_proto::{Environment, Error, Result, net, pb};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt};
-use tokio_util::sync::CancellationToken;
 
 /// How long the leader may take to answer. A later report would save writers little time.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -165,14 +165,14 @@ impl CrashReporter {
 }
 
 /// Starts the crash reporter, and another one whenever it has ended, until `stop`.
-pub(crate) async fn keep_running(reporter: Arc<CrashReporter>, stop: CancellationToken) {
+pub(crate) async fn keep_running(reporter: Arc<CrashReporter>, task: Task) {
     let mut backoff = ExponentialBackoff::new(CHECK_PAUSE, CHECK_PAUSE_MAX);
     loop {
-        let was_missing = net::blocking(|| reporter.start_unless_running());
-        if !was_missing {
+        let was_missing = task.step(async { Ok(net::blocking(|| reporter.start_unless_running())) }).await;
+        if was_missing == Some(false) {
             backoff.reset();
         }
-        if !crate::sleep_unless_stopped(backoff.next_pause(), &stop).await {
+        if !task.pause(backoff.next_pause()).await {
             return;
         }
     }

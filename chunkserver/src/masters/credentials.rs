@@ -88,7 +88,7 @@ impl Groups {
     /// server as down, and uses others.
     pub(crate) fn check_access_is_current(&self, volume: &StoredVolume) -> Result<()> {
         let root = &self.root;
-        if root.fence.lock().is_valid(root.now()) {
+        if root.is_validated() {
             return Ok(());
         }
         // Guard volume_outlives_revocation: a server that only a volume reaches would honour old chunk access tokens

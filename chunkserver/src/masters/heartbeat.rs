@@ -221,7 +221,7 @@ impl MasterConnection {
     /// Registers, then sends a heartbeat each period. The leader gets an extra one when something is urgent, and
     /// after it has answered a report: a newly reported chunk is readable only once a later heartbeat is answered.
     async fn run_heartbeats(self: Arc<Self>, stop: CancellationToken) {
-        let mut urgent = self.server.urgent.subscribe();
+        let mut urgent = self.server.leader.heartbeat_requests();
         let mut ticker = Ticker::new(HEARTBEAT_PERIOD);
         let mut sequence = 0;
         let mut next_search = Instant::now();
@@ -259,7 +259,7 @@ impl MasterConnection {
     fn may_be_successor(&self) -> bool {
         !self.is_leader.load(Ordering::Relaxed)
             && !self.is_patient.load(Ordering::Relaxed)
-            && self.server.fence.lock().is_running_out(self.server.now())
+            && self.server.fence().is_running_out(self.server.now())
     }
 
     async fn run_link(self: Arc<Self>, stop: CancellationToken) {
@@ -280,8 +280,7 @@ impl MasterConnection {
     }
 
     fn can_skip_heartbeat(&self) -> bool {
-        let does_leader_answer =
-            self.server.fence.lock().has_answer_within(ANSWER_OVERDUE, self.server.now());
+        let does_leader_answer = self.server.fence().has_answer_within(ANSWER_OVERDUE, self.server.now());
         !self.is_leader.load(Ordering::Relaxed) && self.thrift.lock().skips_follower(does_leader_answer)
     }
 
@@ -384,7 +383,7 @@ impl MasterConnection {
     /// `stamp_renewal.rs`).
     async fn register(&self) -> Result<()> {
         let server = &self.server;
-        let epoch = server.fence.lock().epoch();
+        let epoch = server.epoch();
         let is_registered = self.progress.lock().epoch() == Some(epoch);
         let stamped = server.shared.stamp_count.load(Ordering::Relaxed);
         let has_new_stamps = self.is_leader.load(Ordering::Relaxed)
@@ -460,7 +459,7 @@ impl MasterConnection {
         let server = &self.server;
         let now = server.now();
         server.start_new_epoch_if_expired();
-        let epoch = server.fence.lock().epoch();
+        let epoch = server.epoch();
         let reported = {
             let progress = self.progress.lock();
             if progress.epoch() != Some(epoch) {
@@ -485,7 +484,7 @@ impl MasterConnection {
         if reply.is_crowded {
             self.become_patient();
         }
-        let is_validated = server.fence.lock().is_valid(now);
+        let is_validated = server.fence().is_valid(now);
         // Open the link only after validation, so that handshakes don't delay the reports to a master that has just started.
         if reply.is_crowded && is_validated {
             self.link.request_link();
@@ -515,8 +514,7 @@ impl MasterConnection {
         let server = &self.server;
         server.siblings.note_master(&self.address, self.client(), reply.leader, server.now());
         if reply.leader {
-            *server.leader.lock() = Some(self.client());
-            server.is_leader_very_crowded.store(reply.is_very_crowded, Ordering::Relaxed);
+            server.leader.set(Some(self.client()), reply.is_very_crowded);
         }
         if reply.allows_packs && server.store.lacks_packs() {
             server.shared.packs_allowed.notify_one();
@@ -535,7 +533,7 @@ impl MasterConnection {
             }
             if reply.leader
                 && !reply.volumes.is_empty()
-                && Term::from_raw(reply.term) >= server.fence.lock().term()
+                && Term::from_raw(reply.term) >= server.fence().term()
             {
                 groups.offer_volumes(reply.volumes);
             }
@@ -564,23 +562,12 @@ impl MasterConnection {
             reported,
             denied: parse_denied(&reply.denied, &reply.denied_ranges),
         };
-        server.start_new_epoch_if_expired();
-        let (mut fence, marks) = (server.fence.lock(), reply.lock_marks.unwrap_or_default());
-        let mut known = server.lock_marks.lock();
-        // The marks must be as new as the answer that validates this server.
-        if known.fits(&marks, sent.lock_marks_changed) && fence.apply_heartbeat_answer(answer, server.now()) {
-            known.update(marks);
-            let has_skipped = fence.take_skip();
-            drop((known, fence));
-            if has_skipped {
-                server.end_all_leases();
-            }
-        }
+        server.apply_heartbeat_answer(answer, reply.lock_marks.unwrap_or_default(), sent.lock_marks_changed);
     }
 
     /// Sends a full report unless the master has one, then the changes.
     async fn run_reports(self: Arc<Self>, stop: CancellationToken) {
-        let mut urgent = self.server.urgent.subscribe();
+        let mut urgent = self.server.leader.heartbeat_requests();
         let mut ticker = Ticker::new(HEARTBEAT_PERIOD);
         loop {
             let is_very_crowded = self.thrift.lock().is_very_crowded;
@@ -607,7 +594,7 @@ impl MasterConnection {
     async fn send_pending_reports(&self, wants_heartbeat: bool) -> Result<()> {
         let (cluster, server) = self.server.identity()?;
         loop {
-            let epoch = self.server.fence.lock().epoch();
+            let epoch = self.server.epoch();
             let Some(mut turn) = self.progress.lock().next_turn(epoch) else { return Ok(()) };
             let is_repeat = turn.unanswered.is_some();
             let Some(batch) = turn.unanswered.take().or_else(|| self.make_batch(&turn)) else {

@@ -15,8 +15,8 @@ impl Chunkserver {
     /// Stops serving reads for good, and tells the leader. Mutations are still accepted until the process ends:
     /// unlike reads, they don't depend on the leader's permission.
     pub(crate) async fn announce_shutdown(&self) {
-        let epoch = self.fence.lock().end_for_shutdown();
-        let leader = self.leader.lock().clone();
+        let epoch = self.end_for_shutdown();
+        let leader = self.leader.client();
         let (Some(mut leader), Ok((cluster, server))) = (leader, self.identity()) else { return };
         let request = pb::LeaveRequest {
             cluster: cluster.to_string(),

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, Uuid};
 use gfs_proto::net::blocking;
+use gfs_proto::tasks::Task;
 use gfs_proto::{Error, Result, pb};
-use tokio_util::sync::CancellationToken;
 
 use crate::replica::CommitState;
 use crate::state::chunk::summary_of;
@@ -21,15 +21,12 @@ const PERIOD: Duration = Duration::from_secs(10);
 
 /// Until `stop`, renews the stamp of each data directory, by which the masters recognise an older copy of it. The next
 /// heartbeat sends the stamps to the leader.
-pub(crate) async fn run_stamp_renewal(server: Arc<Chunkserver>, stop: CancellationToken) {
-    while crate::sleep_unless_stopped(PERIOD, &stop).await {
-        let store = server.store.clone();
-        let renew = move || store.renew_stamps().map_err(|error| error.to_string());
-        match server.environment.workers.run(renew).await.map_err(|error| error.to_string()).flatten() {
-            Ok(renewed) => _ = server.shared.stamp_count.fetch_add(renewed.into(), Ordering::Relaxed),
-            Err(error) => {
-                tracing::debug!(%error, "could not renew the stamps that tell data directories from older copies")
-            }
+pub(crate) async fn run_stamp_renewal(server: Arc<Chunkserver>, task: Task) {
+    while task.pause(PERIOD).await {
+        let renewing = server.clone();
+        let renew = move || renewing.store.renew_stamps().map_err(|error| renewing.to_wire_error(&error));
+        if let Some(renewed) = task.step(async { server.environment.workers.run(renew).await? }).await {
+            server.shared.stamp_count.fetch_add(renewed.into(), Ordering::Relaxed);
         }
     }
 }

@@ -75,7 +75,7 @@ impl Chunkserver {
                 length: kept.length,
             });
         }
-        Ok(pb::TakePartReply { taken, epoch: self.fence.lock().epoch().raw() })
+        Ok(pb::TakePartReply { taken, epoch: self.epoch().raw() })
     }
 
     fn parse_bulk_grants(&self, grants: &[pb::BulkGrant]) -> Result<Vec<BulkGrant>> {
@@ -116,7 +116,7 @@ impl Chunkserver {
         })?;
         chunk.record_members(version, vec![joiner]);
         self.exclude_older_pieces(handle, version);
-        self.failures.lock().remove(&handle);
+        self.reports.forget_failure(handle);
         Ok(part)
     }
 

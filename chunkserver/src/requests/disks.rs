@@ -28,7 +28,7 @@ impl Chunkserver {
             return Err(Error::bad_argument(what));
         }
         try_join_all(disks.iter().map(|(index, name)| self.save_order(*index, name))).await?;
-        self.request_heartbeat();
+        self.leader.request_heartbeat();
         Ok(pb::ControlDiskReply { directories: disks.into_iter().map(|(_, name)| name).collect() })
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -84,7 +83,7 @@ impl Chunkserver {
             }
         }
         deletions.sync_and_free().map_err(|error| self.to_wire_error(&error))?;
-        self.deleted_count.fetch_add(deleted.len() as u64, Ordering::Relaxed);
+        self.reports.count_deleted(deleted.len());
         failure.filter(|_| deleted.is_empty()).map_or(Ok(deleted), Err)
     }
 
@@ -108,7 +107,7 @@ impl Chunkserver {
             if deleted {
                 state.mark_removed();
                 self.record_change(handle, Change::Removed);
-                self.failures.lock().remove(&handle);
+                self.reports.forget_failure(handle);
                 tracing::debug!(%handle, %version_max, "{} deleted", piece_kind(handle));
             }
             Ok(deleted)

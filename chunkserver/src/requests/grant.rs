@@ -1,13 +1,10 @@
 //! The leader's orders about one chunk: storing a version, activation, exclusion, local copy (docs/develop/protocol.md).
 
-use std::collections::BTreeSet;
-
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, DataId, EntryId, RequestId, Serial, ServerId, Uuid,
 };
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::{Error, Result, fault, pb};
-use parking_lot::Mutex;
 
 use crate::data::PushBuffer;
 use crate::replica::{CommitState, Grant, Participation, Replica};
@@ -78,10 +75,10 @@ impl Chunkserver {
             chunk.record_members(version, uuids);
         }
         self.exclude_older_pieces(handle, version);
-        self.failures.lock().retain(|chunk, failure| *chunk != handle || failure.version >= version);
+        self.reports.forget_failure_if(handle, |failure| failure.version < version);
         fault::at("replica::version_stored");
         tracing::debug!(%handle, %version, partial, "version stored");
-        let epoch = self.fence.lock().epoch().raw();
+        let epoch = self.epoch().raw();
         let only_damaged = !partial && !self.store.condition(handle).bad.corrupt.is_empty();
         Ok(pb::StoreVersionReply {
             version: version.raw(),
@@ -117,7 +114,7 @@ impl Chunkserver {
             Ok::<_, Error>(replica.grant().is_some_and(|grant| grant.writer))
         })?;
         self.schedule_commit_mark(handle);
-        self.note_activation(has_writer);
+        self.leader.note_activation(has_writer);
         tracing::debug!(%handle, %version, "became the primary");
         Ok(())
     }
@@ -130,7 +127,7 @@ impl Chunkserver {
         let version = ChunkVersion::from_raw(request.version);
         self.exclude_pieces(handle, version)?;
         fault::at("replica::excluded");
-        let epoch = self.fence.lock().epoch().raw();
+        let epoch = self.epoch().raw();
         Ok(pb::ExcludeReply { epoch })
     }
 
@@ -152,7 +149,7 @@ impl Chunkserver {
             request.appended.as_ref().map(|meta| self.append_for_copy(request, meta, pushed)).transpose()?;
         // An earlier copy is loaded first, and stays loaded meanwhile.
         let earlier = self.find_chunk(copy);
-        let _only_one = CopyInProgress::begin(&self.copying, copy)?;
+        let _only_one = self.copying.begin(copy)?;
         if let Some(chunk) = &earlier {
             chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
         }
@@ -310,24 +307,6 @@ fn check_copy_target(state: &State, copy: ChunkHandle, version: ChunkVersion) ->
     match state.replica.as_ref().map(|replica| replica.summary().version) {
         Some(here) if here != version => Err(Error::VersionMismatch { handle: copy, asked: version, here }),
         Some(_) | None => Ok(()),
-    }
-}
-
-struct CopyInProgress<'a> {
-    all: &'a Mutex<BTreeSet<ChunkHandle>>,
-    copy: ChunkHandle,
-}
-
-impl<'a> CopyInProgress<'a> {
-    fn begin(all: &'a Mutex<BTreeSet<ChunkHandle>>, copy: ChunkHandle) -> Result<Self> {
-        let is_first = all.lock().insert(copy);
-        if is_first { Ok(Self { all, copy }) } else { Err(Error::Busy { what: format!("the copy {copy}") }) }
-    }
-}
-
-impl Drop for CopyInProgress<'_> {
-    fn drop(&mut self) {
-        self.all.lock().remove(&self.copy);
     }
 }
 

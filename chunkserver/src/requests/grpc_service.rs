@@ -85,7 +85,7 @@ impl Service for ControlService {
         let head = request.into_inner().head;
         let server = self.0.for_order_of(head.as_ref());
         server.check_order_and_note_term(head)?;
-        let epoch = server.fence.lock().epoch().raw();
+        let epoch = server.epoch().raw();
         Ok(Response::new(pb::ProbeReply { epoch }))
     }
 

@@ -114,18 +114,18 @@ impl Chunkserver {
             max_age: request.max_age,
         };
         let (readable, validated) = {
-            let (fence, now) = (self.fence.lock(), self.now());
+            let (fence, now) = (self.fence(), self.now());
             let readable = replica.decide_read(query, &fence, now);
             if readable.is_ok() && fence.is_valid(now) && !replica.is_covered_by_answer(&fence, now) {
                 // An early validation is not prolonged, so a replica that has readers needs an answer soon.
-                self.request_heartbeat();
+                self.leader.request_heartbeat();
             }
             (readable, replica.check_validated(&fence, now).is_ok())
         };
         let readable = readable.inspect_err(|error| {
             if let Error::NotValidated { .. } = error {
                 // The leader may not have allowed reads of this chunk yet if it is new: ask with a heartbeat at once.
-                self.request_heartbeat();
+                self.leader.request_heartbeat();
                 // After a restart, this server may know no primary to ask how much is committed. Tell the leader,
                 // which makes a new grant if no primary is active.
                 if let (true, Ok((_, us))) = (validated, self.identity()) {
@@ -190,7 +190,7 @@ impl Chunkserver {
     ) -> Result<pb::CommittedReplyMeta> {
         let chunk = self.chunk_for_request(handle)?;
         let ChunkPosition { serial, length, sealed } = chunk.with_state_inline(|state| {
-            state.replica(handle)?.committed_position(version, &self.fence.lock(), self.now())
+            state.replica(handle)?.committed_position(version, &self.fence(), self.now())
         })?;
         Ok(pb::CommittedReplyMeta { serial: serial.raw(), length, sealed })
     }

@@ -56,7 +56,7 @@ impl Chunkserver {
             return None;
         }
         self.find_chunk(shard.stored())?.with_state_inline(|state| {
-            state.replica.as_ref()?.check_validated(&self.fence.lock(), self.now()).ok()?;
+            state.replica.as_ref()?.check_validated(&self.fence(), self.now()).ok()?;
             Some(state.commit_waiters.subscribe(Serial::default().next()))
         })
     }

@@ -105,7 +105,7 @@ impl Chunkserver {
         if !is_sync && !matches!(decision, Decision::Known(_)) {
             // The request looks new, because the chunk does not have its id. Refuse it if its session has expired:
             // the id may have been forgotten, so the request could be a repetition.
-            self.expired_sessions.lock().check_not_expired(request.id.client)?;
+            self.check_session_not_expired(request.id.client)?;
             self.check_lock_mark(asked.lock_mark)?;
         }
         let order = match decision {
@@ -132,7 +132,7 @@ impl Chunkserver {
         let mut others = replica.grant().map(|grant| grant.members.clone()).unwrap_or_default();
         others.retain(|member| member.server != self.own_id());
         let ticket = state.remember_ticket(order.serial, ticket);
-        self.record_lease_use(chunk.handle, version);
+        self.reports.record_lease_use(chunk.handle, version, self.now());
         let outgoing = OutgoingMutation { order, version, ticket, others, committed, payload };
         Ok(MutationStep::Send(Box::new(outgoing)))
     }
@@ -414,7 +414,7 @@ impl Chunkserver {
         if order.serial == Serial::from_raw(1) {
             // The first mutation shows that the version is confirmed. Send a heartbeat at once, so that this
             // replica soon serves readers.
-            self.request_heartbeat();
+            self.leader.request_heartbeat();
         }
         Ok(Ok(Some(state.remember_ticket(order.serial, ticket))))
     }
@@ -433,7 +433,7 @@ impl Chunkserver {
         })?;
         if outcome.is_none() {
             // If the session has expired, its request ids may be forgotten, and "not applied" could be wrong.
-            self.expired_sessions.lock().check_not_expired(request.client)?;
+            self.check_session_not_expired(request.client)?;
         }
         // Report the outcome or the seal only once it is committed (guards retry_acked_at_once, seal_told_early).
         let serial = outcome.map(|outcome| outcome.serial).or(seal).unwrap_or_default();

@@ -37,7 +37,7 @@ impl StoredVolume {
     pub(crate) fn stop_serving(&self) {
         self.is_served.store(false, Ordering::Relaxed);
         self.server.start_new_epoch();
-        *self.server.leader.lock() = None;
+        self.server.leader.set(None, false);
     }
 }
 

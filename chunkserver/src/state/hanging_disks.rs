@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::net::blocking;
+use gfs_proto::tasks::Task;
 use gfs_proto::time::Moment;
 use gfs_proto::trace::{self, Place};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 
 use crate::state::server::Chunkserver;
 
@@ -105,10 +105,12 @@ impl Drop for DiskWaitGuard<'_> {
 }
 
 /// Looks for disks that hang, until `stop`.
-pub(crate) async fn watch_disks(server: Arc<Chunkserver>, stop: CancellationToken) {
-    while crate::sleep_unless_stopped(CHECK_PERIOD, &stop).await {
+pub(crate) async fn watch_disks(server: Arc<Chunkserver>, task: Task) {
+    let step = || async {
         blocking(|| server.mark_or_fail_hanging_disks());
-    }
+        Ok(())
+    };
+    task.every(CHECK_PERIOD, step).await;
 }
 
 impl Chunkserver {
@@ -279,8 +281,12 @@ mod tests {
     fn heartbeats_and_reports_do_not_wait_for_a_hanging_disk() {
         let stage = stage();
         let server = &stage.server;
-        let epoch = server.fence.lock().epoch();
-        server.record_lease_use(ChunkHandle::from_raw(1), gfs_proto::id::ChunkVersion::from_raw(1));
+        let epoch = server.epoch();
+        server.reports.record_lease_use(
+            ChunkHandle::from_raw(1),
+            gfs_proto::id::ChunkVersion::from_raw(1),
+            server.now(),
+        );
         let heartbeat = server.build_heartbeat(epoch, 1, 0).unwrap();
         assert_eq!(heartbeat.extend.len(), 1);
         server.prune_lists_and_lost_chunks();

@@ -89,7 +89,7 @@ impl Chunkserver {
     fn describe_loaded(&self, chunk: &Chunk) -> Option<pb::ReplicaReport> {
         let now = chunk.try_with_state(REPORT_TIMEOUT, |state| state.replica.as_ref().map(Replica::summary));
         let held = now.unwrap_or_else(|| {
-            self.outdated_reports.lock().insert(chunk.handle);
+            self.backlog.report_again(chunk.handle);
             chunk.last_summary()
         })?;
         Some(replica_report(chunk.handle, held, &self.store.condition(chunk.handle)))

@@ -2,12 +2,15 @@
 //! which the replica can't tell from a restart (docs/develop/decisions/0079).
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gfs_proto::id::ChunkHandle;
+use gfs_proto::{Error, Result};
+use parking_lot::Mutex;
 
 use crate::replica::{ChangeNumber, ChunkValidation, CommitState, Replica};
 use crate::state::chunk::{Chunk, summary_of};
@@ -29,6 +32,30 @@ pub(super) struct LoadedChunks {
     pub(super) others_reported_by: ChangeNumber,
 }
 
+/// Handles of the new chunks that are being made, for copy on write or a truncation.
+#[derive(Default)]
+pub(crate) struct CopiesInProgress(Mutex<BTreeSet<ChunkHandle>>);
+
+/// Ends the copy when it is dropped.
+pub(crate) struct CopyInProgress<'a>(&'a CopiesInProgress, ChunkHandle);
+
+impl CopiesInProgress {
+    pub(crate) fn begin(&self, copy: ChunkHandle) -> Result<CopyInProgress<'_>> {
+        let is_first = self.0.lock().insert(copy);
+        if is_first {
+            Ok(CopyInProgress(self, copy))
+        } else {
+            Err(Error::Busy { what: format!("the copy {copy}") })
+        }
+    }
+}
+
+impl Drop for CopyInProgress<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock().remove(&self.1);
+    }
+}
+
 impl Chunkserver {
     pub(super) fn find_or_load(&self, chunks: &mut LoadedChunks, handle: ChunkHandle) -> Option<Arc<Chunk>> {
         if let Some(chunk) = chunks.by_handle.get(&handle) {
@@ -47,7 +74,7 @@ impl Chunkserver {
     /// Whether a replica of the store is this group's, and not a copy that is still being made.
     // Guard foreign_replica_reported: a leader deletes the reported replicas that it doesn't know.
     pub(super) fn is_listed(&self, handle: ChunkHandle) -> bool {
-        self.owns(handle.raw()) && !self.copying.lock().contains(&handle)
+        self.owns(handle.raw()) && !self.copying.0.lock().contains(&handle)
     }
 
     fn replica_from(&self, state: &ReplicaState, first_change: ChangeNumber) -> Replica {

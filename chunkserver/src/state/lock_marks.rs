@@ -3,6 +3,7 @@
 
 use gfs_proto::{Error, Result, pb};
 
+use crate::replica::HeartbeatAnswer;
 use crate::state::server::Chunkserver;
 
 /// From the last heartbeat answer that the fence has accepted.
@@ -41,6 +42,26 @@ impl LockMarks {
 }
 
 impl Chunkserver {
+    /// `marks_sent` is the time of the list that the heartbeat has named.
+    pub(crate) fn apply_heartbeat_answer(
+        &self,
+        answer: HeartbeatAnswer,
+        marks: pb::LockMarks,
+        marks_sent: u64,
+    ) {
+        self.start_new_epoch_if_expired();
+        let mut fence = self.fence.lock();
+        let mut known = self.lock_marks.lock();
+        // The marks must be as new as the answer that validates this server.
+        if known.fits(&marks, marks_sent) && fence.apply_heartbeat_answer(answer, self.now()) {
+            known.update(marks);
+            let has_skipped = fence.take_skip();
+            drop((known, fence));
+            if has_skipped {
+                self.end_all_leases();
+            }
+        }
+    }
     /// Refuses a write whose sender may have lost its locks. The client tries again until the masters tell it of the loss.
     pub(crate) fn check_lock_mark(&self, mark: u64) -> Result<()> {
         if mark == 0 {

@@ -73,7 +73,7 @@ impl Chunkserver {
                 replica.exclude(version, self.now())?;
                 state.wake_waiters_and_drop_tickets();
                 // Stop reporting a member's failure at the old version: the leader is already making a new grant.
-                self.failures.lock().remove(&piece);
+                self.reports.forget_failure(piece);
             }
             Ok(())
         });

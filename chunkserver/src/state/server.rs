@@ -1,9 +1,9 @@
 //! What a chunkserver knows as a member of one group of masters: the group's chunks, the fence and the server's identity.
 //! All groups share the store and the connections.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -11,20 +11,18 @@ use gfs_proto::access::{Gate, Role};
 use gfs_proto::batches::BatchingClient;
 use gfs_proto::blocks::BadBlocks;
 use gfs_proto::cache::BoundedCache;
-use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, Epoch, Serial, ServerId};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, Epoch, ServerId};
 use gfs_proto::link::Links;
 use gfs_proto::link::Peer;
 use gfs_proto::net::{self, blocking};
 use gfs_proto::pb;
-use gfs_proto::pb::registry_client::RegistryClient;
+use gfs_proto::tasks::TaskRunner;
 use gfs_proto::time::Moment;
 use gfs_proto::trace::SpanStore;
 use gfs_proto::trace::{Callee, TracedChannel};
 use gfs_proto::volume::{Group, Volume};
 use gfs_proto::{Environment, Error, Result};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::watch;
-use tonic::transport::Channel;
 
 use crate::replica::{ChunkValidation, CommitState, Fence, Replica, ReplicaSummary};
 use crate::state::change_journal::{Change, ChangeJournal};
@@ -32,12 +30,16 @@ use crate::state::chunk::{Chunk, State};
 use crate::state::descriptions::DescriptionCache;
 use crate::state::hanging_disks::DiskHangDetector;
 use crate::state::inventory::Inventory;
+use crate::state::leader_link::LeaderLink;
+use crate::state::loaded_chunks::CopiesInProgress;
 use crate::state::loaded_chunks::LoadedChunks;
 use crate::state::lock_marks::LockMarks;
 use crate::state::member_timings::MemberTimings;
+use crate::state::pending_reports::PendingReports;
 use crate::state::repair_throttle::Throttle;
 use crate::state::session_expiry::ExpiredSessions;
 use crate::state::siblings::Siblings;
+use crate::state::upkeep::Backlog;
 use crate::store::{self, ReadFrom, Store};
 
 /// Timeout of gRPC calls between chunkservers: an adoption copies a whole chunk.
@@ -45,23 +47,9 @@ pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Limit on open gRPC channels to peers.
 const CHANNELS_MAX: usize = 1024;
 
-/// A member that failed a mutation; reported to the leader.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct MemberFailure {
-    pub(crate) version: ChunkVersion,
-    pub(crate) server: ServerId,
-}
-
-/// When a chunk was last mutated by this server as its primary.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct LeaseUse {
-    pub(crate) version: ChunkVersion,
-    pub(crate) at: Moment,
-}
-
 /// What the groups of one process count and limit together.
-#[derive(Default)]
 pub(crate) struct Shared {
+    pub(crate) tasks: TaskRunner,
     /// Whether the server has stored a volume. Until then, all ids are the root group's, whatever their range.
     has_volumes: AtomicBool,
     /// Limits the rate at which this server fetches replicas from other servers.
@@ -110,40 +98,22 @@ pub(crate) struct Chunkserver {
     /// The group's cluster id and the server's id. Set once, at the first registration with the root group.
     identity: RwLock<Option<(ClusterId, ServerId)>>,
     /// Decides which chunks may be read at this moment. Changed by each answer to a heartbeat.
-    pub(crate) fence: Mutex<Fence>,
+    pub(super) fence: Mutex<Fence>,
     /// The group's chunks that are in use. Locked only to look up, add or remove chunks.
     pub(super) chunks: Mutex<LoadedChunks>,
     /// Lock order: first a chunk, then the journal.
     pub(crate) journal: Mutex<ChangeJournal>,
-    pub(crate) lease_uses: Mutex<BTreeMap<ChunkHandle, LeaseUse>>,
-    /// For each chunk, the member that failed a mutation. Kept until this server has stored a newer version. Lock
-    /// order: first a chunk, then this map.
-    pub(crate) failures: Mutex<BTreeMap<ChunkHandle, MemberFailure>>,
-    /// Chunks whose reads failed because no primary reported the committed length, each with the time of the last read.
-    pub(crate) failed_reads: Mutex<BTreeMap<ChunkHandle, (MemberFailure, Moment)>>,
-    /// Chunks whose committed position has yet to be stored, each with its last applied serial at the last check.
-    pub(crate) outdated_marks: Mutex<BTreeMap<ChunkHandle, Option<Serial>>>,
-    /// Chunks to report to the masters again: their lock was busy, so their last report used a cached state.
-    pub(crate) outdated_reports: Mutex<BTreeSet<ChunkHandle>>,
-    /// Handles of the new chunks that `copy_replica` is making, for copy on write or a truncation.
-    pub(crate) copying: Mutex<BTreeSet<ChunkHandle>>,
-    /// The master that last answered as the leader.
-    pub(crate) leader: Mutex<Option<RegistryClient<Channel>>>,
-    /// Whether the leader has so many servers that only a waiting client justifies an extra heartbeat.
-    pub(crate) is_leader_very_crowded: AtomicBool,
-    /// Expired sessions. Lock order: first a chunk, then this list.
-    pub(crate) expired_sessions: Mutex<ExpiredSessions>,
+    pub(crate) reports: PendingReports,
+    pub(super) backlog: Backlog,
+    pub(crate) copying: CopiesInProgress,
+    pub(crate) leader: LeaderLink,
+    /// Lock order: first a chunk, then this list.
+    pub(super) expired_sessions: Mutex<ExpiredSessions>,
     /// Lock order: first the fence, then this list.
-    pub(crate) lock_marks: Mutex<LockMarks>,
-    /// Number of failed disks whose chunks the server has forgotten.
-    pub(crate) failed_disks: AtomicUsize,
-    /// Number of replicas deleted since this was last logged.
-    pub(crate) deleted_count: AtomicU64,
+    pub(super) lock_marks: Mutex<LockMarks>,
     /// How long the members of this server's chunks take to apply mutations.
     pub(crate) paces: MemberTimings,
     pub(crate) siblings: Siblings,
-    /// A change of this number makes the server send heartbeats at once.
-    pub(crate) urgent: watch::Sender<u64>,
 }
 
 impl std::fmt::Debug for Chunkserver {
@@ -163,7 +133,19 @@ impl Chunkserver {
             links.set_identity(cluster, Some(server));
         }
         let has_volumes = AtomicBool::new(!store.volumes().is_empty());
-        let shared = Arc::new(Shared { has_volumes, ..Shared::default() });
+        let shared = Arc::new(Shared {
+            tasks: TaskRunner::new(environment.clock.clone()),
+            has_volumes,
+            throttle: Throttle::default(),
+            descriptions: DescriptionCache::default(),
+            channels: Mutex::default(),
+            disk_waits: DiskHangDetector::default(),
+            traffic: Default::default(),
+            stamp_count: AtomicU64::new(0),
+            packs_allowed: Default::default(),
+            scrub_period: OnceLock::new(),
+            emulated: OnceLock::new(),
+        });
         Self::load(
             Group::ROOT,
             identity,
@@ -201,21 +183,16 @@ impl Chunkserver {
             fence: Mutex::new(Fence::new(epoch)),
             chunks: Mutex::default(),
             journal: Mutex::default(),
-            lease_uses: Mutex::default(),
-            failures: Mutex::default(),
-            failed_reads: Mutex::default(),
-            outdated_marks: Mutex::default(),
-            outdated_reports: Mutex::default(),
-            copying: Mutex::default(),
-            is_leader_very_crowded: AtomicBool::new(false),
-            leader: Mutex::default(),
+            reports: PendingReports::default(),
+            backlog: Backlog::new(store.failed_disk_count()),
+            copying: CopiesInProgress::default(),
+            leader: LeaderLink::default(),
             expired_sessions: Mutex::default(),
             lock_marks: Mutex::default(),
-            failed_disks: AtomicUsize::new(store.failed_disk_count()),
-            deleted_count: AtomicU64::new(0),
+
             paces: MemberTimings::default(),
             siblings: Siblings::default(),
-            urgent: watch::Sender::new(0),
+
             store,
             environment,
         })
@@ -326,6 +303,25 @@ impl Chunkserver {
 
     pub(crate) fn now(&self) -> Moment {
         self.environment.clock.moment()
+    }
+
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.fence.lock().epoch()
+    }
+
+    /// Whether a leader has answered a heartbeat recently enough for this server to serve reads.
+    pub(crate) fn is_validated(&self) -> bool {
+        self.fence.lock().is_valid(self.now())
+    }
+
+    /// Locks the fence for reading. Only this folder changes it.
+    pub(crate) fn fence(&self) -> impl Deref<Target = Fence> {
+        self.fence.lock()
+    }
+
+    /// Ends the permission to serve reads for good, and returns the last epoch.
+    pub(crate) fn end_for_shutdown(&self) -> Epoch {
+        self.fence.lock().end_for_shutdown()
     }
 
     // ---- chunks ----
@@ -455,7 +451,7 @@ impl Chunkserver {
     pub(crate) fn report_condition(&self, handle: ChunkHandle) {
         if self.loaded_chunk(handle).is_some() || self.idle_replica(handle).is_some() {
             self.record_change(handle, Change::Changed);
-            self.request_heartbeat();
+            self.leader.request_heartbeat();
         }
     }
 

@@ -32,7 +32,7 @@ const EXPIRED_MAX: usize = 262_144;
 
 /// Sessions that have ended, and when this server learned it.
 #[derive(Debug, Default)]
-pub(crate) struct ExpiredSessions {
+pub(super) struct ExpiredSessions {
     learned_at: BTreeMap<ClientId, Moment>,
     /// The clients of `learned_at`, oldest first.
     order: VecDeque<ClientId>,
@@ -42,7 +42,7 @@ impl ExpiredSessions {
     /// Refuses requests of a client whose session has ended: its request ids will soon be forgotten, and then
     /// a repeated request would be executed again.
     pub(crate) fn check_not_expired(&self, client: ClientId) -> Result<()> {
-        if self.learned_at.contains_key(&client) { Err(Error::SessionExpired { client }) } else { Ok(()) }
+        if self.contains(client) { Err(Error::SessionExpired { client }) } else { Ok(()) }
     }
 
     /// Records that a session has ended; its request ids may be forgotten `keep` later. If the list is full, skips
@@ -75,22 +75,24 @@ impl ExpiredSessions {
     }
 }
 
+impl Chunkserver {
+    pub(crate) fn check_session_not_expired(&self, client: ClientId) -> Result<()> {
+        self.expired_sessions.lock().check_not_expired(client)
+    }
+}
+
 /// Forgets the request ids of ended sessions, until `stop`.
 pub(crate) async fn run_request_id_expiry(server: Arc<Chunkserver>, stop: CancellationToken) {
     let mut backoff = ExponentialBackoff::new(PERIOD_MIN, PERIOD_MAX);
     let mut period = backoff.next_pause();
     let mut after = ClientId::default();
-    while crate::sleep_unless_stopped(period, &stop).await {
-        match run_expiry_round(&server, after).await {
-            Ok(RoundResult { next, keep }) => {
-                after = next;
-                backoff.reset();
-                period = pause_before_next_round(next, keep);
-            }
-            Err(error) => {
-                tracing::debug!(%error, "could not ask the leader for expired sessions");
-                period = backoff.next_pause().max(period);
-            }
+    let task = server.shared.tasks.task("sessions", "forgets the request ids of ended sessions", &stop);
+    while task.pause(period).await {
+        if let Some(RoundResult { next, keep }) = task.step(run_expiry_round(&server, after)).await {
+            (after, period) = (next, pause_before_next_round(next, keep));
+            backoff.reset();
+        } else {
+            period = backoff.next_pause().max(period);
         }
     }
 }
@@ -110,8 +112,7 @@ struct RoundResult {
 
 async fn run_expiry_round(server: &Arc<Chunkserver>, after: ClientId) -> Result<RoundResult> {
     fault::try_reach("expiry::before_round").await?;
-    let leader = server.leader.lock().clone();
-    let mut leader = leader.ok_or_else(|| Error::unavailable("no leader is known"))?;
+    let mut leader = server.leader.client().ok_or_else(|| Error::unavailable("no leader is known"))?;
     let (store, handles) = (server.store.clone(), server.handles());
     let after = after.max(ClientId::from_raw(server.group.ids().start.saturating_sub(1)));
     let list = move || store.clients_with_requests(handles, after, CLIENTS_MAX);

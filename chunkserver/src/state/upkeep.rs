@@ -1,6 +1,7 @@
-//! Lists that the server keeps for heartbeats and for its disks (leases in use, failed members, outdated
-//! commit marks), and their cleanup.
+//! Builds heartbeats, stores commit marks, and forgets what is outdated.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -11,17 +12,15 @@ use gfs_proto::size::HEARTBEAT_ENTRIES_MAX;
 use gfs_proto::time::MEMBER_TIMINGS_PERIOD;
 use gfs_proto::trace::recent_freezes;
 use gfs_proto::{Result, pb};
+use parking_lot::Mutex;
 
 use crate::replica::{ChunkPosition, Grant};
 use crate::state::change_journal::Change;
 use crate::state::chunk::State;
-use crate::state::server::{Chunkserver, LeaseUse, MemberFailure};
+use crate::state::pending_reports::MemberFailure;
+use crate::state::server::Chunkserver;
 use crate::store::DiskSpaceReport;
 
-/// How long a lease counts as in use after a mutation.
-const USE_PERIOD: Duration = Duration::from_secs(2);
-/// After a read has failed because a chunk's committed length is unknown, heartbeats report that for this long.
-const DOUBT_AGE: Duration = Duration::from_secs(2);
 /// Maximum number of idle chunks whose primaries are asked at a time for the committed serial, and how long
 /// each answer may take.
 const ASKED_MAX: usize = 32;
@@ -38,28 +37,33 @@ pub(crate) struct ChunkWithUnknownCommit {
     primary: Peer,
 }
 
+/// Work that is left for the next round of cleanup.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// Chunks whose committed position has yet to be stored, each with its last applied serial at the last check.
+    outdated_marks: Mutex<BTreeMap<ChunkHandle, Option<Serial>>>,
+    /// Chunks to report to the masters again: their lock was busy, so their last report used a cached state.
+    outdated_reports: Mutex<BTreeSet<ChunkHandle>>,
+    /// Number of failed disks whose chunks the server has forgotten.
+    failed_disks: AtomicUsize,
+}
+
+impl Backlog {
+    pub(super) fn new(failed_disks: usize) -> Self {
+        Self { failed_disks: failed_disks.into(), ..Self::default() }
+    }
+
+    pub(super) fn report_again(&self, handle: ChunkHandle) {
+        self.outdated_reports.lock().insert(handle);
+    }
+}
+
 impl Chunkserver {
-    pub(crate) fn request_heartbeat(&self) {
-        self.urgent.send_modify(|count| *count = count.wrapping_add(1));
-    }
-
-    /// Readers may come soon, and a new primary can serve them only after a heartbeat answer that covers its version.
-    pub(crate) fn note_activation(&self, has_writer: bool) {
-        if has_writer || !self.is_leader_very_crowded.load(Ordering::Relaxed) {
-            self.request_heartbeat();
-        }
-    }
-
-    pub(crate) fn record_lease_use(&self, handle: ChunkHandle, version: ChunkVersion) {
-        let at = self.now();
-        self.lease_uses.lock().insert(handle, LeaseUse { version, at });
-    }
-
     /// Records a failed member, and tells the leader at once.
     pub(crate) fn report_failed_member(&self, handle: ChunkHandle, version: ChunkVersion, server: ServerId) {
         tracing::info!(%handle, %version, %server, "member failed");
-        self.failures.lock().insert(handle, MemberFailure { version, server });
-        self.request_heartbeat();
+        self.reports.record_failure(handle, MemberFailure { version, server });
+        self.leader.request_heartbeat();
     }
 
     /// Records that a read failed, because no primary could say what is committed. `primary` is this server itself if
@@ -70,25 +74,20 @@ impl Chunkserver {
         version: ChunkVersion,
         primary: ServerId,
     ) {
-        let asked_at = self.now();
-        let mut doubts = self.failed_reads.lock();
-        if doubts.len() < HEARTBEAT_ENTRIES_MAX || doubts.contains_key(&handle) {
-            doubts.insert(handle, (MemberFailure { version, server: primary }, asked_at));
-        }
-        drop(doubts);
-        self.request_heartbeat();
+        self.reports.record_failed_read(handle, MemberFailure { version, server: primary }, self.now());
+        self.leader.request_heartbeat();
     }
 
     /// Records that the chunk's commit mark on the disk is outdated.
     pub(crate) fn schedule_commit_mark(&self, handle: ChunkHandle) {
-        self.outdated_marks.lock().entry(handle).or_default();
+        self.backlog.outdated_marks.lock().entry(handle).or_default();
     }
 
     /// Writes the commit marks of fully committed chunks, so that after a restart they can be read without their
     /// primary. Returns the chunks that were idle since the last call and whose last mutation is not known to be
     /// committed. The caller must ask their primaries: otherwise only the next mutation would tell of the commit.
     pub(crate) fn mark_commits_and_list_unknown(&self) -> Vec<ChunkWithUnknownCommit> {
-        let marks = std::mem::take(&mut *self.outdated_marks.lock());
+        let marks = std::mem::take(&mut *self.backlog.outdated_marks.lock());
         let mut unknown = Vec::new();
         for (handle, before) in marks {
             let Some(chunk) = self.find_chunk(handle) else { continue };
@@ -113,11 +112,11 @@ impl Chunkserver {
             });
             let Some(open) = open else {
                 // A thread holds the lock and waits for the disk: try again next time.
-                self.outdated_marks.lock().entry(handle).or_insert(before);
+                self.backlog.outdated_marks.lock().entry(handle).or_insert(before);
                 continue;
             };
             let Some((applied, primary, version)) = open else { continue };
-            self.outdated_marks.lock().insert(handle, Some(applied));
+            self.backlog.outdated_marks.lock().insert(handle, Some(applied));
             if before == Some(applied)
                 && let Some(primary) = primary.filter(|primary| primary.server != self.own_id())
             {
@@ -191,11 +190,7 @@ impl Chunkserver {
         let (cluster, server) = self.identity()?;
         let disks = self.inventory().disks();
         let now = self.now();
-        let uses = self.lease_uses.lock();
-        let in_use = uses.iter().filter(|(_, used)| now.since(used.at) < USE_PERIOD);
-        let used: Vec<_> = in_use.map(|(handle, used)| (*handle, used.version)).collect();
-        drop(uses);
-        // `lease_uses` must be unlocked here: the code below locks chunks, which come first in the lock order.
+        let used = self.reports.leases_in_use(now);
         let extend =
             rotating_subset(used, HEARTBEAT_ENTRIES_MAX, sequence).into_iter().map(|(handle, version)| {
                 let committed = self.try_committed_as_primary(handle, version);
@@ -207,16 +202,7 @@ impl Chunkserver {
                 }
             });
         let extend = extend.collect();
-        let failures = {
-            let (failures, doubts) = (self.failures.lock(), self.failed_reads.lock());
-            let doubted = doubts.iter().map(|(handle, (doubt, _))| (handle, doubt));
-            let failed = failures.iter().chain(doubted).map(|(handle, failure)| pb::MemberFailure {
-                handle: handle.raw(),
-                version: failure.version.raw(),
-                server: failure.server.raw(),
-            });
-            rotating_subset(failed.collect(), HEARTBEAT_ENTRIES_MAX, sequence)
-        };
+        let failures = rotating_subset(self.reports.failures_to_report(), HEARTBEAT_ENTRIES_MAX, sequence);
         let (pace_period, paces) = self.paces.report(now);
         let is_root = self.group.is_root();
         let (chunks, volumes) = match (self.has_volumes(), is_root) {
@@ -270,35 +256,26 @@ impl Chunkserver {
     /// the chunks of failed disks.
     pub(crate) fn prune_lists_and_lost_chunks(&self) {
         let now = self.now();
-        self.lease_uses.lock().retain(|_, used| now.since(used.at) < 2 * USE_PERIOD);
-        // Drop old entries: if reads still fail, the next failed read adds the chunk again.
-        self.failed_reads.lock().retain(|_, (_, asked_at)| now.since(*asked_at) < DOUBT_AGE);
+        self.reports.drop_old(now);
         self.drop_obsolete_failures();
         self.repeat_outdated_reports();
         self.journal.lock().forget_reported(now);
         // Count only disks that have stopped. A disk whose free space can't be read still serves its chunks,
         // and may stop later.
         let failed = self.store.failed_disk_count();
-        if self.failed_disks.swap(failed, Ordering::Relaxed) < failed {
+        if self.backlog.failed_disks.swap(failed, Ordering::Relaxed) < failed {
             self.drop_chunks_of_failed_disks();
-        }
-    }
-
-    pub(crate) fn log_deleted_count(&self) {
-        let replicas = self.deleted_count.swap(0, Ordering::Relaxed);
-        if replicas > 0 {
-            tracing::info!(replicas, "replicas or shards deleted");
         }
     }
 
     /// Reports the chunks again whose lock was not free at their last report.
     fn repeat_outdated_reports(&self) {
-        let unsure = std::mem::take(&mut *self.outdated_reports.lock());
+        let unsure = std::mem::take(&mut *self.backlog.outdated_reports.lock());
         for handle in unsure {
             let Some(chunk) = self.find_chunk(handle) else { continue };
             if chunk.try_with_state(Duration::ZERO, |_| self.record_change(handle, Change::Changed)).is_none()
             {
-                self.outdated_reports.lock().insert(handle);
+                self.backlog.report_again(handle);
             }
         }
     }
@@ -306,20 +283,14 @@ impl Chunkserver {
     /// Forgets a member's failure once this server is no longer the primary of the version in which it failed. The
     /// chunk has a newer grant by then, and without this cleanup heartbeats would report the failure for ever.
     fn drop_obsolete_failures(&self) {
-        // Lock order: chunk first, then failures.
-        let reported: Vec<_> =
-            self.failures.lock().iter().map(|(handle, failure)| (*handle, *failure)).collect();
-        for (handle, failure) in reported {
+        for (handle, failure) in self.reports.failed_mutations() {
             let is_primary = |state: &mut State| {
                 state.replica.as_ref().is_some_and(|replica| replica.primary_at(failure.version).is_ok())
             };
             let chunk = self.find_chunk(handle);
             let stands =
                 chunk.is_some_and(|chunk| chunk.try_with_state(Duration::ZERO, is_primary).unwrap_or(true));
-            let mut failures = self.failures.lock();
-            if !stands && failures.get(&handle) == Some(&failure) {
-                failures.remove(&handle);
-            }
+            self.reports.forget_failure_if(handle, |known| !stands && known == failure);
         }
     }
 
@@ -349,7 +320,7 @@ impl Chunkserver {
         let own = self.store.lost_replicas().filter(|handle| self.owns(handle.raw()));
         let lost = own.inspect(|handle| self.record_change(*handle, Change::Removed)).count();
         tracing::warn!(lost, "dropped the chunks of a failed disk: the masters replace them");
-        self.request_heartbeat();
+        self.leader.request_heartbeat();
     }
 }
 

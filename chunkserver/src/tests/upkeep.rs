@@ -87,7 +87,7 @@ fn fail(server: &Chunkserver, handle: u64) {
 
 /// The chunks whose failures are in a heartbeat.
 fn reported_handles(server: &Chunkserver, sequence: u64) -> BTreeSet<u64> {
-    let epoch = server.fence.lock().epoch();
+    let epoch = server.epoch();
     let heartbeat = server.build_heartbeat(epoch, sequence, 0).unwrap();
     heartbeat.failures.iter().map(|failure| failure.handle).collect()
 }

@@ -52,12 +52,12 @@ impl FakeMasterConnection {
     /// # Errors
     /// The answer names another server or cluster.
     pub(crate) fn handle_register_reply(&self, reply: pb::RegisterReply) -> Result<()> {
-        let epoch = self.master.server.fence.lock().epoch();
+        let epoch = self.master.server.epoch();
         self.master.handle_register_reply(epoch, reply)
     }
     /// Handles the master's answer to the next batch of a report, or the failure to send the batch.
     pub(crate) fn handle_report_reply(&self, reply: Result<pb::ReportReply>) {
-        let epoch = self.master.server.fence.lock().epoch();
+        let epoch = self.master.server.epoch();
         let Some(mut turn) = self.master.progress.lock().next_turn(epoch) else { return };
         let Some(batch) = turn.unanswered.take().or_else(|| self.master.make_batch(&turn)) else { return };
         let mut progress = self.master.progress.lock();

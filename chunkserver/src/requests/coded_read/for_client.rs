@@ -51,7 +51,7 @@ impl Chunkserver {
             Error::MemberFailed { server, .. } => Error::MemberFailed { handle, server },
             Error::NoSuchChunk { .. } => Error::NoSuchChunk { handle },
             Error::NotValidated { damaged, .. } => {
-                self.request_heartbeat();
+                self.leader.request_heartbeat();
                 Error::NotValidated { handle, damaged }
             }
             other => other,
@@ -67,7 +67,7 @@ impl Chunkserver {
         self.run_read_locked(&piece, is_quick, |state: &mut State| {
             let ReadRequest { version, max_age, .. } = *request;
             let query = ReadQuery { version, offset: 0, length: 0, asked: false, max_age };
-            let decision = state.replica(piece.handle)?.decide_read(query, &self.fence.lock(), self.now())?;
+            let decision = state.replica(piece.handle)?.decide_read(query, &self.fence(), self.now())?;
             if !matches!(decision, ReadDecision::Yes(_)) {
                 return Err(Error::NotValidated { handle: piece.handle, damaged: false });
             }

@@ -38,7 +38,7 @@ impl Chunkserver {
         }
         self.exclude_older_pieces(handle, version);
         tracing::debug!(%handle, %version, indexes = ?order.indexes, "shards named");
-        Ok(pb::NameShardsReply { epoch: self.fence.lock().epoch().raw(), stored_lengths })
+        Ok(pb::NameShardsReply { epoch: self.epoch().raw(), stored_lengths })
     }
 
     fn name_shard(&self, shard: ShardHandle, naming: Naming) -> Result<u32> {
