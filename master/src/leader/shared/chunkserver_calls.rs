@@ -26,6 +26,18 @@ pub(crate) struct Chunkservers {
     cluster: ClusterId,
 }
 
+/// Declares methods that add the header to a request, and send it. With `while_alive`, the wait for the reply ends as in
+/// `fail_if_silent`.
+macro_rules! orders {
+    ($($name:ident($request:ty) -> $reply:ty, while_alive: $while_alive:literal;)*) => {$(
+        pub(crate) fn $name(&self, reign: &Reign, server: ServerId, mut request: $request) -> Reply<'_, $reply> {
+            request.head = self.order_head(reign, server);
+            let reply = self.orders.$name(self.soft.address_of(server), request);
+            if $while_alive { self.fail_if_silent(reign, server, reply) } else { reply }
+        }
+    )*};
+}
+
 impl Chunkservers {
     pub(crate) fn new(orders: Arc<dyn Orders>, soft: Arc<SoftState>, cluster: ClusterId) -> Self {
         Self { orders, soft, cluster }
@@ -37,6 +49,19 @@ impl Chunkservers {
             term: reign.term.raw(),
             server: server.raw(),
         })
+    }
+
+    orders! {
+        store_version(pb::StoreVersionRequest) -> pb::StoreVersionReply, while_alive: false;
+        reconcile(pb::ReconcileRequest) -> pb::ReconcileReply, while_alive: false;
+        take_part(pb::TakePartRequest) -> pb::TakePartReply, while_alive: true;
+        offer_replica(pb::OfferReplicaRequest) -> pb::OfferReplicaReply, while_alive: true;
+        prefetch(pb::PrefetchRequest) -> pb::PrefetchReply, while_alive: false;
+        copy_replica(pb::CopyReplicaRequest) -> u32, while_alive: false;
+        describe_chunk(pb::DescribeChunkRequest) -> pb::DescribeChunkReply, while_alive: true;
+        make_shard(pb::MakeShardRequest) -> pb::MakeShardReply, while_alive: true;
+        name_shards(pb::NameShardsRequest) -> pb::NameShardsReply, while_alive: true;
+        decode_chunk(pb::DecodeChunkRequest) -> pb::DecodeChunkReply, while_alive: true;
     }
 
     pub(crate) fn calls(
@@ -57,26 +82,6 @@ impl Chunkservers {
         let head = self.order_head(reign, server);
         let request = pb::ControlDiskRequest { head, directory, action: action.into() };
         self.orders.control_disk(self.soft.address_of(server), request)
-    }
-
-    pub(crate) fn store_version(
-        &self,
-        reign: &Reign,
-        server: ServerId,
-        mut request: pb::StoreVersionRequest,
-    ) -> Reply<'_, pb::StoreVersionReply> {
-        request.head = self.order_head(reign, server);
-        self.orders.store_version(self.soft.address_of(server), request)
-    }
-
-    pub(crate) fn reconcile(
-        &self,
-        reign: &Reign,
-        primary: ServerId,
-        mut request: pb::ReconcileRequest,
-    ) -> Reply<'_, pb::ReconcileReply> {
-        request.head = self.order_head(reign, primary);
-        self.orders.reconcile(self.soft.address_of(primary), request)
     }
 
     /// Activates a primary. This changes nothing if it is active already, so callers also use it to check a primary.
@@ -117,86 +122,6 @@ impl Chunkservers {
         let head = self.order_head(reign, server);
         let request = pb::ExcludeRequest { head, handle: handle.raw(), version: version.raw() };
         self.orders.exclude(self.soft.address_of(server), request)
-    }
-
-    pub(crate) fn take_part(
-        &self,
-        reign: &Reign,
-        server: ServerId,
-        mut request: pb::TakePartRequest,
-    ) -> Reply<'_, pb::TakePartReply> {
-        request.head = self.order_head(reign, server);
-        self.fail_if_silent(reign, server, self.orders.take_part(self.soft.address_of(server), request))
-    }
-
-    pub(crate) fn offer_replica(
-        &self,
-        reign: &Reign,
-        server: ServerId,
-        mut request: pb::OfferReplicaRequest,
-    ) -> Reply<'_, pb::OfferReplicaReply> {
-        request.head = self.order_head(reign, server);
-        self.fail_if_silent(reign, server, self.orders.offer_replica(self.soft.address_of(server), request))
-    }
-
-    pub(crate) fn prefetch(
-        &self,
-        reign: &Reign,
-        server: ServerId,
-        mut request: pb::PrefetchRequest,
-    ) -> Reply<'_, pb::PrefetchReply> {
-        request.head = self.order_head(reign, server);
-        self.orders.prefetch(self.soft.address_of(server), request)
-    }
-
-    pub(crate) fn copy_replica(
-        &self,
-        reign: &Reign,
-        server: ServerId,
-        mut request: pb::CopyReplicaRequest,
-    ) -> Reply<'_, u32> {
-        request.head = self.order_head(reign, server);
-        self.orders.copy_replica(self.soft.address_of(server), request)
-    }
-
-    pub(crate) fn describe_chunk(
-        &self,
-        reign: &Reign,
-        server: ServerId,
-        mut request: pb::DescribeChunkRequest,
-    ) -> Reply<'_, pb::DescribeChunkReply> {
-        request.head = self.order_head(reign, server);
-        self.fail_if_silent(reign, server, self.orders.describe_chunk(self.soft.address_of(server), request))
-    }
-
-    pub(crate) fn make_shard(
-        &self,
-        reign: &Reign,
-        server: ServerId,
-        mut request: pb::MakeShardRequest,
-    ) -> Reply<'_, pb::MakeShardReply> {
-        request.head = self.order_head(reign, server);
-        self.fail_if_silent(reign, server, self.orders.make_shard(self.soft.address_of(server), request))
-    }
-
-    pub(crate) fn name_shards(
-        &self,
-        reign: &Reign,
-        server: ServerId,
-        mut request: pb::NameShardsRequest,
-    ) -> Reply<'_, pb::NameShardsReply> {
-        request.head = self.order_head(reign, server);
-        self.fail_if_silent(reign, server, self.orders.name_shards(self.soft.address_of(server), request))
-    }
-
-    pub(crate) fn decode_chunk(
-        &self,
-        reign: &Reign,
-        server: ServerId,
-        mut request: pb::DecodeChunkRequest,
-    ) -> Reply<'_, pb::DecodeChunkReply> {
-        request.head = self.order_head(reign, server);
-        self.fail_if_silent(reign, server, self.orders.decode_chunk(self.soft.address_of(server), request))
     }
 
     /// With `verify`, the server also reads the whole shard, and compares it with its SHA-256.
