@@ -157,7 +157,7 @@ async fn manual_replaces_tokens_while_programs_work() {
     assert_eq!(operate(&cluster, &["user", "list"]), users);
 
     let alice = Person::with_token(&cluster, "alice", &["--uid", "1001"]);
-    let [end] = blocks("End a token");
+    let [end] = blocks("Revoke a token");
     shell.type_all(&end);
     assert_refused(&alice.run(&["ls", "/"]), "not valid any more");
     programs.have_not_failed().await;
@@ -219,7 +219,7 @@ async fn manual_shuts_out_servers_while_programs_work() {
     cluster.wait_until_up().await.unwrap();
     let programs = Programs::start(&cluster).await;
     let shell = Shell::new(&cluster).with("s5", "s4").with("/etc/gfs/invitation", &file);
-    let [end] = blocks("End invitations");
+    let [end] = blocks("Revoke invitations");
     assert_ends_invitations(&cluster, || drop(shell.type_all(&end))).await;
 
     let [revoke, invite] = blocks("Revoke a chunkserver");
